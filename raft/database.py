@@ -1,4 +1,4 @@
-"""Opens `raft.db`, checks its format, describes SQLite's errors and copies the WAL.
+"""Opens `raft.db`, checks its format, and describes SQLite's errors.
 
 Functions on an apsw connection, called by the thread that owns the connection. Nothing here writes
 to a file until `check_format` has found that it is a raft log or empty.
@@ -7,7 +7,8 @@ to a file until `check_format` has found that it is a raft log or empty.
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -16,6 +17,7 @@ from urllib.parse import quote
 import apsw
 
 from raft import format as form
+from raft.entry_file import EntryFile, sync_directory
 from raft.interface import LogError
 
 STATEMENTS_CACHED: Final = 512
@@ -28,11 +30,14 @@ _BUSY_MS_MAX: Final = 5_000
 
 @dataclass(frozen=True, slots=True)
 class LogOptions:
-    """Options of the file. `vfs` is the name of an apsw VFS, for tests."""
+    """Options of the files. Tests replace the disk by `vfs`, of apsw, and `open_entries`."""
 
-    wal_bytes_max: int = 32 << 20
-    """When the WAL is copied into the file. Entries that were cut by then are never copied."""
+    wal_bytes_max: int = 4 << 20
+    """When the WAL is copied into the file. Appends wait for that."""
+    extent_bytes: int = 1 << 20
+    """The room of an open extent: so many bytes of appends share a transaction of raft.db."""
     vfs: str | None = None
+    open_entries: Callable[[Path, int], EntryFile] = EntryFile
 
 
 def has_content(path: Path) -> bool:
@@ -82,29 +87,6 @@ def passive_checkpoint(db: apsw.Connection) -> bool:
     return in_wal == copied
 
 
-class WalCopier:
-    """Copies the WAL into the file on its own connection, while another connection appends."""
-
-    def __init__(self, path: Path, options: LogOptions) -> None:
-        self._path = path
-        try:
-            self._db = connect(path, options)
-            self._db.execute(form.CONNECTION).fetchall()
-        except apsw.Error as error:
-            raise describe(error, path) from error
-
-    def copy(self) -> None:
-        """Run a passive checkpoint, which neither waits nor blocks. Raises `LogError`."""
-        try:
-            passive_checkpoint(self._db)
-        except apsw.Error as error:
-            raise describe(error, self._path) from error
-
-    def close(self) -> None:
-        """Close the connection."""
-        close_quietly(self._db)
-
-
 def create(db: apsw.Connection, path: Path) -> None:
     """Create the tables, durably."""
     db.execute(form.SETUP).fetchall()
@@ -113,11 +95,7 @@ def create(db: apsw.Connection, path: Path) -> None:
         db.execute(form.CREATE).fetchall()
         db.execute(form.SAVE_STATE, form.LogState().row())
     db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(directory)  # SQLite syncs the directory for journals, not for the database file
-    finally:
-        os.close(directory)
+    sync_directory(path.parent)  # SQLite does that for journals, not for the database file
 
 
 def close_quietly(db: apsw.Connection | None) -> None:
@@ -150,7 +128,28 @@ def check_format(db: apsw.Connection, path: Path) -> int:
     return version
 
 
-def describe(error: apsw.Error, path: Path) -> LogError:
+@contextmanager
+def described(path: Path) -> Iterator[None]:
+    """Raise `LogError` for SQLite's errors within the block."""
+    try:
+        yield
+    except apsw.Error as error:
+        raise _describe(error, path) from error
+
+
+@contextmanager
+def transaction(db: apsw.Connection, path: Path) -> Iterator[None]:
+    """Commit what the block writes. After a `LogError` the caller closes `db`, which rolls back.
+
+    apsw's own context manager would hide a failed commit behind the error of its rollback.
+    """
+    with described(path):
+        db.execute("BEGIN IMMEDIATE")
+        yield
+        db.execute("COMMIT")
+
+
+def _describe(error: apsw.Error, path: Path) -> LogError:
     """Turn SQLite's error into one sentence for the operator."""
     match error:
         case apsw.NotADBError():

@@ -85,10 +85,7 @@ class RaftEngine:
         self._timer: asyncio.TimerHandle | None = None
         self._retry_at = 0.0
         self._wal_checkpointer = WalCheckpointer(
-            storage,
-            wake=self.mailbox.wake,
-            on_pinned=hooks.on_wal_pinned,
-            on_released=hooks.on_wal_released,
+            storage, on_pinned=hooks.on_wal_pinned, on_released=hooks.on_wal_released
         )
 
     # -- called on the event loop
@@ -206,7 +203,6 @@ class RaftEngine:
             self.on_loop.resolve(begun, None)
             self._serve()
         finally:
-            self._wal_checkpointer.abandon()
             self.on_loop.resolve(self.stopped, None)
 
     def _begin(self) -> None:
@@ -218,7 +214,6 @@ class RaftEngine:
         try:
             while not self.mailbox.closed:
                 self._run_once()
-            self._wal_checkpointer.close()
             self._storage.close()
         except Exception as error:
             self.running = False

@@ -1,8 +1,9 @@
 """The format of `raft.db` on disk: SQL, rows and their checksums.
 
 Only `raft/` reads or writes this file. The thread that owns the connection calls everything here.
-There are two tables. `entries` is the log, one row an entry. `state` is a single row with the
-member's identity, Raft's hard state and the index up to which the log was cut.
+`state` is a single row with the member's identity, Raft's hard state and the index up to which the
+log was cut. `extents` says where the entries are in `raft.db-entries` (`raft.extents`). Until the
+file has that table, they are rows of `entries`.
 """
 
 from __future__ import annotations
@@ -18,8 +19,13 @@ import apsw
 
 from raft.interface import Entry, EntryKind, Index, LogError, MemberId, Term
 
-FORMAT_VERSION: Final = 2
-"""Version 1 has no column `kind`: all its entries are NORMAL."""
+TABLE_VERSION: Final = 2
+"""The format of a new file. Version 1 has no column `kind`: all its entries are NORMAL."""
+
+EXTENTS_VERSION: Final = 3
+"""Adds the table `extents`. `entries` keeps the rows that it has, until they are cut."""
+
+FORMAT_VERSION: Final = EXTENTS_VERSION
 
 APPLICATION_ID: Final = 0x6B767266
 """The bytes "kvrf" in SQLite's header, which keep another program's database from being used."""
@@ -51,29 +57,37 @@ CREATE TABLE state(
   term INTEGER NOT NULL, vote TEXT NOT NULL, commit_index INTEGER NOT NULL,
   cut_index INTEGER NOT NULL, cut_term INTEGER NOT NULL, crc INTEGER NOT NULL);
 PRAGMA application_id={APPLICATION_ID};
-PRAGMA user_version={FORMAT_VERSION};
+PRAGMA user_version={TABLE_VERSION};
 """
 
 UPGRADE: Final = f"""
 ALTER TABLE entries ADD COLUMN kind INTEGER NOT NULL DEFAULT 0;
-PRAGMA user_version={FORMAT_VERSION};
+PRAGMA user_version={TABLE_VERSION};
 """
 """From version 1. No row is rewritten: the checksums of NORMAL entries equal those of version 1."""
+
+ADD_EXTENTS: Final = f"""
+CREATE TABLE extents(
+  first_index INTEGER PRIMARY KEY, last_index INTEGER, offset INTEGER NOT NULL,
+  size INTEGER NOT NULL, tag BLOB NOT NULL, crc INTEGER NOT NULL);
+PRAGMA user_version={EXTENTS_VERSION};
+"""
+ALL_EXTENTS: Final = "SELECT first_index, last_index, offset, size, tag, crc FROM extents"
+INSERT_EXTENT: Final = "INSERT INTO extents VALUES (?,?,?,?,?,?)"
+DELETE_EXTENT: Final = "DELETE FROM extents WHERE first_index = ?"
 
 SAVE_STATE: Final = "REPLACE INTO state VALUES (1,?,?,?,?,?,?,?,?,?)"
 LOAD_STATE: Final = (
     "SELECT cluster_id, member_id, generation, term, vote, commit_index, cut_index, cut_term, crc"
     " FROM state"
 )
-ALL_ENTRIES: Final = "SELECT idx, term, crc, data, kind FROM entries ORDER BY idx"
 SOME_ENTRIES: Final = (
     "SELECT idx, term, crc, data, kind FROM entries WHERE idx BETWEEN ? AND ? ORDER BY idx"
 )
 LAST_INDEX: Final = "SELECT max(idx) FROM entries"
 TERM_AT: Final = "SELECT term FROM entries WHERE idx = ?"
 CUT_PREFIX: Final = "DELETE FROM entries WHERE idx <= ?"
-CUT_SUFFIX: Final = "DELETE FROM entries WHERE idx >= ?"
-CUT_ALL: Final = "DELETE FROM entries"
+CUT_SUFFIX: Final = "DELETE FROM entries WHERE idx > ?"
 
 ROWS_PER_INSERT: Final = 64
 
@@ -85,11 +99,7 @@ _NOBODY: Final = MemberId(0)
 
 @cache
 def insert_sql(rows: int) -> str:
-    """Return one INSERT statement for up to 64 rows.
-
-    A single statement is its own transaction. So a batch of any size costs one call into SQLite and
-    one wait for the interpreter lock.
-    """
+    """Return one INSERT statement for up to 64 rows: each waits for the interpreter lock."""
     return "INSERT INTO entries VALUES " + ",".join(["(?,?,?,?,?)"] * rows)
 
 

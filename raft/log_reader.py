@@ -6,7 +6,8 @@ over, and a connection left open would keep the file from being closed cleanly. 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,8 +15,9 @@ import apsw
 
 from raft import format as form
 from raft.core.types import Compacted
-from raft.database import LogOptions, close_quietly, connect, describe
-from raft.interface import Entry, Index, Term
+from raft.database import LogOptions, close_quietly, connect, described
+from raft.interface import Entry, Index, LogError, Term
+from raft.stored_entries import StoredEntries
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,36 +41,44 @@ def read_after(
     Returns at most `bytes_max`, but at least one entry; None if the log does not reach `index` yet.
     Raises `Compacted` when the entry at `index` was cut, and `LogError`.
     """
-    db: apsw.Connection | None = None
+    options = options or LogOptions()
     try:
-        db = connect(path, options or LogOptions(), apsw.SQLITE_OPEN_READONLY)
-        db.execute("BEGIN").fetchall()  # one snapshot for all reads
-        return _read_after(db, path, index, last, bytes_max)
-    except apsw.Error as error:
-        raise describe(error, path) from error
-    finally:
-        close_quietly(db)
+        return _read_once(path, index, last, bytes_max, options)
+    except LogError:
+        # The raft thread may have reused the space of entries that it cut during the read.
+        return _read_once(path, index, last, bytes_max, options)
 
 
-def _read_after(
-    db: apsw.Connection, path: Path, index: Index, last: Index, bytes_max: int
+def _read_once(
+    path: Path, index: Index, last: Index, bytes_max: int, options: LogOptions
 ) -> LogPart | None:
-    state = form.load_state(db, path)
-    if index < state.cut_index:
-        raise Compacted(f"entry {index} was cut")
-    previous_term, previous_crc = state.cut_term, 0
+    with described(path), ExitStack() as opened:
+        db = connect(path, options, apsw.SQLITE_OPEN_READONLY)
+        opened.callback(close_quietly, db)
+        db.execute("BEGIN").fetchall()  # one snapshot for all reads
+        state = form.load_state(db, path)
+        if index < state.cut_index:
+            raise Compacted(f"entry {index} was cut")
+        stored = opened.enter_context(closing(StoredEntries(db, path, options)))
+        entries = stored.read(max(index, Index(state.cut_index + 1)), last)
+        if index == state.cut_index:
+            return _part(state.cut_term, 0, entries, bytes_max)
+        previous = next(entries, None)
+        if previous is None:
+            return None
+        return _part(previous.term, _crc(previous), entries, bytes_max)
+
+
+def _part(previous_term: Term, previous_crc: int, rest: Iterator[Entry], bytes_max: int) -> LogPart:
     entries: list[Entry] = []
-    crcs: list[int] = []
     size = 0
-    found = index == state.cut_index
-    for row in db.execute(form.SOME_ENTRIES, (index, last)):
-        entry = form.checked_entry(row, path)
-        if entry.index == index:
-            previous_term, previous_crc, found = entry.term, row[2], True
-            continue
+    for entry in rest:
         size += entry.size
         if entries and size > bytes_max:
             break
         entries.append(entry)
-        crcs.append(row[2])
-    return LogPart(previous_term, previous_crc, entries, crcs) if found else None
+    return LogPart(previous_term, previous_crc, entries, [_crc(entry) for entry in entries])
+
+
+def _crc(entry: Entry) -> int:
+    return form.entry_crc(entry.index, entry.term, entry.data, entry.kind)

@@ -1,7 +1,6 @@
 """`RaftLog`, the replicated log of one member, for callers and the transport on the event loop.
 
-Two threads belong to a `RaftLog`. "raft" runs the core and owns the `LogStorage` (`raft.engine`);
-"raft-checkpoint" copies the WAL into the file (`raft.wal_checkpointer`).
+The thread "raft" runs the core and owns the `LogStorage` (`raft.engine`).
 """
 
 from __future__ import annotations
@@ -77,6 +76,7 @@ class RaftLog:
         first, last = storage.first_index, storage.last_index
         self._status = LogStatus(member_id, 0, Term(0), first, last, Index(0), Membership())
         self._alone = False
+        self._upgrades = False
         self._changes: dict[int, asyncio.Future[None]] = {}
         self._reads: dict[int, asyncio.Future[Index]] = {}
         self._read_number = 0
@@ -127,6 +127,8 @@ class RaftLog:
         except LogError:
             self._storage.abandon()
             raise
+        if self._upgrades:
+            self.upgrade_storage()
         await self._engine.start()
 
     async def stop(self) -> None:
@@ -153,6 +155,15 @@ class RaftLog:
         except (ProposalDropped, TimeoutError):
             return
         await asyncio.sleep(self._options.heartbeat_ticks * self._options.tick_seconds)
+
+    def upgrade_storage(self) -> None:
+        """Have the storage use its newest format, which older programs refuse.
+
+        Call it before or after `start`, any number of times.
+        """
+        self._upgrades = True
+        if self._engine_or_none is not None:
+            self._engine.mailbox.put(self._storage.upgrade)
 
     def propose(self, command: bytes) -> None:
         """See `ReplicatedLog.propose`. Raises `TooManyProposals`, `NoLeader`."""

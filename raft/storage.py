@@ -1,17 +1,18 @@
-"""One member's log and hard state, stored in one SQLite file (`raft.db`).
+"""One member's log and hard state, stored in `raft.db` and `raft.db-entries`.
 
 `LogStorage` belongs to one thread at a time: the raft thread once the log runs. The core reads it
-as its `LogView` on that thread. Every method that changes something is one transaction, and returns
-when that survives a power cut. The one exception is a commit index that moved alone (see `write`).
-The caller makes sure that only one process has the file. Errors are `LogError`, one sentence each.
+as its `LogView` on that thread. Every method that changes something is atomic, and returns when
+that survives a power cut. Only a commit index and a cut may follow later (see `write`).
+The caller makes sure that only one process has the files. Errors are `LogError`, one sentence each.
 After an error the object must not be used, because a failed fsync must never be repeated.
 """
 
 from __future__ import annotations
 
+import os
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, Self
@@ -27,18 +28,21 @@ from raft.database import (
     close_quietly,
     connect,
     create,
-    describe,
+    described,
     has_content,
     passive_checkpoint,
+    transaction,
 )
-from raft.entry_sizes import EntrySizes
+from raft.entry_index import EntryIndex
 from raft.format import LogState
 from raft.interface import Entry, Index, LogError, MemberId, Term
 from raft.log_write import LogWrite, merged
+from raft.stored_entries import StoredEntries
 
 __all__ = ["HardState", "LogStorage"]
 
-_FRAME_BYTES: Final = form.PAGE_SIZE + 24
+_TRANSACTION_BYTES: Final = 2 * (form.PAGE_SIZE + 24)
+"""What a transaction writes to the WAL besides entries."""
 
 
 class LogStorage:
@@ -49,47 +53,42 @@ class LogStorage:
         self._options = options
         self._db = db
         self.on_write: Callable[[float], None] = lambda _: None
-        """Gets the seconds of every transaction of `write`, including the fsync."""
+        """Gets the seconds of every `write` that waits for the disk."""
         self.written_bytes = 0
         """Bytes of entries written since the file was opened."""
-        self._state = form.load_state(db, path)
-        self._commit = self._state.commit_index  # may be ahead of the file; see `write`
-        self._sizes = EntrySizes()
+        self._saved = form.load_state(db, path)
+        self._state = self._saved  # its cut may be ahead of the file; see `write`
+        self._commit = self._saved.commit_index  # may be ahead of both
+        self._index = EntryIndex(self._state.cut_index, self._state.cut_term)
         self._wal_bytes = 0
-        self._last_term = self._state.cut_term
-        for entry in self._scan():
-            self._sizes.append(len(entry.data))
-            self._last_term = entry.term
+        self._stored = StoredEntries(db, path, options, os.O_RDWR)
 
     @classmethod
     def open(cls, path: Path, options: LogOptions | None = None) -> Self:
-        """Open or create the log and check all of it. On `LogError` the file is unchanged.
+        """Open or create the log and check all of it. On `LogError` the files are unchanged.
 
         All entries survive a power cut then, also those that an earlier process wrote before it was
         killed in its fsync. So a member may at once tell others that it holds these entries.
         """
         options = options or LogOptions()
-        db: apsw.Connection | None = None
-        try:
+        with ExitStack() as on_error, described(path):
             db = connect(path, options)
+            on_error.callback(close_quietly, db)
             version = check_format(db, path)
             if version == 0:
                 create(db, path)
             db.execute(form.CONNECTION).fetchall()
             with db:  # rolls the upgrade back if the log is damaged
-                if 0 < version < form.FORMAT_VERSION:
+                if 0 < version < form.TABLE_VERSION:
                     db.execute(form.UPGRADE).fetchall()
                 storage = cls(path, options, db)
+                on_error.callback(storage.abandon)
+                storage._scan()
             # A long read may have let the WAL grow; the file shrinks when the WAL starts over.
             db.pragma("journal_size_limit", 2 * options.wal_bytes_max)
             storage._sync_inherited()
-            return storage
-        except apsw.Error as error:
-            close_quietly(db)
-            raise describe(error, path) from error
-        except BaseException:
-            close_quietly(db)
-            raise
+            on_error.pop_all()
+        return storage
 
     @property
     def path(self) -> Path:
@@ -129,17 +128,17 @@ class LogStorage:
     @property
     def last_index(self) -> Index:
         """The index of the newest entry; the last index cut when there is none."""
-        return Index(self._state.cut_index + len(self._sizes))
+        return self._index.last_index
 
     @property
     def last_term(self) -> Term:
         """The term of the newest entry."""
-        return self._last_term
+        return self._index.last_term
 
     @property
     def entries_bytes(self) -> int:
         """Bytes of the commands in all entries that were not cut."""
-        return self._sizes.total
+        return self._index.total
 
     @property
     def wal_bytes(self) -> int:
@@ -171,13 +170,11 @@ class LogStorage:
             cut_index=cut_index,
             cut_term=cut_term,
         )
-        self._save(state)
-        self._last_term = cut_term
+        self._restart(state)
 
     def forget_bootstrap(self) -> None:
         """Undo `bootstrap`. Only for a log that never ran."""
-        self._save(LogState())
-        self._last_term = Term(0)
+        self._restart(LogState())
 
     def begin_anew(self, cluster_id: int, *, generation: int) -> None:
         """Turn this log into that of a new cluster, in one transaction and in a new term.
@@ -195,13 +192,16 @@ class LogStorage:
             vote=MemberId(0),
             commit_index=last,
             cut_index=last,
-            cut_term=self._last_term,
+            cut_term=self.last_term,
         )
-        with self._errors(), self._db:
-            self._db.execute(form.CUT_ALL)
-            self._db.execute(form.SAVE_STATE, state.row())
-        self._sizes.truncate(0)
-        self._record_state(state)
+        self._restart(state)
+
+    def upgrade(self) -> None:
+        """Write further entries to `raft.db-entries`. Older programs refuse the log then."""
+        if self._stored.extents is None:
+            with transaction(self._db, self._path):
+                self._db.execute(form.ADD_EXTENTS).fetchall()
+                self._stored = StoredEntries(self._db, self._path, self._options, os.O_RDWR)
 
     def set_generation(self, generation: int) -> None:
         """Make `generation` the current one of the state machine's file."""
@@ -219,17 +219,18 @@ class LogStorage:
         cut_through: Index | None = None,
         generation: int | None = None,
     ) -> None:
-        """Write what these Readies contain, in one transaction with one fsync.
+        """Write what these Readies contain, all or nothing.
 
         The Readies must be in the order of their numbers. Entries replace everything from the first
         one's index on (paper 5.3). A snapshot empties the log, which restarts behind it, and makes
         `generation` the current one of the state machine's file; `generation` is given only with a
-        snapshot. With `cut_through`, entries up to that index are cut in the same transaction.
+        snapshot. With `cut_through`, entries up to that index are cut.
 
-        A commit index that moved alone (`must_sync` is False) causes no write, so that a batch of
-        ordinary entries stays one statement. It is written with the next term, vote, cut, snapshot
-        or change of members, or by `close`. If a crash loses it, the member learns it again from
-        the leader. A change of members is never written without it (`raft.core.membership`).
+        A commit index that moved (`must_sync` is False) causes no write, so that a batch of
+        ordinary entries stays one frame; nor does a cut, after `upgrade`. They are written with the
+        next term, vote, snapshot, change of members or extent, or by `close`. If a crash loses the
+        commit index, the member learns it again from the leader. A change of members is never
+        written without it (`raft.core.membership`).
 
         Raises `ValueError` when the Readies do not fit the log.
         """
@@ -247,16 +248,17 @@ class LogStorage:
 
     def cut(self, index: Index) -> None:
         """Remove all entries up to `index`, which the state machine must hold durably."""
-        state = self._cut_state(self._current_state, index)
-        with self._errors(), self._db:
-            self._db.execute(form.CUT_PREFIX, (state.cut_index,))
-            self._db.execute(form.SAVE_STATE, state.row())
-        self._record_cut(state.cut_index)
-        self._record_state(state)
+        self._save(self._cut_state(self._current_state, index))
+        self._index.cut(index)
+
+    def save_commit(self) -> None:
+        """Make the commit index durable, which otherwise follows with the next change of state."""
+        if self._commit != self._saved.commit_index:
+            self._save(self._current_state)
 
     def is_long(self, entries_kept: int, bytes_kept: int, slice_max: int) -> bool:
         """Does the log exceed a limit by a whole slice of entries, or by an eighth of the bytes?"""
-        return self._sizes.is_long(entries_kept, bytes_kept, slice_max)
+        return self._index.is_long(entries_kept, bytes_kept, slice_max)
 
     def cuttable(self, durable: Index, entries_kept: int, bytes_kept: int, slice_max: int) -> Index:
         """Return the last index of the next slice to cut; `first_index - 1` when there is none.
@@ -269,24 +271,18 @@ class LogStorage:
         if not self.is_long(entries_kept, bytes_kept, slice_max):
             return cut
         count_max = min(slice_max, durable - cut)
-        return Index(cut + self._sizes.beyond(entries_kept, bytes_kept, count_max))
+        return Index(cut + self._index.beyond(entries_kept, bytes_kept, count_max))
 
     def term_at(self, index: Index) -> Term:
         """Return the term of an entry in the log, or of the last one cut.
 
         Raises `Compacted` for earlier ones.
         """
-        if index == self._state.cut_index:
-            return self._state.cut_term
         if index < self._state.cut_index:
             raise Compacted(f"entry {index} was cut")
-        if index == self.last_index:
-            return self._last_term
-        with self._errors():
-            row = self._db.execute(form.TERM_AT, (index,)).fetchone()
-        if row is None:
+        if index > self.last_index:
             raise LogError(f"{self._path} has no entry {index}: restore it from a backup")
-        return Term(int(row[0]))
+        return self._index.term_at(index)
 
     def entries(self, first: Index, last: Index, bytes_max: int) -> list[Entry]:
         """Return the entries first..last: at most `bytes_max`, but at least one entry.
@@ -297,9 +293,8 @@ class LogStorage:
             raise Compacted(f"entry {first} was cut")
         found: list[Entry] = []
         size = 0
-        with self._errors():
-            for row in self._db.execute(form.SOME_ENTRIES, (first, last)):
-                entry = form.checked_entry(row, self._path)
+        with described(self._path):
+            for entry in self._stored.read(first, last):
                 size += len(entry.data)
                 if found and size > bytes_max:
                     break
@@ -308,17 +303,20 @@ class LogStorage:
 
     def checkpoint(self) -> bool:
         """Copy the WAL into the file; True when all was copied, so that the WAL starts over."""
-        with self._errors():
+        with described(self._path):
             complete = passive_checkpoint(self._db)
         if complete:
             self._wal_bytes = 0
         return complete
 
     def close(self) -> None:
-        """Close the file and leave no WAL behind. Not needed for durability."""
-        if self._commit != self._state.commit_index:
+        """Close the files, and leave no WAL behind. Not needed for durability."""
+        if self._stored.extents is not None and self._stored.extents.is_appending:
+            self._transact(self._current_state, (), self.last_index)  # its end is certain then
+        elif self._current_state != self._saved:
             self._save(self._current_state)
-        with self._errors():
+        self._stored.close()
+        with described(self._path):
             self._db.set_busy_timeout(0)
             with suppress(apsw.BusyError):  # another program reads
                 self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
@@ -326,19 +324,25 @@ class LogStorage:
 
     def abandon(self) -> None:
         """Close after an error, without writing."""
+        self._stored.close()
         close_quietly(self._db)
 
     def _sync_inherited(self) -> None:
-        """Make an earlier process's writes durable: the fsync of any write covers the whole WAL."""
+        """Make an earlier process's writes durable, also those whose fsync failed.
+
+        So the WAL is copied, and starts over. If a read prevents that, the fsync of a write covers
+        the whole WAL.
+        """
+        if self._stored.extents is not None:
+            self._stored.extents.sync_last_frame()
         if has_content(Path(f"{self._path}-wal")):
+            self.checkpoint()
             self._save(self._state)
 
-    def _scan(self) -> Iterator[Entry]:
-        """Yield every entry, with its checksum, index and term checked."""
-        index, term = int(self._state.cut_index), int(self._state.cut_term)
-        for row in self._db.execute(form.ALL_ENTRIES):
-            entry = form.checked_entry(row, self._path)
-            index += 1
+    def _scan(self) -> None:
+        """Read every entry, and check its checksum, index and term."""
+        for entry in self._stored.read(self.first_index):
+            index, term = self.last_index + 1, self.last_term
             if entry.index != index:
                 raise LogError(
                     f"{self._path} has entry {entry.index} where {index} belongs:"
@@ -349,8 +353,9 @@ class LogStorage:
                     f"{self._path} goes back from term {term} to {entry.term} at entry {index}:"
                     " restore it from a backup"
                 )
-            term = entry.term
-            yield entry
+            self._index.append(entry)
+        if self._stored.extents is not None:
+            self._stored.extents.check_end()
 
     @property
     def _current_state(self) -> LogState:
@@ -377,34 +382,29 @@ class LogStorage:
         if (snapshot is None) is not (generation is None):
             raise ValueError("a snapshot and its generation come together")
         commit = self._commit if batch.hard_state is None else batch.hard_state.commit
-        if snapshot is not None:
-            commit = max(commit, snapshot.index)
-        state = self._state_after(batch, cut_through, generation)
+        state = self._state_after(batch, generation)
         saves = state is not self._state or batch.changes_members
-        if not saves and not entries:
-            self._commit = commit
-            return
-        if saves:
-            state = replace(state, commit_index=commit)
-        truncates = snapshot is None and bool(entries) and entries[0].index <= self.last_index
-        began = time.perf_counter()
-        try:
-            if saves or truncates or len(entries) > form.ROWS_PER_INSERT:
-                with self._db:
-                    self._write_steps(batch, state, saves=saves, truncates=truncates)
-            else:
-                self._insert(entries)
-        except apsw.Error as error:
-            raise describe(error, self._path) from error
-        self.written_bytes += sum([len(entry.data) for entry in entries])
-        self.on_write(time.perf_counter() - began)
-        self._record_written(batch, state, saves=saves, truncates=truncates)
-        self._commit = commit
+        if cut_through is not None:
+            state = self._cut_state(state, cut_through, entries)
+        if saves or entries:
+            began = time.perf_counter()
+            if snapshot is not None:
+                commit = max(commit, snapshot.index)
+                self._restart(replace(state, commit_index=commit), entries)
+            elif saves or not self._append(entries, state):
+                self._save(replace(state, commit_index=commit), entries)
+            self.on_write(time.perf_counter() - began)
+        self._state, self._commit = state, commit
+        if entries:
+            self._index.truncate(Index(entries[0].index - 1))
+        for entry in entries:
+            self._index.append(entry)
+            self.written_bytes += len(entry.data)
+        if cut_through is not None:
+            self._index.cut(state.cut_index)
 
-    def _state_after(
-        self, batch: LogWrite, cut_through: Index | None, generation: int | None
-    ) -> LogState:
-        """Return the state row after this batch; the same object if only the commit index moves."""
+    def _state_after(self, batch: LogWrite, generation: int | None) -> LogState:
+        """Return the state with the batch's term, vote and snapshot; else the same object."""
         state = self._state
         hard, snapshot, entries = batch.hard_state, batch.snapshot, batch.entries
         if hard is not None and (hard.term != state.term or hard.vote != state.vote):
@@ -416,58 +416,63 @@ class LogStorage:
             last = self.last_index if snapshot is None else snapshot.index
             if not state.cut_index < entries[0].index <= last + 1:
                 raise ValueError(f"entry {entries[0].index} does not follow {last}")
-        if cut_through is not None:
-            state = self._cut_state(state, cut_through, entries)
         return state
 
-    def _write_steps(
-        self, batch: LogWrite, state: LogState, *, saves: bool, truncates: bool
-    ) -> None:
-        if batch.snapshot is not None:
-            self._db.execute(form.CUT_ALL)
-        elif truncates:
-            self._db.execute(form.CUT_SUFFIX, (batch.entries[0].index,))
-        for start in range(0, len(batch.entries), form.ROWS_PER_INSERT):
-            self._insert(batch.entries[start : start + form.ROWS_PER_INSERT])
-        if state.cut_index != self._state.cut_index:
-            self._db.execute(form.CUT_PREFIX, (state.cut_index,))
-        if saves:
-            self._db.execute(form.SAVE_STATE, state.row())
+    def _append(self, entries: Sequence[Entry], state: LogState) -> bool:
+        """Add entries at the end and leave the state row as it is; False if that will not do."""
+        if entries[0].index <= self.last_index:
+            return False
+        if self._stored.extents is not None:
+            return self._stored.extents.append(entries)
+        if state.cut_index != self._saved.cut_index:
+            return False
+        with transaction(self._db, self._path):
+            self._insert(entries)
+        self._wal_bytes += _TRANSACTION_BYTES
+        return True
 
-    def _record_written(
-        self, batch: LogWrite, state: LogState, *, saves: bool, truncates: bool
-    ) -> None:
-        if batch.snapshot is not None:
-            self._sizes.truncate(0)
-            self._state = replace(self._state, cut_index=batch.snapshot.index)
-            self._last_term = batch.snapshot.term
-        if truncates:
-            self._sizes.truncate(batch.entries[0].index - self.first_index)
-        if batch.entries:
-            self._record_appended(batch.entries)
-        self._record_cut(state.cut_index)
-        if saves:
-            self._record_state(state)
+    def _restart(self, state: LogState, entries: Sequence[Entry] = ()) -> None:
+        """Replace the whole log by `entries`, behind the cut of `state`."""
+        self._transact(state, entries, Index(0))
+        self._index = EntryIndex(state.cut_index, state.cut_term)
+
+    def _save(self, state: LogState, entries: Sequence[Entry] = ()) -> None:
+        """Write the state row, and entries that replace all from the first one's index on."""
+        if entries:
+            self._transact(state, entries, Index(entries[0].index - 1))
+        else:  # a new term seals the open extent: a row never names entries of a later term
+            self._transact(state, (), None if state.term == self._saved.term else self.last_index)
+
+    def _transact(self, state: LogState, entries: Sequence[Entry], last_kept: Index | None) -> None:
+        """In one transaction: remove entries behind `last_kept`, add these, save the state."""
+        db, extents = self._db, self._stored.extents
+        added = extents.write_extent(entries) if extents is not None and entries else None
+        with transaction(db, self._path):
+            if last_kept is not None:
+                db.execute(form.CUT_SUFFIX, (last_kept,))
+            if extents is None:
+                self._insert(entries)
+            else:
+                if last_kept is not None:
+                    extents.seal(last_kept)
+                extents.save(state.cut_index, added)
+            if state.cut_index != self._saved.cut_index:
+                db.execute(form.CUT_PREFIX, (state.cut_index,))
+                self._wal_bytes += 32 * db.changes()
+            db.execute(form.SAVE_STATE, state.row())
+        self._wal_bytes += _TRANSACTION_BYTES
+        self._saved = self._state = state
+        self._commit = state.commit_index
 
     def _insert(self, entries: Sequence[Entry]) -> None:
-        values: list[int | bytes] = []
-        for entry in entries:
-            crc = form.entry_crc(entry.index, entry.term, entry.data, entry.kind)
-            values += (entry.index, entry.term, crc, entry.data, int(entry.kind))
-        self._db.execute(form.insert_sql(len(entries)), values)
-
-    def save_commit(self) -> None:
-        """Make the commit index durable, which otherwise follows with the next change of state.
-
-        Raises `LogError`.
-        """
-        if self._commit != self._state.commit_index:
-            self._save(self._current_state)
-
-    def _save(self, state: LogState) -> None:
-        with self._errors():
-            self._db.execute(form.SAVE_STATE, state.row())
-        self._record_state(state)
+        for start in range(0, len(entries), form.ROWS_PER_INSERT):
+            part = entries[start : start + form.ROWS_PER_INSERT]
+            values: list[int | bytes] = []
+            for entry in part:
+                crc = form.entry_crc(entry.index, entry.term, entry.data, entry.kind)
+                values += (entry.index, entry.term, crc, entry.data, int(entry.kind))
+                self._wal_bytes += len(entry.data) * 5 // 4 + 32
+            self._db.execute(form.insert_sql(len(part)), values)
 
     def _cut_state(self, state: LogState, index: Index, entries: Sequence[Entry] = ()) -> LogState:
         """Return `state` with a cut at `index`, which may be one of the `entries` to be written."""
@@ -481,31 +486,3 @@ class LogStorage:
         else:
             term = self.term_at(index)
         return replace(state, cut_index=index, cut_term=term)
-
-    def _record_cut(self, index: Index) -> None:
-        cut = index - self._state.cut_index
-        if not cut:
-            return
-        self._sizes.cut(cut)
-        self._wal_bytes += 32 * cut
-        self._state = replace(self._state, cut_index=index)
-
-    def _record_state(self, state: LogState) -> None:
-        self._state = state
-        self._commit = state.commit_index
-        self._wal_bytes += _FRAME_BYTES
-
-    def _record_appended(self, entries: Sequence[Entry]) -> None:
-        for entry in entries:
-            size = len(entry.data)
-            self._sizes.append(size)
-            self._wal_bytes += size + size // 4 + 32
-        self._wal_bytes += 2 * _FRAME_BYTES
-        self._last_term = entries[-1].term
-
-    @contextmanager
-    def _errors(self) -> Iterator[None]:
-        try:
-            yield
-        except apsw.Error as error:
-            raise describe(error, self._path) from error

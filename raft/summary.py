@@ -1,13 +1,13 @@
 """Reads the state row and the ends of a log on disk, so that a start can decide whether to use it.
 
-Nothing is checked entry by entry and nothing is changed; `LogStorage.open` does both. The calling
+Not all entries are checked and nothing is changed; `LogStorage.open` does both. The calling
 thread owns the connection.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,10 +20,11 @@ from raft.database import (
     close_quietly,
     connect_read_only,
     connect_without_wal,
-    describe,
+    described,
     has_content,
 )
 from raft.interface import Index, LogError, Term
+from raft.stored_entries import StoredEntries
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,13 +47,15 @@ class LogSummary:
 
 def summarize(path: Path, options: LogOptions | None = None) -> LogSummary | None:
     """Read an existing log; None if a crash interrupted its creation. Raises `LogError`."""
+    options = options or LogOptions()
     with _opened_read_only(path, options) as db:
         if check_format(db, path) == 0:
             return None
         with db:  # one snapshot for both reads
             state = form.load_state(db, path)
-            newest = _number_or_none(db, form.LAST_INDEX)
-        _refuse_other_wal(path, state, options or LogOptions())
+            _refuse_other_wal(path, state, options)
+            with closing(StoredEntries(db, path, options)) as stored:
+                newest = stored.last_index()
         return LogSummary(
             state.cluster_id,
             state.member_id,
@@ -66,12 +69,13 @@ def summarize(path: Path, options: LogOptions | None = None) -> LogSummary | Non
 
 def term_in(path: Path, index: int, options: LogOptions | None = None) -> Term | None:
     """Return the term of an entry, or of the one the log was cut behind; None for others."""
+    options = options or LogOptions()
     with _opened_read_only(path, options) as db:
         state = form.load_state(db, path)
-        if index == state.cut_index:
-            return state.cut_term
-        term = _number_or_none(db, form.TERM_AT, index)
-        return None if term is None else Term(term)
+        if index <= state.cut_index:
+            return state.cut_term if index == state.cut_index else None
+        with closing(StoredEntries(db, path, options)) as stored:
+            return stored.term_at(Index(index))
 
 
 def _refuse_other_wal(path: Path, state: form.LogState, options: LogOptions) -> None:
@@ -101,17 +105,10 @@ def _refuse_other_wal(path: Path, state: form.LogState, options: LogOptions) -> 
 
 
 @contextmanager
-def _opened_read_only(path: Path, options: LogOptions | None) -> Iterator[apsw.Connection]:
-    db: apsw.Connection | None = None
-    try:
-        db = connect_read_only(path, options or LogOptions())
-        yield db
-    except apsw.Error as error:
-        raise describe(error, path) from error
-    finally:
-        close_quietly(db)
-
-
-def _number_or_none(db: apsw.Connection, statement: str, *parameters: int) -> int | None:
-    row = db.execute(statement, parameters).fetchone()
-    return None if row is None or row[0] is None else int(str(row[0]))
+def _opened_read_only(path: Path, options: LogOptions) -> Iterator[apsw.Connection]:
+    with described(path):
+        db = connect_read_only(path, options)
+        try:
+            yield db
+        finally:
+            close_quietly(db)

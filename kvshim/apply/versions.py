@@ -31,6 +31,9 @@ CORRUPT_VERSION: Final = 6
 USER_ORDER_VERSION: Final = 6
 """From this version on the users of a deleted role are written in the order of their names."""
 
+ENTRIES_FILE_VERSION: Final = 7
+"""From this version on members write their entries to raft.db-entries: none can go back."""
+
 LEAST_VERSIONS: Final[Mapping[str, int]] = {
     "put": 1,
     "delete_range": 1,

@@ -1,10 +1,11 @@
 """The data directory: created, locked against a second process, and the names of its files.
 
-    <data-dir>/lock         held for as long as the process lives
-    <data-dir>/raft.db      the log (owned by `raft.storage`)
-    <data-dir>/kv-<n>.db    the state machine, generation n
-    <data-dir>/member.json  what the member records of itself (`backend.member_file`)
-    <data-dir>/reserve      disk space for a start on a full disk (`backend.disk_reserve`)
+    <data-dir>/lock             held for as long as the process lives
+    <data-dir>/raft.db          the log's state (owned by `raft.storage`)
+    <data-dir>/raft.db-entries  the log's entries (likewise)
+    <data-dir>/kv-<n>.db        the state machine, generation n
+    <data-dir>/member.json      what the member records of itself (`backend.member_file`)
+    <data-dir>/reserve          disk space for a start on a full disk (`backend.disk_reserve`)
 
 This module neither reads nor writes a database. The thread that starts the node uses it once.
 """
@@ -21,8 +22,9 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.backend import disk_reserve
-from kvshim.backend.files import remove_database
+from kvshim.backend.files import remove_database, side_files
 from kvshim.errors import StartupError
+from raft.entry_file import entries_path
 
 LOCK_NAME: Final = "lock"
 RAFT_NAME: Final = "raft.db"
@@ -68,6 +70,10 @@ class DataDir:
     def raft_path(self) -> Path:
         """The replicated log's database."""
         return self.path / RAFT_NAME
+
+    def log_files(self) -> list[Path]:
+        """All files that the replicated log may have."""
+        return [self.raft_path, entries_path(self.raft_path), *side_files(self.raft_path)]
 
     @property
     def kv_path(self) -> Path:

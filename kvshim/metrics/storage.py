@@ -30,12 +30,12 @@ class DiskMetrics:
         lazy = Callbacks(registry)
         self.wal_fsync_seconds = TallyHistogram(
             "etcd_disk_wal_fsync_duration_seconds",
-            "Time to make a batch of log entries durable in raft.db.",
+            "Time to make a batch of log entries durable.",
             buckets=DISK_SECONDS,
             registry=registry,
         )
         self.wal_written_bytes = lazy.gauge(
-            "etcd_disk_wal_write_bytes_total", "Bytes of entries written to raft.db."
+            "etcd_disk_wal_write_bytes_total", "Bytes of entries written to the log."
         )
         self.backup_seconds = TallyHistogram(
             "etcd_disk_backend_snapshot_duration_seconds",

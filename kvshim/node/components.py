@@ -173,6 +173,7 @@ async def build(
     own_log = begun.open_log(_hooks(leadership, reports, on_fatal))
     readers = ThreadPoolExecutor(READER_THREADS, thread_name_prefix="reader")
     context = _context(begun, own_log.handle, leadership, reports, readers)
+    own_log.follow_version(context.version)
     disk = DiskSpace(data_dir.path, logger)
     delivery = _dispatcher(context, readers, disk, reports, on_fatal)
     machine = _machine(context, begun.storage, delivery)

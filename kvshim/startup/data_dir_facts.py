@@ -27,6 +27,7 @@ from kvshim.pki.files import Pki
 from kvshim.startup.import_staging import DRAFTS
 from kvshim.startup.recovery_plan import RecoveryPlan
 from raft.database import LogOptions, has_content
+from raft.entry_file import entries_path
 from raft.interface import LogError
 from raft.summary import LogSummary, summarize, term_in
 
@@ -74,8 +75,8 @@ class DataDirFacts:
     log_exists: bool = False
     log: LogSummary | None = None
     """None also for a raft.db whose creation was cut short."""
-    log_wal_alone: bool = False
-    """Does a WAL of raft.db exist without raft.db?"""
+    log_remains: bool = False
+    """Do the WAL or the entries of raft.db exist without raft.db?"""
     lost_wal: Path | None = None
     """A missing WAL, which existed when the last run ended without a clean stop."""
     log_term: int | None = None
@@ -108,7 +109,8 @@ def gather(
         path,
         note=read_member(path) or MemberNote(),
         log_exists=raft_path.exists(),
-        log_wal_alone=not raft_path.exists() and has_content(wal_of(raft_path)),
+        log_remains=not raft_path.exists()
+        and any(map(has_content, (wal_of(raft_path), entries_path(raft_path)))),
         import_unfinished=any(path.glob(DRAFTS)),
         plan=RecoveryPlan.load(path),
         join_unfinished=certificate is None and joining,

@@ -24,6 +24,7 @@ from kvshim.errors import KvshimError, StartupError
 from kvshim.mvcc.store import Store
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
+from raft.entry_file import entries_path
 from raft.interface import LogError
 from raft.storage import LogStorage
 from raft.summary import LogSummary, summarize, term_in
@@ -71,7 +72,7 @@ def time_kept(data_dir: DataDir) -> Iterator[float]:
     compares members by this time.
     """
     path = data_dir.raft_path
-    files = (path, wal_of(path))
+    files = (path, wal_of(path), entries_path(path))
     written_ns = max(file.stat().st_mtime_ns for file in files if file.exists())
     try:
         yield written_ns / 1e9
@@ -135,6 +136,14 @@ def opened_log(data_dir: DataDir) -> Iterator[LogStorage]:
     try:
         log = LogStorage.open(data_dir.raft_path)
     except LogError as error:
+        note = read_member(data_dir.path)
+        if note is not None and note.lost_wal == wal_of(data_dir.raft_path).name:
+            # Without its WAL raft.db names entries whose space the log has used again.
+            store_path = data_dir.generation_path(note.generation)
+            raise RecoverError(
+                f"{data_dir.raft_path} has lost its newest entries with its WAL."
+                f" {_import_instead(store_path)}"
+            ) from error
         raise RecoverError(str(error)) from error
     try:
         yield log
@@ -194,11 +203,17 @@ def check_fit(log: LogStorage, store: Store) -> None:
     if store.applied_index > log.last_index:
         raise StartupError(
             f"{log.path} has lost its newest entries: the store holds entry {store.applied_index},"
-            f" the log ends at {log.last_index}. The store has what was written: make a new data"
-            f" directory of it by kvshim import {store.backend.path} --data-dir NEW"
+            f" the log ends at {log.last_index}. {_import_instead(store.backend.path)}"
         )
     if store.applied_index < log.first_index - 1:
         raise StartupError(
             f"log and store do not fit together: the store holds entry {store.applied_index}, the"
             f" log {log.first_index} to {log.last_index}: restore both from a backup"
         )
+
+
+def _import_instead(store_path: Path) -> str:
+    return (
+        "The store has what was written: make a new data directory of it by kvshim import"
+        f" {store_path} --data-dir NEW"
+    )

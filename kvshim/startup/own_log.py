@@ -17,6 +17,7 @@ from kvshim.backend.backend import Backend
 from kvshim.backend.datadir import DataDir
 from kvshim.config import Config
 from kvshim.integrity.corruption_handler import CorruptionHandler
+from kvshim.membership.cluster_version import ClusterVersion
 from kvshim.membership.context import MemberContext
 from kvshim.membership.log_handle import LogHandle, LogLink
 from kvshim.membership.members import MemberBook
@@ -74,6 +75,8 @@ class OwnLog:
     transport: TransportOptions | None = None
     """The transport's options; None if flags or the cluster's own CA give them."""
     outage: Outage = field(default_factory=Outage)
+    follow_version: Callable[[ClusterVersion], None] = lambda _: None
+    """Lets the log change its format with the cluster's version."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,10 +9,12 @@ from functools import partial
 from pathlib import Path
 
 from kvshim.apply.machine import ApplyMachine
+from kvshim.apply.versions import ENTRIES_FILE_VERSION
 from kvshim.backend.datadir import DataDir
 from kvshim.config import Config
 from kvshim.integrity.replacement import StoreReplacement
 from kvshim.logs import Logger
+from kvshim.membership.cluster_version import ClusterVersion
 from kvshim.membership.context import MemberContext
 from kvshim.membership.members import MemberBook
 from kvshim.membership.peers import Peers
@@ -59,6 +61,7 @@ async def bootstrap_member(config: Config, data_dir: DataDir, logger: Logger) ->
             late_heartbeats=lambda: node.late_heartbeats,
             debug_status=partial(_debug_status, node, storage.store),
             open_peers=Peers,
+            follow_version=partial(_follow_version, node),
         )
 
     def open_book(proposer: Proposer) -> MemberBook:
@@ -119,6 +122,15 @@ class RaftLink:
         """Install a complete, verified snapshot."""
         assert self._snapshots is not None
         await self._snapshots.accept(message, path)
+
+
+def _follow_version(node: RaftLog, version: ClusterVersion) -> None:
+    def upgrade() -> None:
+        if version.current >= ENTRIES_FILE_VERSION:
+            node.upgrade_storage()
+
+    version.on_change(upgrade)
+    upgrade()
 
 
 def _replacement(

@@ -131,8 +131,7 @@ def back_up(data_dir: DataDir, plan: RecoveryPlan, tell: Tell) -> None:
         store_path = data_dir.generation_path(log.generation)
     with opened_store(store_path) as store:
         revision = store.revision
-    databases = (data_dir.raft_path, store_path)
-    names = [file for path in databases for file in (path, *side_files(path))]
+    names = [*data_dir.log_files(), store_path, *side_files(store_path)]
     try:
         target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         if (
@@ -314,7 +313,7 @@ def _begin_anew(store: Store, plan: RecoveryPlan) -> None:
 def _check_room(data_dir: DataDir, generation: int, backups: Path) -> None:
     """Raise `StorageError` if a disk lacks room for the copies."""
     store = data_dir.generation_path(generation)
-    log_bytes, store_bytes = map(_size, (data_dir.raft_path, store))
+    log_bytes, store_bytes = _size(data_dir.log_files()), _size([store, *side_files(store)])
     # The log's tail goes into the copy of the store, and into its WAL before that.
     wanted = {data_dir.path: store_bytes + 2 * log_bytes}
     folder = existing(backups)
@@ -325,8 +324,8 @@ def _check_room(data_dir: DataDir, generation: int, backups: Path) -> None:
         require_room(path, wanted_bytes, instead=", or say --backup-dir")
 
 
-def _size(path: Path) -> int:
-    return sum(file.stat().st_size for file in (path, *side_files(path)) if file.exists())
+def _size(files: Sequence[Path]) -> int:
+    return sum(file.stat().st_size for file in files if file.exists())
 
 
 def _backup_name(backups: Path) -> Path:

@@ -128,7 +128,7 @@ def _check_without_log(facts: DataDirFacts) -> DataDirContents:
     if facts.certificate is not None and (facts.joined is None or facts.holds_ca_key):
         # A joined member gets the CA's key once it votes; a founder makes it after the log.
         _refuse_lost_data(facts, facts.certificate)
-    if facts.log_wal_alone:
+    if facts.log_remains:
         _refuse_lost_data(facts, None)
     if facts.join_unfinished:
         raise StartupError(

@@ -43,7 +43,7 @@ READER_THREADS = 4
 
 @dataclass(slots=True)
 class Storage:
-    """Both SQLite files of a member, and its notes in `member.json`."""
+    """Log and store of a member, and its notes in `member.json`."""
 
     log: LogStorage
     store: Store

@@ -222,9 +222,9 @@ def test_start_is_refused_with_a_damaged_or_foreign_database(
 @pytest.mark.parametrize(
     "sql",
     [
-        pytest.param("UPDATE entries SET data = x'00' WHERE idx = 100", id="changed entry"),
-        pytest.param("DELETE FROM entries WHERE idx = 100", id="missing entry"),
-        pytest.param("DELETE FROM entries WHERE idx > 150", id="log older than store"),
+        pytest.param("UPDATE extents SET last_index = 150", id="changed extent"),
+        pytest.param("DELETE FROM entries", id="missing entries"),
+        pytest.param("DELETE FROM extents", id="log older than store"),
         pytest.param("UPDATE state SET term = 1000", id="changed state"),
     ],
 )
@@ -232,6 +232,23 @@ def test_start_is_refused_with_an_inconsistent_log(store: Datastore, sql: str) -
     statement(sql)(store.directory / "data" / "raft.db")
 
     assert "raft.db" in refused_untouched(store).sentence
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda data: data.replace(b"key-", b"kex-", 1), id="changed entry"),
+        pytest.param(lambda data: data[: len(data) // 2], id="half of the file"),
+        pytest.param(lambda _: b"", id="empty file"),
+    ],
+)
+def test_start_is_refused_with_damaged_entries(
+    store: Datastore, change: Callable[[bytes], bytes]
+) -> None:
+    file = store.directory / "data" / "raft.db-entries"
+    file.write_bytes(change(file.read_bytes()))
+
+    assert "raft.db-entries is damaged at entry" in refused_untouched(store).sentence
 
 
 def test_start_is_refused_without_the_store_of_a_truncated_log(store: Datastore) -> None:

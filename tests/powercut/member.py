@@ -22,7 +22,6 @@ from kvshim.types import NO_LEASE, EventKind, KeyRange, Revision
 from raft.core import CoreOptions, ReadState, SnapshotOrder
 from raft.core.messages import Message
 from raft.core.ready import Ready
-from raft.database import LogOptions, WalCopier
 from raft.interface import Entry, Index, MemberId, Membership, SnapshotMeta
 from raft.member import Member as LogMember
 from raft.member import RetentionOptions
@@ -142,7 +141,6 @@ class Member:
         self.machine_type = machine_type
         self.phase = "start"
         self.log: LogStorage | None = None
-        self.copier: WalCopier | None = None
         self.backend: Backend | None = None
 
     def run(self) -> None:
@@ -160,7 +158,7 @@ class Member:
 
     def start(self) -> None:
         """Inspect, open and replay the data, as a node does."""
-        options = LogOptions(vfs=self.disk.name)
+        options = self.disk.log_options()
         path, store_path = self.directory / "raft.db", self.directory / "kv-1.db"
         store_options = BackendOptions(
             page_size=4096,
@@ -183,7 +181,6 @@ class Member:
         )
         if self.log.member_id == 0:
             self.log.set_identity(5, MEMBER_ID)
-        self.copier = WalCopier(path, options)
         last = self.log.last_index
         assert last >= self.promise.acknowledged, (
             f"acknowledged {self.promise.acknowledged}, the log ends at {last}"
@@ -201,6 +198,7 @@ class Member:
             (8, "checkpoint raft.db", self.checkpoint_log),
             (12, "checkpoint kv.db", self.checkpoint_store),
             (20, "compaction", self.store.run_upkeep),
+            (3, "upgrade raft.db", self.upgrade_log),
             (2, "verify", self.verify),
             (1, "restart", self.restart),
         ]
@@ -237,11 +235,12 @@ class Member:
         self.member.work()
 
     def checkpoint_log(self) -> None:
-        """Checkpoint as a node does: most of the WAL concurrently, the rest between two appends."""
-        assert self.copier is not None
         assert self.log is not None
-        self.copier.copy()
         assert self.log.checkpoint()
+
+    def upgrade_log(self) -> None:
+        assert self.log is not None
+        self.log.upgrade()
 
     def checkpoint_store(self) -> None:
         assert self.backend is not None
@@ -251,11 +250,9 @@ class Member:
         """Stop cleanly and start again."""
         assert self.log is not None
         assert self.backend is not None
-        assert self.copier is not None
-        self.copier.close()
         self.log.close()
         self.backend.close()
-        self.log = self.backend = self.copier = None
+        self.log = self.backend = None
         self.start()
         self.verify()
 
@@ -287,8 +284,6 @@ class Member:
     def abandon(self) -> None:
         """Close everything without writing, as if the process were gone."""
         self.disk.is_off = True
-        if self.copier is not None:
-            self.copier.close()
         if self.log is not None:
             self.log.abandon()
         if self.backend is not None:

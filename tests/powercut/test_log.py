@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from raft.core.types import HardState
-from raft.database import LogOptions
 from raft.interface import (
     Entry,
     EntryKind,
@@ -22,7 +22,7 @@ from raft.interface import (
     Term,
 )
 from raft.storage import LogStorage
-from tests.powercut.vfs import Disk, Fate
+from tests.powercut.vfs import Disk, DiskEntryFile, Fate
 from tests.raft.test_storage import entries, ready
 
 BEFORE = entries(1, 10)
@@ -40,7 +40,20 @@ def machine(directory: Path, seed: int, fate: Fate | None = None) -> Iterator[Di
 
 
 def opened(directory: Path, disk: Disk) -> LogStorage:
-    return LogStorage.open(directory / "raft.db", LogOptions(vfs=disk.name))
+    return LogStorage.open(directory / "raft.db", disk.log_options())
+
+
+def begun(directory: Path, disk: Disk, in_table: int) -> LogStorage:
+    """A log with `BEFORE`, of which so many entries are in the table, and the rest in an extent."""
+    storage = opened(directory, disk)
+    storage.append(BEFORE[:in_table])
+    if in_table < len(BEFORE):
+        storage.upgrade()
+        storage.append(BEFORE[in_table:])
+    return storage
+
+
+each_format = pytest.mark.parametrize("in_table", [10, 9, 0], ids=["table", "both", "extents"])
 
 
 def state(storage: LogStorage) -> tuple[list[Entry], HardState, int]:
@@ -62,18 +75,18 @@ def install_a_snapshot(storage: LogStorage) -> None:
     storage.write([ready(1, entries(51, 52, term=3), hard, snapshot)], generation=2)
 
 
+@each_format
 @pytest.mark.parametrize("fate", list(Fate), ids=lambda fate: fate.name.lower())
 @pytest.mark.parametrize("write", [replace_the_tail, install_a_snapshot])
 def test_log_write_is_atomic_at_a_power_cut(
-    tmp_path: Path, write: Callable[[LogStorage], None], fate: Fate
+    tmp_path: Path, write: Callable[[LogStorage], None], fate: Fate, in_table: int
 ) -> None:
     step, seen = 0, set()
     while "done" not in seen:
         step += 1
         root = tmp_path / str(step)
         with machine(root, step, fate) as disk:
-            storage = opened(root, disk)
-            storage.append(BEFORE)
+            storage = begun(root, disk, in_table)
             before = state(storage)
             disk.cut_at = disk.operations + step
             try:
@@ -97,10 +110,12 @@ def test_log_write_is_atomic_at_a_power_cut(
     assert step > 5
 
 
-def test_log_syncs_what_a_killed_process_wrote_before_it_is_used(tmp_path: Path) -> None:
+@each_format
+def test_log_syncs_what_a_killed_process_wrote_before_it_is_used(
+    tmp_path: Path, in_table: int
+) -> None:
     with machine(tmp_path / "a", 1, Fate.NONE_SURVIVE) as disk:
-        storage = opened(tmp_path / "a", disk)
-        storage.append(BEFORE)
+        storage = begun(tmp_path / "a", disk, in_table)
         disk.kill_at = disk.operations + 100
         step = 0
         while storage.last_index == 10:
@@ -120,15 +135,72 @@ def test_log_syncs_what_a_killed_process_wrote_before_it_is_used(tmp_path: Path)
         storage.abandon()
 
 
-def test_log_on_a_full_disk_is_one_sentence_and_loses_nothing(tmp_path: Path) -> None:
+@each_format
+def test_log_on_a_full_disk_is_one_sentence_and_loses_nothing(
+    tmp_path: Path, in_table: int
+) -> None:
     with machine(tmp_path / "a", 1) as disk:
-        storage = opened(tmp_path / "a", disk)
-        storage.append(BEFORE)
+        storage = begun(tmp_path / "a", disk, in_table)
         disk.room = 3_000
 
-        with pytest.raises(LogError, match=r"cannot write .*raft.db: the disk is full"):
+        with pytest.raises(LogError, match=r"cannot write .*raft.db(-entries)?: the disk is full"):
             storage.append(entries(11, 40, size=1000))
         storage.abandon()
 
         disk.room = None
         assert state(opened(tmp_path / "a", disk))[0] == BEFORE
+
+
+@pytest.mark.parametrize("fate", list(Fate), ids=lambda fate: fate.name.lower())
+def test_upgrade_and_appends_lose_nothing_at_a_power_cut(tmp_path: Path, fate: Fate) -> None:
+    """The appends fill several extents, and use the space of cut ones again."""
+    written = [*BEFORE, *entries(11, 30, size=4000)]
+    step, acknowledged = 0, 0
+    while acknowledged < len(written):
+        step += 1
+        root = tmp_path / str(step)
+        with machine(root, step, fate) as disk:
+            storage = begun(root, disk, len(BEFORE))
+            disk.cut_at = disk.operations + step
+            try:
+                storage.upgrade()
+                for entry in written[len(BEFORE) :]:
+                    storage.append([entry], cut_through=Index(entry.index - 5))
+            except Exception:
+                assert disk.is_off
+            acknowledged = storage.last_index
+            disk.is_off = True
+            storage.abandon()
+            disk.surviving(root / "after")
+        with machine(root / "after", step) as disk:
+            storage = opened(root / "after", disk)
+            assert storage.last_index in (acknowledged, acknowledged + 1)
+            assert state(storage)[0] == written[storage.first_index - 1 : storage.last_index]
+            storage.abandon()
+    assert (root / "raft.db-entries").stat().st_size < 20 * 4000
+
+
+def test_frame_whose_fsync_failed_is_written_again_at_the_next_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Linux takes the pages for clean then: they can be read, and no fsync writes them."""
+
+    def fail(file: DiskEntryFile) -> None:
+        file.disk.record(str(file.path)).pending.clear()
+        raise OSError(errno.EIO, "Input/output error")
+
+    with machine(tmp_path / "a", 1, Fate.NONE_SURVIVE) as disk:
+        storage = begun(tmp_path / "a", disk, 0)
+        with monkeypatch.context() as patch:
+            patch.setattr(DiskEntryFile, "sync", fail)
+            with pytest.raises(LogError, match=r"cannot write .*-entries: Input/output error"):
+                storage.append(entries(11, 11))
+        storage.abandon()
+
+        storage = opened(tmp_path / "a", disk)
+        assert storage.last_index == 11
+        disk.is_off = True
+        storage.abandon()
+        disk.surviving(tmp_path / "b")
+    with machine(tmp_path / "b", 1) as disk:
+        assert state(opened(tmp_path / "b", disk))[0] == entries(1, 11)

@@ -1,7 +1,7 @@
 """Two hundred power cuts at random moments lose no acknowledged write.
 
 The node's storage (log, backend, store) runs on a simulated disk. `vfs` describes what the disk
-loses, `member` what runs. The last three tests remove one safeguard each and must find a loss, to
+loses, `member` what runs. The last four tests remove one safeguard each and must find a loss, to
 prove that the harness would notice one. `KVSHIM_POWERCUT_SEED` changes all seeds.
 """
 
@@ -10,12 +10,13 @@ from __future__ import annotations
 import os
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from kvshim.errors import StartupError
 from tests.powercut.member import CarelessMachine, Life, Machine
-from tests.powercut.vfs import synchronous_replaced
+from tests.powercut.vfs import DiskEntryFile, synchronous_replaced
 
 CUTS = 200
 CUTS_A_LIFE = 4
@@ -51,6 +52,8 @@ def test_power_cuts_lose_no_acknowledged_write(tmp_path: Path) -> None:
         "write raft.db-wal",
         "sync raft.db-wal",
         "write raft.db",
+        "write raft.db-entries",
+        "sync raft.db-entries",
         "write kv-1.db-wal",
         "write kv-1.db",
     }
@@ -62,6 +65,9 @@ def test_power_cuts_lose_no_acknowledged_write(tmp_path: Path) -> None:
         pytest.param(synchronous_replaced("kv-1.db", SYNCHRONOUS_OFF), Machine, id="kv.db OFF"),
         pytest.param(
             synchronous_replaced("raft.db", SYNCHRONOUS_NORMAL), Machine, id="raft.db NORMAL"
+        ),
+        pytest.param(
+            patch.object(DiskEntryFile, "sync", lambda _: None), Machine, id="no fdatasync"
         ),
         pytest.param(nullcontext(), CarelessMachine, id="log cut at the applied index"),
     ],

@@ -23,7 +23,9 @@ Single-threaded. No fsync reaches the real disk.
 
 from __future__ import annotations
 
+import errno
 import itertools
+import os
 import random
 import shutil
 from collections.abc import Iterator
@@ -35,7 +37,14 @@ from typing import Any
 
 import apsw
 
+from raft.database import LogOptions
+
 JOURNALS = apsw.SQLITE_OPEN_MAIN_JOURNAL | apsw.SQLITE_OPEN_WAL
+
+KEPT_SUFFIXES = (".db", ".db-wal", ".db-entries", ".json")
+
+EXTENT_BYTES = 20_000
+"""So little that short tests fill extents, and use their space again."""
 
 _NUMBERS = itertools.count()
 
@@ -129,6 +138,14 @@ class Disk(apsw.VFS):
         self.unsynced_replacements: dict[str, FileRecord | None] = {}
         """Name -> the file that had it, which may come back."""
 
+    def log_options(self) -> LogOptions:
+        """The options of a log on this disk."""
+        return LogOptions(
+            extent_bytes=EXTENT_BYTES,
+            vfs=self.name,
+            open_entries=lambda path, flags: DiskEntryFile(self, path, flags),
+        )
+
     def record(self, path: str) -> FileRecord:
         """The record of a file. A file that exists before its first use is durable."""
         if path not in self.records:
@@ -171,7 +188,7 @@ class Disk(apsw.VFS):
         directory.mkdir()
         for home in {Path(path).parent for path in self.records}:
             for file in home.iterdir():  # files that were not opened since the last power cut
-                if str(file) not in self.records and file.suffix in (".db", ".db-wal", ".json"):
+                if str(file) not in self.records and file.suffix in KEPT_SUFFIXES:
                     shutil.copyfile(file, directory / file.name)
         records = {**self.unsynced_deletions, **self.records}
         for path, replaced in self.unsynced_replacements.items():
@@ -302,6 +319,48 @@ class DiskFile(apsw.VFSFile):
 
     def excepthook(self, *_: Any) -> None:
         """The same as `Disk.excepthook`."""
+
+
+class DiskEntryFile:
+    """`raft.entry_file.EntryFile` on a `Disk`."""
+
+    def __init__(self, disk: Disk, path: Path, flags: int) -> None:
+        self.disk = disk
+        self.path = path
+        if flags & os.O_CREAT:
+            disk.record(str(path))
+            path.touch()
+            if disk.count_operation("sync the directory"):
+                raise PowerCut("fsync")
+            disk.synced_directory()
+        path.stat()
+
+    def read(self, offset: int, size: int) -> bytes:
+        with self.path.open("rb") as file:
+            file.seek(offset)
+            return file.read(size)
+
+    def write(self, offset: int, data: bytes) -> None:
+        cut = self.disk.count_operation(f"write {self.path.name}")
+        try:
+            self.disk.take_room(len(data))
+        except apsw.FullError:
+            raise OSError(errno.ENOSPC, "no room") from None
+        self.disk.record(str(self.path)).pending.append(Write(offset, data))
+        if cut:
+            raise PowerCut("write")
+        with self.path.open("r+b") as file:
+            file.seek(offset)
+            file.write(data)
+        self.sync()
+
+    def sync(self) -> None:
+        if self.disk.count_operation(f"sync {self.path.name}"):
+            raise PowerCut("fsync")
+        self.disk.record(str(self.path)).sync()
+
+    def close(self) -> None:
+        """Nothing stays open."""
 
 
 @contextmanager

@@ -3,6 +3,8 @@
 import pytest
 
 from raft.core.types import Compacted
+from raft.database import LogOptions
+from raft.entry_file import EntryFile
 from raft.format import entry_crc
 from raft.interface import Entry, Index, Term
 from raft.log_reader import read_after
@@ -13,10 +15,13 @@ def entry(index, data=b"x", term=1):
     return Entry(Index(index), Term(term), data)
 
 
-@pytest.fixture
-def log(tmp_path):
-    storage = LogStorage.open(tmp_path / "raft.db")
-    storage.append([entry(index, b"%d" % index) for index in range(1, 11)])
+@pytest.fixture(params=[10, 5, 0], ids=["table", "both", "extents"])
+def log(tmp_path, request):
+    storage = LogStorage.open(tmp_path / "raft.db", LogOptions(extent_bytes=100))
+    for index in range(1, 11):
+        if index > request.param:
+            storage.upgrade()
+        storage.append([entry(index, b"%d" % index)])
     yield storage
     storage.close()
 
@@ -59,3 +64,19 @@ def test_log_reader_leaves_the_wal_unchanged(log, tmp_path):
         read_after(log.path, Index(0), Index(10), 1 << 20)
         assert log.checkpoint()
     assert (tmp_path / "raft.db-wal").exists()
+
+
+def test_log_reader_takes_space_that_was_reused_meanwhile_for_a_cut(log):
+    log.upgrade()
+    for index in range(11, 21):
+        log.append([entry(index)])
+
+    def open_late(path, flags):
+        if log.first_index == 1:  # the reader has its rows
+            log.cut(Index(20))
+            for index in range(21, 41):
+                log.append([entry(index)])
+        return EntryFile(path, flags)
+
+    with pytest.raises(Compacted):
+        read_after(log.path, Index(12), Index(20), 1 << 20, LogOptions(open_entries=open_late))

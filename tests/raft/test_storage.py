@@ -41,8 +41,19 @@ def read_all(storage: LogStorage) -> list[Entry]:
 
 
 @pytest.fixture
-def path(tmp_path: Path) -> Path:
+def table(tmp_path: Path) -> Path:
+    """A log that will have its entries in the table."""
     return tmp_path / "raft.db"
+
+
+@pytest.fixture(params=["table", "extents"])
+def path(table: Path, request: pytest.FixtureRequest) -> Path:
+    """A log of each format."""
+    if request.param == "extents":
+        storage = LogStorage.open(table)
+        storage.upgrade()
+        storage.close()
+    return table
 
 
 def files(path: Path) -> dict[str, bytes]:
@@ -164,23 +175,23 @@ def test_cut_stops_at_the_durable_index_and_keeps_the_newest_entries(path: Path)
     assert storage.cuttable(Index(100), entries_kept=0, bytes_kept=0, slice_max=500) == 99
 
 
-def test_truncated_wal_yields_a_shorter_log(path: Path) -> None:
-    storage = LogStorage.open(path)
+def test_truncated_wal_yields_a_shorter_log(table: Path) -> None:
+    storage = LogStorage.open(table)
     storage.checkpoint()
     for index in range(1, 11):
         storage.append(entries(index, index))
     storage.abandon()
-    wal = path.with_name("raft.db-wal")
+    wal = table.with_name("raft.db-wal")
     torn = wal.read_bytes()[:-1000]
     wal.write_bytes(torn)
 
-    again = LogStorage.open(path)
+    again = LogStorage.open(table)
 
     assert read_all(again) == entries(1, 9)
 
 
-def test_log_reads_the_same_after_a_checkpoint(path: Path) -> None:
-    storage = LogStorage.open(path)
+def test_log_reads_the_same_after_a_checkpoint(table: Path) -> None:
+    storage = LogStorage.open(table)
     storage.append(entries(1, 500, size=600))
     assert storage.wal_bytes > 300_000
 
@@ -189,7 +200,7 @@ def test_log_reads_the_same_after_a_checkpoint(path: Path) -> None:
     assert storage.wal_bytes == 0
     storage.append(entries(501, 510, size=600))
     storage.abandon()
-    assert read_all(LogStorage.open(path)) == entries(1, 510, size=600)
+    assert read_all(LogStorage.open(table)) == entries(1, 510, size=600)
 
 
 def tampered(path: Path, sql: str) -> None:
@@ -213,46 +224,46 @@ def tampered(path: Path, sql: str) -> None:
         ("DELETE FROM entries WHERE idx < 4", "has entry 4 where 1 belongs"),
         ("UPDATE state SET term = 9", "state row with a wrong checksum"),
         ("DELETE FROM state", "has no state row"),
-        ("PRAGMA user_version = 3", "has format 3, this program knows formats up to 2"),
+        ("PRAGMA user_version = 4", "has format 4, this program knows formats up to 3"),
         ("PRAGMA user_version = 0", "has no format version"),
         ("PRAGMA application_id = 5", "a database of another program"),
     ],
 )
 def test_damaged_and_foreign_files_are_refused_unchanged(
-    path: Path, sql: str, sentence: str
+    table: Path, sql: str, sentence: str
 ) -> None:
-    tampered(path, sql)
-    before = files(path)
+    tampered(table, sql)
+    before = files(table)
 
     with pytest.raises(LogError, match=sentence) as caught:
-        LogStorage.open(path)
+        LogStorage.open(table)
 
     assert "\n" not in str(caught.value)
-    after = files(path)
+    after = files(table)
     assert after["raft.db"] == before["raft.db"]
     assert not after.get("raft.db-wal")
 
 
 @pytest.mark.parametrize("offset", [0, 5, 17])
-def test_damaged_header_is_refused_unchanged(path: Path, offset: int) -> None:
-    tampered(path, "PRAGMA user_version = 2")
-    damaged = bytearray(path.read_bytes())
+def test_damaged_header_is_refused_unchanged(table: Path, offset: int) -> None:
+    tampered(table, "PRAGMA user_version = 2")
+    damaged = bytearray(table.read_bytes())
     damaged[offset] ^= 0xFF
-    path.write_bytes(damaged)
+    table.write_bytes(damaged)
 
     with pytest.raises(LogError, match="damaged"):
-        LogStorage.open(path)
+        LogStorage.open(table)
 
-    assert path.read_bytes() == damaged
+    assert table.read_bytes() == damaged
 
 
-def test_file_that_is_no_database_is_refused_unchanged(path: Path) -> None:
-    path.write_bytes(b"a diary\n" * 1000)
+def test_file_that_is_no_database_is_refused_unchanged(table: Path) -> None:
+    table.write_bytes(b"a diary\n" * 1000)
 
     with pytest.raises(LogError, match="not a raft log"):
-        LogStorage.open(path)
+        LogStorage.open(table)
 
-    assert path.read_bytes() == b"a diary\n" * 1000
+    assert table.read_bytes() == b"a diary\n" * 1000
 
 
 def test_identity_can_be_set_only_once(path: Path) -> None:
@@ -264,11 +275,11 @@ def test_identity_can_be_set_only_once(path: Path) -> None:
         storage.set_identity(1, 3)
 
 
-def test_directory_in_place_of_the_file_is_refused(path: Path) -> None:
-    path.mkdir()
+def test_directory_in_place_of_the_file_is_refused(table: Path) -> None:
+    table.mkdir()
 
     with pytest.raises(LogError, match="cannot open"):
-        LogStorage.open(path)
+        LogStorage.open(table)
 
 
 def ready(
@@ -333,11 +344,11 @@ def version_1(path: Path, sql: str = "") -> None:
     db.close()
 
 
-def test_log_of_version_1_is_upgraded_in_place(path: Path) -> None:
-    version_1(path)
+def test_log_of_version_1_is_upgraded_in_place(table: Path) -> None:
+    version_1(table)
 
-    LogStorage.open(path).abandon()
-    storage = LogStorage.open(path)
+    LogStorage.open(table).abandon()
+    storage = LogStorage.open(table)
 
     assert (storage.cluster_id, storage.member_id, storage.generation) == (5, 6, 1)
     assert storage.hard_state == hard(2, 3, vote=6)
@@ -345,17 +356,17 @@ def test_log_of_version_1_is_upgraded_in_place(path: Path) -> None:
     assert read_all(storage) == old
     storage.append([change(4, term=2)])
     storage.close()
-    assert read_all(LogStorage.open(path)) == [*old, change(4, term=2)]
+    assert read_all(LogStorage.open(table)) == [*old, change(4, term=2)]
 
 
-def test_damaged_log_of_version_1_stays_unchanged(path: Path) -> None:
-    version_1(path, "UPDATE entries SET data = x'00' WHERE idx = 3;")
-    before = path.read_bytes()
+def test_damaged_log_of_version_1_stays_unchanged(table: Path) -> None:
+    version_1(table, "UPDATE entries SET data = x'00' WHERE idx = 3;")
+    before = table.read_bytes()
 
     with pytest.raises(LogError, match="wrong checksum at index 3"):
-        LogStorage.open(path)
+        LogStorage.open(table)
 
-    assert files(path) in ({"raft.db": before}, {"raft.db": before, "raft.db-wal": b""})
+    assert files(table) in ({"raft.db": before}, {"raft.db": before, "raft.db-wal": b""})
 
 
 def test_bootstrap_starts_the_log_behind_a_cut(path: Path) -> None:
@@ -519,8 +530,8 @@ def test_opening_a_closed_log_writes_nothing(path: Path) -> None:
     storage = LogStorage.open(path)
     storage.append(entries(1, 10))
     storage.close()
-    before = files(path)["raft.db"]
+    before = files(path)
 
     LogStorage.open(path).abandon()
 
-    assert files(path) in ({"raft.db": before}, {"raft.db": before, "raft.db-wal": b""})
+    assert files(path) in (before, {**before, "raft.db-wal": b""})

@@ -40,6 +40,18 @@ def test_summary_has_identity_and_indices(tmp_path: Path) -> None:
     log.close()
 
 
+def test_summary_finds_the_end_of_the_open_extent(tmp_path: Path) -> None:
+    log = begun(tmp_path / "a", 7, b"a")
+    log.upgrade()
+    for _ in range(3):
+        grow(log, 10, b"a")
+    log.abandon()
+    found = summarize(log.path)
+    assert found is not None
+    assert found.last_index == 231
+    assert [term_in(log.path, index) for index in (201, 202, 231, 232)] == [2, 2, 2, None]
+
+
 def test_summary_of_an_unfinished_file_is_none(tmp_path: Path) -> None:
     (tmp_path / "raft.db").touch()
     assert summarize(tmp_path / "raft.db") is None

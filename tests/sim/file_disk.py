@@ -15,7 +15,6 @@ from random import Random
 from typing import Final
 
 from raft.core import HardState, Ready
-from raft.database import LogOptions
 from raft.interface import Index, LogError, Term
 from raft.storage import LogStorage
 from tests.powercut.vfs import Disk as Platter
@@ -28,6 +27,8 @@ STEPS_MAX: Final = 10
 """About the number of steps of a small transaction. A crash hits one of them, or a later one."""
 WAL_BYTES_MAX: Final = 60_000
 SLICE: Final = 3
+UPGRADE_CHANCE: Final = 0.05
+"""At each write: a run begins with entries in the table, and goes on in extents."""
 
 
 class FileDisk(Disk):
@@ -150,7 +151,7 @@ class FileDisk(Disk):
 
     def _open(self) -> None:
         assert self._platter is not None
-        options = LogOptions(vfs=self._platter.name)
+        options = self._platter.log_options()
         self._log = LogStorage.open(self._home / "raft.db", options)
 
     def _begin(self) -> None:
@@ -188,6 +189,8 @@ class FileDisk(Disk):
                 assert snapshot is not None
                 generation = self._in_use + 1
                 self._files[generation] = snapshot.copy()
+        if self._random.random() < UPGRADE_CHANCE:
+            self.log.upgrade()
         self._may_replace(waiting)
         readies = [ready for ready, _ in waiting]
         self.log.write(

@@ -16,7 +16,6 @@ from kvshim.errors import StorageError
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.startup.start_check import DataDirContents
 from kvshim.startup.storage import Storage
-from raft.database import LogOptions
 from raft.interface import MemberId, Membership
 from tests.powercut import file_operations
 from tests.powercut.vfs import Disk as Platter
@@ -112,10 +111,12 @@ class Files:
             checkpoint_seconds=NEVER,
             vfs=vfs,
         )
-        self._storage = Storage.open_files(data_dir, LogOptions(vfs=vfs), options)
+        self._storage = Storage.open_files(data_dir, self.platter.log_options(), options)
         if self._storage.found is DataDirContents.NOTHING:
             self._begin(self._storage)
         self._storage.note_start()
+        if self._random.random() < 0.7:
+            self._storage.log.upgrade()
 
     def _begin(self, storage: Storage) -> None:
         if self._first is None:

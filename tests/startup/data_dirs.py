@@ -98,6 +98,7 @@ class Life:
     def write(self, *keys: str) -> None:
         """Put keys, each committed and applied."""
         log = self.storage.log
+        log.upgrade()
         term = Term(max(log.hard_state.term, 2))
         for key in keys:
             put = rpc_pb2.PutRequest(key=key.encode(), value=b"value of " + key.encode())

@@ -32,15 +32,21 @@ NO_LOG = r"raft\.db, is missing: put raft\.db back"
 OLD_LOG = r"ends at entry \d+: the log is older|is older than the member's last run"
 NO_STORE = r"is missing or empty, and .*: put it back"
 OTHER_WAL = r"is not the file that .*-wal belongs to"
+OTHER_ENTRIES = r"raft\.db-entries is damaged at entry \d+, or does not belong to raft\.db"
 OTHERS_STORE = "is not the store of this member"
 
 # How a start ends, by file and by what was done to it. `kv` is the store that the log names.
 TABLE: Mapping[tuple[str, str], str] = {
     ("raft.db", "missing"): NO_LOG,
     ("raft.db", "older"): OLD_LOG,
-    ("raft.db", "foreign"): MIXED,
-    ("raft.db", "another member's"): MIXED,
+    ("raft.db", "foreign"): OTHER_ENTRIES,
+    ("raft.db", "another member's"): OTHER_ENTRIES,
     ("raft.db-wal", "missing"): ALL_DATA,  # a clean stop leaves nothing in it
+    ("raft.db-entries", "missing"): r"raft\.db-entries, with the log's entries, is missing",
+    **{
+        ("raft.db-entries", fate): OTHER_ENTRIES
+        for fate in ("older", "foreign", "another member's")
+    },
     ("kv", "missing"): ALL_DATA,  # the log has all of it
     ("kv", "older"): ALL_DATA,
     ("kv", "foreign"): OTHERS_STORE,
@@ -73,7 +79,7 @@ WHEN_KILLED: Mapping[tuple[str, str], str] = {
     # Beside the WAL of another file it is no database.
     **{("kv", fate): OTHER_WAL for fate in ("older", "foreign", "another member's")},
     **{("raft.db", fate): OTHER_WAL for fate in ("foreign", "another member's")},
-    ("raft.db", "older"): ALL_DATA,  # the WAL has every page of so short a log
+    ("raft.db", "older"): f"{OLD_LOG}|^{ALL_DATA}$",  # the WAL may have every page that differs
 }
 
 Making = Callable[[str, str], Awaitable[Made]]
@@ -155,6 +161,16 @@ async def test_start_is_refused_with_missing_or_wrong_files(
         assert re.search(expected, found), f"{name} {fate}: {found}"
 
 
+async def test_start_is_refused_with_the_whole_log_of_another_member(
+    making: Making, tmp_path: Path
+) -> None:
+    home, away = await making("home", "plain"), await making("away", "plain")
+    path = shutil.copytree(home.clean, tmp_path / "data")
+    for name in ("raft.db", "raft.db-entries"):
+        shutil.copyfile(away.clean / name, path / name)
+    assert MIXED in await outcome(path, (), KEYS)
+
+
 async def test_start_accepts_a_recovery_by_an_older_version(making: Making, tmp_path: Path) -> None:
     """Old versions change neither member.json nor the cluster id in the store."""
     before = await making("home", "formed")
@@ -196,9 +212,19 @@ async def test_lost_wal_can_be_accepted_after_a_crash(
     assert await outcome(path, (), KEYS) == ALL_DATA
 
 
-async def test_log_without_its_wal_is_replaced_by_the_store(making: Making, tmp_path: Path) -> None:
-    made = await making("home", "plain")
-    path = shutil.copytree(made.killed, tmp_path / "data")
+@pytest.mark.parametrize("space", ["as it was", "used again"])
+async def test_log_without_its_wal_is_replaced_by_the_store(tmp_path: Path, space: str) -> None:
+    first, *rest = sorted(KEYS)
+    life = await Life.begin(tmp_path / "running")
+    life.write(first)
+    life.stop()
+    life = await Life.begin(tmp_path / "running")
+    if space == "used again":
+        life.storage.log.cut(life.storage.log.last_index)
+    life.write(*rest)  # in an extent whose row is in the WAL alone
+    life.storage.store.commit_pending()
+    path = life.killed(tmp_path / "data")
+    life.stop()
     (path / "raft.db-wal").unlink()
     with pytest.raises(KvshimError, match=r"kvshim import .*kv-1\.db --data-dir NEW"):
         recover(["--from-this-node", "--yes", "--data-dir", str(path)])

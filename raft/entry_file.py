@@ -1,0 +1,59 @@
+"""`raft.db-entries` as a plain file: reads at an offset, and writes that are durable on return.
+
+Tests put a simulated disk in its place (`LogOptions.open_entries`). One thread uses an object.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+
+def entries_path(log_path: Path) -> Path:
+    """The file that holds the entries of the log at `log_path`."""
+    return log_path.with_name(log_path.name + "-entries")
+
+
+def sync_directory(path: Path) -> None:
+    """Make the names in a directory survive a power cut. Raises `OSError`."""
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(fd)
+    finally:
+        os.close(fd)
+
+
+class EntryFile:
+    """An open file. With `os.O_CREAT` among the `flags`, its name is durable. Raises `OSError`."""
+
+    def __init__(self, path: Path, flags: int) -> None:
+        self._fd = os.open(path, flags | os.O_CLOEXEC, 0o600)
+        self._sync = getattr(os, "fdatasync", os.fsync)  # macOS has only the second
+        if flags & os.O_CREAT:
+            try:
+                sync_directory(path.parent)
+            except OSError:
+                self.close()
+                raise
+
+    def read(self, offset: int, size: int) -> bytes:
+        """Return `size` bytes, or fewer where the file ends."""
+        data = os.pread(self._fd, size, offset)
+        while len(data) < size and (
+            more := os.pread(self._fd, size - len(data), offset + len(data))
+        ):
+            data += more
+        return data
+
+    def write(self, offset: int, data: bytes) -> None:
+        """Write all of `data`, and wait until it survives a power cut."""
+        written = os.pwrite(self._fd, data, offset)
+        while written < len(data):
+            written += os.pwrite(self._fd, memoryview(data)[written:], offset + written)
+        self._sync(self._fd)
+
+    def close(self) -> None:
+        """Close the file, if it is open."""
+        fd, self._fd = self._fd, -1
+        if fd >= 0:
+            os.close(fd)

@@ -1,0 +1,84 @@
+"""The bytes of `raft.db-entries`: frames, each with the entries of one write. Pure.
+
+    frame   tag (8 bytes), CRC-32C of all that follows (4), first index (8), number of entries (4),
+            bytes of the entries (4), entries
+    entry   term (8), kind (1), bytes of the data (4), data
+
+Numbers are little-endian. The tag is that of the frame's extent (`raft.extents`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from struct import Struct
+from typing import Final
+
+from google_crc32c import value as crc32c
+
+from raft.interface import Entry, EntryKind, Index, Term
+
+TAG_BYTES: Final = 8
+
+_CHECK: Final = Struct(f"<{TAG_BYTES}sI")
+_COUNTS: Final = Struct("<QII")
+_ENTRY: Final = Struct("<QBI")
+_CHECK_BYTES: Final = _CHECK.size
+_HEADER_BYTES: Final = _CHECK.size + _COUNTS.size
+_ENTRY_BYTES: Final = _ENTRY.size
+
+
+class EntryFrame:
+    """A frame whose checksum is right: the entries `first`..`last`, at the bytes `begin`..`end`."""
+
+    def __init__(self, first: int, last: int, begin: int, end: int) -> None:
+        self.first = first
+        self.last = last
+        self.begin = begin
+        self.end = end
+
+
+def frame_bytes(entries: Sequence[Entry]) -> int:
+    """Return the length of the frame for these entries."""
+    size = _HEADER_BYTES
+    for entry in entries:
+        size += _ENTRY_BYTES + len(entry.data)
+    return size
+
+
+def encode_frame(tag: bytes, entries: Sequence[Entry]) -> bytes:
+    """Return the frame for consecutive entries."""
+    size = frame_bytes(entries) - _HEADER_BYTES
+    pieces = [_COUNTS.pack(entries[0].index, len(entries), size)]
+    for entry in entries:
+        pieces.append(_ENTRY.pack(entry.term, entry.kind, len(entry.data)))
+        pieces.append(entry.data)
+    checked = b"".join(pieces)
+    return _CHECK.pack(tag, crc32c(checked)) + checked
+
+
+def frames_in(data: bytes, tag: bytes, first: int) -> list[EntryFrame]:
+    """Return the frames with which `data` begins, from entry `first` on, as far as they check."""
+    frames: list[EntryFrame] = []
+    at = 0
+    while at + _HEADER_BYTES <= len(data):
+        found, crc = _CHECK.unpack_from(data, at)
+        index, count, size = _COUNTS.unpack_from(data, at + _CHECK_BYTES)
+        end = at + _HEADER_BYTES + size
+        if found != tag or index != first or end > len(data):
+            break
+        if crc != crc32c(data[at + _CHECK_BYTES : end]):
+            break
+        frames.append(EntryFrame(first, first + count - 1, at, end))
+        first, at = first + count, end
+    return frames
+
+
+def decode_frame(data: bytes, frame: EntryFrame) -> list[Entry]:
+    """Return the entries of a frame in `data`. Raises `ValueError` for an unknown kind."""
+    entries: list[Entry] = []
+    at = frame.begin + _HEADER_BYTES
+    for index in range(frame.first, frame.last + 1):
+        term, kind, size = _ENTRY.unpack_from(data, at)
+        at += _ENTRY_BYTES + size
+        entries.append(Entry(Index(index), Term(term), data[at - size : at], EntryKind(kind)))
+    return entries
