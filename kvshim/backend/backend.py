@@ -22,6 +22,7 @@ from kvshim.backend.gate import Gate
 from kvshim.backend.opening import open_or_create
 from kvshim.backend.options import BackendOptions
 from kvshim.backend.readers import ReaderPool, ShortReaders
+from kvshim.backend.redo_session import RedoSession
 from kvshim.backend.session import Session, open_reader, open_writer, storage_error
 from kvshim.backend.wal_mark import renew
 from kvshim.backend.writer import Writer
@@ -87,7 +88,7 @@ class Backend:
 
     def start(self, applied_index: int) -> None:
         """Make the stored data durable and start checkpointing. The store calls this once."""
-        self._writer.applied_index = self._writer.latest_index = applied_index
+        self._writer.applied_index = applied_index
         self.checkpointer.truncate()
         self.checkpointer.start()
 
@@ -212,7 +213,7 @@ class Backend:
         self._short_readers.release(session)
 
     @property
-    def writer(self) -> Session:
+    def writer(self) -> RedoSession:
         """The writing connection."""
         return self._writer.session
 
@@ -244,13 +245,15 @@ class Backend:
             raise
         self._writer.marks += 1
 
-    def commit(self, applied_index: int) -> None:
-        """End the batch: from here on every read sees `applied_index`."""
-        self._writer.end(applied_index)
+    def commit(
+        self, revision: int, compact_revision: int, applied_index: int, applied_term: int
+    ) -> None:
+        """End the batch: from here on every read sees this state."""
+        self._writer.end((revision, compact_revision, applied_index, applied_term))
 
     def commit_upkeep(self) -> None:
         """Commit a transaction that applied no log entry."""
-        self._writer.end(self._writer.latest_index)
+        self._writer.end(None)
 
     def rollback(self) -> None:
         """Roll the batch back."""
@@ -280,13 +283,14 @@ class Backend:
         return self._writer.bytes_in_use
 
     def sizes(self) -> Sizes:
-        """The sizes as of the last batch."""
+        """The sizes as of the last batch; those of an open transaction are estimated."""
         try:
             wal_bytes = self._wal_path.stat().st_size
         except FileNotFoundError:
             wal_bytes = 0
-        pages, free, size = self._writer.pages, self._writer.free_pages, self._writer.page_size
-        return Sizes(pages * size, (pages - free) * size, free * size, wal_bytes)
+        in_use = self._writer.bytes_in_use
+        total = max(in_use, self._writer.pages * self._writer.page_size)
+        return Sizes(total, in_use, total - in_use, wal_bytes)
 
     def needs_vacuum(self) -> bool:
         """True when more pages are free than the slack allows."""

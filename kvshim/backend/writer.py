@@ -4,7 +4,7 @@ reads.
 A batch may leave its transaction open. The next batch continues in it, so that pages which both
 change are written once and one COMMIT serves all. Readers see no difference: each reader, copy and
 checkpoint first commits the open transaction, and the log replays what a crash takes from it. A
-batch that fails is rolled back alone.
+batch that fails is rolled back with the transaction, and the batches before it are repeated.
 
 A transaction stays open only while it is small, and never after a batch that followed a read: where
 reads and writes alternate, a read finds everything committed.
@@ -18,8 +18,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from kvshim.backend import schema
 from kvshim.backend.gate import Gate
-from kvshim.backend.session import Session
+from kvshim.backend.redo_session import RedoSession
+from kvshim.backend.session import Row, Session
 from kvshim.errors import StorageError
 
 OPEN_ROWS_MAX: Final = 4_000
@@ -43,13 +45,9 @@ class Writer:
         gate: Gate,
         on_failure: Callable[[StorageError], None],
     ) -> None:
-        self.session = session
+        self.session = RedoSession(session.db, OPEN_BYTES_MAX)
         self.applied_index = 0
         """The applied index that is committed."""
-        self.latest_index = 0
-        """The applied index that reads see: ahead of the committed one while a transaction is
-        open.
-        """
         self.marks = self.marks_committed = 0
         """How many marks were drawn (`backend.wal_mark`)."""
         self._gate = gate
@@ -58,17 +56,20 @@ class Writer:
         """Set when writes that reads saw were rolled back. Reads fail from then on."""
         self.has_pending = False
         """True if a batch has left its transaction open."""
-        self._stays_open = False
-        self._nested = False
+        self._pending: list[tuple[str, Row]] = []
+        """The statements of the batches that have ended in the open transaction."""
+        self._state: Row | None = None
+        """The state after them. Its row is written just before the COMMIT."""
         self._read_since_batch = False
         self._sharing_paused = False
         self._rows_before = 0
-        self._bytes_before = 0
         self._commits: deque[float] = deque(maxlen=_COMMITS_KEPT)
         self.page_size: int = session.db.pragma("page_size")
         self.pages = 0
         self.free_pages = 0
-        self.measure()
+        self.bytes_in_use = 0
+        """Bytes of the database that hold data. Those of an open transaction are estimated."""
+        self._measure()
 
     def begin(self, *, stays_open: bool) -> Session:
         """Begin a batch.
@@ -81,31 +82,28 @@ class Writer:
             if self.has_pending and not stays_open:
                 self._commit()
                 self._gate.committed()
-            if self.has_pending:
-                self.session.run("SAVEPOINT batch")
-                self._nested = True
-            else:
+            if not self.has_pending:
                 self.session.run("BEGIN IMMEDIATE")
                 self._rows_before = self.session.db.total_changes()
-                self._bytes_before = self.bytes_in_use
-            self._stays_open = stays_open
+            self.session.bytes_added = self.bytes_in_use - self._bytes_measured
+            self.session.statements = [] if stays_open else None
         except BaseException:
             self.rollback()
             raise
         return self.session
 
-    def end(self, applied_index: int) -> None:
-        """End a batch after which the store holds `applied_index`."""
+    def end(self, state: Row | None) -> None:
+        """End a batch. `state` has the columns of `schema.WRITE_STATE`; upkeep changes none."""
+        session = self.session
+        statements, session.statements = session.statements, None
         try:
-            if self._nested:
-                self.session.run("RELEASE batch")
-                self._nested = False
-            self.latest_index = applied_index
-            self.measure()
-            if self._may_stay_open():
+            if state is not None and statements is not None and self._may_stay_open():
+                self._pending += statements
+                self._state = state
+                self.bytes_in_use = self._bytes_measured + session.bytes_added
                 self.has_pending = True
             else:
-                self._commit()
+                self._commit(state)
             self._read_since_batch = False
         except BaseException:
             self._undo()
@@ -134,7 +132,7 @@ class Writer:
             try:
                 self._commit()
             except StorageError as error:
-                self._undo()
+                self._give_up()
                 self._on_failure(error)
                 raise
             finally:
@@ -159,48 +157,63 @@ class Writer:
         """The duration of each COMMIT since the previous call."""
         return [self._commits.popleft() for _ in range(len(self._commits))]
 
-    def measure(self) -> None:
-        """Read the number of pages."""
-        self.pages = self.session.db.pragma("page_count")
-        self.free_pages = self.session.db.pragma("freelist_count")
+    def _measure(self) -> None:
+        ((self.pages,),) = self.session.all("PRAGMA page_count")
+        ((self.free_pages,),) = self.session.all("PRAGMA freelist_count")
+        self.bytes_in_use = self._bytes_measured
 
     @property
-    def bytes_in_use(self) -> int:
-        """Bytes of the database that hold data, as of the last batch."""
+    def _bytes_measured(self) -> int:
         return (self.pages - self.free_pages) * self.page_size
 
     def _may_stay_open(self) -> bool:
-        if not self._stays_open or self._read_since_batch or self._sharing_paused:
+        if self._read_since_batch or self._sharing_paused:
             return False
-        rows = self.session.db.total_changes() - self._rows_before
-        grown = self.bytes_in_use - self._bytes_before
-        return rows <= OPEN_ROWS_MAX and grown <= OPEN_BYTES_MAX
+        return self.session.db.total_changes() - self._rows_before <= OPEN_ROWS_MAX
 
-    def _commit(self) -> None:
+    def _commit(self, state: Row | None = None) -> None:
+        """Commit, with this state or else that of the batches which have ended."""
         began = time.perf_counter()
+        state = state or self._state
+        if state is not None:
+            self.session.run(schema.WRITE_STATE, state)
+        self._measure()
         self.session.run("COMMIT")
-        self.applied_index = self.latest_index
+        if state is not None:
+            self.applied_index = state[2]
         self.marks_committed = self.marks
+        self._pending, self._state = [], None
         self.has_pending = False  # Other threads may read as soon as they see this.
         self._commits.append(time.perf_counter() - began)
 
     def _undo(self) -> None:
         """Return to where the batch began.
 
-        On a full disk SQLite may have rolled back further by itself.
+        On a full disk SQLite has rolled back by itself, and nothing is repeated.
         """
-        nested, self._nested = self._nested, False
-        in_transaction = self.session.db.in_transaction
-        if nested and in_transaction:
-            self.session.run("ROLLBACK TO batch")
-            self.session.run("RELEASE batch")
+        session = self.session
+        session.statements = None
+        if not self.has_pending or not session.db.in_transaction:
+            self._give_up()
             return
+        try:
+            session.run("ROLLBACK")
+            session.run("BEGIN IMMEDIATE")
+            for sql, parameters in self._pending:
+                session.run(sql, parameters)
+        except BaseException:
+            self._give_up()
+            raise
+
+    def _give_up(self) -> None:
+        """Roll the whole transaction back."""
         if self.has_pending:
             self.writes_lost = StorageError(
                 "the store lost writes that the log has: start it again"
             )
+        self._pending, self._state = [], None
         self.has_pending = False
-        if in_transaction:
+        if self.session.db.in_transaction:
             self.session.run("ROLLBACK")
 
     def _raise_if_writes_lost(self) -> None:

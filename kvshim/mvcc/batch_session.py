@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 
 from kvshim.backend import schema
 from kvshim.backend import statements as sql
+from kvshim.backend.redo_session import RedoSession
 from kvshim.backend.session import Row, Session
 
 _T = TypeVar("_T")
@@ -26,14 +27,18 @@ BYTES_MAX: Final = 1 << 20
 KEY_BYTES: Final = 512
 """Bytes that a cached key takes besides itself and its value."""
 
+ROWS_BYTES: Final = 64
+"""About what the numbers in the rows of one change take in the file."""
+
 
 class BatchSession(Session):
     """`live`, `put` and `delete` are for single keys. All other methods work as on any session."""
 
-    __slots__ = ("_bytes", "_changed", "_ended", "_known", "_versions")
+    __slots__ = ("_bytes", "_changed", "_ended", "_known", "_versions", "_writer")
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: RedoSession) -> None:
         super().__init__(session.db)
+        self._writer = session
         self._known: dict[bytes, Row | None] = {}
         """Keys with their present versions, None for an absent key."""
         self._bytes = 0
@@ -67,6 +72,7 @@ class BatchSession(Session):
         self._versions.append(
             (version_id, create_id, version, lease, 0, crc, key, head, tail, value)
         )
+        self._writer.count_bytes(size + 2 * len(key) + ROWS_BYTES)
         self._remember(key, row)
         self._write_if_full()
 
@@ -75,6 +81,7 @@ class BatchSession(Session):
         self._changed.pop(key, None)
         self._versions.append((version_id, create_id, 0, 0, 1, crc, key, pair, b"", b""))
         self._ended.append((key, create_id, version_id))
+        self._writer.count_bytes(len(pair) + len(key) + ROWS_BYTES)
         self._remember(key, None)
         self._write_if_full()
 
@@ -85,7 +92,7 @@ class BatchSession(Session):
         changed, versions, ended = self._changed.values(), self._versions, self._ended
         self._changed, self._versions, self._ended = {}, [], []
         for part in _parts([row[0] for row in ended]):
-            super().run(sql.delete_live(len(part)), tuple(part))
+            self._writer.run(sql.delete_live(len(part)), tuple(part))
         # A new key that exists already is damage, and fails.
         self._insert(sql.INSERT_LIVE, [row for row in changed if row[3] == 1])
         self._insert(sql.REPLACE_LIVE, [row for row in changed if row[3] != 1])
@@ -94,11 +101,11 @@ class BatchSession(Session):
 
     def run(self, sql: str, parameters: Row = ()) -> None:
         self._write_and_invalidate()
-        super().run(sql, parameters)
+        self._writer.run(sql, parameters)
 
     def many(self, sql: str, rows: Iterable[Row]) -> None:
         self._write_and_invalidate()
-        super().many(sql, rows)
+        self._writer.many(sql, rows)
 
     def one(self, sql: str, parameters: Row = ()) -> Row | None:
         if sql != schema.ONE_LEASE:  # each put with a lease runs it
@@ -131,7 +138,9 @@ class BatchSession(Session):
 
     def _insert(self, statement: sql.Insert, rows: list[Row]) -> None:
         for part in _parts(rows):
-            super().run(statement.of(len(part)), tuple([value for row in part for value in row]))
+            self._writer.run(
+                statement.of(len(part)), tuple([value for row in part for value in row])
+            )
 
 
 def _parts(rows: list[_T]) -> Iterator[list[_T]]:

@@ -340,13 +340,14 @@ class WriteBatch(ReadView):
 
     def _commit(self) -> None:
         store = self._store
-        state = (self.revision, self.compact_revision, self._applied_index, self._applied_term)
         try:
-            self._session.run(schema.WRITE_STATE, state)
+            self.keys.write()
         except BaseException:
             store.backend.rollback()
             raise
-        store.backend.commit(self._applied_index)
+        store.backend.commit(
+            self.revision, self.compact_revision, self._applied_index, self._applied_term
+        )
         store.applied_index = self._applied_index
         store.applied_term = self._applied_term
         store.compact_revision = self.compact_revision

@@ -245,9 +245,9 @@ def test_permissions_are_published_before_applied_index(
     backend = member.store.backend
     commit, replace = backend.commit, behind.store.replace
 
-    def committing(index: int) -> None:
+    def committing(*state: int) -> None:
         seen.append(member.machine.auth.state.revision)
-        commit(index)
+        commit(*state)
 
     def replacing(new: Backend) -> None:
         seen.append(behind.machine.auth.state.revision)

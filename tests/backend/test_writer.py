@@ -12,6 +12,7 @@ import pytest
 from kvshim.backend import schema, writer
 from kvshim.errors import StorageError
 from kvshim.mvcc import compaction
+from kvshim.mvcc.records import LeaseRecord
 from kvshim.mvcc.store import Store, WriteBatch
 from kvshim.types import KeyRange, LeaseID
 from tests.backend import support
@@ -114,7 +115,7 @@ def test_open_transaction_is_bounded(store: Store, monkeypatch: pytest.MonkeyPat
     assert commits(store) == 1
     write(store, 3)
     assert commits(store) == 0
-    monkeypatch.setattr(writer, "OPEN_ROWS_MAX", 8)
+    monkeypatch.setattr(writer, "OPEN_ROWS_MAX", 5)  # two for each batch
     write(store, 4)
     assert commits(store) == 0
     write(store, 5)
@@ -144,6 +145,52 @@ def test_failed_batch_is_rolled_back_alone(store: Store) -> None:
     assert (store.applied_index, commits(store)) == (3, 0)
     write(store, 5)
     assert (count(store), commits(store)) == (4, 1)
+
+
+def fail_after_writing(store: Store, number: int) -> None:
+    with pytest.raises(ZeroDivisionError), store.write(stays_open=True) as batch:  # noqa: PT012
+        put(batch, number)
+        batch.lease_put(LeaseRecord(LeaseID(number), 5, 0))  # also writes the buffered rows
+        raise ZeroDivisionError
+
+
+def test_batches_before_a_failed_one_are_repeated(store: Store) -> None:
+    write(store, 2)
+    with store.write(stays_open=True) as batch:
+        batch.lease_put(LeaseRecord(LeaseID(3), 5, 0))
+        put(batch, 3)
+
+    fail_after_writing(store, 4)
+    write(store, 5)
+    fail_after_writing(store, 6)
+
+    assert commits(store) == 0
+    with store.read() as view:
+        assert [pair.key for pair in view.select(KeyRange(b"", None))] == [*map(key, (1, 2, 3, 5))]
+        assert ([lease.id for lease in view.leases()], view.revision) == ([3], 5)
+    assert committed_index(store.backend.path) == 5
+
+
+def test_failed_repetition_never_reverts_reads(store: Store) -> None:
+    write(store, 2)
+    store.backend._writer._pending.append(("INSERT INTO nowhere VALUES (1)", ()))
+    with pytest.raises(StorageError, match="no such table"):
+        fail_after_writing(store, 3)
+    assert_ended(store)
+
+
+def test_size_of_an_open_transaction_is_estimated(store: Store) -> None:
+    before = store.backend.sizes()
+    for number in range(2, 102):
+        write(store, number, bytes(5000))
+    estimated = store.backend.sizes()
+    assert commits(store) == 0
+
+    store.commit_pending()
+
+    measured = store.backend.sizes().db_bytes_in_use - before.db_bytes_in_use
+    assert estimated.db_bytes_in_use - before.db_bytes_in_use == pytest.approx(measured, rel=0.2)
+    assert estimated.db_bytes >= estimated.db_bytes_in_use
 
 
 def test_full_disk_never_reverts_reads(store: Store) -> None:
@@ -321,10 +368,10 @@ def test_read_does_not_wait_for_long_batch(store: Store, monkeypatch: pytest.Mon
         writer.before_read()
         done.set()
 
-    def commit_while_somebody_reads() -> None:
+    def commit_while_somebody_reads(*state: tuple[int, ...]) -> None:
         threading.Thread(target=read, daemon=True).start()
         assert waits.wait(WAIT_SECONDS)
-        commit()
+        commit(*state)
 
     monkeypatch.setattr(gate, "enter_pending_commit", entering)
     monkeypatch.setattr(writer, "_commit", commit_while_somebody_reads)
