@@ -114,6 +114,7 @@ class RaftEngine:
         if self.running:
             self.running = False
             self._stop_timer()
+            self.mailbox.hand_over()
             self.mailbox.put(self._close)
         await asyncio.shield(self.stopped)
 

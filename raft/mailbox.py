@@ -19,6 +19,7 @@ class Mailbox:
     def __init__(self, options: NodeOptions) -> None:
         self._options = options
         self._queue: SimpleQueue[Input] = SimpleQueue()
+        self._gathered: list[bytes] = []
         # Each counter has one writer: the event loop of `_proposed`, the raft thread of `_done`.
         self._proposed = self._proposed_bytes = 0
         self._done = self._done_bytes = 0
@@ -31,7 +32,15 @@ class Mailbox:
         return self._queue.empty()
 
     def propose(self, command: bytes) -> None:
-        """Queue a command. Raises `TooManyProposals`."""
+        """Queue a command at once. Raises `TooManyProposals`."""
+        self.gather(command)
+        self.hand_over()
+
+    def gather(self, command: bytes) -> bool:
+        """Accept a command for the next `hand_over`; True for its first. Raises `TooManyProposals`.
+
+        The first command of a turn of the loop would otherwise wake the thread for itself alone.
+        """
         limits = self._options
         if (
             self._proposed - self._done >= limits.queue_entries_max
@@ -40,7 +49,15 @@ class Mailbox:
             raise TooManyProposals("too many proposals wait for the disk")
         self._proposed += 1
         self._proposed_bytes += len(command)
-        self._queue.put(command)
+        self._gathered.append(command)
+        return len(self._gathered) == 1
+
+    def hand_over(self) -> None:
+        """Queue the gathered commands."""
+        gathered, self._gathered = self._gathered, []
+        put = self._queue.put
+        for command in gathered:
+            put(command)
 
     def put(self, action: Callable[[], None]) -> None:
         """Queue an action for the raft thread."""

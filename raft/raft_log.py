@@ -167,15 +167,17 @@ class RaftLog:
 
     def propose(self, command: bytes) -> None:
         """See `ReplicatedLog.propose`. Raises `TooManyProposals`, `NoLeader`."""
-        if not self._runs:
+        engine = self._engine_or_none
+        if engine is None or not engine.running:
             raise NoLeader("the log does not run")
         if self._status.leader_id == 0:
             raise NoLeader("no leader is known")
-        if self._engine.lags:
+        if engine.lags:
             raise TooManyProposals("too many proposals wait to be applied")
-        if self._engine.waiting_bytes >= self._options.queue_bytes_max:
+        if engine.waiting_bytes >= self._options.queue_bytes_max:
             raise TooManyProposals("too many proposals wait for the leader")
-        self._engine.mailbox.propose(command)
+        if engine.mailbox.gather(command):
+            engine.on_loop.loop.call_soon(engine.mailbox.hand_over)
 
     async def propose_change(self, change: ConfChange) -> None:
         """Propose a change of members; see `ReplicatedLog.propose_change`."""
@@ -428,6 +430,7 @@ class RaftLog:
             else:
                 self._on_loop.resolve(done, None)
 
+        self._engine.mailbox.hand_over()  # what was proposed before goes first
         self._engine.mailbox.put(act)
         await result_before(self._engine.stopped, done)
 

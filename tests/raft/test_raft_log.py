@@ -6,6 +6,7 @@ import asyncio
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -208,6 +209,20 @@ async def test_waiting_commands_share_one_fsync(path: Path) -> None:
 
     assert len(machine.commands) == 300
     assert 1 <= len(fsyncs) < 60
+
+
+async def test_commands_of_one_turn_of_the_loop_are_one_batch(path: Path) -> None:
+    machine, node = Machine(), node_on(path)
+    await node.start(machine)
+    before = machine.applied
+
+    for command in (b"a", b"b", b"c"):
+        node.propose(command)
+        time.sleep(0.02)  # noqa: ASYNC251 - the raft thread could run meanwhile
+
+    await machine.wait_for(before + 3)
+    assert [entry.data for entry in machine.batches[-1]] == [b"a", b"b", b"c"]
+    await node.stop()
 
 
 async def test_batch_is_limited_by_entries_and_bytes(path: Path) -> None:
