@@ -16,6 +16,7 @@ from kvshim.metrics.registry import Metrics
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.rpc import Bidi, BidiCall, Call, SlicedBody, Unary
 from kvshim.transport.http2 import frames
+from kvshim.transport.http2 import protocol as protocol_module
 from kvshim.transport.http2 import server as server_module
 from kvshim.transport.http2.connection import DRAIN_PING
 from kvshim.transport.http2.limits import Http2Limits
@@ -600,3 +601,35 @@ async def test_a_long_answer_that_the_stopping_server_cuts_ends_with_the_connect
         rest = begun + await ends(reader)
     assert raw_frame(p.RST_STREAM, 0, 1, b"\0\0\0\x02") not in rest
     assert b"grpc-status" not in rest
+
+
+PING = raw_frame(p.PING, 0, 0, b"12345678")
+PING_ACK = raw_frame(p.PING, 1, 0, b"12345678")
+
+
+async def test_ping_is_answered_in_one_write_with_an_open_call(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(protocol_module, "ACK_DELAY_SECONDS", 3600)
+    async with served(Big(1)) as (server, port, _), connected(port) as (reader, writer):
+        writer.write(GREETING + ask(b"take all", SERVICE + "Bidi", flags=0))
+        await reader.readuntil(frames.SETTINGS_ACK)
+        (protocol,) = server._serving.protocols
+        writer.write(PING)
+        await eventually(lambda: protocol.connection.sender.has_only_acks)
+
+        writer.write(raw_frame(p.DATA, 0, 1, message(RANGE(limit=5).SerializeToString())))
+
+        written = await reader.read(1 << 16)
+        assert written.startswith(PING_ACK)
+        assert written.endswith(SLICE[:5])
+
+
+@pytest.mark.parametrize("has_call", [False, True])
+async def test_ping_is_answered_without_other_output(has_call: bool):
+    call = ask(b"take all", SERVICE + "Bidi", flags=0) if has_call else b""
+    async with served(Big()) as (_, port, _), connected(port) as (reader, writer):
+        writer.write(GREETING + call)
+        await reader.readuntil(frames.SETTINGS_ACK)
+        for _ in range(2):
+            writer.write(PING)
+            async with asyncio.timeout(5):
+                await reader.readuntil(PING_ACK)

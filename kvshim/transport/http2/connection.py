@@ -288,9 +288,9 @@ class Http2Connection:
             self._refuse(stream, MalformedMessage("unexpected EOF"))
         elif messages:
             last = messages.pop()
-            events = self._events
-            events += [MessageReceived(stream, message, is_last=False) for message in messages]
-            events.append(MessageReceived(stream, last, is_last=True))
+            for message in messages:
+                self._events.append(MessageReceived(stream, message, is_last=False))
+            self._events.append(MessageReceived(stream, last, is_last=True))
         else:
             self._events.append(HalfClosed(stream))
 
@@ -337,7 +337,7 @@ class Http2Connection:
             # The client learns from GOAWAY that it has to use another server.
             self.streams.remember_reset(stream_id)
             return
-        if max(len(self.streams), self._lingering) >= self._streams_max:
+        if max(len(self.streams.open), self._lingering) >= self._streams_max:
             raise StreamFault(stream_id, ErrorCode.REFUSED_STREAM, "too many streams")
         options = self._options
         kept, timeout = without_timeout(fields)
@@ -347,7 +347,7 @@ class Http2Connection:
             head = options.heads.parse(stream_id, kept)
             if len(block.data) <= REMEMBERED_BLOCK_BYTES_MAX:
                 self._head, self._head_fields = head, kept
-        is_http = head.is_http and options.serves_http
+        is_http = head.refusal is not None and head.is_http and options.serves_http
         reader: MessageReader | BodyReader
         if is_http:
             reader = BodyReader()

@@ -107,7 +107,7 @@ class ControlFrames:
             self._guard.idle_frame()
             self._on_ping_ack(payload)
             return
-        self._sender.control(frames.ping_ack(payload))
+        self._sender.ping_ack(payload)
         self._pings.received(self._guard.now, has_sent=self._sender.has_sent)
         self._sender.has_sent = False
 

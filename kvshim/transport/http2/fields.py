@@ -9,6 +9,7 @@ and literals alone, so they depend on no table of the client's and are made once
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Final
 
 from hpack import Decoder, HPACKError, OversizedHeaderListError
@@ -17,11 +18,13 @@ from hpack.table import HeaderTable
 
 from kvshim.transport.http2.wire import ConnectionFault, ErrorCode
 
-Field = tuple[bytes, bytes]
+Field = tuple[bytes, ...]
+"""Name and value. mypyc would copy a tuple of a known length each time that it is passed on."""
 
 STATIC: Final[list[Field]] = [(b"", b""), *HeaderTable.STATIC_TABLE]
 STATIC_COUNT: Final = len(STATIC)
 INDEXED: Final = 0x80
+FIRST_DYNAMIC: Final = INDEXED + STATIC_COUNT
 INDEX_IN_MORE_BYTES: Final = 0xFF
 NAMED: Final = 0x40
 HUFFMAN: Final = 0x80
@@ -33,6 +36,9 @@ shorter ones cannot be too long together: an entry of the table has 4 KiB at mos
 
 SIZE_UPDATES_MAX: Final = 2
 """Changes of the table's size in one block (RFC 7541, 4.2); the library accepts any number."""
+
+_decode_short: Final = lru_cache(maxsize=1024)(decode_huffman)
+"""For values of at most 126 bytes. Most are timeouts, of which there are few."""
 
 
 class FieldDecoder:
@@ -46,9 +52,11 @@ class FieldDecoder:
 
     def decode(self, block: bytes) -> list[Field]:
         """The fields of a whole block; ConnectionFault if malformed: the state is lost then."""
-        fields: list[Field] = []
-        position, end = 0, len(block)
-        while position < end and len(fields) < FAST_PATH_FIELDS_MAX:
+        fields = self._leading_indexed(block)
+        position, end = len(fields), len(block)
+        for _ in range(FAST_PATH_FIELDS_MAX - position):
+            if position == end:
+                return fields
             byte = block[position]
             if INDEXED < byte < INDEX_IN_MORE_BYTES:
                 fields.append(self._field(byte - INDEXED))
@@ -75,6 +83,20 @@ class FieldDecoder:
             raise self._too_long()
         return fields
 
+    def _leading_indexed(self, block: bytes) -> list[Field]:
+        """The fields of the one-byte indices with which a block begins: nearly all of a call's."""
+        fields: list[Field] = []
+        dynamic = self._dynamic
+        beyond = min(INDEX_IN_MORE_BYTES, FIRST_DYNAMIC + len(dynamic))
+        for byte in block[:FAST_PATH_FIELDS_MAX]:
+            if FIRST_DYNAMIC <= byte < beyond:
+                fields.append(dynamic[byte - FIRST_DYNAMIC])
+            elif INDEXED < byte < FIRST_DYNAMIC:
+                fields.append(STATIC[byte - INDEXED])
+            else:
+                break
+        return fields
+
     def _field(self, index: int) -> Field:
         if index < STATIC_COUNT:
             return STATIC[index]
@@ -84,11 +106,11 @@ class FieldDecoder:
             raise ConnectionFault(ErrorCode.COMPRESSION_ERROR, "no such header index") from None
 
     def _decode_named(self, block: bytes, position: int, stop: int) -> Field:
-        name, _ = self._field(block[position] - NAMED)
+        name = self._field(block[position] - NAMED)[0]
         value = block[position + 2 : stop]
         if block[position + 1] & HUFFMAN:
             try:
-                value = decode_huffman(value)
+                value = _decode_short(value)
             except HPACKError as error:
                 raise ConnectionFault(ErrorCode.COMPRESSION_ERROR, "bad Huffman code") from error
         self._table.add(name, value)

@@ -30,6 +30,8 @@ SETTING: Final = Struct(">HL")
 WORD: Final = Struct(">L")
 TWO_WORDS: Final = Struct(">LL")
 
+_unpack_header: Final = HEADER.unpack_from
+
 
 class Frame:
     """One frame that has come."""
@@ -67,7 +69,7 @@ class Http2FrameReader:
         data, position = self._data, self._position
         begin, end = position + FRAME_HEADER_BYTES, len(data)
         if begin <= end:
-            header: tuple[int, int, int] = HEADER.unpack_from(data, position)
+            header: tuple[int, int, int] = _unpack_header(data, position)
             length_and_kind, flags, stream_id = header
             length = length_and_kind >> 8
             if length > self._frame_bytes_max:

@@ -12,6 +12,7 @@ from typing import Final
 from kvshim.errors import MalformedMessage, MessageTooLarge, UnknownEncoding
 
 PREFIX: Final = Struct(">BL")
+PREFIX_BYTES: Final = 5
 IDENTITY: Final = "identity"
 GZIP: Final = "gzip"
 GZIP_WINDOW_BITS: Final = 31
@@ -39,23 +40,23 @@ class MessageReader:
 
     def read(self, data: bytes) -> list[bytes]:
         """The messages that `data` completes; RequestError if one is refused."""
-        if not self._prefix and len(data) >= PREFIX.size:
-            flag, length = PREFIX.unpack_from(data)
-            if length == len(data) - PREFIX.size:
+        if not self._prefix and len(data) >= PREFIX_BYTES:
+            flag, length = data[0], data[1] << 24 | data[2] << 16 | data[3] << 8 | data[4]
+            if length == len(data) - PREFIX_BYTES:
                 self._check(flag, length)
-                body = data[PREFIX.size :]
+                body = data[PREFIX_BYTES:]
                 return [body if not flag else self._unpack(body)]
         return self._read_parts(data)
 
     def _read_parts(self, data: bytes) -> list[bytes]:
         messages: list[bytes] = []
         position, end = 0, len(data)
-        while position < end or (len(self._prefix) == PREFIX.size and not self._need):
-            missing = PREFIX.size - len(self._prefix)
+        while position < end or (len(self._prefix) == PREFIX_BYTES and not self._need):
+            missing = PREFIX_BYTES - len(self._prefix)
             if missing:
                 self._prefix += data[position : position + missing]
                 position += missing
-                if len(self._prefix) == PREFIX.size:
+                if len(self._prefix) == PREFIX_BYTES:
                     flag, self._need = PREFIX.unpack(self._prefix)
                     self._check(flag, self._need)
                 continue

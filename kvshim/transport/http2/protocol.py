@@ -44,6 +44,10 @@ from raft.transport.sockets import disable_nagle, plain_host, tcp_socket
 LINGER_SECONDS: Final = 1.0
 """After GOAWAY for a fault, input is read and dropped: closing at once could discard the GOAWAY."""
 
+ACK_DELAY_SECONDS: Final = 0.01
+"""How long the answer to a ping waits for that of an open call. Go's clients ping after each answer
+that they get, to size their windows: answered at once, that doubles the writes to the socket."""
+
 STALL_CHECKS: Final = 4
 """Number of checks for stalled streams within the time that a stall may last."""
 
@@ -136,7 +140,14 @@ class Http2Protocol(Driver):
             self._handle(event)
         if connection.is_established and "preface" in self._timers:
             self._cancel_timer("preface")
-        if not is_flush_due:
+        if is_flush_due:
+            return
+        if connection.streams.open and connection.sender.has_only_acks:
+            self._is_flush_due = False
+            self._report_usage()
+            if "ack" not in self._timers:
+                self._after("ack", ACK_DELAY_SECONDS, self._flush_acks)
+        else:
             self.flush()
 
     def pause_writing(self) -> None:
@@ -366,6 +377,11 @@ class Http2Protocol(Driver):
         timer = self._timers.pop(name, None)
         if timer is not None:
             timer.cancel()
+
+    def _flush_acks(self) -> None:
+        del self._timers["ack"]
+        if self.connection.sender.output and not self._is_flush_due:
+            self.flush()
 
     def _preface_timed_out(self) -> None:
         self._serving.reject("no HTTP/2 preface in time")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from kvshim.transport.http2 import frames
 from kvshim.transport.http2.limits import Http2Limits
-from kvshim.transport.http2.messages import PREFIX
+from kvshim.transport.http2.messages import PREFIX_BYTES
 from kvshim.transport.http2.sender import FrameSender
 from kvshim.transport.http2.stream import CLIENT_ENDS, State, Stream, StreamTable
 from kvshim.transport.http2.wire import ConnectionFault, ErrorCode, StreamFault
@@ -41,12 +41,12 @@ class ReceiveWindows:
 
     def withhold(self, stream: Stream, message_bytes: int) -> None:
         """Count a message that waits for its handler."""
-        stream.withheld += message_bytes + PREFIX.size
+        stream.withheld += message_bytes + PREFIX_BYTES
 
     def consumed(self, stream: Stream, message_bytes: int) -> None:
         """Note that a handler took a message; its stream may have ended."""
         if stream.withheld and stream.state != State.CLOSED:
-            stream.withheld -= message_bytes + PREFIX.size
+            stream.withheld -= message_bytes + PREFIX_BYTES
             self.replenish(stream)
 
     def replenish(self, stream: Stream) -> None:

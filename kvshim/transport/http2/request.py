@@ -142,11 +142,10 @@ def check_trailers(stream_id: int, fields: Sequence[Field]) -> None:
 
 def parse_timeout(value: bytes) -> float:
     """Seconds; ValueError unless it is up to eight digits and a unit."""
-    digits, unit = value[:-1], value[-1:]
-    seconds = TIMEOUT_UNITS.get(unit[0]) if unit else None
-    if seconds is None or len(digits) > TIMEOUT_DIGITS_MAX or not digits.isdigit():
+    digits = value[:-1]
+    if len(digits) > TIMEOUT_DIGITS_MAX or not digits.isdigit() or value[-1] not in TIMEOUT_UNITS:
         raise ValueError(f"malformed grpc-timeout: {value!r}")
-    return int(digits) * seconds
+    return int(digits) * TIMEOUT_UNITS[value[-1]]
 
 
 def _malformed(stream_id: int, why: str) -> StreamFault:

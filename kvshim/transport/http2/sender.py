@@ -12,7 +12,7 @@ from typing import Final
 
 from kvshim.transport.http2 import frames
 from kvshim.transport.http2.fields import RESPONSE, TABLE_SIZE_ZERO, TRAILERS_OK, trailers
-from kvshim.transport.http2.messages import PREFIX
+from kvshim.transport.http2.messages import PREFIX, PREFIX_BYTES
 from kvshim.transport.http2.stream import SERVER_ENDS, State, Stream, StreamTable
 from kvshim.transport.http2.wire import (
     END_HEADERS,
@@ -39,9 +39,10 @@ REPLY: Final = Struct(f">LBL{len(RESPONSE)}sLBLBL")
 OK: Final = Struct(f">LBL{len(TRAILERS_OK)}s")
 """The trailers of a successful call."""
 _END_BOTH: Final = END_HEADERS | END_STREAM
-_PREFIX_BYTES: Final = PREFIX.size
 _RESPONSE_HEADERS: Final = len(RESPONSE) << 8 | FrameType.HEADERS
 _OK_HEADERS: Final = len(TRAILERS_OK) << 8 | FrameType.HEADERS
+_pack_reply: Final = REPLY.pack
+_pack_ok: Final = OK.pack
 
 
 class FrameSender:
@@ -53,6 +54,8 @@ class FrameSender:
         self.output: list[bytes | memoryview] = []
         self.output_bytes = 0
         """Bytes of DATA in `output`, roughly; limits how much one turn of the loop writes."""
+        self._acks = 0
+        """Answers to pings in `output`."""
         self.window = WINDOW_DEFAULT
         self.initial_window = WINDOW_DEFAULT
         self.frame_bytes_max = FRAME_BYTES_DEFAULT
@@ -66,9 +69,19 @@ class FrameSender:
         """Send a frame that needs no window."""
         self.output.append(frame)
 
+    def ping_ack(self, payload: bytes) -> None:
+        """Answer a ping."""
+        self.output.append(frames.ping_ack(payload))
+        self._acks += 1
+
+    @property
+    def has_only_acks(self) -> bool:
+        """Whether there is something to send, and all of it answers pings."""
+        return 0 < self._acks == len(self.output) and not self.has_backlog
+
     def reply(self, stream: Stream, message: bytes) -> None:
         """Send a unary call's answer: headers, the message and an OK."""
-        length = len(message) + _PREFIX_BYTES
+        length = len(message) + PREFIX_BYTES
         if (
             length > self.frame_bytes_max
             or length > stream.send_window
@@ -83,7 +96,7 @@ class FrameSender:
         if stream.state == State.CLOSED:
             return
         stream_id = stream.id
-        begin = REPLY.pack(
+        begin = _pack_reply(
             _RESPONSE_HEADERS,
             END_HEADERS,
             stream_id,
@@ -92,12 +105,12 @@ class FrameSender:
             0,
             stream_id,
             0,
-            length - _PREFIX_BYTES,
+            length - PREFIX_BYTES,
         )
         output = self.output
         output.append(begin)
         output.append(message)
-        output.append(OK.pack(_OK_HEADERS, _END_BOTH, stream_id, TRAILERS_OK))
+        output.append(_pack_ok(_OK_HEADERS, _END_BOTH, stream_id, TRAILERS_OK))
         self.output_bytes += length
         self.window -= length
         self.has_sent = True
@@ -108,7 +121,7 @@ class FrameSender:
         if stream.state == State.CLOSED:
             return
         self._headers_once(stream)
-        length = len(message) + _PREFIX_BYTES
+        length = len(message) + PREFIX_BYTES
         if self._passes(stream, length):
             kind = length << 8 | FrameType.DATA
             self.output.append(MESSAGE.pack(kind, 0, stream.id, 0, len(message)))
@@ -210,7 +223,7 @@ class FrameSender:
         """The bytes to write, which belong to the caller."""
         output = self.output
         self.output = []
-        self.output_bytes = 0
+        self.output_bytes = self._acks = 0
         return output
 
     # --- Settings and window updates of the client
