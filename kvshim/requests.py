@@ -25,6 +25,7 @@ PLAIN_DEPTH: Final = 8
 _I64_MAX: Final = (1 << 63) - 1
 _I32_MAX: Final = (1 << 31) - 1
 _U64: Final = 1 << 64
+_VARINT_BYTES_MAX: Final = 10
 
 
 class NotPlain(Exception):
@@ -435,35 +436,36 @@ def _compare(data: bytes, at: int, end: int) -> Compare:
 
 def varint_at(data: bytes, at: int, end: int) -> tuple[int, int]:
     """An int64, and the offset after it."""
-    if at >= end:
-        raise NotPlain
-    byte = data[at]
-    at += 1
-    if byte < 0x80:
-        return byte, at
-    number = byte & 0x7F
-    shift = 7
-    while byte >= 0x80:
-        if at >= end or shift > 63:
-            raise NotPlain
-        byte = data[at]
-        at += 1
+    number = shift = 0
+    for position in range(at, min(end, at + _VARINT_BYTES_MAX)):
+        byte = data[position]
         number |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            if (byte == 0 and shift) or number >= _U64:  # longer than necessary, or too large
+                break
+            return (number if number <= _I64_MAX else number - _U64), position + 1
         shift += 7
-    if byte == 0 or number >= _U64:  # longer than necessary, or too large
-        raise NotPlain
-    return (number if number <= _I64_MAX else number - _U64), at
+    raise NotPlain
 
 
 def extent_at(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """Begin and end of a value that follows its length."""
-    if at < end and data[at] < 0x80:  # a fast path for short lengths, which nearly all fields have
-        length, begin = data[at], at + 1
-    else:
-        length, begin = varint_at(data, at, end)
-    if not 0 <= length <= end - begin:
+    """Begin and end of a value that follows its length, mostly of one or two bytes."""
+    if at >= end:
         raise NotPlain
-    return begin, begin + length
+    length = data[at]
+    if length < 0x80:
+        at += 1
+    elif at + 1 < end and 0 < data[at + 1] < 0x80:
+        length += 0x80 * (data[at + 1] - 1)
+        at += 2
+    else:
+        length, at = varint_at(data, at, end)
+        if length < 0:
+            raise NotPlain
+    until = at + length
+    if until > end:
+        raise NotPlain
+    return at, until
 
 
 def _bytes(data: bytes, at: int, end: int) -> tuple[bytes, int]:

@@ -16,6 +16,7 @@ from typing import Final
 from google_crc32c import value as crc32c
 
 from raft.interface import Entry, EntryKind, Index, Term
+from raft.types import data_bytes
 
 TAG_BYTES: Final = 8
 
@@ -25,6 +26,7 @@ _ENTRY: Final = Struct("<QBI")
 _CHECK_BYTES: Final = _CHECK.size
 _HEADER_BYTES: Final = _CHECK.size + _COUNTS.size
 _ENTRY_BYTES: Final = _ENTRY.size
+_pack_entry: Final = _ENTRY.pack
 
 
 class EntryFrame:
@@ -39,10 +41,7 @@ class EntryFrame:
 
 def frame_bytes(entries: Sequence[Entry]) -> int:
     """Return the length of the frame for these entries."""
-    size = _HEADER_BYTES
-    for entry in entries:
-        size += _ENTRY_BYTES + len(entry.data)
-    return size
+    return _HEADER_BYTES + _ENTRY_BYTES * len(entries) + data_bytes(entries)
 
 
 def encode_frame(tag: bytes, entries: Sequence[Entry]) -> bytes:
@@ -50,7 +49,7 @@ def encode_frame(tag: bytes, entries: Sequence[Entry]) -> bytes:
     size = frame_bytes(entries) - _HEADER_BYTES
     pieces = [_COUNTS.pack(entries[0].index, len(entries), size)]
     for entry in entries:
-        pieces.append(_ENTRY.pack(entry.term, entry.kind, len(entry.data)))
+        pieces.append(_pack_entry(entry.term, entry.kind, len(entry.data)))
         pieces.append(entry.data)
     checked = b"".join(pieces)
     return _CHECK.pack(tag, crc32c(checked)) + checked

@@ -102,6 +102,14 @@ class Entry:
         return len(self.data) + ENTRY_OVERHEAD_BYTES
 
 
+def data_bytes(entries: Iterable[Entry]) -> int:
+    """Return the bytes of the entries' data."""
+    size = 0
+    for entry in entries:
+        size += len(entry.data)
+    return size
+
+
 class ChangeKind(IntEnum):
     """One step of membership (thesis 4.1); stored in the log as this number."""
 

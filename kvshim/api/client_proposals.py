@@ -10,7 +10,7 @@ from kvshim.api.header import Headers
 from kvshim.apply.commands import Command
 from kvshim.auth.state import NOBODY
 from kvshim.errors import RequestError
-from kvshim.mvcc.encoding import frame
+from kvshim.mvcc.encoding import varint
 from kvshim.mvcc.ranges import HEADER_TAG
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import LoginResponse
@@ -91,7 +91,8 @@ class ClientProposals(AnswerListener):
     def complete(self, answer: Answer) -> None:
         """Complete the header of a response that apply created. A refusal has no header."""
         if isinstance(answer, EncodedResponse):
-            answer.header = frame(HEADER_TAG, self._headers.encode(answer.revision))
+            header = self._headers.encode(answer.revision)
+            answer.header = HEADER_TAG + varint(len(header)) + header
         elif not isinstance(answer, RequestError):
             self._headers.fill(cast("_Message", answer).header)
 

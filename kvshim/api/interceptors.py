@@ -141,38 +141,37 @@ class _GuardedUnary:
     def serve(self, request: AnyRequest, call: Call) -> Served:
         self._rules.check_unary(request, call)
         served = self._handler(request, call)
+        if isinstance(served, PendingReply):
+            served.then(_TimedCall(self, _size_of(request), call, perf_counter()))
+            return served
         if isinstance(served, (bytes, Message, SlicedBody)):
             return served
-        size, began = _size_of(request), perf_counter()
-        if isinstance(served, PendingReply):
-            served.then(_TimedCall(self, size, call.peer, began))
-            return served
-        return self._timed(served, size, call.peer, began)
+        return self._timed(served, _size_of(request), call, perf_counter())
 
-    async def _timed(self, work: Awaitable[Reply], size: int, peer: str, began: float) -> Reply:
+    async def _timed(self, work: Awaitable[Reply], size: int, call: Call, began: float) -> Reply:
         reply = await work
-        self.log_if_slow(size, peer, began)
+        self.log_if_slow(size, call, began)
         return reply
 
-    def log_if_slow(self, size: int, peer: str, began: float) -> None:
+    def log_if_slow(self, size: int, call: Call, began: float) -> None:
         took_seconds = perf_counter() - began
         if took_seconds > self._rules.slow_seconds:
-            self._rules.log_slow(self._path, size, peer, took_seconds)
+            self._rules.log_slow(self._path, size, call.peer, took_seconds)
 
 
 class _TimedCall(AnswerListener):
     """A call that is answered later, and then logged if it was slow."""
 
-    __slots__ = ("_began", "_method", "_peer", "_size")
+    __slots__ = ("_began", "_call", "_method", "_size")
 
-    def __init__(self, method: _GuardedUnary, size: int, peer: str, began: float) -> None:
+    def __init__(self, method: _GuardedUnary, size: int, call: Call, began: float) -> None:
         self._method = method
         self._size = size
-        self._peer = peer
+        self._call = call
         self._began = began
 
     def on_answer(self, _answer: Answer) -> None:
-        self._method.log_if_slow(self._size, self._peer, self._began)
+        self._method.log_if_slow(self._size, self._call, self._began)
 
 
 def _size_of(request: AnyRequest) -> int:

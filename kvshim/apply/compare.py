@@ -6,7 +6,6 @@ All comparisons of a transaction, nested ones included, see the state before it 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
 from typing import Final
 
 from kvshim.mvcc.view import ReadView
@@ -24,7 +23,7 @@ class Branch:
 
     __slots__ = ("nested", "operations", "succeeded")
 
-    def __init__(self, succeeded: bool, operations: Sequence[Operation]) -> None:  # noqa: FBT001
+    def __init__(self, succeeded: bool, operations: list[Operation]) -> None:  # noqa: FBT001
         self.succeeded = succeeded
         self.operations = operations
         self.nested: dict[int, Branch] = {}
@@ -45,20 +44,18 @@ def decide(view: ReadView, request: Txn) -> Branch:
 
 
 def _holds(view: ReadView, compare: Compare) -> bool:
-    found = False
-    for version in _candidates(view, compare):
-        found = True
-        if not _matches(compare, version):
-            return False
-    # An absent key has zero revisions, version and lease, but no value, so no value equals it.
-    return found or (compare.target != Compare.VALUE and _matches(compare, _ABSENT))
-
-
-def _candidates(view: ReadView, compare: Compare) -> Iterable[KeyValue]:
     if compare.range_end:
-        return view.select(KeyRange.of(compare.key, compare.range_end))
-    version = view.get(compare.key)
-    return () if version is None else (version,)
+        found = False
+        for version in view.select(KeyRange.of(compare.key, compare.range_end)):
+            found = True
+            if not _matches(compare, version):
+                return False
+        if found:
+            return True
+    elif (present := view.get(compare.key)) is not None:
+        return _matches(compare, present)
+    # An absent key has zero revisions, version and lease, but no value, so no value equals it.
+    return compare.target != Compare.VALUE and _matches(compare, _ABSENT)
 
 
 def _matches(compare: Compare, version: KeyValue) -> bool:

@@ -55,6 +55,7 @@ from raft.interface import (
     SnapshotMeta,
     Term,
 )
+from raft.types import data_bytes
 
 BATCH_ENTRIES_MAX: Final = 512
 """Entries in one transaction. Bounds how long the answer to its first command waits."""
@@ -210,7 +211,7 @@ class ApplyMachine:
             return
         with self._changed:
             self._queue.extend(entries)
-            self._pending_bytes += sum(len(entry.data) for entry in entries)
+            self._pending_bytes += data_bytes(entries)
             self._changed.notify_all()
 
     def _claim_short_batch(self, entries: Sequence[Entry]) -> list[Command | None] | None:
@@ -308,7 +309,7 @@ class ApplyMachine:
             self._hold_on_damage(error, [])
             return True
 
-    def _try_batch(self, entries: Sequence[Entry], short: Sequence[Command | None] | None) -> bool:
+    def _try_batch(self, entries: Sequence[Entry], short: list[Command | None] | None) -> bool:
         """Apply the entries.
 
         If the store turns out to be damaged, hold applying and return False. `short` has their
@@ -331,7 +332,7 @@ class ApplyMachine:
         with self._changed:
             self._held = True
             self._queue.extendleft(reversed(unapplied))
-            self._pending_bytes += sum(len(entry.data) for entry in unapplied)
+            self._pending_bytes += data_bytes(unapplied)
         with self._store.read() as view:
             self._applier = Applier.of(view, self.auth)
         self.rolling.begin(self._store.applied_index)
@@ -396,7 +397,7 @@ class ApplyMachine:
                 return None
             count = min(len(self._queue), entries_max)
             batch = [self._queue.popleft() for _ in range(count)]
-            self._pending_bytes -= sum(len(entry.data) for entry in batch)
+            self._pending_bytes -= data_bytes(batch)
             return batch
 
     def _pause(self) -> None:
@@ -434,9 +435,7 @@ class ApplyMachine:
             )
         )
 
-    def _apply_batch(
-        self, entries: Sequence[Entry], short: Sequence[Command | None] | None
-    ) -> None:
+    def _apply_batch(self, entries: Sequence[Entry], short: list[Command | None] | None) -> None:
         started = time.perf_counter()
         answers: list[tuple[int, Answer]] = []
         events: list[Event] = []

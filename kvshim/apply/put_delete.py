@@ -6,6 +6,7 @@ never half done (etcd `server/etcdserver/txn/{put,delete}.go`). Apply thread.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from kvshim.apply.response_budget import ResponseBudget
@@ -56,14 +57,17 @@ def execute_delete_range(
     A range without keys changes nothing.
     """
     previous: list[bytes] = []
-
-    def add_previous(version: KeyValue) -> None:
-        if budget.spend_version(version):
-            previous.append(_PREV_KVS_TAG + _pair_of(version)[1:])
-
-    keys = KeyRange.of(request.key, request.range_end)
-    deleted = txn.delete_range(keys, add_previous if request.prev_kv else None)
+    on_deleted = partial(_add_previous, previous, budget) if request.prev_kv else None
+    if request.range_end:
+        deleted = txn.delete_range(KeyRange.of(request.key, request.range_end), on_deleted)
+    else:
+        deleted = txn.delete_key(request.key, on_deleted)
     return [_DELETED_TAG + varint(deleted), *previous] if deleted else previous
+
+
+def _add_previous(previous: list[bytes], budget: ResponseBudget, version: KeyValue) -> None:
+    if budget.spend_version(version):
+        previous.append(_PREV_KVS_TAG + _pair_of(version)[1:])
 
 
 def _pair_of(version: KeyValue) -> bytes:

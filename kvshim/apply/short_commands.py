@@ -12,13 +12,12 @@ from kvshim.apply.commands import Command
 from kvshim.apply.entries import UnreadableCommand, read_entry
 from kvshim.requests import DeleteRange, Operation, Put, Range, Txn
 from raft.interface import Entry, EntryKind
+from raft.types import data_bytes
 
 ENTRIES_MAX: Final = 64
 BYTES_MAX: Final = 256 << 10
 OPERATIONS_MAX: Final = 8
 """Length of each list of a short transaction."""
-
-_ONE_KEY: Final = (Put, Range, DeleteRange)
 
 
 def short_commands(entries: Sequence[Entry]) -> list[Command | None] | None:
@@ -26,7 +25,7 @@ def short_commands(entries: Sequence[Entry]) -> list[Command | None] | None:
 
     Returns None if a command may take long or cannot be decoded.
     """
-    if len(entries) > ENTRIES_MAX or sum(len(entry.data) for entry in entries) > BYTES_MAX:
+    if len(entries) > ENTRIES_MAX or data_bytes(entries) > BYTES_MAX:
         return None
     commands: list[Command | None] = []
     for entry in entries:
@@ -39,19 +38,18 @@ def short_commands(entries: Sequence[Entry]) -> list[Command | None] | None:
     return commands
 
 
-def keys_of(commands: Sequence[Command | None]) -> list[bytes]:
+def keys_of(commands: list[Command | None]) -> list[bytes]:
     """The keys that short commands name, possibly with duplicates."""
     keys: list[bytes] = []
     for command in commands:
-        if command is None:
-            continue
-        request = command.request
+        request = None if command is None else command.request
         if isinstance(request, Txn):
-            keys += [compare.key for compare in request.compare]
-            keys += [
-                operation.key for operation in request.success if isinstance(operation, _ONE_KEY)
-            ]
-        elif isinstance(request, _ONE_KEY):
+            for compare in request.compare:
+                keys.append(compare.key)
+            for operation in request.success:
+                if isinstance(operation, (Put, Range, DeleteRange)):
+                    keys.append(operation.key)
+        elif isinstance(request, (Put, Range, DeleteRange)):
             keys.append(request.key)
     return keys
 
@@ -70,12 +68,15 @@ def _is_short(command: Command) -> bool:
 
 def _is_short_txn(request: Txn) -> bool:
     compares = request.compare
-    if len(compares) > OPERATIONS_MAX or any(compare.range_end for compare in compares):
+    if len(compares) > OPERATIONS_MAX:
         return False
+    for compare in compares:
+        if compare.range_end:
+            return False
     return _are_short(request.success) and _are_short(request.failure)
 
 
-def _are_short(operations: Sequence[Operation]) -> bool:
+def _are_short(operations: list[Operation]) -> bool:
     if len(operations) > OPERATIONS_MAX:
         return False
     for operation in operations:

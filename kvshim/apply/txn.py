@@ -75,7 +75,7 @@ def _check(view: ReadView, branch: Branch, deleted_from: bytes | None) -> bytes 
             _check_kept(operation, deleted_from)
         elif isinstance(operation, Range):
             _check_range(view, operation)
-        elif isinstance(operation, DeleteRange):
+        elif isinstance(operation, DeleteRange) and operation.range_end:
             keys = KeyRange.of(operation.key, operation.range_end)
             if keys.end is None:
                 deleted_from = keys.start if deleted_from is None else min(deleted_from, keys.start)
@@ -128,7 +128,9 @@ def _run(view: ReadView, branch: Branch, budget: ResponseBudget) -> list[bytes]:
 
 def _add(pieces: list[bytes], tag: bytes, answer: list[bytes]) -> None:
     """Add an operation's answer, which has this tag in its ResponseOp. Copies nothing."""
-    size = sum([len(piece) for piece in answer])
+    size = 0
+    for piece in answer:
+        size += len(piece)
     head = tag + varint(size)
     pieces.append(_RESPONSES_TAG + varint(len(head) + size) + head)
     pieces.extend(answer)

@@ -174,6 +174,15 @@ ROW_COUNTS: Final = (64, 48, 32, 24, 16, 12, 8, 6, 4, 3, 2, 1)
 would take some MiB.
 """
 
+_MOST_ROWS: Final = tuple(
+    max([count for count in ROW_COUNTS if count <= rows], default=0) for rows in range(65)
+)
+
+
+def most_rows(rows: int) -> int:
+    """The highest of `ROW_COUNTS` up to `rows`."""
+    return _MOST_ROWS[min(rows, ROW_COUNTS[0])]
+
 
 class Insert:
     """A statement that inserts several rows.
@@ -182,9 +191,10 @@ class Insert:
     statement of more than one row. A batch is rolled back as a whole.
     """
 
-    __slots__ = ("_texts",)
+    __slots__ = ("_texts", "columns")
 
     def __init__(self, into: str, columns: int) -> None:
+        self.columns = columns
         row = f"({','.join('?' * columns)})"
         self._texts = {count: f"{into} VALUES {','.join([row] * count)}" for count in ROW_COUNTS}
 

@@ -8,13 +8,14 @@ the log.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from kvshim.metrics.instruments import APPLY_SECONDS, BATCH_SIZES, DISK_SECONDS, Callbacks
 from kvshim.metrics.tally import Distribution, TallyFamily, TallyHistogram, TallyHistogramFamily
 
-OPERATIONS = {
+OPERATIONS: Final = {
     "cluster_version": "ClusterVersionSet",
     "member_attributes": "ClusterMemberAttrSet",
     "login": "Authenticate",

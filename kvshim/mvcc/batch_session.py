@@ -8,15 +8,13 @@ writes the buffered rows, and so sees them. Apply thread.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator
-from typing import Final, TypeVar
+from collections.abc import Generator, Iterable
+from typing import Any, Final
 
 from kvshim.backend import schema
 from kvshim.backend import statements as sql
 from kvshim.backend.redo_session import RedoSession
 from kvshim.backend.session import Row, Session
-
-_T = TypeVar("_T")
 
 VERSIONS_MAX: Final = 64
 """Versions that are buffered."""
@@ -44,15 +42,15 @@ class BatchSession(Session):
         self._bytes = 0
         """Approximate size of `_known`."""
         self._changed: dict[bytes, Row] = {}
-        self._versions: list[Row] = []
-        self._ended: list[Row] = []
-        """Buffered rows of the tables `kv`, `history` and `ended`."""
+        self._versions: list[object] = []
+        self._ended: list[object] = []
+        """Buffered rows of the table `kv`, and the columns of those of `history` and `ended`."""
 
     def prefetch(self, keys: Iterable[bytes]) -> None:
         """Fetch the keys that `live` will be asked for. Long values are left to `live`."""
-        for part in _parts([key for key in dict.fromkeys(keys) if key not in self._known]):
+        for part in _parts([key for key in dict.fromkeys(keys) if key not in self._known], 1):
             self._known.update(dict.fromkeys(part))
-            for row in super().all(sql.live_rows_of(len(part)), tuple(part)):
+            for row in super().all(sql.live_rows_of(len(part)), part):
                 if row[1] is None:
                     self._known.pop(row[0], None)
                 else:
@@ -69,9 +67,7 @@ class BatchSession(Session):
         create_id, version_id, version, lease, value, head, tail = row
         size = len(head) + len(value) + len(tail)
         self._changed[key] = (key, create_id, version_id, version, lease, size)
-        self._versions.append(
-            (version_id, create_id, version, lease, 0, crc, key, head, tail, value)
-        )
+        self._versions += (version_id, create_id, version, lease, 0, crc, key, head, tail, value)
         self._writer.count_bytes(size + 2 * len(key) + ROWS_BYTES)
         self._remember(key, row)
         self._write_if_full()
@@ -79,8 +75,8 @@ class BatchSession(Session):
     def delete(self, key: bytes, create_id: int, version_id: int, crc: int, pair: bytes) -> None:
         """End the life of a present key."""
         self._changed.pop(key, None)
-        self._versions.append((version_id, create_id, 0, 0, 1, crc, key, pair, b"", b""))
-        self._ended.append((key, create_id, version_id))
+        self._versions += (version_id, create_id, 0, 0, 1, crc, key, pair, b"", b"")
+        self._ended += (key, create_id, version_id)
         self._writer.count_bytes(len(pair) + len(key) + ROWS_BYTES)
         self._remember(key, None)
         self._write_if_full()
@@ -91,11 +87,14 @@ class BatchSession(Session):
             return
         changed, versions, ended = self._changed.values(), self._versions, self._ended
         self._changed, self._versions, self._ended = {}, [], []
-        for part in _parts([row[0] for row in ended]):
-            self._writer.run(sql.delete_live(len(part)), tuple(part))
-        # A new key that exists already is damage, and fails.
-        self._insert(sql.INSERT_LIVE, [row for row in changed if row[3] == 1])
-        self._insert(sql.REPLACE_LIVE, [row for row in changed if row[3] != 1])
+        for part in _parts(ended[:: sql.INSERT_ENDED.columns], 1):
+            self._writer.run(sql.delete_live(len(part)), part)
+        created: list[object] = []
+        replaced: list[object] = []
+        for row in changed:
+            (created if row[3] == 1 else replaced).extend(row)
+        self._insert(sql.INSERT_LIVE, created)  # a new key that exists already is damage, and fails
+        self._insert(sql.REPLACE_LIVE, replaced)
         self._insert(sql.INSERT_VERSIONS, versions)
         self._insert(sql.INSERT_ENDED, ended)
 
@@ -133,20 +132,20 @@ class BatchSession(Session):
         self._known[key] = row
 
     def _write_if_full(self) -> None:
-        if len(self._versions) >= VERSIONS_MAX:
+        if len(self._versions) >= VERSIONS_MAX * sql.INSERT_VERSIONS.columns:
             self.write()
 
-    def _insert(self, statement: sql.Insert, rows: list[Row]) -> None:
-        for part in _parts(rows):
-            self._writer.run(
-                statement.of(len(part)), tuple([value for row in part for value in row])
-            )
+    def _insert(self, statement: sql.Insert, values: list[object]) -> None:
+        for part in _parts(values, statement.columns):
+            self._writer.run(statement.of(len(part) // statement.columns), part)
 
 
-def _parts(rows: list[_T]) -> Iterator[list[_T]]:
-    """Split rows into as few parts as possible, each of a size that has a statement."""
+def _parts(values: list[Any], columns: int) -> list[Row]:
+    """Split the values of rows into as few parts as possible that have a statement each."""
+    parts: list[Row] = []
     begin = 0
-    for size in sql.ROW_COUNTS:
-        while len(rows) - begin >= size:
-            yield rows[begin : begin + size]
-            begin += size
+    while begin < len(values):
+        end = begin + columns * sql.most_rows((len(values) - begin) // columns)
+        parts.append(tuple(values[begin:end]))
+        begin = end
+    return parts

@@ -8,13 +8,13 @@ the bytes are those that etcd stores and hashes. Pure; see protobuf's encoding s
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Final
 
 from google_crc32c import extend
 from google_crc32c import value as checksum_of
 
 _U64: Final = (1 << 64) - 1
-_28_BITS: Final = (1 << 28) - 1
 
 PAIR_TAG: Final = b"\x12"
 """Field 2, length-delimited: `RangeResponse.kvs`, `PutResponse.prev_kv`, `Event.kv`."""
@@ -31,28 +31,20 @@ _SHORT: Final = tuple(
     bytes([number] if number < 1 << 7 else [number & 0x7F | 0x80, number >> 7])
     for number in range(1 << 14)
 )
+_CONTINUED: Final = tuple(bytes([0x80 | number]) for number in range(0x80))
 
 
 def varint(number: int) -> bytes:
     """An int64 or uint64 in protobuf's encoding. Negative numbers take ten bytes."""
     if 0 <= number < 1 << 14:
         return _SHORT[number]
-    if 0 <= number < 1 << 28:
-        if number < 1 << 21:
-            return (_spread(number) | 0x8080).to_bytes(3, "little")
-        return (_spread(number) | 0x808080).to_bytes(4, "little")
-    number &= _U64
-    return (_spread(number & _28_BITS) | 0x80808080).to_bytes(4, "little") + varint(number >> 28)
+    if number < 0:
+        number &= _U64
+    return _CONTINUED[number & 0x7F] + _upper(number >> 7)
 
 
-def _spread(number: int) -> int:
-    """Four groups of 7 bits, each in a byte of its own."""
-    return (
-        number & 0x7F
-        | (number & 0x3F80) << 1
-        | (number & 0x1FC000) << 2
-        | (number & 0xFE00000) << 3
-    )
+_upper: Final = lru_cache(maxsize=256)(varint)
+"""Revisions and ids count up, so all their bytes but the first seldom change."""
 
 
 def encode_put(  # noqa: PLR0917
@@ -99,7 +91,7 @@ def encode_tombstone(key: bytes) -> bytes:
 
 def checksum(head: bytes, tail: bytes, value: bytes) -> int:
     """The CRC-32C of a stored version."""
-    return int(extend(extend(checksum_of(head), tail), value))
+    return int(extend(checksum_of(head + tail), value))
 
 
 def unframe(head: bytes) -> bytes:
@@ -112,9 +104,18 @@ def unframe(head: bytes) -> bytes:
 
 def header_at(revision: int) -> bytes:
     """A response's header, framed as its field 1, with only a revision."""
-    return frame(b"\x0a", b"\x18" + varint(revision))
+    encoded = varint(revision)
+    return b"\x0a" + varint(1 + len(encoded)) + b"\x18" + encoded
 
 
 def frame(tag: bytes, *pieces: bytes) -> bytes:
     """A length-delimited field."""
-    return b"".join((tag, varint(sum([len(piece) for piece in pieces])), *pieces))
+    return b"".join((tag, varint(length_of(pieces)), *pieces))
+
+
+def length_of(pieces: tuple[bytes, ...]) -> int:
+    """The bytes of pieces that lie end to end."""
+    length = 0
+    for piece in pieces:
+        length += len(piece)
+    return length

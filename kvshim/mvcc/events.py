@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvshim.mvcc.encoding import frame
+from kvshim.mvcc.encoding import frame, length_of
 from kvshim.types import EventKind, Revision
 
 _EVENTS_TAG: Final = b"\x5a"
@@ -55,10 +55,7 @@ class Event:
         self.create = create
         self._pair = pair
         self._prev = prev
-        size = _FRAMING_BYTES + sum([len(piece) for piece in pair])
-        if prev is not None:
-            size += sum([len(piece) for piece in prev])
-        self.size = size
+        self.size = _FRAMING_BYTES + length_of(pair) + (0 if prev is None else length_of(prev))
         """Approximate bytes of the wire form with the previous pair."""
         self._plain: bytes | None = None
         self._with_prev: bytes | None = None

@@ -108,6 +108,17 @@ class WriteTxn(ReadView):
                 )
             )
 
+    def delete_key(self, key: bytes, on_deleted: Callable[[KeyValue], None] | None = None) -> int:
+        """Like `delete_range`, for one key."""
+        row = self._keys.live(key)
+        if row is None:
+            return 0
+        self._batch.events_bytes += EVENT_BYTES + len(row[4])
+        if self._batch.events_bytes > EVENTS_BYTES_MAX:
+            self._drop_events(KeyRange.of(key, b""))
+        self._delete(key, row, on_deleted)
+        return 1
+
     def delete_range(
         self, keys: KeyRange, on_deleted: Callable[[KeyValue], None] | None = None
     ) -> int:
@@ -116,8 +127,7 @@ class WriteTxn(ReadView):
         Calls `on_deleted` with each deleted version, in key order.
         """
         if keys.is_single:
-            row = self._keys.live(keys.start)
-            return 0 if row is None else self._delete(keys, [(*row, keys.start)], on_deleted)
+            return self.delete_key(keys.start, on_deleted)
         count = 0
         while True:
             part = self._short_extent(keys, self.revision, PART_ROWS)
@@ -127,44 +137,38 @@ class WriteTxn(ReadView):
             has_values = self.in_history is None or on_deleted is not None
             statement = sql.LIVE_FULL if has_values else sql.LIVE_FULL_BARE
             rows = self._session.all(*statement.bind(here, None, -1))
-            count += self._delete(here, rows, on_deleted)
+            self._batch.events_bytes += sum([EVENT_BYTES + len(row[4]) for row in rows])
+            if self._batch.events_bytes > EVENTS_BYTES_MAX:
+                self._drop_events(here)
+            for row in rows:
+                self._delete(row[7], row, on_deleted)
+            count += len(rows)
             if part.is_last:
                 return count
             keys = keys.behind(part.last_key)
 
-    def _delete(
-        self, keys: KeyRange, rows: list[_Row], on_deleted: Callable[[KeyValue], None] | None
-    ) -> int:
-        """Delete a range that contains exactly these rows, each in the form of `BatchSession.live`
-        and with the key last.
-        """
-        self._batch.events_bytes += sum([EVENT_BYTES + len(row[4]) for row in rows])
-        has_events = self._batch.events_bytes <= EVENTS_BYTES_MAX
-        if not has_events:
-            self._drop_events(keys)
-        for row in rows:
-            create_id, key = row[0], row[7]
-            version_id = self._next_id()
-            pair = encode_deletion(key, self.revision)
-            crc = checksum(pair, b"", b"")
-            self._keys.delete(key, create_id, version_id, crc, pair)
-            self._batch.written.append(crc)
-            if on_deleted is not None:
-                on_deleted(key_value((key, *row[:5])))
-            if has_events:
-                self._events.append(
-                    Event(
-                        EventKind.DELETE,
-                        self.revision,
-                        sub_of(version_id),
-                        key,
-                        (pair,),
-                        self._original(key, row),
-                        create=False,
-                    )
+    def _delete(self, key: bytes, row: _Row, on_deleted: Callable[[KeyValue], None] | None) -> None:
+        """Delete a key, whose row has the form of `BatchSession.live`. Its event is counted."""
+        version_id = self._next_id()
+        pair = encode_deletion(key, self.revision)
+        crc = checksum(pair, b"", b"")
+        self._keys.delete(key, row[0], version_id, crc, pair)
+        self._batch.written.append(crc)
+        self._batch.deletions += 1
+        if on_deleted is not None:
+            on_deleted(key_value((key, *row[:5])))
+        if self._batch.events_bytes <= EVENTS_BYTES_MAX:
+            self._events.append(
+                Event(
+                    EventKind.DELETE,
+                    self.revision,
+                    sub_of(version_id),
+                    key,
+                    (pair,),
+                    self._original(key, row),
+                    create=False,
                 )
-        self._batch.deletions += len(rows)
-        return len(rows)
+            )
 
     def finish(self) -> list[Event]:
         """End the transaction, and advance the batch to its revision.

@@ -45,6 +45,8 @@ U32: Final = (1 << 32) - 1
 U64: Final = 1 << 64
 I64_MAX: Final = (1 << 63) - 1
 
+_new: Final = tuple.__new__
+
 
 class Extent(NamedTuple):
     """The first keys of a range: size of their framed pairs in bytes, their number, the last one.
@@ -83,15 +85,9 @@ class Chunk(NamedTuple):
 def key_value(row: tuple[Any, ...]) -> KeyValue:
     """A version from the columns (key, create_id, id, version, lease, value)."""
     key, create_id, version_id, version, lease, value = row
-    return KeyValue(
-        key,
-        value,
-        revision_of(create_id),
-        revision_of(version_id),
-        version,
-        lease,
-        sub_of(version_id),
-    )
+    create, mod = revision_of(create_id), revision_of(version_id)
+    # KeyValue's own constructor is interpreted, and takes longer than all the rest of a comparison.
+    return _new(KeyValue, (key, value, create, mod, version, lease, sub_of(version_id)))
 
 
 class ReadView:

@@ -285,7 +285,7 @@ def _machine(
     )
     machine.on_applied = context.log.applied
     machine.on_unreadable = reports.entry_unreadable
-    machine.on_command = reports.command_applied
+    machine.on_command = reports.metrics.apply.command_applied
     store.on_compacted = delivery.post_compacted
     store.on_upkeep_due = machine.wake
     storage.backend.on_failure = delivery.on_fatal

@@ -65,10 +65,6 @@ class Reports:
             took = round(timing.seconds, 3)
             self.logger.warn(LogEvent.SLOW_APPLY, took_seconds=took, entries=timing.entries)
 
-    def command_applied(self, kind: str, seconds: float, succeeded: bool) -> None:  # noqa: FBT001
-        """A command was applied; the thread that applied it."""
-        self.metrics.apply.command_applied(kind, seconds, succeeded)
-
     def entry_unreadable(self, index: int) -> None:
         """An entry could not be read, here as on every member; the thread that applied it."""
         self.logger.warn(LogEvent.ENTRY_UNREADABLE, index=index)

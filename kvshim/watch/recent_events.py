@@ -44,7 +44,8 @@ class RecentEvents:
         """Add the events of complete revisions, and drop the oldest revisions beyond the bound."""
         self._answers.clear()
         self._events.extend(events)
-        self._bytes += sum(event.size for event in events)
+        for event in events:
+            self._bytes += event.size
         kept = self._events
         while kept and (len(kept) > RECENT_EVENTS_MAX or self._bytes > RECENT_BYTES_MAX):
             self.floor = kept[0].revision
