@@ -115,7 +115,7 @@ class Observer:
                     time.monotonic() - began,
                     size("kv-1.db"),
                     size("kv-1.db-wal"),
-                    size("raft.db"),
+                    size("raft.db") + size("raft.db-entries"),
                     size("raft.db-wal"),
                     process.memory_info().rss,
                 )

@@ -22,8 +22,8 @@ WAL_SLACK_BYTES = 16 * MIB
 """Allowance beyond `--wal-bytes-max`: commits during a passive checkpoint on a slow disk, and until
 writes pause. A WAL that is never restarted exceeds it within the short form."""
 
-RAFT_WAL_BYTES_MAX = 72 * MIB
-"""raft.db's WAL is copied at 32 MiB, during appends, and its file is truncated to 64 MiB."""
+RAFT_WAL_BYTES_MAX = 8 * MIB
+"""raft.db's WAL is copied at 4 MiB, and its file is truncated to 8 MiB."""
 
 RAFT_BYTES_MAX = 40 * MIB
 """5,000 entries of at most 4 KiB, and those that the next slice removes."""
