@@ -61,7 +61,7 @@ class RaftEngine:
         options: NodeOptions,
         hooks: NodeHooks,
     ) -> None:
-        """`identity` is the ids of cluster and member. Raises `LogError`."""
+        """`identity` is the ids of cluster and member."""
         self.member = member
         self.on_loop = on_loop
         self.mailbox = Mailbox(options)

@@ -34,6 +34,10 @@ from raft.entry_frames import (
 from raft.interface import Entry, Index, LogError
 
 
+class EntriesDamaged(LogError):
+    """The file lacks entries that a row names."""
+
+
 class Extent:
     """The entries `first`..`last` in `size` bytes from `offset` on.
 
@@ -71,7 +75,8 @@ class Extents:
         self._rows: set[tuple[Any, ...]] = set(db.execute(form.ALL_EXTENTS))
         self._extents = [_checked_extent(row, path) for row in self._rows]
         self._extents.sort(key=lambda extent: extent.first)
-        self._has_begun = False
+        self._inherited: tuple[bytes, list[EntryFrame]] | None = None
+        """The bytes and frames of an open extent that another object has begun."""
         self._file: EntryFile | None = None
         if flags == os.O_RDWR and not self._extents:
             flags |= os.O_CREAT
@@ -83,8 +88,9 @@ class Extents:
             raise _describe(error, self._path, "open") from error
         try:
             if (extent := self._open_extent) is not None:
-                _, frames = self._frames(extent)
+                data, frames = self._frames(extent)
                 extent.last, extent.size = frames[-1].last, frames[-1].end
+                self._inherited = data, frames
         except BaseException:
             self.close()
             raise
@@ -102,7 +108,7 @@ class Extents:
     @property
     def is_appending(self) -> bool:
         """Has this object begun the open extent? An earlier process's may end in a torn frame."""
-        return self._has_begun and self._open_extent is not None
+        return self._inherited is None and self._open_extent is not None
 
     def entries(self, first: Index, last: Index) -> Iterator[Entry]:
         """Yield those of the entries first..last that are here."""
@@ -111,7 +117,7 @@ class Extents:
                 continue
             data, frames = self._frames(extent)
             for frame in frames:
-                if frame.last < first:
+                if frame.last < first or frame.first > last:
                     continue
                 for entry in self._decode(data, frame):
                     if first <= entry.index <= min(last, extent.last):
@@ -122,18 +128,17 @@ class Extents:
 
         A frame is written only when the one before it is durable. Only for a log that does not run.
         """
-        extent = self._open_extent
-        if extent is not None and extent.tag in self._read(extent)[extent.size + 1 :]:
-            raise self._damaged(extent.last + 1)
+        if self._inherited is not None:
+            data, frames = self._inherited
+            if self._extents[-1].tag in data[frames[-1].end + 1 :]:
+                raise self._damaged(frames[-1].last + 1)
 
     def append(self, entries: Sequence[Entry]) -> bool:
         """Add entries to the open extent, durably; False if there is none with room for them."""
         extent = self._open_extent
-        if (
-            extent is None
-            or not self._has_begun
-            or extent.size + frame_bytes(entries) > extent.room
-        ):
+        if extent is None or self._inherited is not None:
+            return False
+        if extent.size + frame_bytes(entries) > extent.room:
             return False
         frame = encode_frame(extent.tag, entries)
         self._write(extent.offset + extent.size, frame)
@@ -156,9 +161,10 @@ class Extents:
 
         Syncing alone does not do: Linux takes pages for clean that it failed to write.
         """
-        if (extent := self._open_extent) is not None:
-            data, frames = self._frames(extent)
-            self._write(extent.offset + frames[-1].begin, data[frames[-1].begin : frames[-1].end])
+        if self._inherited is not None:
+            data, frames = self._inherited
+            last = frames[-1]
+            self._write(self._extents[-1].offset + last.begin, data[last.begin : last.end])
 
     def seal(self, last: Index) -> None:
         """Keep the entries up to `last`, and let no extent be open. It takes effect with `save`."""
@@ -172,7 +178,8 @@ class Extents:
         self._extents = [extent for extent in self._extents if extent.last > cut]
         if added is not None:
             self._extents.append(added)
-            self._has_begun = True
+        if added is not None or self._open_extent is None:
+            self._inherited = None
         rows = {extent.row() for extent in self._extents}
         self._db.executemany(form.DELETE_EXTENT, [row[:1] for row in self._rows - rows])
         self._db.executemany(form.INSERT_EXTENT, list(rows - self._rows))
@@ -198,7 +205,9 @@ class Extents:
         return offset
 
     def _frames(self, extent: Extent) -> tuple[bytes, list[EntryFrame]]:
-        """Return the extent's bytes and frames. Raises `LogError` if one of its entries is not."""
+        """Return the extent's bytes and frames. Raises `LogError` if an entry is missing."""
+        if extent.room and self._inherited is not None:
+            return self._inherited
         data = self._read(extent)
         frames = frames_in(data, extent.tag, extent.first)
         found = frames[-1].last if frames else extent.first - 1
@@ -229,7 +238,7 @@ class Extents:
             raise _describe(error, self._path, "write") from error
 
     def _damaged(self, index: int) -> LogError:
-        return LogError(
+        return EntriesDamaged(
             f"{self._path} is damaged at entry {index}, or does not belong to {self._log_name}:"
             " put back the two that belong together, or restore a backup"
         )

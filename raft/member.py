@@ -37,8 +37,8 @@ CATCH_UP_BYTES_FACTOR: Final = 4
 class RetentionOptions:
     """How many applied entries the log keeps for followers that lag.
 
-    The newest entries stay, within both limits. Older ones are cut in slices, within the
-    transaction of an append, so that a cut costs no fsync of its own.
+    The newest entries stay, within both limits. Older ones are cut in slices, together with an
+    append, so that a cut costs no fsync of its own.
     """
 
     entries_kept: int = 5_000

@@ -224,7 +224,7 @@ class LogStorage:
         The Readies must be in the order of their numbers. Entries replace everything from the first
         one's index on (paper 5.3). A snapshot empties the log, which restarts behind it, and makes
         `generation` the current one of the state machine's file; `generation` is given only with a
-        snapshot. With `cut_through`, entries up to that index are cut.
+        snapshot, and `cut_through` only without. With it, entries up to that index are cut.
 
         A commit index that moved (`must_sync` is False) causes no write, so that a batch of
         ordinary entries stays one frame; nor does a cut, after `upgrade`. They are written with the
@@ -381,6 +381,8 @@ class LogStorage:
         entries, snapshot = batch.entries, batch.snapshot
         if (snapshot is None) is not (generation is None):
             raise ValueError("a snapshot and its generation come together")
+        if snapshot is not None and cut_through is not None:
+            raise ValueError("a snapshot is a cut itself")
         commit = self._commit if batch.hard_state is None else batch.hard_state.commit
         state = self._state_after(batch, generation)
         saves = state is not self._state or batch.changes_members

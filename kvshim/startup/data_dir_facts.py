@@ -8,12 +8,13 @@ The caller has the directory locked.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple
 
 from kvshim.apply.members import cluster_of, members_of, removed_of
-from kvshim.backend.datadir import DataDir
+from kvshim.backend.datadir import RAFT_NAME, DataDir
 from kvshim.backend.files import wal_of
 from kvshim.backend.member_file import MemberNote, read_member
 from kvshim.backend.opening import read_existing
@@ -28,6 +29,7 @@ from kvshim.startup.import_staging import DRAFTS
 from kvshim.startup.recovery_plan import RecoveryPlan
 from raft.database import LogOptions, has_content
 from raft.entry_file import entries_path
+from raft.extents import EntriesDamaged
 from raft.interface import LogError
 from raft.summary import LogSummary, summarize, term_in
 
@@ -140,7 +142,8 @@ def _with_databases(
     if facts.log_exists and note.running and not wal_of(raft_path).exists():
         facts = replace(facts, lost_wal=wal_of(raft_path))
     elif facts.log_exists:
-        facts = replace(facts, log=summarize(raft_path, log_options))
+        with unless_wal_lost(note):
+            facts = replace(facts, log=summarize(raft_path, log_options))
     stores: dict[int, StoreSummary | str] = {}
     for generation in sorted(data_dir.generations()):
         path = data_dir.generation_path(generation)
@@ -148,14 +151,23 @@ def _with_databases(
         noted = note.running and note.generation == generation
         in_use = facts.log is None or facts.log.generation == generation
         if noted and in_use and path.exists() and not wal_of(path).exists():
-            facts = replace(facts, lost_wal=wal_of(path))
+            facts = replace(facts, lost_wal=facts.lost_wal or wal_of(path))
         elif path.exists():
             stores[generation] = _look(path, store_options)
     own = stores.get(facts.log.generation) if facts.log is not None else None
     term = None
     if isinstance(own, StoreSummary):
-        term = term_in(raft_path, own.applied_index, log_options)
+        with unless_wal_lost(note):
+            term = term_in(raft_path, own.applied_index, log_options)
     return replace(facts, stores=stores, log_term=term)
+
+
+def unless_wal_lost(note: MemberNote) -> AbstractContextManager[None]:
+    """End the block at damaged entries if the log's WAL is lost, which explains them.
+
+    Without its WAL raft.db names entries whose space the log has used again.
+    """
+    return suppress(EntriesDamaged) if note.lost_wal == f"{RAFT_NAME}-wal" else nullcontext()
 
 
 def _look(path: Path, options: BackendOptions) -> StoreSummary | str:

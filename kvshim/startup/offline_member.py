@@ -24,6 +24,7 @@ from kvshim.errors import KvshimError, StartupError
 from kvshim.mvcc.store import Store
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
+from kvshim.startup.data_dir_facts import unless_wal_lost
 from raft.entry_file import entries_path
 from raft.interface import LogError
 from raft.storage import LogStorage
@@ -133,18 +134,17 @@ def answers(member: Member) -> bool:
 @contextmanager
 def opened_log(data_dir: DataDir) -> Iterator[LogStorage]:
     """Open the log. Raises `RecoverError`."""
+    note, log = read_member(data_dir.path) or MemberNote(), None
     try:
-        log = LogStorage.open(data_dir.raft_path)
+        with unless_wal_lost(note):
+            log = LogStorage.open(data_dir.raft_path)
     except LogError as error:
-        note = read_member(data_dir.path)
-        if note is not None and note.lost_wal == wal_of(data_dir.raft_path).name:
-            # Without its WAL raft.db names entries whose space the log has used again.
-            store_path = data_dir.generation_path(note.generation)
-            raise RecoverError(
-                f"{data_dir.raft_path} has lost its newest entries with its WAL."
-                f" {_import_instead(store_path)}"
-            ) from error
         raise RecoverError(str(error)) from error
+    if log is None:
+        raise RecoverError(
+            f"{data_dir.raft_path} has lost its newest entries with its WAL."
+            f" {_import_instead(data_dir.generation_path(note.generation))}"
+        )
     try:
         yield log
         log.close()
@@ -185,16 +185,18 @@ def check_log_beside(path: Path, store: Store) -> None:
     raft_path = path.with_name(RAFT_NAME)
     if not raft_path.exists():
         return
+    note = read_member(path.parent) or MemberNote()
     try:
-        log = summarize(raft_path)
-        if log is None or path.name != f"kv-{log.generation}.db":
-            return
-        if term_in(raft_path, store.applied_index) == store.applied_term:  # the log continues it
-            check_complete(store, log, read_member(path.parent) or MemberNote())
+        with unless_wal_lost(note):
+            log = summarize(raft_path)
+            if log is None or path.name != f"kv-{log.generation}.db":
+                return
+            if term_in(raft_path, store.applied_index) == store.applied_term:  # it continues that
+                check_complete(store, log, note)
     except LogError as error:
         raise StartupError(
-            f"{error}; or copy {path.name} to another folder, and import it without what only the"
-            " log has"
+            f"{error}; or copy {path.name} to another folder, with {wal_of(path).name}, and import"
+            " it without what only the log has"
         ) from error
 
 

@@ -23,6 +23,7 @@ from typing import Any, Final, TypeVar
 from google_crc32c import value as crc32c
 
 from raft.core.messages import InstallSnapshot
+from raft.entry_file import sync_directory
 from raft.pb import peer_pb2 as pb
 from raft.transport.compression import unpacked
 from raft.transport.connection import FrameConnection, describe
@@ -94,11 +95,7 @@ class PartialSnapshot:
         self._close()
         final = self.path.with_suffix(".received")
         self.path.replace(final)
-        directory = os.open(final.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        sync_directory(final.parent)
         return final
 
     def discard(self) -> None:

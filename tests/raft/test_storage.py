@@ -521,6 +521,8 @@ def test_readies_that_do_not_fit_the_log_are_refused(path: Path) -> None:
         storage.write([ready(1, entries(4, 4)), ready(2, entries(6, 6))])
     with pytest.raises(ValueError, match="a snapshot and its generation"):
         storage.write([ready(1, snapshot=SNAPSHOT)])
+    with pytest.raises(ValueError, match="a snapshot is a cut itself"):
+        storage.write([ready(1, snapshot=SNAPSHOT)], generation=2, cut_through=Index(50))
     with pytest.raises(ValueError, match="cannot cut at 4"):
         storage.write([ready(1)], cut_through=Index(4))
     assert read_all(storage) == entries(1, 3)

@@ -212,22 +212,28 @@ async def test_lost_wal_can_be_accepted_after_a_crash(
     assert await outcome(path, (), KEYS) == ALL_DATA
 
 
-@pytest.mark.parametrize("space", ["as it was", "used again"])
+@pytest.mark.parametrize("space", ["as it was", "used again", "of the open extent used again"])
 async def test_log_without_its_wal_is_replaced_by_the_store(tmp_path: Path, space: str) -> None:
     first, *rest = sorted(KEYS)
     life = await Life.begin(tmp_path / "running")
     life.write(first)
-    life.stop()
-    life = await Life.begin(tmp_path / "running")
-    if space == "used again":
+    if "open" in space:
+        life.storage.log.checkpoint()
+    else:
+        life.stop()
+        life = await Life.begin(tmp_path / "running")
+    if "used again" in space:
         life.storage.log.cut(life.storage.log.last_index)
     life.write(*rest)  # in an extent whose row is in the WAL alone
     life.storage.store.commit_pending()
     path = life.killed(tmp_path / "data")
     life.stop()
     (path / "raft.db-wal").unlink()
-    with pytest.raises(KvshimError, match=r"kvshim import .*kv-1\.db --data-dir NEW"):
-        recover(["--from-this-node", "--yes", "--data-dir", str(path)])
+    for _ in range(2):
+        with pytest.raises(KvshimError, match=r"kvshim import .*kv-1\.db --data-dir NEW"):
+            recover(["--from-this-node", "--yes", "--data-dir", str(path)])
+        with pytest.raises(StartupError, match=LOST_WAL):
+            await Life.begin(path)
     new = tmp_path / "new"
     assert import_data([str(path / "kv-1.db"), "--data-dir", str(new)]) == 0
     assert await outcome(new, (), KEYS) == ALL_DATA
