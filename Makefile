@@ -139,7 +139,7 @@ fuzz: $(CONFORMANCE_SETUP) ## fuzz all parsers of clients' bytes: make fuzz SECO
 	$(BIN)/python -m conformance.fuzz $(SECONDS)
 
 soak: $(SETUP) ## simulate many clusters: make soak SEEDS=20000 FIRST=0
-	SIM_SEEDS=$(SEEDS) SIM_FIRST=$(FIRST) $(PYTEST) tests/sim/test_simulation.py -k trouble -n $(JOBS) -q
+	SIM_SEEDS=$(SEEDS) SIM_FIRST=$(FIRST) $(PYTEST) tests/sim/test_simulation.py -k stay_safe -n $(JOBS) -q
 
 soak-wal: $(SETUP) ## ten minutes of lists and writes: WAL, files and memory stay flat
 	$(PYTEST) tests/soak/test_wal.py --soak-seconds 600 -q -s

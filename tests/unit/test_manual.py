@@ -45,3 +45,13 @@ def test_files_that_contributors_are_told_to_edit_exist() -> None:
 def test_the_index_of_the_manual_has_every_page() -> None:
     linked = {link.partition("#")[0] for link in LINK.findall((DOCS / "README.md").read_text())}
     assert {page.name for page in DOCS.glob("*.md")} - {"README.md"} <= linked
+
+
+def test_tests_that_the_makefile_runs_exist() -> None:
+    recipes = re.findall(r"\$\(PYTEST\) (\S+)(?: -k (\w+))?", (ROOT / "Makefile").read_text())
+    assert recipes
+    for path, keyword in recipes:
+        if path.startswith(("tests", "conformance")):
+            assert (ROOT / path).exists()
+        if keyword:
+            assert re.search(rf"^def test_\w*{keyword}", (ROOT / path).read_text(), re.MULTILINE)
