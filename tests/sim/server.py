@@ -165,6 +165,7 @@ class Server:
                 reports=cast(Any, SimpleNamespace(alarm_changed=_loud)),
                 on_fatal=_fatal,
             )
+            store.backend.on_failure = lambda error: loop.call_soon(_fatal, error)
             LeasePrimacy(lessor, reader, leadership)
             lessor.restore(leases)
 
