@@ -5,7 +5,6 @@ They lie beside the repository, in ../shared/stores, with a page that says what 
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -33,7 +32,7 @@ def unpacked(tmp_path: Path, request: pytest.FixtureRequest) -> Path:
     archive = STORES / f"{request.param}.tar.gz"
     if not archive.exists():
         pytest.skip(f"{archive} is not there")
-    shutil.unpack_archive(archive, tmp_path, filter="data")
+    subprocess.run(["tar", "-xzf", archive, "--no-same-owner", "-C", tmp_path], check=True)
     return tmp_path
 
 
