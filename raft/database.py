@@ -18,7 +18,7 @@ import apsw
 
 from raft import format as form
 from raft.entry_file import EntryFile, sync_directory
-from raft.interface import LogError
+from raft.interface import LogDamaged, LogError
 
 STATEMENTS_CACHED: Final = 512
 """apsw's most. Its cache is a ring: each use of a statement moves it on, over one that was used
@@ -124,7 +124,7 @@ def check_format(db: apsw.Connection, path: Path) -> int:
             " start a newer version"
         )
     if version < 1:
-        raise LogError(f"{path} has no format version: restore it from a backup")
+        raise LogDamaged(f"{path} has no format version")
     return version
 
 
@@ -153,9 +153,9 @@ def _describe(error: apsw.Error, path: Path) -> LogError:
     """Turn SQLite's error into one sentence for the operator."""
     match error:
         case apsw.NotADBError():
-            text = f"{path} is not a raft log or its header is damaged: restore it from a backup"
+            return LogDamaged(f"{path} is not a raft log or its header is damaged")
         case apsw.CorruptError():
-            text = f"{path} is damaged: restore it from a backup"
+            return LogDamaged(f"{path} is damaged")
         case apsw.FullError():
             text = f"cannot write {path}: the disk is full"
         case apsw.BusyError() | apsw.LockedError():

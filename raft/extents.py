@@ -31,10 +31,10 @@ from raft.entry_frames import (
     frame_bytes,
     frames_in,
 )
-from raft.interface import Entry, Index, LogError
+from raft.interface import Entry, Index, LogDamaged, LogError
 
 
-class EntriesDamaged(LogError):
+class EntriesDamaged(LogDamaged):
     """The file lacks entries that a row names."""
 
 
@@ -239,8 +239,7 @@ class Extents:
 
     def _damaged(self, index: int) -> LogError:
         return EntriesDamaged(
-            f"{self._path} is damaged at entry {index}, or does not belong to {self._log_name}:"
-            " put back the two that belong together, or restore a backup"
+            f"{self._path} is damaged at entry {index}, or does not belong to {self._log_name}"
         )
 
 
@@ -252,14 +251,12 @@ def _checked_extent(row: tuple[Any, ...], path: Path) -> Extent:
         extent.room = 0 if last else size
         if extent.row() == row:
             return extent
-    raise LogError(f"{path} has an extent with a wrong checksum: restore it from a backup")
+    raise LogDamaged(f"{path} has an extent with a wrong checksum")
 
 
 def _describe(error: OSError, path: Path, verb: str) -> LogError:
     """Turn the system's error into one sentence for the operator."""
     if error.errno == errno.ENOENT:
-        return LogError(
-            f"{path}, with the log's entries, is missing: put it back, or restore a backup"
-        )
+        return LogDamaged(f"{path}, with the log's entries, is missing")
     reason = "the disk is full" if error.errno == errno.ENOSPC else error.strerror or error
     return LogError(f"cannot {verb} {path}: {reason}")

@@ -17,7 +17,7 @@ from typing import Final
 
 import apsw
 
-from raft.interface import Entry, EntryKind, Index, LogError, MemberId, Term
+from raft.interface import Entry, EntryKind, Index, LogDamaged, LogError, MemberId, Term
 
 TABLE_VERSION: Final = 2
 """The format of a new file. Version 1 has no column `kind`: all its entries are NORMAL."""
@@ -148,7 +148,7 @@ def load_state(db: apsw.Connection, path: Path) -> LogState:
     """Read the state row and check its checksum. Raises `LogError`."""
     row = db.execute(LOAD_STATE).fetchone()
     if row is None:
-        raise LogError(f"{path} has no state row: the file is damaged, restore it from a backup")
+        raise LogDamaged(f"{path} is damaged and has no state row")
     cluster, member, generation, term, vote, commit, cut_index, cut_term, crc = row
     state = LogState(
         int(cluster, 16),
@@ -161,7 +161,7 @@ def load_state(db: apsw.Connection, path: Path) -> LogState:
         Term(cut_term),
     )
     if state.crc() != crc:
-        raise LogError(f"{path} has a state row with a wrong checksum: restore it from a backup")
+        raise LogDamaged(f"{path} has a state row with a wrong checksum")
     return state
 
 
@@ -173,9 +173,7 @@ def checked_entry(row: tuple[int, int, int, bytes, int], path: Path) -> Entry:
     """
     index, term, crc, data, number = row
     if entry_crc(index, term, data, number) != crc:
-        raise LogError(
-            f"{path} has an entry with a wrong checksum at index {index}: restore it from a backup"
-        )
+        raise LogDamaged(f"{path} has an entry with a wrong checksum at index {index}")
     kind = _KINDS.get(number)
     if kind is None:
         raise LogError(

@@ -35,7 +35,7 @@ from raft.database import (
 )
 from raft.entry_index import EntryIndex
 from raft.format import LogState
-from raft.interface import Entry, Index, LogError, MemberId, Term
+from raft.interface import Entry, Index, LogDamaged, LogError, MemberId, Term
 from raft.log_write import LogWrite, merged
 from raft.stored_entries import StoredEntries
 
@@ -281,7 +281,7 @@ class LogStorage:
         if index < self._state.cut_index:
             raise Compacted(f"entry {index} was cut")
         if index > self.last_index:
-            raise LogError(f"{self._path} has no entry {index}: restore it from a backup")
+            raise LogDamaged(f"{self._path} has no entry {index}")
         return self._index.term_at(index)
 
     def entries(self, first: Index, last: Index, bytes_max: int) -> list[Entry]:
@@ -344,14 +344,10 @@ class LogStorage:
         for entry in self._stored.read(self.first_index):
             index, term = self.last_index + 1, self.last_term
             if entry.index != index:
-                raise LogError(
-                    f"{self._path} has entry {entry.index} where {index} belongs:"
-                    " restore it from a backup"
-                )
+                raise LogDamaged(f"{self._path} has entry {entry.index} where {index} belongs")
             if entry.term < term:
-                raise LogError(
-                    f"{self._path} goes back from term {term} to {entry.term} at entry {index}:"
-                    " restore it from a backup"
+                raise LogDamaged(
+                    f"{self._path} goes back from term {term} to {entry.term} at entry {index}"
                 )
             self._index.append(entry)
         if self._stored.extents is not None:

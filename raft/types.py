@@ -32,6 +32,14 @@ class LogError(Exception):
     """The log has failed or cannot be opened; the text is one sentence for the operator."""
 
 
+class LogDamaged(LogError):
+    """The log's files lack what they once held. `finding` is the sentence without its advice."""
+
+    def __init__(self, finding: str) -> None:
+        super().__init__(f"{finding}: restore it from a backup")
+        self.finding = finding
+
+
 class LogFault(LogError):
     """The log has failed by an error that it does not expect, which is the cause of this one."""
 

@@ -21,7 +21,14 @@ from kvshim.errors import StartupError
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.startup.data_dir_facts import DataDirFacts, gather
-from kvshim.startup.offline_member import OfflineMember, RecoverError, answers, look, time_kept
+from kvshim.startup.offline_member import (
+    OfflineMember,
+    RecoverError,
+    answers,
+    look,
+    refuse_without_log,
+    time_kept,
+)
 from kvshim.startup.recovery import (
     BACKUPS_NAME,
     accept_lost_wal,
@@ -100,6 +107,8 @@ def _inspect(directory: DataDir) -> tuple[DataDirFacts, OfflineMember | Recovery
     """The state of the member's data, or the recovery that was interrupted here."""
     with time_kept(directory) as written:
         facts = gather(directory)
+        if facts.log_damage:
+            refuse_without_log(directory, facts.note, facts.log_damage)
         if (plan := unfinished(facts)) is not None:
             return facts, plan
         note_lost_wal(directory, facts)

@@ -30,7 +30,7 @@ from kvshim.startup.recovery_plan import RecoveryPlan
 from raft.database import LogOptions, has_content
 from raft.entry_file import entries_path
 from raft.extents import EntriesDamaged
-from raft.interface import LogError
+from raft.interface import LogDamaged, LogError
 from raft.summary import LogSummary, summarize, term_in
 
 
@@ -77,6 +77,8 @@ class DataDirFacts:
     log_exists: bool = False
     log: LogSummary | None = None
     """None also for a raft.db whose creation was cut short."""
+    log_damage: str = ""
+    """Why the log cannot be read, if it is damaged. `log` says nothing then."""
     log_remains: bool = False
     """Do the WAL or the entries of raft.db exist without raft.db?"""
     lost_wal: Path | None = None
@@ -101,7 +103,7 @@ def gather(
     log_options: LogOptions | None = None,
     store_options: BackendOptions | None = None,
 ) -> DataDirFacts:
-    """Read the directory. Raises `KvshimError` for an unreadable file, except for a store."""
+    """Read the directory. Raises `KvshimError` for an unreadable file that is not damaged data."""
     path, raft_path = data_dir.path, data_dir.raft_path
     pki = Pki.of(path)
     certificate = Owner(*pki.owner()) if pki.exists() else None
@@ -142,8 +144,11 @@ def _with_databases(
     if facts.log_exists and note.running and not wal_of(raft_path).exists():
         facts = replace(facts, lost_wal=wal_of(raft_path))
     elif facts.log_exists:
-        with unless_wal_lost(note):
-            facts = replace(facts, log=summarize(raft_path, log_options))
+        try:
+            with unless_wal_lost(note):
+                facts = replace(facts, log=summarize(raft_path, log_options))
+        except LogDamaged as damage:
+            facts = replace(facts, log_damage=damage.finding)
     stores: dict[int, StoreSummary | str] = {}
     for generation in sorted(data_dir.generations()):
         path = data_dir.generation_path(generation)
@@ -157,8 +162,11 @@ def _with_databases(
     own = stores.get(facts.log.generation) if facts.log is not None else None
     term = None
     if isinstance(own, StoreSummary):
-        with unless_wal_lost(note):
-            term = term_in(raft_path, own.applied_index, log_options)
+        try:
+            with unless_wal_lost(note):
+                term = term_in(raft_path, own.applied_index, log_options)
+        except LogDamaged as damage:
+            facts = replace(facts, log_damage=damage.finding)
     return replace(facts, stores=stores, log_term=term)
 
 

@@ -12,11 +12,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from kvshim.apply.members import members_of
 from kvshim.backend.backend import Backend
-from kvshim.backend.datadir import RAFT_NAME, DataDir
+from kvshim.backend.datadir import FIRST_GENERATION, RAFT_NAME, DataDir
 from kvshim.backend.files import wal_of
 from kvshim.backend.member_file import MemberNote, read_member
 from kvshim.config.url import parse_url
@@ -26,7 +26,7 @@ from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.startup.data_dir_facts import unless_wal_lost
 from raft.entry_file import entries_path
-from raft.interface import LogError
+from raft.interface import LogDamaged, LogError
 from raft.storage import LogStorage
 from raft.summary import LogSummary, summarize, term_in
 
@@ -138,13 +138,13 @@ def opened_log(data_dir: DataDir) -> Iterator[LogStorage]:
     try:
         with unless_wal_lost(note):
             log = LogStorage.open(data_dir.raft_path)
+    except LogDamaged as damage:
+        refuse_without_log(data_dir, note, damage.finding)
     except LogError as error:
         raise RecoverError(str(error)) from error
     if log is None:
-        raise RecoverError(
-            f"{data_dir.raft_path} has lost its newest entries with its WAL."
-            f" {_import_instead(data_dir.generation_path(note.generation))}"
-        )
+        finding = f"{data_dir.raft_path} has lost its newest entries with its WAL"
+        refuse_without_log(data_dir, note, finding)
     try:
         yield log
         log.close()
@@ -154,6 +154,12 @@ def opened_log(data_dir: DataDir) -> Iterator[LogStorage]:
     except BaseException:
         log.abandon()
         raise
+
+
+def refuse_without_log(data_dir: DataDir, note: MemberNote, finding: str) -> NoReturn:
+    """Raise `RecoverError` for a log that is of no use: only the store is left."""
+    generation = note.generation or max(data_dir.generations(), default=FIRST_GENERATION)
+    raise RecoverError(f"{finding}. {_import_instead(data_dir.generation_path(generation))}")
 
 
 @contextmanager
@@ -194,10 +200,17 @@ def check_log_beside(path: Path, store: Store) -> None:
             if term_in(raft_path, store.applied_index) == store.applied_term:  # it continues that
                 check_complete(store, log, note)
     except LogError as error:
+        if _has_all_of_a_clean_stop(path, store, note):
+            return
         raise StartupError(
             f"{error}; or copy {path.name} to another folder, with {wal_of(path).name}, and import"
             " it without what only the log has"
         ) from error
+
+
+def _has_all_of_a_clean_stop(path: Path, store: Store, note: MemberNote) -> bool:
+    is_in_use = note.member_id != 0 and path.name == f"kv-{note.generation}.db"
+    return is_in_use and not note.running and store.applied_index >= note.commit_index
 
 
 def check_fit(log: LogStorage, store: Store) -> None:
@@ -216,6 +229,6 @@ def check_fit(log: LogStorage, store: Store) -> None:
 
 def _import_instead(store_path: Path) -> str:
     return (
-        "The store has what was written: make a new data directory of it by kvshim import"
-        f" {store_path} --data-dir NEW"
+        "The store is left, after a crash perhaps without the last writes: make a new data"
+        f" directory of it by kvshim import {store_path} --data-dir NEW"
     )

@@ -53,6 +53,8 @@ def check_start(facts: DataDirFacts) -> DataDirContents:
             " again, or empty the directory"
         )
     refuse_lost_wal(facts)
+    if facts.log_damage:
+        refuse_damaged_log(facts, facts.log_damage)
     if log is None or log.member_id == 0:
         return _check_without_log(facts)
     own = Owner(log.cluster_id, log.member_id)
@@ -102,6 +104,11 @@ def refuse_lost_wal(facts: DataDirFacts) -> None:
         " the directory and let it join anew; or, if it is the only one, go on from what is left:"
         f" kvshim recover --from-this-node --data-dir {facts.path}"
     )
+
+
+def refuse_damaged_log(facts: DataDirFacts, finding: str) -> NoReturn:
+    """Raise `StartupError` with the finding, and with the way back for this kind of member."""
+    raise StartupError(f"{finding}: put back the log's files as they were, or {_way_back(facts)}")
 
 
 # -- no log
@@ -232,14 +239,14 @@ def _refuse_misfit(facts: DataDirFacts, log: LogSummary, store: StoreSummary) ->
     elif applied > log.last_index:
         reason = (
             f"has applied entry {applied} but {RAFT_NAME} ends at entry {log.last_index}: the log"
-            " is older than the store"
+            f" is older than the store, in that file or in {RAFT_NAME}-entries"
         )
     elif facts.log_term is not None and facts.log_term != store.applied_term:
         reason = f"has another entry {applied} than {RAFT_NAME}: they are of different members"
     else:
         return
     raise StartupError(
-        f"{path} {reason}; put back the two that belong together, or {_way_back(facts)}"
+        f"{path} {reason}; put back the files that belong together, or {_way_back(facts)}"
     )
 
 
@@ -316,4 +323,5 @@ def _way_back(facts: DataDirFacts) -> str:
     whole = facts.log is None or facts.log.member_id == 0
     own = [generation for generation, store in stores.items() if whole or _is_own(facts, store)]
     source = facts.path / f"kv-{max(own)}.db" if own else "BACKUP"
-    return f"make a new data directory: kvshim import {source} --data-dir NEW"
+    loss = ", which may lack the last writes before the crash" if own and facts.note.running else ""
+    return f"make a new data directory{loss}: kvshim import {source} --data-dir NEW"

@@ -28,9 +28,9 @@ from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.startup.data_dir_facts import gather
 from kvshim.startup.recovery_plan import forget_plan
-from kvshim.startup.start_check import DataDirContents, check_start
+from kvshim.startup.start_check import DataDirContents, check_start, refuse_damaged_log
 from raft.database import LogOptions
-from raft.interface import Index, LogError, Term
+from raft.interface import Index, LogDamaged, LogError, Term
 from raft.storage import LogStorage
 
 FIRST_INDEX = Index(1)
@@ -71,6 +71,8 @@ class Storage:
             forget_plan(data_dir.path)
         try:
             log = LogStorage.open(data_dir.raft_path, log_options)
+        except LogDamaged as damage:
+            refuse_damaged_log(facts, damage.finding)
         except LogError as error:
             raise StartupError(str(error)) from error
         try:

@@ -207,7 +207,8 @@ class Log:
             return False
         if index > self.last_index:
             raise InvariantBroken(
-                f"entry {index} is committed, but this log ends at {self.last_index}: it lost data"
+                f"entry {index} is committed, but this log ends at {self.last_index}: it lost data;"
+                " remove this member from its cluster, empty its directory and let it join anew"
             )
         self.commit = index
         return True

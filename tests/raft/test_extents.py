@@ -135,7 +135,7 @@ def test_missing_file_is_refused(path: Path, file: Path) -> None:
     written(path).close()
     file.unlink()
 
-    with pytest.raises(LogError, match="with the log's entries, is missing: put it back"):
+    with pytest.raises(LogError, match="with the log's entries, is missing: restore it"):
         LogStorage.open(path)
 
     assert not file.exists()

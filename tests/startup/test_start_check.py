@@ -33,6 +33,7 @@ OLD_LOG = r"ends at entry \d+: the log is older|is older than the member's last 
 NO_STORE = r"is missing or empty, and .*: put it back"
 OTHER_WAL = r"is not the file that .*-wal belongs to"
 OTHER_ENTRIES = r"raft\.db-entries is damaged at entry \d+, or does not belong to raft\.db"
+IMPORT = r"kvshim import .*kv-1\.db --data-dir NEW"
 OTHERS_STORE = "is not the store of this member"
 
 # How a start ends, by file and by what was done to it. `kv` is the store that the log names.
@@ -230,13 +231,58 @@ async def test_log_without_its_wal_is_replaced_by_the_store(tmp_path: Path, spac
     life.stop()
     (path / "raft.db-wal").unlink()
     for _ in range(2):
-        with pytest.raises(KvshimError, match=r"kvshim import .*kv-1\.db --data-dir NEW"):
+        with pytest.raises(KvshimError, match=f"without the last writes: .*{IMPORT}"):
             recover(["--from-this-node", "--yes", "--data-dir", str(path)])
         with pytest.raises(StartupError, match=LOST_WAL):
             await Life.begin(path)
     new = tmp_path / "new"
     assert import_data([str(path / "kv-1.db"), "--data-dir", str(new)]) == 0
     assert await outcome(new, (), KEYS) == ALL_DATA
+
+
+LOG_DAMAGES: Mapping[str, tuple[str, Callable[[Path], object]]] = {
+    "no entries": ("raft.db-entries", Path.unlink),
+    "empty entries": ("raft.db-entries", lambda file: file.write_bytes(b"")),
+    "no header": ("raft.db", lambda file: file.write_bytes(b"x" * 100 + file.read_bytes()[100:])),
+}
+
+
+def with_damaged_log(source: Path, copy: Path, damage: str) -> Path:
+    name, change = LOG_DAMAGES[damage]
+    change(shutil.copytree(source, copy) / name)
+    return copy
+
+
+@pytest.mark.parametrize("damage", LOG_DAMAGES)
+async def test_member_of_several_with_a_damaged_log_is_told_to_join_anew(
+    making: Making, tmp_path: Path, damage: str
+) -> None:
+    made = await making("home", "formed")
+    path = with_damaged_log(made.clean, tmp_path / "data", damage)
+    assert (await outcome(path, made.flags, KEYS)).endswith("let it join anew")
+
+
+@pytest.mark.parametrize("damage", LOG_DAMAGES)
+async def test_store_of_a_clean_stop_is_imported_beside_a_damaged_log(
+    making: Making, tmp_path: Path, damage: str
+) -> None:
+    path = with_damaged_log((await making("home", "plain")).clean, tmp_path / "data", damage)
+    assert re.search(f"data directory: {IMPORT}", await outcome(path, (), KEYS))
+    with pytest.raises(KvshimError, match=IMPORT):
+        recover(["--from-this-node", "--yes", "--data-dir", str(path)])
+    new = tmp_path / "new"
+    assert import_data([str(path / "kv-1.db"), "--data-dir", str(new)]) == 0
+    assert await outcome(new, (), KEYS) == ALL_DATA
+
+
+async def test_store_of_a_crash_is_not_imported_in_silence_beside_a_damaged_log(
+    making: Making, tmp_path: Path
+) -> None:
+    killed = (await making("home", "plain")).killed
+    path = with_damaged_log(killed, tmp_path / "data", "no entries")
+    assert "may lack the last writes" in await outcome(path, (), KEYS)
+    with pytest.raises(KvshimError, match="without what only the log has"):
+        import_data([str(path / "kv-1.db"), "--data-dir", str(tmp_path / "new")])
 
 
 async def test_key_of_a_failed_join_does_not_stop_a_member(making: Making, tmp_path: Path) -> None:
