@@ -8,6 +8,7 @@ import io
 import os
 import sys
 import threading
+import time
 
 os.environ["PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION"] = "python"
 
@@ -89,19 +90,31 @@ def watches(client):
 
 
 def locks(client):
-    """Three threads increment a counter by reading and writing, which only the lock makes right."""
+    """Three threads increment a counter by reading and writing, which only the lock makes right.
+
+    The library begins to watch a lock after it found it taken, so it can miss the release, with
+    etcd too. `with lock` then gives up after 10 seconds and runs its block without the lock. These
+    threads wait without a limit, and a fourth holder makes new events for one that missed its own.
+    """
     client.put("counter", "0")
 
     def count():
+        lock = client.lock("counting", ttl=30)
         for _ in range(5):
-            with client.lock("counting", ttl=30):
-                client.put("counter", str(int(client.get("counter")[0]) + 1))
+            assert lock.acquire(timeout=None)
+            client.put("counter", str(int(client.get("counter")[0]) + 1))
+            assert lock.release()
 
-    threads = [threading.Thread(target=count) for _ in range(3)]
+    threads = [threading.Thread(target=count, daemon=True) for _ in range(3)]
     for thread in threads:
         thread.start()
-    for thread in threads:
-        thread.join(SECONDS)
+    fourth = client.lock("counting", ttl=30)
+    deadline = time.monotonic() + SECONDS
+    while any(thread.is_alive() for thread in threads):
+        assert time.monotonic() < deadline, "a thread still waits for the lock"
+        time.sleep(0.1)
+        if fourth.acquire(timeout=0):
+            assert fourth.release()
     assert client.get("counter")[0] == b"15"
     with client.lock("held", ttl=30) as lock:
         assert lock.is_acquired()
