@@ -34,6 +34,8 @@ class ConnectionFault:
     """Number of bytes after which each connection is silent."""
     way: Direction = Direction.TO_SERVER
     """The direction in which the bytes are counted."""
+    cut_answer_to: bytes | None = None
+    """The first request with these bytes reaches the server, but its answer is lost."""
     connections: int = 1 << 30
     """Number of connections with the fault. Later ones work."""
     bytes_per_second: int | None = None
@@ -52,6 +54,8 @@ class Relay:
     requests: list[str] = field(default_factory=list)
     """First lines of the requests that the relay answered or proxied."""
     passed: dict[Direction, int] = field(default_factory=lambda: dict.fromkeys(Direction, 0))
+    is_answer_cut: bool = False
+    """Has a request lost its answer by `cut_answer_to`?"""
     _trouble: ConnectionFault = field(default_factory=ConnectionFault)
     _hurt: int = 0
     _open: set[asyncio.StreamWriter] = field(default_factory=set)
@@ -60,6 +64,7 @@ class Relay:
         """Set the fault for new connections, and close the open ones."""
         self._trouble = trouble
         self._hurt = 0
+        self.is_answer_cut = False
         self.passed = dict.fromkeys(Direction, 0)
         for writer in self._open:
             writer.transport.abort()
@@ -78,12 +83,15 @@ class Relay:
                 writer.write(b"HTTP/1.1 200 Connected\r\n\r\n")
             to, out = await asyncio.open_connection("127.0.0.1", self.server_port)
             self._open.add(out)
+            asked = asyncio.Event()
             try:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(
-                        self._forward_bytes(reader, out, Direction.TO_SERVER, trouble)
+                        self._forward_bytes(reader, out, Direction.TO_SERVER, trouble, asked)
                     )
-                    group.create_task(self._forward_bytes(to, writer, Direction.TO_CLIENT, trouble))
+                    group.create_task(
+                        self._forward_bytes(to, writer, Direction.TO_CLIENT, trouble, asked)
+                    )
             finally:
                 self._open.discard(out)
                 out.transport.abort()
@@ -114,9 +122,15 @@ class Relay:
         writer: asyncio.StreamWriter,
         way: Direction,
         how: ConnectionFault,
+        asked: asyncio.Event,
     ) -> None:
         here = 0
         while data := await reader.read(_CHUNK_BYTES):
+            if way is Direction.TO_CLIENT and asked.is_set():
+                raise _ConnectionCut
+            if how.cut_answer_to and not self.is_answer_cut and how.cut_answer_to in data:
+                self.is_answer_cut = True
+                asked.set()
             for limit in (how.cut_after, how.hang_after):
                 if limit is not None and way is how.way and here + len(data) > limit:
                     writer.write(data[: limit - here])

@@ -138,6 +138,25 @@ async def test_object_store_call_survives_or_reports_a_cut_connection(
         await tried.do(phase)
 
 
+LAST_REQUESTS = {
+    "moto": b"</CompleteMultipartUpload>",
+    "gofakes3": b"</CompleteMultipartUpload>",
+    "azurite": b"comp=blocklist",
+}
+
+
+@pytest.mark.parametrize("kind", LAST_REQUESTS)
+async def test_upload_survives_the_loss_of_its_last_answer(
+    kind: str, server: Callable[[str], ObjectServer], set_variables: SetVariables, tmp_path: Path
+):
+    """The server has joined the parts, so a repeated request finds none."""
+    async with trial(server(kind), set_variables, tmp_path) as tried:
+        tried.relay.set_fault(ConnectionFault(cut_answer_to=LAST_REQUESTS[kind]))
+        await tried.patient.put_file("c/large", tmp_path / "large")
+        assert tried.relay.is_answer_cut
+        await tried.do("get_file")
+
+
 @pytest.mark.parametrize("phase", PHASES)
 async def test_object_store_call_ends_in_time_with_a_silent_or_slow_server(
     phase: str, server: Callable[[str], ObjectServer], set_variables: SetVariables, tmp_path: Path
@@ -161,6 +180,8 @@ REFUSALS = (
     ),
     (http_answer("403 Forbidden", "AccessDenied"), "allows these credentials too little"),
     (http_answer("404 Not Found", "NoSuchBucket"), "has no such bucket"),
+    (http_answer("404 Not Found", "NoSuchUpload"), "has lost the parts of an upload"),
+    (http_answer("400 Bad Request", "InvalidBlockList"), "has lost the parts of an upload"),
     (http_answer("301 Moved", "PermanentRedirect"), "set AWS_REGION"),
     (http_answer("400 Bad Request", "AuthorizationHeaderMalformed"), "set AWS_REGION"),
     (http_answer("403 Forbidden", "RequestTimeTooSkewed"), "clock"),

@@ -22,6 +22,10 @@ _RIGHTS: Final = (
 )
 _NO_BUCKET: Final = "has no such {bucket}: make it, or correct the URL"
 _REGION: Final = "has this {bucket} in another region: set AWS_REGION to that"
+_NO_PARTS: Final = (
+    "has lost the parts of an upload: try again later, and see that no rule of the {bucket} removes"
+    " unfinished uploads too soon"
+)
 _CLOCK: Final = "refuses this machine's clock: set it right"
 _FULL: Final = "is full: make room or raise its quota"
 _BUSY: Final = "is overloaded or out of order: try again later"
@@ -38,6 +42,8 @@ _BY_CODE: Final = {
     "NoSuchBucket": _NO_BUCKET,
     "ContainerNotFound": _NO_BUCKET,
     "InvalidBucketName": _NO_BUCKET,
+    "NoSuchUpload": _NO_PARTS,
+    "InvalidBlockList": _NO_PARTS,
     "PermanentRedirect": _REGION,
     "AuthorizationHeaderMalformed": _REGION,
     "IllegalLocationConstraintException": _REGION,
@@ -94,8 +100,12 @@ _BY_TEXT: Final = (
 
 def lacks_bucket(error: Exception) -> bool:
     """Is the bucket missing, rather than a file in it?"""
-    found = _CODE.search(str(error))
-    return found is not None and _BY_CODE.get(found[1]) == _NO_BUCKET
+    return _BY_CODE.get(_code(error)) == _NO_BUCKET
+
+
+def lacks_parts(error: Exception) -> bool:
+    """Does the server not know the parts of a large file that it is asked to join?"""
+    return _BY_CODE.get(_code(error)) == _NO_PARTS
 
 
 def was_cut(error: Exception) -> bool:
@@ -107,7 +117,7 @@ def was_cut(error: Exception) -> bool:
 def sentence(error: Exception, cloud: Cloud) -> str:
     """The reason as a predicate: the caller puts the name of the object store in front."""
     text = str(error)
-    code = found[1] if (found := _CODE.search(text)) else ""
+    code = _code(error)
     status = (found[1] or found[2]) if (found := _STATUS.search(text)) else ""
     said = _BY_CODE.get(code) or _BY_STATUS.get(status)
     if said is None and status.startswith("5"):
@@ -125,6 +135,10 @@ def sentence(error: Exception, cloud: Cloud) -> str:
         ca="AWS_CA_BUNDLE" if cloud.prefix == "AWS_" else "SSL_CERT_FILE",
     )
     return f"{said} ({answer})" if answer else said
+
+
+def _code(error: Exception) -> str:
+    return found[1] if (found := _CODE.search(str(error))) else ""
 
 
 def _first_line(text: str) -> str:

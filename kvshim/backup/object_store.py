@@ -20,7 +20,7 @@ from obstore.store import ObjectStore as _Store
 from obstore.store import from_url
 
 from kvshim.backup.local_files import received, size_of
-from kvshim.backup.object_errors import lacks_bucket, sentence, was_cut
+from kvshim.backup.object_errors import lacks_bucket, lacks_parts, sentence, was_cut
 from kvshim.backup.object_settings import CLOUDS, client_of, config_of, has_identity, tidy
 from kvshim.backup.places import LostFile, PlaceError, ProgressCallback, StoredFile, redacted_url
 
@@ -102,6 +102,16 @@ class ObjectStore:
         await self._call(lambda: obstore.put_async(self._small, name, data, use_multipart=False))
 
     async def put_file(self, name: str, path: Path) -> None:
+        """Upload once more if the parts are gone.
+
+        When the answer to the request that joins them is lost, the library repeats that request,
+        and the server has used them up. A file of this name would not show that it is this one.
+        """
+        with suppress(_PartsGone):
+            return await self._upload(name, path)
+        return await self._upload(name, path)
+
+    async def _upload(self, name: str, path: Path) -> None:
         size = await asyncio.to_thread(size_of, path)
         begun_and_ended = 2
         await self._call(
@@ -216,7 +226,9 @@ class ObjectStore:
             raise
         except Exception as error:  # the library has several kinds, and one for its own faults
             kind = PlaceError
-            if isinstance(error, FileNotFoundError) and not lacks_bucket(error):
+            if lacks_parts(error):
+                kind = _PartsGone
+            elif isinstance(error, FileNotFoundError) and not lacks_bucket(error):
                 kind = _Gone
             elif was_cut(error):
                 kind = _Cut
@@ -225,6 +237,10 @@ class ObjectStore:
 
 class _Gone(LostFile):
     """The file does not exist."""
+
+
+class _PartsGone(PlaceError):
+    """The server does not have the parts of an upload."""
 
 
 class _Cut(PlaceError):
