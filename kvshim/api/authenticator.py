@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from kvshim.auth.book import AuthBook
 from kvshim.auth.passwords import hash_password, password_matches
 from kvshim.auth.simple_tokens import index_of, new_prefix
-from kvshim.auth.state import CallerIdentity
+from kvshim.auth.state import NOBODY, CallerIdentity
 from kvshim.config import AuthConfig, TokenKind
 from kvshim.errors import (
     AuthFailed,
@@ -90,7 +90,12 @@ class Authenticator:
     # --- callers -------------------------------------------------------------------------------
 
     async def identify(self, call: Call) -> CallerIdentity | None:
-        """The caller's identity, or None for an anonymous call. Raises `InvalidAuthToken`."""
+        """The caller's identity. Raises `InvalidAuthToken`.
+
+        None for an anonymous call, and if authentication is off, as it may be after any wait.
+        """
+        if not self.book.state.enabled:
+            return None
         token = call.metadata.get("token")
         if token is None:
             token = call.metadata.get("authorization")
@@ -102,9 +107,9 @@ class Authenticator:
     async def require(self, call: Call) -> CallerIdentity:
         """The caller's identity. Raises `UserEmpty` for an anonymous call."""
         caller = await self.identify(call)
-        if caller is None:
+        if caller is None and self.book.state.enabled:
             raise UserEmpty
-        return caller
+        return caller or NOBODY
 
     async def require_admin(self, call: Call) -> None:
         """Raise unless the caller has the role root."""

@@ -8,8 +8,10 @@ command. The rules are those of etcd's `server/etcdserver/v3_server.go` and `api
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import replace
+from functools import partial
 from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
@@ -20,6 +22,7 @@ from kvshim.apply.permission_checks import check_lease_reads, check_lease_writes
 from kvshim.apply.txn import is_serializable
 from kvshim.auth.state import NOBODY, AuthState, CallerIdentity
 from kvshim.errors import (
+    AuthEnabledMeanwhile,
     AuthOldRevision,
     InvalidAuthToken,
     PermissionDenied,
@@ -34,9 +37,11 @@ from kvshim.rpc import (
     AnyRequest,
     Call,
     Method,
+    PendingReply,
     Reply,
     Served,
     ServerStream,
+    SlicedBody,
     StreamHandler,
     Unary,
     UnaryHandler,
@@ -107,18 +112,22 @@ class Authorizer:
                 handler, rule = method.handler, self._unary[path]
 
                 def serve(request: AnyRequest, call: Call) -> Served:
-                    if not book.state.enabled:
-                        return handler(request, call)
-                    return rule(handler, request, call)
+                    if book.state.enabled:
+                        return rule(handler, request, call)
+                    served = handler(request, call)
+                    if isinstance(served, (bytes, PendingReply, Message, SlicedBody)):
+                        return served
+                    return _or_checked(served, partial(rule, handler, request, call))
 
                 return replace(method, handler=serve)
             case ServerStream(path=path) if path in self._streams:
                 streamed, stream_rule = method.handler, self._streams[path]
 
                 def stream(request: AnyRequest, call: Call) -> AsyncIterator[Message | bytes]:
-                    if not book.state.enabled:
-                        return streamed(request, call)
-                    return stream_rule(streamed, request, call)
+                    checked = partial(stream_rule, streamed, request, call)
+                    if book.state.enabled:
+                        return checked()
+                    return _stream_or_checked(streamed(request, call), checked)
 
                 return replace(method, handler=stream)
             case _:
@@ -163,8 +172,9 @@ class Authorizer:
         self, handler: StreamHandler, request: AnyRequest, call: Call
     ) -> AsyncIterator[Message | bytes]:
         await self._auth.require_admin(call)
-        async for reply in handler(request, call):
-            yield reply
+        async with _closing(handler(request, call)) as replies:
+            async for reply in replies:
+                yield reply
 
     async def _by_user(self, handler: UnaryHandler, request: AnyRequest, call: Call) -> Reply:
         await self._auth.require(call)
@@ -188,8 +198,9 @@ class Authorizer:
     ) -> AsyncIterator[Message | bytes]:
         validate.check_range_stream(request)
         caller = await self._check_read(request, call)
-        async for chunk in handler(request, call):
-            yield chunk
+        async with _closing(handler(request, call)) as chunks:
+            async for chunk in chunks:
+                yield chunk
         self._check_unchanged(caller)
 
     async def _check_read(self, request: Range, call: Call) -> CallerIdentity:
@@ -253,6 +264,38 @@ class Authorizer:
         """
         if self.book.state.revision != caller.revision != 0:
             raise AuthOldRevision
+
+
+async def _or_checked(
+    unchecked: Awaitable[Reply], checked: Callable[[], Awaitable[Reply]]
+) -> Reply:
+    """Serve a call again, with its check, if it began before this member knew that it needs one."""
+    try:
+        return await unchecked
+    except AuthEnabledMeanwhile:
+        return await checked()
+
+
+async def _stream_or_checked(
+    unchecked: AsyncIterator[Message | bytes], checked: Callable[[], AsyncIterator[Message | bytes]]
+) -> AsyncIterator[Message | bytes]:
+    """The same for a stream, which waits for the store before its first message."""
+    try:
+        async with _closing(unchecked) as replies:
+            async for reply in replies:
+                yield reply
+    except AuthEnabledMeanwhile:
+        async with _closing(checked()) as replies:
+            async for reply in replies:
+                yield reply
+
+
+def _closing(
+    replies: AsyncIterator[Message | bytes],
+) -> aclosing[AsyncGenerator[Message | bytes, None]]:
+    """Pass on the end of a stream, so that its handler frees at once what it holds."""
+    assert isinstance(replies, AsyncGenerator)
+    return aclosing(replies)
 
 
 def _check_all_leases(state: AuthState, view: ReadView, caller: CallerIdentity) -> None:

@@ -16,7 +16,7 @@ from functools import partial
 from typing import TypeVar
 
 from kvshim.errors import (
-    AuthOldRevision,
+    AuthEnabledMeanwhile,
     ClusterHasNoLeader,
     LeaderChanged,
     RequestTimedOut,
@@ -96,8 +96,8 @@ class Reader:
         """Wait until the store has all writes that were acknowledged before this call.
 
         With `stale_reads` it may lack some while there is no leader. Raises `LeaderChanged`,
-        `RequestTimedOut`, and `AuthOldRevision` if authentication was enabled meanwhile: the store
-        may then hold what this caller, whom nobody has checked, must not see.
+        `RequestTimedOut`, and `AuthEnabledMeanwhile` after a wait that succeeded: the store may
+        then hold what this caller, whom nobody has checked, must not see.
         """
         if self._stale_reads and self._accepts_stale():
             return
@@ -105,7 +105,7 @@ class Reader:
         await self._wait_linearizable(self._accepts_stale, self.has_applied)
         self._refuse_elsewhere()
         if not is_checked and self.checks_callers():
-            raise AuthOldRevision
+            raise AuthEnabledMeanwhile
 
     def is_linearizable(self) -> bool:
         """Does the store have those writes, as far as this member can tell without others?"""

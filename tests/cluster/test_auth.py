@@ -45,6 +45,8 @@ class AuthCluster:
         add_root(self.anonymous[0])
         add_user(self.anonymous[1], "ann", (READWRITE, b"a", b"b"))
         auth(self.anonymous[2], "Enable")
+        # As in etcd, a member that has not heard of it yet proposes writes without their user.
+        assert all(auth(nobody, "Status").enabled for nobody in self.anonymous)
 
     def log_in(self, name: str, password: str, at: int = 0) -> list[UserClient]:
         """Log in at one member. Returns a client with the token for each member."""

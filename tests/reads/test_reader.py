@@ -11,7 +11,7 @@ from typing import cast
 import pytest
 
 from kvshim.errors import (
-    AuthOldRevision,
+    AuthEnabledMeanwhile,
     LeaderChanged,
     RequestTimedOut,
     RevisionCompacted,
@@ -244,6 +244,6 @@ async def test_read_that_waited_is_refused_if_authentication_was_enabled_meanwhi
     is_on[0] = True
     world.store.applied_index = 6
     world.reader.advance(6)
-    with pytest.raises(AuthOldRevision):
+    with pytest.raises(AuthEnabledMeanwhile):
         await reading
     await world.reader.linearizable()
