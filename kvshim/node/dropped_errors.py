@@ -6,6 +6,7 @@ Nobody can catch them. By default Python prints a traceback and goes on.
 from __future__ import annotations
 
 import sys
+import warnings
 from typing import TYPE_CHECKING
 
 from kvshim.logs import LogEvent, Logger
@@ -26,3 +27,12 @@ def log_dropped_errors(logger: Logger) -> None:
         logger.error(LogEvent.FAULT, where=where, exc_info=dropped.exc_value)
 
     sys.unraisablehook = log
+
+
+def ignore_unstarted_coroutines() -> None:
+    """Keep Python from warning about calls that ended before their task took a step.
+
+    The transport closes the outermost coroutine of such a call, and cannot reach those that it
+    wraps. The type checker finds an `await` that is really missing.
+    """
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)

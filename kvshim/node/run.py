@@ -22,7 +22,7 @@ from kvshim.membership.duplicate_member import refuse_copy
 from kvshim.membership.removal import refuse_removed
 from kvshim.metrics.runtime import Sampler
 from kvshim.node.components import Components, build
-from kvshim.node.dropped_errors import log_dropped_errors
+from kvshim.node.dropped_errors import ignore_unstarted_coroutines, log_dropped_errors
 from kvshim.node.listeners import Listeners
 from kvshim.node.memory import tune_memory
 from kvshim.node.metering import wire_metrics
@@ -54,6 +54,7 @@ def run_node(config: Config, logger: Logger, on_ready: Callable[[], None]) -> in
     """
     raise_limit()
     log_dropped_errors(logger)
+    ignore_unstarted_coroutines()
     data_dir = DataDir.open(config.data_dir, config.log.outputs)
     try:
         refuse_removed(data_dir.path)
