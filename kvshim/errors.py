@@ -396,10 +396,6 @@ class AuthOldRevision(RequestError):
     code, text = Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old"
 
 
-class AuthEnabledMeanwhile(AuthOldRevision):
-    """Authentication began while a read waited. The read has had no effect and can be repeated."""
-
-
 class VerifyOnly(RequestError):
     code, text = Code.UNKNOWN, "auth: token signing attempted with verify-only key"
 

@@ -6,14 +6,12 @@ here they are linearizable reads, which return the same. Event loop.
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from kvshim.api.authenticator import Authenticator
 from kvshim.api.client_proposals import ClientProposals
 from kvshim.api.header import Headers
 from kvshim.apply.commands import Command
 from kvshim.auth.state import NOBODY, ROOT, AuthState, CallerIdentity
-from kvshim.errors import AuthEnabledMeanwhile, AuthOldRevision, RoleNotFound, UserNotFound
+from kvshim.errors import AuthOldRevision, RoleNotFound, UserNotFound
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.etcd.auth_pb2 import Permission
 from kvshim.pb.kvshim.command_pb2 import LoginRequest, LoginResponse
@@ -96,7 +94,7 @@ class AuthService:
 
     async def authenticate(self, request: rpc_pb2.AuthenticateRequest, _call: Call) -> Reply:
         """A token for a name and a password. The password does not leave this member."""
-        await self._wait_linearizable()
+        await self._reader.linearizable()
         name, password = request.name, request.password
         for _ in range(LOGIN_TRIES_MAX):
             checked_revision = await self._auth.check_password(name, password)
@@ -219,12 +217,8 @@ class AuthService:
     async def _caller(self, call: Call) -> CallerIdentity:
         """The caller, at a linearizable point. Authentication may have begun during the wait."""
         caller = await self._auth.identify(call)
-        await self._wait_linearizable()
+        await self._reader.linearizable()
         return caller or await self._auth.identify(call) or NOBODY
-
-    async def _wait_linearizable(self) -> None:
-        with suppress(AuthEnabledMeanwhile):  # this service checks callers after the wait
-            await self._reader.linearizable()
 
     async def _as_admin(self, call: Call) -> AuthState:
         """The state at a linearizable point. Raise unless the caller is an administrator."""

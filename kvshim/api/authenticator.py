@@ -113,7 +113,8 @@ class Authenticator:
 
     async def require_admin(self, call: Call) -> None:
         """Raise unless the caller has the role root."""
-        self.book.state.check_admin(await self.identify(call))
+        caller = await self.identify(call)  # may wait for entries that change the state
+        self.book.state.check_admin(caller)
 
     async def _owner(self, token: str) -> CallerIdentity:
         if self._signed is not None:

@@ -1,6 +1,6 @@
 """Checks what callers may do while authentication is on.
 
-While it is off, this costs one look at a flag. These are the checks that etcd makes before a
+While it is off, this costs a look at a flag. These are the checks that etcd makes before a
 request has any effect: for administrators' calls, and for everything that is answered without the
 log. Apply checks what the log carries, by the user and revision that `ClientProposals` adds to each
 command. The rules are those of etcd's `server/etcdserver/v3_server.go` and `api/v3rpc`. Event loop.
@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
-from functools import partial
 from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
@@ -22,7 +21,6 @@ from kvshim.apply.permission_checks import check_lease_reads, check_lease_writes
 from kvshim.apply.txn import is_serializable
 from kvshim.auth.state import NOBODY, AuthState, CallerIdentity
 from kvshim.errors import (
-    AuthEnabledMeanwhile,
     AuthOldRevision,
     InvalidAuthToken,
     PermissionDenied,
@@ -41,7 +39,6 @@ from kvshim.rpc import (
     Reply,
     Served,
     ServerStream,
-    SlicedBody,
     StreamHandler,
     Unary,
     UnaryHandler,
@@ -68,6 +65,13 @@ USERS_ONLY = (
     "/etcdserverpb.Lease/LeaseGrant",
     "/etcdserverpb.Lease/LeaseRevoke",
 )
+WAITING_READS = (
+    "/etcdserverpb.KV/Range",
+    "/etcdserverpb.KV/Txn",
+    "/etcdserverpb.Lease/LeaseTimeToLive",
+    "/etcdserverpb.Cluster/MemberList",
+)
+"""Methods that may wait for the store and then read it. Authentication may begin meanwhile."""
 
 _UnaryRule: TypeAlias = Callable[[UnaryHandler, Any, Call], Awaitable[Reply]]
 _StreamRule: TypeAlias = Callable[[StreamHandler, Any, Call], AsyncIterator[Message | bytes]]
@@ -114,24 +118,60 @@ class Authorizer:
                 def serve(request: AnyRequest, call: Call) -> Served:
                     if book.state.enabled:
                         return rule(handler, request, call)
-                    served = handler(request, call)
-                    if isinstance(served, (bytes, PendingReply, Message, SlicedBody)):
-                        return served
-                    return _or_checked(served, partial(rule, handler, request, call))
+                    return handler(request, call)
 
-                return replace(method, handler=serve)
+                def serve_read(request: AnyRequest, call: Call) -> Served:
+                    if book.state.enabled:
+                        return rule(handler, request, call)
+                    served = handler(request, call)
+                    if isinstance(served, (bytes, PendingReply)) and not book.state.enabled:
+                        return served
+                    return self._unless_enabled(served, method, request, call)
+
+                return replace(method, handler=serve_read if path in WAITING_READS else serve)
             case ServerStream(path=path) if path in self._streams:
                 streamed, stream_rule = method.handler, self._streams[path]
 
                 def stream(request: AnyRequest, call: Call) -> AsyncIterator[Message | bytes]:
-                    checked = partial(stream_rule, streamed, request, call)
                     if book.state.enabled:
-                        return checked()
-                    return _stream_or_checked(streamed(request, call), checked)
+                        return stream_rule(streamed, request, call)
+                    return self._streamed_unless_enabled(method, request, call)
 
                 return replace(method, handler=stream)
             case _:
                 return method
+
+    async def _unless_enabled(
+        self, unchecked: Served, method: Unary, request: AnyRequest, call: Call
+    ) -> Reply:
+        """The answer to a call that came while authentication was off at this member.
+
+        If it is on after a read, the answer may hold what was written under its protection. The
+        read is then made again, with its check.
+        """
+        reply = await reply_of(unchecked)
+        if not self.book.state.enabled or self._writes(request):
+            return reply
+        return await self._unary[method.path](method.handler, request, call)
+
+    async def _streamed_unless_enabled(
+        self, method: ServerStream, request: AnyRequest, call: Call
+    ) -> AsyncIterator[Message | bytes]:
+        """The same for a stream, whose revision is fixed before its first message."""
+        async with _closing(method.handler(request, call)) as replies:
+            first = await anext(replies)
+            if not self.book.state.enabled:
+                yield first
+                del first  # it may be large, and the stream long
+                async for reply in replies:
+                    yield reply
+                return
+        async with _closing(self._streams[method.path](method.handler, request, call)) as replies:
+            async for reply in replies:
+                yield reply
+
+    def _writes(self, request: AnyRequest) -> bool:
+        return isinstance(request, Txn) and validate.check_txn(request, self._txn_ops_max)
 
     # --- for streams in both directions, which check each message -------------------------------
 
@@ -217,7 +257,7 @@ class Authorizer:
 
     async def _txn(self, handler: UnaryHandler, request: Txn, call: Call) -> Reply:
         """Check a read-only transaction. Apply checks one that writes."""
-        if validate.check_txn(request, self._txn_ops_max):
+        if self._writes(request):
             return await reply_of(handler(request, call))
         if not is_serializable(request):
             await self._reader.linearizable()
@@ -264,30 +304,6 @@ class Authorizer:
         """
         if self.book.state.revision != caller.revision != 0:
             raise AuthOldRevision
-
-
-async def _or_checked(
-    unchecked: Awaitable[Reply], checked: Callable[[], Awaitable[Reply]]
-) -> Reply:
-    """Serve a call again, with its check, if it began before this member knew that it needs one."""
-    try:
-        return await unchecked
-    except AuthEnabledMeanwhile:
-        return await checked()
-
-
-async def _stream_or_checked(
-    unchecked: AsyncIterator[Message | bytes], checked: Callable[[], AsyncIterator[Message | bytes]]
-) -> AsyncIterator[Message | bytes]:
-    """The same for a stream, which waits for the store before its first message."""
-    try:
-        async with _closing(unchecked) as replies:
-            async for reply in replies:
-                yield reply
-    except AuthEnabledMeanwhile:
-        async with _closing(checked()) as replies:
-            async for reply in replies:
-                yield reply
 
 
 def _closing(

@@ -36,7 +36,7 @@ class ClusterService:
     async def member_list(self, request: rpc_pb2.MemberListRequest, _call: Call) -> Reply:
         """All members."""
         if request.linearizable:
-            await self._reader.linearizable()
+            await self._reader.linearizable(announced=True)
         await self._book.named()
         members = _public_members(self._book.members)
         return rpc_pb2.MemberListResponse(header=self._headers.make(0), members=members)

@@ -312,7 +312,6 @@ def _with_rooms(core: _Core) -> Components:
     operator.status.reporters.append(move.causes)
     now = delivery.loop.time
     compactor = Compactor(lambda: store.revision, context.proposals.compact, now)
-    context.reader.checks_callers = lambda: machine.auth.state.enabled
     return Components(
         context=context,
         metrics=core.metrics,

@@ -16,7 +16,6 @@ from functools import partial
 from typing import TypeVar
 
 from kvshim.errors import (
-    AuthEnabledMeanwhile,
     ClusterHasNoLeader,
     LeaderChanged,
     RequestTimedOut,
@@ -79,8 +78,6 @@ class Reader:
         self.failed_total = 0
         self.log_has_moved: Callable[[], bool] = _never
         """May another log have replaced this one? Only stale reads are answered then."""
-        self.checks_callers: Callable[[], bool] = _never
-        """Is authentication on?"""
 
     @property
     def slow_total(self) -> int:
@@ -92,20 +89,18 @@ class Reader:
         """Is a leader known?"""
         return self._leadership is None or self._leadership.has_leader
 
-    async def linearizable(self) -> None:
+    async def linearizable(self, *, announced: bool = False) -> None:
         """Wait until the store has all writes that were acknowledged before this call.
 
-        With `stale_reads` it may lack some while there is no leader. Raises `LeaderChanged`,
-        `RequestTimedOut`, and `AuthEnabledMeanwhile` after a wait that succeeded: the store may
-        then hold what this caller, whom nobody has checked, must not see.
+        With `announced`, what the event loop keeps of the store, such as the members, has them too.
+        With `stale_reads` some may be missing while there is no leader. Raises `LeaderChanged`,
+        `RequestTimedOut`.
         """
         if self._stale_reads and self._accepts_stale():
             return
-        is_checked = self.checks_callers()
-        await self._wait_linearizable(self._accepts_stale, self.has_applied)
+        has_entry = self._has_announced if announced else self.has_applied
+        await self._wait_linearizable(self._accepts_stale, has_entry)
         self._refuse_elsewhere()
-        if not is_checked and self.checks_callers():
-            raise AuthEnabledMeanwhile
 
     def is_linearizable(self) -> bool:
         """Does the store have those writes, as far as this member can tell without others?"""
@@ -118,7 +113,7 @@ class Reader:
 
         What the event loop keeps of the store, such as leases and members, is as new as the store.
         """
-        await self._wait_linearizable(_never, lambda index: self._announced >= index)
+        await self._wait_linearizable(_never, self._has_announced)
         self._refuse_elsewhere()
 
     async def leader_confirmed(self) -> None:
@@ -220,6 +215,9 @@ class Reader:
     def has_applied(self, index: int) -> bool:
         """Has the store applied this entry?"""
         return self._store.applied_index >= index
+
+    def _has_announced(self, index: int) -> bool:
+        return self._announced >= index
 
     async def applied(self, index: int) -> None:
         """Wait until the store has applied and committed `index`."""

@@ -236,11 +236,11 @@ class Cluster:
 
 
 def wait_for(look: Callable[[], T | None], seconds: float, why: Callable[[], str]) -> T:
-    """Wait until `look` finds something. Raises AssertionError with `why` after the time."""
+    """Wait until `look` finds something, which None and False are not. Else fail with `why`."""
     deadline = time.monotonic() + seconds
     while True:
         found = look()
-        if found is not None:
+        if found is not None and found is not False:
             return found
         assert time.monotonic() < deadline, why()
         time.sleep(POLL_SECONDS)

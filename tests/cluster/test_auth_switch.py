@@ -1,4 +1,4 @@
-"""A member that hears late that authentication was switched answers reads by the new setting.
+"""A member that hears late of a change of authentication answers by the new state.
 
 The tests also run on etcd, by `--datastore=etcd`.
 """
@@ -102,7 +102,8 @@ def test_auth_enabled_at_another_member_holds_for_reads_and_logins(lagging: Lagg
     auth(lagging.at_leader(), "Enable")
     root_token = login(lagging.at_leader(), "root", ROOT_PASSWORD)
     ann_token = login(lagging.at_leader(), "ann", "ann")
-    lagging.at_leader(root_token).put(b"secret", b"1")
+    lease = lagging.at_leader(root_token).grant(600).ID
+    lagging.at_leader(root_token).put(b"secret", b"1", lease=lease)
     nobody, ann, root = (lagging.at_follower(token) for token in ("", ann_token, root_token))
     calls = reads_by("nobody", nobody) | reads_by("ann", ann) | reads_by("root", root)
     calls["login"] = lambda: bool(login(nobody, "ann", "ann"))
@@ -113,6 +114,9 @@ def test_auth_enabled_at_another_member_holds_for_reads_and_logins(lagging: Lagg
         calls["root: users"] = lambda: list(auth(root, "UserList").users)
         calls["nobody: users"] = lambda: auth(nobody, "UserList")
         expected |= {"root: users": ["ann", "root"], "nobody: users": USER_EMPTY}
+        calls["root: keys"] = lambda: list(root.time_to_live(lease, keys=True).keys)
+        calls["nobody: keys"] = lambda: list(nobody.time_to_live(lease, keys=True).keys)
+        expected |= {"root: keys": [b"secret"], "nobody: keys": USER_EMPTY}
     assert outcomes(calls) == expected
 
 
@@ -125,3 +129,19 @@ def test_auth_disabled_at_another_member_opens_reads_to_all(lagging: Lagging):
     auth(root, "Disable")
     calls = reads_by("nobody", lagging.at_follower()) | reads_by("ann", ann)
     assert outcomes(calls) == all_reads("nobody", b"1") | all_reads("ann", b"1")
+
+
+def test_auth_role_root_counts_as_it_was_at_the_login(lagging: Lagging):
+    if lagging.cluster.kind is Kind.ETCD:
+        pytest.skip("a lagging member of etcd refuses both tokens as invalid")
+    add_user(lagging.at_leader(), "bob")
+    auth(lagging.at_leader(), "UserGrantRole", user="ann", role="root")
+    auth(lagging.at_leader(), "Enable")
+    root = lagging.at_leader(login(lagging.at_follower(), "root", ROOT_PASSWORD))
+    lagging.lag()
+    auth(root, "UserRevokeRole", name="ann", role="root")
+    auth(root, "UserGrantRole", user="bob", role="root")
+    ann = lagging.at_follower(login(lagging.at_leader(), "ann", "ann"))
+    bob = lagging.at_follower(login(lagging.at_leader(), "bob", "bob"))
+    calls = {"ann": ann.hash_kv, "bob": lambda: bob.hash_kv().hash_revision}
+    assert outcomes(calls) == {"ann": PERMISSION_DENIED, "bob": 1}

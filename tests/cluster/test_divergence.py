@@ -105,9 +105,9 @@ def test_divergence_of_a_value_raises_the_alarm_and_repair_disarms_it(
         put(cluster.wait_leader().target, b"other", b"x")
     assert refused.value.code() is grpc.StatusCode.DATA_LOSS
     assert refused.value.details() == "etcdserver: corrupt cluster"
-    status, body = victim.page("/readyz?verbose")
-    assert status == 503
-    assert "[-]data_corruption failed: alarm activated: CORRUPT" in body
+    failed = "[-]data_corruption failed: alarm activated: CORRUPT"
+    wait_for(lambda: failed in victim.page("/readyz?verbose")[1], SECONDS_MAX, victim.tail)
+    assert victim.page("/readyz")[0] == 503
     # When the operator repairs it, from any node
     at = victim if who == "follower" else next(m for m in cluster.members if m is not victim)
     done = repair(at, *([] if at is victim else ["--member", victim.name]))

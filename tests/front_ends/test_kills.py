@@ -88,5 +88,6 @@ def test_nothing_acknowledged_is_lost(start: Start, postgres: Postgres) -> None:
     assert all(kv.version == 1 for kv in stored)
     assert acknowledged.items() <= found.items()
     assert [kv.mod_revision for kv in watched] == sorted(found.values())
+    assert {end.client.revision() for end in ends} == {max(found.values())}
     assert len({end.client.hash_kv().hash for end in ends}) == 1
     print(f"{len(acknowledged)} acknowledged, {max(w.longest_gap for w in writers):.1f} s gap")

@@ -11,7 +11,6 @@ from typing import cast
 import pytest
 
 from kvshim.errors import (
-    AuthEnabledMeanwhile,
     LeaderChanged,
     RequestTimedOut,
     RevisionCompacted,
@@ -233,17 +232,13 @@ async def test_cancelled_list_closes_its_plan():
     assert plan.closed
 
 
-async def test_read_that_waited_is_refused_if_authentication_was_enabled_meanwhile():
-    world, is_on = World(), [False]
-    world.reader.checks_callers = lambda: is_on[0]
+async def test_read_of_what_the_loop_keeps_waits_until_the_loop_has_heard_of_the_entry():
+    world = World()
     world.log.lead(OTHER)
-    world.log.commit_index = 6
-    reading = asyncio.create_task(world.reader.linearizable())
+    world.log.commit_index = world.store.applied_index = 6
+    reading = asyncio.create_task(world.reader.linearizable(announced=True))
+    await world.reader.linearizable()
     await settle()
     assert not reading.done()
-    is_on[0] = True
-    world.store.applied_index = 6
     world.reader.advance(6)
-    with pytest.raises(AuthEnabledMeanwhile):
-        await reading
-    await world.reader.linearizable()
+    await reading
