@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 ASK_SECONDS: Final = 10.0
 """How long a member may take to answer, and to apply a step of the move."""
 
+LEADER_CHANGED: Final = "the leader has changed: try again"
+
 GOES_ON: Final = "goes on"
 ANSWER_SECONDS: Final = 60.0
 """After so long the leader answers that the move goes on: calls have a time limit."""
@@ -192,7 +194,11 @@ class LogMove:
     async def _move(self, address: str) -> None:
         if self._machine.log_move is not None:
             raise LogMoveRefused("another move of the log is under way")
+        leadership = self._context.leadership
+        term = leadership.term
         await self._ask_all(LOG_MOVE_CHECK, self._check, address)
+        if not leadership.leads:
+            raise KvshimError(f"nothing was moved: {LEADER_CHANGED}")
         self._own = move = str(uuid4())
         try:
             await self._propose(LogMoveRequest.CLOSE, move, address)
@@ -203,7 +209,9 @@ class LogMove:
         except (RequestError, KvshimError, LogError) as error:
             self._own = ""
             if not await self._finished():
-                raise KvshimError(f"nothing was moved: {error}") from None
+                # A new leader takes the move back, and steps then fail for all sorts of reasons.
+                cause = error if leadership.term == term else LEADER_CHANGED
+                raise KvshimError(f"nothing was moved: {cause}") from None
         finally:
             self._own = ""
         if not await self._finished():
@@ -359,13 +367,13 @@ class LogMove:
     async def _handle_begin(self, word: str) -> str:
         """Answer `LOG_MOVE_BEGIN`: `word` is an address, or `GOES_ON` to wait for the outcome."""
         if not self._context.leadership.leads:
-            raise LogMoveRefused("the leader has changed: try again")
+            raise LogMoveRefused(LEADER_CHANGED)
         if word != GOES_ON:
             if self._moving is not None and not self._moving.done():
                 raise LogMoveRefused("another move of the log is under way")
             self._moving = asyncio.create_task(self._move(word))
         if self._moving is None:
-            raise LogMoveRefused("the leader has changed: try again")
+            raise LogMoveRefused(LEADER_CHANGED)
         await asyncio.wait([self._moving], timeout=ANSWER_SECONDS)
         if not self._moving.done():
             return GOES_ON

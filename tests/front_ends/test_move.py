@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import subprocess
 import threading
 import time
@@ -120,8 +121,12 @@ def complete_move(member: Member, url: str) -> None:
         said, _ = move(member, url).communicate(timeout=60)
         if "has moved" in said:
             return
-        assert "nothing was moved" in said or "the leader changed" in said, said
+        assert was_interrupted(said), said
     raise AssertionError(said)
+
+
+def was_interrupted(said: str) -> bool:
+    return re.search("nothing was moved|the leader (has )?changed", said) is not None
 
 
 def is_front_end(member: Member) -> bool:
@@ -200,16 +205,50 @@ def waits_for_lock(postgres: Postgres) -> bool:
     return postgres.sql("select count(*) from pg_locks where not granted") != "0"
 
 
+def held_move(
+    cluster: Cluster, postgres: Postgres, *, at_leader: bool = False
+) -> tuple[subprocess.Popen[str], Member, Member]:
+    """Start a move and wait until a lock holds it up, with new tries as in `complete_move`.
+
+    Returns the command, the leader, and the member that was asked.
+    """
+    for _ in range(5):
+        leader = cluster.wait_leader(everyone=True)
+        asked = leader if at_leader else next(m for m in cluster.members if m is not leader)
+        moving = move(asked, postgres.url())
+        until(lambda moving=moving: moving.poll() is not None or waits_for_lock(postgres), 40)
+        if moving.poll() is None:
+            return moving, cluster.wait_leader(), asked
+        said, _ = moving.communicate()
+        assert was_interrupted(said), said
+    raise AssertionError(said)
+
+
+@pytest.mark.long
+def test_log_move_says_so_if_the_leader_changes_at_its_start(
+    cluster: Cluster, postgres: Postgres
+) -> None:
+    with locked(postgres, "lock table kvshim.log in access exclusive mode"):
+        moving, leader, _ = held_move(cluster, postgres)
+        successor = cluster.followers()[0].status()
+        assert successor is not None
+        client = EtcdClient(leader.target)
+        request = pb.MoveLeaderRequest(targetID=successor.header.member_id)
+        client.call("etcdserverpb.Maintenance/MoveLeader", request, pb.MoveLeaderResponse)
+        client.close()
+        cluster.wait_leader(other_than=leader, everyone=True)
+    assert "the leader has changed: try again" in finished(moving, 1)
+    until(writes(leader, b"after"))
+
+
 @pytest.mark.long
 def test_log_move_is_taken_back_if_the_leader_dies_early(
     cluster: Cluster, postgres: Postgres
 ) -> None:
-    leader = cluster.wait_leader(everyone=True)
-    other = cluster.followers()[0]
-    assert writes(other, b"before")()
+    cluster.wait_leader(everyone=True)
+    assert writes(cluster.followers()[0], b"before")()
     with locked(postgres, "lock table kvshim.snapshots in exclusive mode"):
-        moving = move(other, postgres.url())
-        until(lambda: waits_for_lock(postgres))
+        moving, leader, other = held_move(cluster, postgres)
         assert not writes(other, b"meanwhile")()
         leader.kill()
         assert "nothing was moved" in finished(moving, 1)
@@ -227,12 +266,11 @@ def test_log_move_is_taken_back_if_the_leader_dies_early(
 
 @pytest.mark.long
 def test_log_move_is_finished_by_the_next_leader(cluster: Cluster, postgres: Postgres) -> None:
-    leader = cluster.wait_leader(everyone=True)
-    one, two = cluster.followers()
-    assert writes(one, b"before")()
+    cluster.wait_leader(everyone=True)
+    assert writes(cluster.followers()[0], b"before")()
     with locked(postgres, "select * from kvshim.log for update"):
-        moving = move(one, postgres.url())
-        until(lambda: waits_for_lock(postgres))
+        moving, leader, one = held_move(cluster, postgres)
+        (two,) = (member for member in cluster.members if member not in (leader, one))
         leader.kill()
         cluster_client = EtcdClient(one.target)
         with pytest.raises(grpc.RpcError):  # the database may decide at any moment

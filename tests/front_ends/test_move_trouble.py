@@ -25,6 +25,7 @@ from tests.front_ends.test_move import (
     Writer,
     complete_move,
     finished,
+    held_move,
     is_front_end,
     locked,
     move,
@@ -78,12 +79,10 @@ def test_leader_killed_behind_the_decision_restarts_as_a_front_end(
     cluster: Cluster, postgres: Postgres
 ) -> None:
     """Its commit is durable, and nobody has been told."""
-    leader = cluster.wait_leader(everyone=True)
-    one = cluster.followers()[0]
-    assert writes(one, b"before")()
+    cluster.wait_leader(everyone=True)
+    assert writes(cluster.followers()[0], b"before")()
     lock = locked(postgres, DECIDING)
-    moving = move(one, postgres.url())
-    until(lambda: waits_for_lock(postgres), 40)
+    moving, leader, one = held_move(cluster, postgres)
     postgres.configure(synchronous_standby_names="one_that_is_away")
     postgres.reload()
     until(lambda: postgres.sql("show synchronous_standby_names") != "")
@@ -124,11 +123,9 @@ def test_status_shows_a_log_move(cluster: Cluster, postgres: Postgres) -> None:
 def test_recover_opens_a_cluster_whose_new_database_is_lost(
     cluster: Cluster, postgres: Postgres
 ) -> None:
-    leader = cluster.wait_leader(everyone=True)
-    assert writes(leader, b"before")()
+    assert writes(cluster.wait_leader(everyone=True), b"before")()
     lock = locked(postgres, DECIDING)
-    moving = move(leader, postgres.url())
-    until(lambda: waits_for_lock(postgres), 40)
+    moving, leader, _ = held_move(cluster, postgres, at_leader=True)
     postgres.stop(signal.SIGQUIT)
     lock.close()
     until(
