@@ -111,7 +111,7 @@ class AuthService:
 
     async def user_add(self, request: rpc_pb2.AuthUserAddRequest, call: Call) -> Reply:
         """Add a user with a password, or one that only a certificate identifies."""
-        await self._check_admin(call)
+        await self._auth.require_admin(call)  # as apply does, but before a password is hashed
         added = rpc_pb2.AuthUserAddRequest(name=request.name, options=request.options)
         if not request.options.no_password:
             added.hashedPassword = await self._auth.hashed(request.password)
@@ -146,7 +146,7 @@ class AuthService:
 
         As in etcd, a client may send the hash instead.
         """
-        await self._check_admin(call)
+        await self._auth.require_admin(call)  # as apply does, but before a password is hashed
         changed = rpc_pb2.AuthUserChangePasswordRequest(
             name=request.name, hashedPassword=request.hashedPassword
         )
@@ -226,8 +226,3 @@ class AuthService:
         state = self._book.state
         state.check_admin(caller)
         return state
-
-    async def _check_admin(self, call: Call) -> None:
-        """Raise for a caller whom apply would refuse, before a password is hashed for it."""
-        if self._book.state.enabled:
-            await self._auth.require_admin(call)

@@ -112,7 +112,7 @@ class Authenticator:
         return caller or NOBODY
 
     async def require_admin(self, call: Call) -> None:
-        """Raise unless the caller has the role root."""
+        """While authentication is on, raise unless the caller has the role root."""
         caller = await self.identify(call)  # may wait for entries that change the state
         self.book.state.check_admin(caller)
 
