@@ -11,7 +11,8 @@ import errno
 import os
 import secrets
 import time
-from collections.abc import Callable, Iterable
+from bisect import bisect_left, bisect_right
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -22,7 +23,7 @@ from kvshim.backend.disk_reserve import disk_usage
 from kvshim.backend.files import sync
 from kvshim.backup.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.backup.local_files import created, received, size_of
-from kvshim.backup.places import LostFile, PlaceError, ProgressCallback, StoredFile
+from kvshim.backup.places import PAGE_FILES, LostFile, PlaceError, ProgressCallback, StoredFile
 
 _T = TypeVar("_T")
 
@@ -36,7 +37,7 @@ SECONDS_MAX: Final = 60.0
 """Limit for a small file."""
 
 LIST_SECONDS_MAX: Final = 300.0
-"""A week has some 100,000 files, and a network share is asked for the size of each."""
+"""For the names of a folder, or the sizes of a page: a network share is asked for each."""
 
 BYTES_PER_SECOND_MIN: Final = 100 << 10
 """Slowest rate at which a large file may be copied."""
@@ -124,8 +125,46 @@ class Folder:
 
         await self._done(copy, size)
 
-    async def files(self, folder: str, after: str = "") -> list[StoredFile]:
-        return await self._done(lambda: self._list(folder, after), seconds=LIST_SECONDS_MAX)
+    async def exists(self, name: str) -> bool:
+        def look() -> bool:
+            try:
+                (self.path / name).stat()
+            except FileNotFoundError:
+                return False
+            finally:
+                self._refuse_gone()
+            return True
+
+        return await self._done(look)
+
+    def pages(
+        self, folder: str, after: str = "", until: str = ""
+    ) -> AsyncIterator[list[StoredFile]]:
+        return self._pages(_names_in, folder, after, until)
+
+    async def files(self, folder: str, after: str = "", until: str = "") -> list[StoredFile]:
+        pages = self._pages(_names_below, folder, after, until)
+        return [file async for page in pages for file in page]
+
+    async def _pages(
+        self, names_of: Callable[[Path], list[str]], folder: str, after: str, until: str
+    ) -> AsyncIterator[list[StoredFile]]:
+        """The mount is checked after each step, since a lost one looks like deleted files."""
+
+        def in_range() -> list[str]:
+            names = sorted(names_of(self.path / folder))
+            self._refuse_gone()
+            return names[bisect_right(names, after) : bisect_left(names, until) if until else None]
+
+        def measure(some: list[str]) -> list[StoredFile]:
+            page = _with_sizes(self.path, folder, some)
+            self._refuse_gone()
+            return page
+
+        left = iter(await self._done(in_range, seconds=LIST_SECONDS_MAX))
+        while some := list(islice(left, PAGE_FILES)):
+            if page := await self._done(partial(measure, some), seconds=LIST_SECONDS_MAX):
+                yield page
 
     async def folders(self, folder: str = "") -> list[str]:
         def look() -> list[str]:
@@ -178,7 +217,8 @@ class Folder:
 
     def _write(self, name: str, chunks: Iterable[bytes], size: int) -> None:
         self._refuse_gone()
-        if disk_usage(self.path).free < size + SPARE_BYTES:
+        # Retention writes empty files before it deletes, also on a full disk.
+        if size and disk_usage(self.path).free < size + SPARE_BYTES:
             raise PlaceError(
                 f"{self.path} is full: it has no room for {(size >> 20) + 1} MiB more"
                 f" and {SPARE_BYTES >> 20} MiB to spare"
@@ -197,18 +237,40 @@ class Folder:
             raise
         sync(target.parent)
 
-    def _list(self, folder: str, after: str) -> list[StoredFile]:
-        self._refuse_gone()
-        found = []
-        for directory, _, files in os.walk(self.path / folder, onerror=_refuse_unreadable):
-            for file in files:
-                path = Path(directory) / file
-                name = path.relative_to(self.path).as_posix()
-                if name > folder + after:
-                    with suppress(FileNotFoundError):  # another member removes files meanwhile
-                        about = path.stat()
-                        found.append(StoredFile(name, about.st_size, int(about.st_mtime * 1000)))
-        return sorted(found, key=lambda each: each.name)
+
+def _names_in(directory: Path) -> list[str]:
+    try:
+        with os.scandir(directory) as entries:
+            return [entry.name for entry in entries if not entry.is_dir()]
+    except FileNotFoundError:
+        return []
+
+
+def _names_below(directory: Path) -> list[str]:
+    names = []
+    for parent, _, files in os.walk(directory, onerror=_refuse_unreadable):
+        prefix = "".join(f"{part}/" for part in Path(parent).relative_to(directory).parts)
+        names += [prefix + file for file in files]
+    return names
+
+
+def _with_sizes(top: Path, folder: str, names: list[str]) -> list[StoredFile]:
+    """Leaves out files that another member has deleted since they were listed."""
+    try:
+        directory = os.open(top / folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return []
+    found = []
+    try:
+        for name in names:
+            try:
+                about = os.stat(name, dir_fd=directory)
+            except FileNotFoundError:
+                continue
+            found.append(StoredFile(folder + name, about.st_size, int(about.st_mtime * 1000)))
+    finally:
+        os.close(directory)
+    return found
 
 
 def _known_id(path: Path) -> str:

@@ -11,6 +11,7 @@ import re
 from typing import Final
 
 from kvshim.backup.object_settings import Cloud
+from kvshim.backup.places import PlaceError
 
 _CODE: Final = re.compile(r"<Code>(\w{1,64})</Code>")
 _STATUS: Final = re.compile(r"status code: (\d{3})|status: (\d{3})\b")
@@ -96,6 +97,10 @@ _BY_TEXT: Final = (
         "needs a key file: see whether GOOGLE_APPLICATION_CREDENTIALS names one",
     ),
 )
+
+
+class ConnectionCut(PlaceError):
+    """The connection ended before the answer was complete."""
 
 
 def lacks_bucket(error: Exception) -> bool:

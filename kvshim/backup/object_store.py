@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
@@ -20,9 +20,17 @@ from obstore.store import ObjectStore as _Store
 from obstore.store import from_url
 
 from kvshim.backup.local_files import received, size_of
-from kvshim.backup.object_errors import lacks_bucket, lacks_parts, sentence, was_cut
+from kvshim.backup.object_errors import ConnectionCut, lacks_bucket, lacks_parts, sentence, was_cut
+from kvshim.backup.object_listing import Listing
 from kvshim.backup.object_settings import CLOUDS, client_of, config_of, has_identity, tidy
-from kvshim.backup.places import LostFile, PlaceError, ProgressCallback, StoredFile, redacted_url
+from kvshim.backup.places import (
+    PAGE_FILES,
+    LostFile,
+    PlaceError,
+    ProgressCallback,
+    StoredFile,
+    redacted_url,
+)
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig, RetryConfig
@@ -75,6 +83,7 @@ class ObjectStore:
         self._large = large
         self._limits = limits
         self._cloud = CLOUDS[url.partition(":")[0]]
+        self._listing = Listing(self.id, self._list)
 
     @classmethod
     async def open(cls, url: str, limits: RequestTimes = LIMITS) -> Self:
@@ -152,21 +161,29 @@ class ObjectStore:
                     done += len(data)
                     tell(done, size)
 
-    async def files(self, folder: str, after: str = "") -> list[StoredFile]:
-        for _ in range(_REPEATS):
-            with suppress(_Cut):
-                return await self._list(folder, after)
-        return await self._list(folder, after)
+    async def exists(self, name: str) -> bool:
+        """An answer to HEAD has no body, so a missing bucket looks like a missing file."""
+        try:
+            await self._call(lambda: obstore.head_async(self._small, name))
+        except _Gone:
+            return False
+        return True
 
-    async def _list(self, folder: str, after: str) -> list[StoredFile]:
-        found = []
-        pages = obstore.list(self._small, folder, offset=folder + after if after else None)
-        while (page := await self._call(lambda: anext(pages, None), repeats=0)) is not None:
-            for each in page:
-                if each["path"] > folder + after:  # some servers ignore the offset
-                    changed_ms = int(each["last_modified"].timestamp() * 1000)
-                    found.append(StoredFile(each["path"], each["size"], changed_ms))
-        return sorted(found, key=lambda each: each.name)
+    def pages(
+        self, folder: str, after: str = "", until: str = ""
+    ) -> AsyncIterator[list[StoredFile]]:
+        return self._listing.pages(folder, after, until)
+
+    async def files(self, folder: str, after: str = "", until: str = "") -> list[StoredFile]:
+        return await self._listing.files(folder, after, until)
+
+    async def _list(self, folder: str, offset: str) -> AsyncIterator[list[StoredFile]]:
+        pages = obstore.list(self._small, folder, offset=offset or None, chunk_size=PAGE_FILES)
+        while page := await self._call(lambda: anext(pages, None), repeats=0):
+            yield [
+                StoredFile(each["path"], each["size"], int(each["last_modified"].timestamp() * 1e3))
+                for each in page
+            ]
 
     async def folders(self, folder: str = "") -> list[str]:
         found = await self._call(
@@ -203,13 +220,13 @@ class ObjectStore:
         All requests made here may be repeated, which the library does not know: it gives up when a
         server closes an idle connection just as it is used again.
         """
-        cut: _Cut | None = None
+        cut: ConnectionCut | None = None
         try:
             async with asyncio.timeout(seconds or self._limits.small):
                 for _ in range(repeats):
                     try:
                         return await self._try(begin)
-                    except _Cut as error:
+                    except ConnectionCut as error:
                         cut = error
                     await asyncio.sleep(_REPEAT_SECONDS)
                 return await self._try(begin)
@@ -233,7 +250,7 @@ class ObjectStore:
             elif isinstance(error, FileNotFoundError) and not lacks_bucket(error):
                 kind = _Gone
             elif was_cut(error):
-                kind = _Cut
+                kind = ConnectionCut
             raise kind(f"{self.id} {sentence(error, self._cloud)}") from None
 
 
@@ -243,10 +260,6 @@ class _Gone(LostFile):
 
 class _PartsGone(PlaceError):
     """The server does not have the parts of an upload."""
-
-
-class _Cut(PlaceError):
-    """The connection ended before the answer was complete."""
 
 
 async def _all(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:

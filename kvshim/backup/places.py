@@ -5,10 +5,9 @@ Names of files are relative to the URL, with `/` between folders. A file is whol
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
-from typing import Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from kvshim.config.backup_url import OBJECT_STORES, SECRETS
 from kvshim.config.normalize import expand_path
@@ -16,6 +15,9 @@ from kvshim.errors import KvshimError
 
 ProgressCallback: TypeAlias = Callable[[int, int], None]
 """Called with the number of bytes transferred, and the total."""
+
+PAGE_FILES: Final = 1000
+"""The most files in a page of a listing, as in S3."""
 
 
 class PlaceError(KvshimError):
@@ -26,8 +28,11 @@ class LostFile(PlaceError):
     """The place does not have the file, or can never read it again."""
 
 
-@dataclass(frozen=True, slots=True)
-class StoredFile:
+class DeleteRefused(PlaceError):
+    """The destination works, but does not allow files to be deleted."""
+
+
+class StoredFile(NamedTuple):
     """A file. `changed_ms` is by the clock of the place; 0 if it does not say."""
 
     name: str
@@ -59,8 +64,21 @@ class Place(Protocol):
         """Read a large file into a new local one."""
         ...
 
-    async def files(self, folder: str, after: str = "") -> list[StoredFile]:
-        """All files below a folder, sorted by name. `after` is a name in it to start behind."""
+    async def exists(self, name: str) -> bool:
+        """Is the file there? One request."""
+        ...
+
+    def pages(
+        self, folder: str, after: str = "", until: str = ""
+    ) -> AsyncIterator[list[StoredFile]]:
+        """The files of a folder without subfolders, sorted by name, in pages that are not empty.
+
+        Only names with `folder + after < name < folder + until`; an empty `until` is no limit.
+        """
+        ...
+
+    async def files(self, folder: str, after: str = "", until: str = "") -> list[StoredFile]:
+        """Like `pages`, but in one list, and with the files in subfolders."""
         ...
 
     async def folders(self, folder: str = "") -> list[str]:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 
-from kvshim.backup.places import PlaceError, ProgressCallback, StoredFile
+from kvshim.backup.places import PAGE_FILES, PlaceError, ProgressCallback, StoredFile
 
 
 class MemoryPlace:
@@ -34,9 +34,23 @@ class MemoryPlace:
         await asyncio.to_thread(path.write_bytes, await self.get(name))
         tell(len(self.data[name]), len(self.data[name]))
 
-    async def files(self, folder: str, after: str = "") -> list[StoredFile]:
-        names = sorted(name for name in self.data if name.startswith(folder))
-        return [StoredFile(name, len(self.data[name])) for name in names if name > folder + after]
+    async def exists(self, name: str) -> bool:
+        return name in self.data
+
+    async def pages(
+        self, folder: str, after: str = "", until: str = ""
+    ) -> AsyncIterator[list[StoredFile]]:
+        found = self._in_range(folder, after, until)
+        for start in range(0, len(found), PAGE_FILES):
+            yield found[start : start + PAGE_FILES]
+
+    async def files(self, folder: str, after: str = "", until: str = "") -> list[StoredFile]:
+        return self._in_range(folder, after, until)
+
+    def _in_range(self, folder: str, after: str, until: str) -> list[StoredFile]:
+        first, last = folder + after, folder + (until or "\U0010ffff")
+        names = sorted(name for name in self.data if first < name < last)
+        return [StoredFile(name, len(self.data[name])) for name in names]
 
     async def folders(self, folder: str = "") -> list[str]:
         inside = (name.removeprefix(folder) for name in self.data if name.startswith(folder))

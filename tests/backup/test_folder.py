@@ -129,6 +129,8 @@ async def test_folder_refuses_all_calls_once_its_mount_is_gone(
         place.get("c/5"),
         place.get_file("c/5", tmp_path / "back", lambda *_: None),
         place.files("c/"),
+        anext(place.pages("c/")),
+        place.exists("c/5"),
         place.folders(),
         place.delete(["c/5"]),
     ):
@@ -155,6 +157,15 @@ async def test_folder_on_a_full_disk_keeps_its_spare_room(
     with refused(wording("backup_folder.no_space", size=21, spare=64)):
         await place.put_file("c/6", tmp_path / "large")
     assert [file.name for file in await place.files("")] == ["c/5", ID_NAME]
+
+
+async def test_folder_on_a_full_disk_takes_empty_files(mounted: Callable[[str], Path]):
+    disk = mounted("size=1m")
+    place = await Folder.open(disk)
+    with pytest.raises(OSError, match="No space"):
+        (disk / "other").write_bytes(bytes(2 << 20))
+    await place.put("c/5.pruned", b"")
+    assert await place.exists("c/5.pruned")
 
 
 async def test_folder_leaves_no_draft_when_the_disk_fills_up(

@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -14,7 +14,7 @@ from kvshim.backup.copier import Copier, UploadResult
 from kvshim.backup.copy_uploader import CopyUpload
 from kvshim.backup.folder import Folder
 from kvshim.backup.options import BackupOptions
-from kvshim.backup.places import PlaceError
+from kvshim.backup.places import PlaceError, StoredFile
 from kvshim.backup.restore_selection import ClusterBackups, newest_timeline
 from kvshim.backup.retention import Retention
 from kvshim.backup.sender import BackupSender
@@ -41,15 +41,23 @@ class Flaky:
     def id(self) -> str:
         return self._place.id
 
+    async def pages(self, *arguments: str, **named: str) -> AsyncIterator[list[StoredFile]]:
+        self._fail_at_random("503")
+        async for page in self._place.pages(*arguments, **named):
+            yield page
+            self._fail_at_random("the connection was cut")
+
+    def _fail_at_random(self, reason: str) -> None:
+        if self.share and self._chance.random() < self.share:
+            raise PlaceError(reason)
+
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._place, name)
 
-        async def call(*arguments: Any) -> Any:
-            if self.share and self._chance.random() < self.share:
-                raise PlaceError("503")
-            done = await method(*arguments)
-            if self.share and self._chance.random() < self.share:
-                raise PlaceError("the connection was cut")
+        async def call(*arguments: Any, **named: Any) -> Any:
+            self._fail_at_random("503")
+            done = await method(*arguments, **named)
+            self._fail_at_random("the connection was cut")
             return done
 
         return call
