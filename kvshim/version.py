@@ -7,7 +7,7 @@ KVSHIM_VERSION = __version__
 ETCD_VERSION = "3.7.3"
 """The version in `Status` and `/version`: the etcd whose API is served, docs/COMPATIBILITY.md."""
 
-FORMAT_VERSION = 8
+FORMAT_VERSION = 9
 """The newest cluster version that this program knows: it covers the content of log entries, kv.db
 and snapshots, and the calls between members. A cluster runs at the lowest version of its members
 (docs/adr/0016). `kvshim.apply.versions` lists what each version added.

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import Final, Protocol
 
 from kvshim.apply.outcome import Applied, MembersChanged
+from kvshim.apply.versions import RETENTION_VERSION
 from kvshim.errors import (
     MemberExists,
     MemberNotFound,
@@ -21,6 +22,7 @@ from kvshim.errors import (
     RequestError,
 )
 from kvshim.pb.kvshim.member_pb2 import (
+    BackupRetention,
     Member,
     MemberAttributesRequest,
     MemberAttributesResponse,
@@ -36,6 +38,8 @@ META_NAME: Final = "members"
 FOUNDING_NAME: Final = "founding"
 CLUSTER_NAME: Final = "cluster"
 """The key of the cluster's id in the store's metadata. Stores of older versions lack it."""
+RETENTION_NAME: Final = "backup_retention"
+"""The key of the explicit retention in force, which `apply.backup_retention` reads."""
 
 
 class ReadsMeta(Protocol):
@@ -47,6 +51,8 @@ class ReadsMeta(Protocol):
 class WritesMeta(ReadsMeta, Protocol):
     """The batch that is being applied."""
 
+    @property
+    def format_version(self) -> int: ...
     def meta_put(self, name: str, value: bytes) -> None: ...
 
 
@@ -67,7 +73,7 @@ def membership_of(view: ReadsMeta) -> Membership:
 
 def store_members(batch: WritesMeta, members: Iterable[Member]) -> None:
     """Store the first members of a cluster."""
-    batch.meta_put(META_NAME, _encode(members, ()))
+    _store(batch, members, ())
 
 
 def cluster_of(view: ReadsMeta) -> int:
@@ -103,7 +109,7 @@ def keep_only(batch: WritesMeta, member_id: int) -> Member:
     member = _find(book, member_id)
     member.learner = member.spare = False
     removed_ids = [other.id for other in book.members if other.id != member_id]
-    batch.meta_put(META_NAME, _encode([member], [*book.removed, *removed_ids]))
+    _store(batch, [member], [*book.removed, *removed_ids])
     return member
 
 
@@ -123,7 +129,7 @@ def apply_change(batch: WritesMeta, change: ConfChange) -> tuple[int, Applied]:
         case ChangeKind.ADD_LEARNER | ChangeKind.ADD_VOTER:
             member = Member()
             # A spare keeps its attributes.
-            member.CopyFrom(members.get(change.member, context.member))
+            member.CopyFrom(members.get(change.member) or _newcomer(batch, context.member))
             member.id = change.member
             member.learner = change.kind is ChangeKind.ADD_LEARNER
             member.spare = False
@@ -138,19 +144,22 @@ def apply_change(batch: WritesMeta, change: ConfChange) -> tuple[int, Applied]:
         case ChangeKind.REMOVE:
             del members[change.member]
             removed.append(change.member)
-    batch.meta_put(META_NAME, _encode(members.values(), removed))
+    _store(batch, members.values(), removed)
     return context.id, _members_changed(members.values())
 
 
 def apply_attributes(batch: WritesMeta, request: MemberAttributesRequest) -> Applied:
-    """Set a member's name and client addresses."""
+    """Set a member's name, client addresses, failure domain and backup retention."""
     book = _load(batch)
     member = _find(book, request.id)
     member.name = request.name
     del member.client_urls[:]
     member.client_urls.extend(request.client_urls)
     member.failure_domain = request.failure_domain or member.failure_domain
-    batch.meta_put(META_NAME, book.SerializeToString())
+    # Checked here too: an older member passes on a newer spare's request with its unknown fields.
+    if request.HasField("retention") and batch.format_version >= RETENTION_VERSION:
+        member.retention.CopyFrom(request.retention)
+    _store(batch, book.members, book.removed)
     return Applied(MemberAttributesResponse(), effects=_members_changed(book.members).effects)
 
 
@@ -161,7 +170,7 @@ def apply_update(batch: WritesMeta, request: MemberUpdateRequest) -> Applied:
     _refuse_used_urls(book, request.id, request.peer_urls)
     del member.peer_urls[:]
     member.peer_urls.extend(request.peer_urls)
-    batch.meta_put(META_NAME, book.SerializeToString())
+    _store(batch, book.members, book.removed)
     return _members_changed(book.members)
 
 
@@ -171,7 +180,7 @@ def apply_spare(batch: WritesMeta, request: SpareRequest) -> Applied:
     members = {member.id: member for member in book.members}
     removed = list(book.removed)
     if request.WhichOneof("change") == "add":
-        member = request.add
+        member = _newcomer(batch, request.add)
         if member.id in members or member.id in removed:
             raise MemberExists
         _refuse_used_urls(book, member.id, member.peer_urls)
@@ -182,8 +191,18 @@ def apply_spare(batch: WritesMeta, request: SpareRequest) -> Applied:
             raise MemberRefused(f"member {request.remove:x} has become a standby: try again")
         del members[request.remove]
         removed.append(request.remove)
-    batch.meta_put(META_NAME, _encode(members.values(), removed))
+    _store(batch, members.values(), removed)
     return _members_changed(members.values())
+
+
+def _newcomer(batch: WritesMeta, member: Member) -> Member:
+    """A new member has no retention flags until it publishes some.
+
+    So one that never starts does not block the deletion of backups.
+    """
+    if batch.format_version >= RETENTION_VERSION:
+        member.retention.SetInParent()
+    return member
 
 
 def _refuse_used_urls(book: Members, member_id: int, peer_urls: Iterable[str]) -> None:
@@ -224,9 +243,23 @@ def _load(view: ReadsMeta) -> Members:
     return Members.FromString(view.meta(META_NAME) or b"")
 
 
-def _encode(members: Iterable[Member], removed: Iterable[int]) -> bytes:
+def _store(batch: WritesMeta, members: Iterable[Member], removed: Iterable[int]) -> None:
     listed = sorted(members, key=lambda member: member.id)
-    return Members(members=listed, removed=sorted(removed)).SerializeToString()
+    batch.meta_put(META_NAME, Members(members=listed, removed=sorted(removed)).SerializeToString())
+    _store_retention(batch, [member.retention for member in listed])
+
+
+def _store_retention(batch: WritesMeta, flags: list[BackupRetention]) -> None:
+    """Store the longest value of each flag. One that no member has keeps its stored value."""
+    keep = [each.keep_ms for each in flags if each.HasField("keep_ms")]
+    daily = [each.keep_daily_ms for each in flags if each.HasField("keep_daily_ms")]
+    if keep or daily:
+        kept = BackupRetention.FromString(batch.meta(RETENTION_NAME) or b"")
+        if keep:
+            kept.keep_ms = max(keep)
+        if daily:
+            kept.keep_daily_ms = max(daily)
+        batch.meta_put(RETENTION_NAME, kept.SerializeToString())
 
 
 def _membership(members: Iterable[Member]) -> Membership:

@@ -34,6 +34,9 @@ CORRUPT_VERSION: Final = 6
 USER_ORDER_VERSION: Final = 6
 """From this version on the users of a deleted role are written in the order of their names."""
 
+RETENTION_VERSION: Final = 9
+"""From this version on members publish how long they want backups to be kept."""
+
 LOG_FORMATS: Final[Mapping[int, int]] = {7: 3, 8: 4}
 """The format to which members raise raft.db from each version on: none can go back then."""
 

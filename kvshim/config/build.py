@@ -27,6 +27,7 @@ from kvshim.config.model import (
     Config,
     MetricsLevel,
     PeerTls,
+    RetentionFlags,
     TlsVersion,
     TransportKind,
     WithoutQuorum,
@@ -46,6 +47,13 @@ KEEPALIVE_S_DEFAULTS = (7200.0, 20.0)
 _HOUR_S = 3600.0
 
 Cluster = tuple[tuple[str, tuple[Url, ...]], ...]
+
+_BACKUP_SECONDS_MIN = {
+    "backup-copy-interval": 1,
+    "backup-send-interval": 1,
+    "backup-keep": 1,
+    "backup-keep-daily": 0,
+}
 
 
 def build(settings: Settings, notices: list[SettingWarning]) -> Config:
@@ -93,6 +101,9 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
         wal_bytes_max=settings.number("wal-bytes-max"),
         scrub_interval_s=max(SCRUB_INTERVAL_S_MIN, settings.seconds("scrub-interval")),
         backup=_backup(settings, notices),
+        backup_retention=RetentionFlags(
+            _retention_ms(settings, "backup-keep"), _retention_ms(settings, "backup-keep-daily")
+        ),
         corrupt_check_time_s=max(0.0, settings.seconds("corrupt-check-time")),
         watch_progress_notify_interval_s=_progress_interval(settings, notices),
         warning_apply_duration_s=settings.seconds("warning-apply-duration"),
@@ -162,7 +173,7 @@ def _backup(settings: Settings, notices: list[SettingWarning]) -> BackupConfig |
     """The backup settings. Flags without --backup-to get a notice: it was probably forgotten."""
     url = settings.text("backup-to")
     if not url:
-        for name in ("backup-key-file", "backup-copy-interval", "backup-keep", "backup-keep-daily"):
+        for name in ("backup-key-file", *_BACKUP_SECONDS_MIN):
             if settings.given(name):
                 reason = "no backup is made without --backup-to"
                 notices.append(SettingWarning(NoticeKind.ADVICE, f"--{name}", reason))
@@ -172,16 +183,24 @@ def _backup(settings: Settings, notices: list[SettingWarning]) -> BackupConfig |
     except ValueError as reason:
         spelled, shown = settings.spelled("backup-to"), SECRETS.sub("//", url).partition("?")[0]
         raise ConfigError(f'invalid value "{shown}" for {spelled}: {reason}') from None
-    for name, least in (("backup-copy-interval", 1), ("backup-keep", 1), ("backup-keep-daily", 0)):
+    for name, least in _BACKUP_SECONDS_MIN.items():
         if settings.seconds(name) < least:
             raise ConfigError(f"--{name} must not be below {least}s")
     return BackupConfig(
         url=url,
         key_file=_path(settings, "backup-key-file"),
         copy_interval_s=settings.seconds("backup-copy-interval"),
+        send_interval_s=settings.seconds("backup-send-interval"),
         keep_s=settings.seconds("backup-keep"),
         keep_daily_s=settings.seconds("backup-keep-daily"),
     )
+
+
+def _retention_ms(settings: Settings, name: str) -> int | None:
+    """An explicit retention. One that is too short is only refused with --backup-to."""
+    if not settings.given(name) or settings.seconds(name) < _BACKUP_SECONDS_MIN[name]:
+        return None
+    return settings.nanoseconds(name) // 1_000_000
 
 
 def _quota(given: int) -> int:

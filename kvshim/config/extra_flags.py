@@ -127,7 +127,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.OBEYED,
-        "Where backups go all the time: a folder, s3://BUCKET/PATH, gs://... or az://...",
+        "Destination of continuous backups: a folder, s3://BUCKET/PATH, gs://... or az://...",
     ),
     Flag(
         Section.KVSHIM,
@@ -135,7 +135,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.OBEYED,
-        "A file with the key that encrypts them, as age-keygen writes it, or with a passphrase.",
+        "File with the key that encrypts backups: the output of age-keygen, or a passphrase.",
     ),
     Flag(
         Section.KVSHIM,
@@ -143,7 +143,15 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "1h",
         Disposition.OBEYED,
-        "Time between full copies; changes are sent every few seconds.",
+        "Time between full backups.",
+    ),
+    Flag(
+        Section.KVSHIM,
+        "backup-send-interval",
+        Kind.DURATION,
+        "4s",
+        Disposition.OBEYED,
+        "Time between uploads of changes; longer costs less and may lose more.",
     ),
     Flag(
         Section.KVSHIM,
@@ -151,7 +159,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "168h",
         Disposition.OBEYED,
-        "How long any moment can be restored.",
+        "Retention period for point-in-time restore. The longest set on any member applies.",
     ),
     Flag(
         Section.KVSHIM,
@@ -159,7 +167,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "744h",
         Disposition.OBEYED,
-        "How long one full copy a day is kept.",
+        "Retention period for daily full backups; 0 for none. The longest set applies.",
     ),
     Flag(
         Section.KVSHIM,

@@ -171,10 +171,19 @@ class BackupConfig:
     url: str
     key_file: Path | None
     copy_interval_s: float
+    send_interval_s: float
     keep_s: float
     """How long every moment can be restored."""
     keep_daily_s: float
     """How long one copy a day is kept."""
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionFlags:
+    """This member's `--backup-keep` and `--backup-keep-daily`; None for one that is not given."""
+
+    keep_ms: int | None
+    keep_daily_ms: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,6 +253,8 @@ class Config:
     wal_bytes_max: int
     scrub_interval_s: float
     backup: BackupConfig | None
+    backup_retention: RetentionFlags
+    """Published also without `backup`. `apply.backup_retention` has the retention in force."""
     corrupt_check_time_s: float
     """0 chooses an interval with a small cost."""
 

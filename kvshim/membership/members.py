@@ -306,6 +306,8 @@ def _differs(member: Member, wanted: MemberAttributesRequest) -> bool:
         member.name != wanted.name
         or list(member.client_urls) != list(wanted.client_urls)
         or wanted.failure_domain not in ("", member.failure_domain)
+        or (wanted.HasField("retention") and not member.HasField("retention"))
+        or (wanted.HasField("retention") and wanted.retention != member.retention)
     )
 
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from kvshim.apply.members import members_of
 from kvshim.apply.role_numbers import role_numbers_of
-from kvshim.apply.versions import ROLES_VERSION
+from kvshim.apply.versions import RETENTION_VERSION, ROLES_VERSION
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT, STANDBYS_MAX, RoleNumbers
 from kvshim.errors import RequestError
 from kvshim.logs import LogEvent
@@ -26,14 +26,14 @@ from kvshim.membership.member_calls import FOLLOW
 from kvshim.membership.peers import Peers
 from kvshim.membership.roles import RoleNumbersBook, Roles
 from kvshim.membership.spare_registry import SpareRegistry
-from kvshim.pb.kvshim.member_pb2 import Member, MemberAttributesRequest
+from kvshim.pb.kvshim.member_pb2 import BackupRetention, Member, MemberAttributesRequest
 from kvshim.room import first_of
 
 PUBLISH_RETRY_SECONDS: Final = 1.0
 """After this member could not tell the others its name and addresses."""
 
 CHECK_SECONDS: Final = 60.0
-"""After which it compares them again: a newer version of the cluster may know more of a member."""
+"""Compare them again after this long, even if neither the members nor the version changed."""
 
 
 class ClusterMembership:
@@ -45,6 +45,9 @@ class ClusterMembership:
         self._peers = peers
         self._joined = Joined.load(context.data_dir)
         self._numbers_published = False
+        self._outdated = asyncio.Event()
+        context.book.listeners.append(lambda _: self._outdated.set())
+        context.version.on_change(self._outdated.set)
         now = asyncio.get_running_loop().time
         self.numbers = RoleNumbersBook(context.proposer, self.held_numbers)
         self.version_raiser = VersionRaiser(
@@ -112,7 +115,8 @@ class ClusterMembership:
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_SECONDS):
-                    await self._context.book.changed()
+                    await self._outdated.wait()
+            self._outdated.clear()
             await self.introduce()
 
     def alarms(self) -> Sequence[tuple[int, int]]:
@@ -160,12 +164,18 @@ class ClusterMembership:
             name=joined.name if joined and config.name == "default" else config.name,
             client_urls=[str(url) for url in config.advertise_client_urls],
             failure_domain=config.failure_domain,
+            retention=BackupRetention(
+                keep_ms=config.backup_retention.keep_ms,
+                keep_daily_ms=config.backup_retention.keep_daily_ms,
+            ),
         )
 
     async def _publish(self, request: MemberAttributesRequest) -> None:
         """A spare's own store does not say what the cluster's version is: this one's does."""
         if self._context.version.current < ROLES_VERSION:
             request.failure_domain = ""
+        if self._context.version.current < RETENTION_VERSION:
+            request.ClearField("retention")
         await self._context.book.publish(request)
 
     async def _remember(self, members: Sequence[Member]) -> None:

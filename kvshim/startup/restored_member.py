@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from kvshim.apply import role_numbers
+from kvshim.apply import backup_retention, role_numbers
 from kvshim.apply.join_tokens import apply_token_add
 from kvshim.apply.members import store_cluster, store_founding, store_members
 from kvshim.backend.datadir import FIRST_GENERATION, DataDir
@@ -112,11 +112,12 @@ def _begin_anew(
 
 
 def _forget_cluster(batch: WriteBatch) -> None:
-    """Remove the old members, their alarms and tokens; keep the wanted numbers of roles."""
-    numbers = batch.meta(role_numbers.META_NAME)
+    """Remove the old members, their alarms and tokens; keep the cluster's settings."""
+    kept = {name: batch.meta(name) for name in (role_numbers.META_NAME, backup_retention.META_NAME)}
     batch.meta_clear()
-    if numbers is not None:
-        batch.meta_put(role_numbers.META_NAME, numbers)
+    for name, value in kept.items():
+        if value is not None:
+            batch.meta_put(name, value)
     for member, kind in batch.alarms():
         batch.alarm_delete(member, kind)
 

@@ -33,6 +33,8 @@ COMMAND = 77
 
 
 class Meta:
+    format_version = 1
+
     def __init__(self):
         self.values = {}
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from kvshim.apply import backup_retention
 from kvshim.apply.join_tokens import META_NAME as TOKENS_NAME
 from kvshim.apply.members import cluster_of, members_of
 from kvshim.apply.role_numbers import role_numbers_of
@@ -69,6 +70,9 @@ def shared_backups(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TwoTime
             Command(id=2, lease_grant=rpc_pb2.LeaseGrantRequest(ID=99, TTL=500)),
             Command(id=3, lease_checkpoint=LeaseCheckpointRequest(leases=[left])),
         ])  # fmt: skip
+        with source.store.write() as batch:
+            retention = member_pb2.BackupRetention(keep_ms=90_000)
+            batch.meta_put(backup_retention.META_NAME, retention.SerializeToString())
         await source.copy()
         for _ in range(3):
             source.write(90)
@@ -186,6 +190,7 @@ def test_restore_makes_a_whole_member_of_the_newest_state(
         assert cluster_of(view) == facts.log.cluster_id
         assert view.meta(PREDECESSOR) == CLUSTER.to_bytes(8, "big")
         assert role_numbers_of(view) == RoleNumbers(5, 0)
+        assert backup_retention.retention_of(view).keep_ms == 90_000
         assert view.alarms() == []
         assert view.lease(LeaseID(99)) == LeaseRecord(LeaseID(99), 500, 0)
         auth = view.auth()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvshim.config import NoticeKind, TlsVersion
+from kvshim.config.model import RetentionFlags
 from tests.config.helpers import config_of, loaded, notices_of, refusal
 from tests.support.messages import says, wording
 
@@ -124,6 +125,10 @@ CERTS = ["--cert-file=/c", "--key-file=/k"]
         (
             ["--backup-to=/b", "--backup-copy-interval=0"],
             wording("flags.duration_too_short", flag="backup-copy-interval", least=1),
+        ),
+        (
+            ["--backup-to=/b", "--backup-send-interval=500ms"],
+            wording("flags.duration_too_short", flag="backup-send-interval", least=1),
         ),
         (
             ["--backup-to=/b", "--backup-keep=-1h"],
@@ -485,6 +490,19 @@ def test_client_address_may_be_a_unix_socket():
     [url] = config_of(argv).listen_client_urls
     assert url.is_unix
     assert url.address == "/run/kv.sock"
+
+
+@pytest.mark.parametrize(
+    ("argv", "flags"),
+    [
+        (["--backup-to=/b"], RetentionFlags(None, None)),
+        (["--backup-to=/b", "--backup-keep=168h"], RetentionFlags(168 * 3_600_000, None)),
+        (["--backup-keep=2s", "--backup-keep-daily=0"], RetentionFlags(2000, 0)),
+        (["--backup-keep=0", "--backup-keep-daily=-1h"], RetentionFlags(None, None)),
+    ],
+)
+def test_only_explicit_and_valid_retention_flags_are_published(argv, flags):
+    assert config_of(argv).backup_retention == flags
 
 
 def test_backup_flags_without_backup_to_are_a_warning():

@@ -54,6 +54,8 @@ class Cluster:
         self.book = MemberBook(1, members_of(self), self.proposer, strict=strict)
         self.book.connections = lambda: PeerConnections(1, 100.0, dict.fromkeys(started, 0.0))
 
+    format_version = 1
+
     def meta(self, name):
         return self.values.get(name)
 

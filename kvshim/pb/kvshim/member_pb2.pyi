@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Member(_message.Message):
-    __slots__ = ("id", "name", "peer_urls", "client_urls", "learner", "managed", "failure_domain", "spare")
+    __slots__ = ("id", "name", "peer_urls", "client_urls", "learner", "managed", "failure_domain", "spare", "retention")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
@@ -16,6 +16,7 @@ class Member(_message.Message):
     MANAGED_FIELD_NUMBER: _ClassVar[int]
     FAILURE_DOMAIN_FIELD_NUMBER: _ClassVar[int]
     SPARE_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
@@ -24,7 +25,16 @@ class Member(_message.Message):
     managed: bool
     failure_domain: str
     spare: bool
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., learner: _Optional[bool] = ..., managed: _Optional[bool] = ..., failure_domain: _Optional[str] = ..., spare: _Optional[bool] = ...) -> None: ...
+    retention: BackupRetention
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., learner: _Optional[bool] = ..., managed: _Optional[bool] = ..., failure_domain: _Optional[str] = ..., spare: _Optional[bool] = ..., retention: _Optional[_Union[BackupRetention, _Mapping]] = ...) -> None: ...
+
+class BackupRetention(_message.Message):
+    __slots__ = ("keep_ms", "keep_daily_ms")
+    KEEP_MS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_DAILY_MS_FIELD_NUMBER: _ClassVar[int]
+    keep_ms: int
+    keep_daily_ms: int
+    def __init__(self, keep_ms: _Optional[int] = ..., keep_daily_ms: _Optional[int] = ...) -> None: ...
 
 class Members(_message.Message):
     __slots__ = ("members", "removed")
@@ -73,16 +83,18 @@ class MemberChange(_message.Message):
     def __init__(self, id: _Optional[int] = ..., member: _Optional[_Union[Member, _Mapping]] = ...) -> None: ...
 
 class MemberAttributesRequest(_message.Message):
-    __slots__ = ("id", "name", "client_urls", "failure_domain")
+    __slots__ = ("id", "name", "client_urls", "failure_domain", "retention")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
     FAILURE_DOMAIN_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     client_urls: _containers.RepeatedScalarFieldContainer[str]
     failure_domain: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., client_urls: _Optional[_Iterable[str]] = ..., failure_domain: _Optional[str] = ...) -> None: ...
+    retention: BackupRetention
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., client_urls: _Optional[_Iterable[str]] = ..., failure_domain: _Optional[str] = ..., retention: _Optional[_Union[BackupRetention, _Mapping]] = ...) -> None: ...
 
 class MemberAttributesResponse(_message.Message):
     __slots__ = ()
