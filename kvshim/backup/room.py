@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvshim.backend.last_backup import BackupRecord, record_backup, remove_copies
-from kvshim.backup.names import PREDECESSOR
+from kvshim.backup.names import PREDECESSOR, REHEARSAL
 from kvshim.backup.sender_assignment import SenderAssignment
 from kvshim.config import BackupConfig
 from kvshim.errors import KvshimError, StorageError
@@ -25,8 +25,8 @@ from kvshim.membership.context import MemberContext
 from kvshim.membership.member_calls import BACKUP_HASH, BACKUP_TURN
 from kvshim.membership.peers import Peers
 from kvshim.operator.backup_causes import causes_of
-from kvshim.operator.diagnosis import Cause
-from kvshim.room import AdminHandler
+from kvshim.operator.diagnosis import Cause, rehearsal
+from kvshim.room import AdminHandler, first_of
 
 if TYPE_CHECKING:  # most nodes load none of it
     from kvshim.backup.copier import HashSource, UploadResult
@@ -36,6 +36,7 @@ KNOWN_SECONDS: Final = 20.0
 """A member that is there for so long, and never asked for its turn, has no --backup-to."""
 
 _MS_A_SECOND: Final = 1000
+_REHEARSES: Final = "this cluster is a rehearsal, which never sends or deletes backups"
 
 
 class Backups:
@@ -64,12 +65,25 @@ class Backups:
 
     async def run(self) -> None:
         """Send until cancelled."""
-        if self.sender is None:
-            with suppress(OSError):
-                await asyncio.to_thread(remove_copies, self._context.data_dir)
-            await asyncio.Event().wait()
-        else:
-            await self.sender.run()
+        if self.sender is not None:
+            if not self._is_rehearsal():
+                await first_of(self.sender.run(), self._until_rehearsal())
+            self.sender = None
+            self._context.logger.warn(
+                LogEvent.FLAG_NO_EFFECT, name="--backup-to", reason=_REHEARSES
+            )
+        with suppress(OSError):
+            await asyncio.to_thread(remove_copies, self._context.data_dir)
+        await asyncio.Event().wait()
+
+    def _is_rehearsal(self) -> bool:
+        with self._context.store.read_short() as view:
+            return bool(view.meta(REHEARSAL))
+
+    async def _until_rehearsal(self) -> None:
+        """A member that joins a rehearsal learns of it with its first snapshot."""
+        while not self._is_rehearsal():
+            await self._context.book.changed()
 
     def reports(self) -> list[Mapping[str, Any]]:
         """What the members that have --backup-to say, as far as this one knows: the leader all."""
@@ -84,6 +98,8 @@ class Backups:
 
     def causes(self) -> Iterable[Cause]:
         """What is wrong with backups; only the leader knows."""
+        if self._is_rehearsal():
+            return (rehearsal(),)
         if not self._context.leadership.leads:
             return ()
         return causes_of(self.reports(), self._settled_holders())
@@ -101,6 +117,8 @@ class Backups:
         return {"url": config.url, "key_file": str(config.key_file or "")}
 
     async def _copy_now(self, _arguments: Mapping[str, Any]) -> Mapping[str, Any]:
+        if self._is_rehearsal():
+            raise KvshimError(f"{_REHEARSES}: run this on a member of the real cluster")
         if self.sender is None:
             raise _no_backups()
         done = await self.sender.copy_now()
@@ -190,7 +208,7 @@ class Backups:
         context = self._context
         holds = any(member.id == context.book.own_id for member in context.book.holders)
         in_doubt = self._corruption_handler.is_replacing or context.alarms.own_corrupt
-        return holds and context.store.applied_index > 0 and not in_doubt
+        return holds and context.store.applied_index > 0 and not (in_doubt or self._is_rehearsal())
 
     async def _on_copy(self, done: UploadResult, place: str) -> None:
         logger = self._context.logger

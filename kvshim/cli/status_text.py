@@ -4,9 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from kvshim.cli.output import table
+from kvshim.operator.diagnosis import REHEARSAL_CODE
+
+BACKUP_ADVICE: Final = (
+    "Continuous backups are off: to turn them on, give every member --backup-to=FOLDER or"
+    " --backup-to=s3://BUCKET/PATH"
+)
 
 _REACHED = {True: "yes", False: "no", None: "not asked"}
 _LABELS = {"critical": "Problem", "warning": "Warning", "info": "Note"}
@@ -107,7 +113,17 @@ def _details(found: Mapping[str, Any]) -> Iterator[str]:
     if backups:
         yield from map(_sent, backups)
     elif not _are_front_ends(found):  # front ends keep their data, and its backups, in the database
-        yield _backup(found["last_backup"])
+        advises = _lacks_backups(found)
+        if found["last_backup"] is not None or not advises:
+            yield _backup(found["last_backup"])
+        if advises:
+            yield BACKUP_ADVICE
+
+
+def _lacks_backups(found: Mapping[str, Any]) -> bool:
+    """True if no member is known to have --backup-to. An older node does not tell of its own."""
+    rehearses = any(cause["code"] == REHEARSAL_CODE for cause in found["causes"])
+    return not (found.get("backups") or found.get("backup_configured", True) or rehearses)
 
 
 def _store(values: Mapping[str, Any], named: str) -> str:

@@ -35,6 +35,9 @@ DATABASE_AWAY: Final = "database-away"
 LOG_MOVES: Final = "log-moves"
 """The code of `log_moves`: it replaces the same causes."""
 
+REHEARSAL_CODE: Final = "rehearsal"
+"""The code of `rehearsal`: it replaces the advice to make backups."""
+
 _CHECK_MEMBER: Final = "see whether it runs, and whether others can connect to its peer address"
 
 _STILL_SERVED: Final = "only reads, deletes and compactions are served"
@@ -398,6 +401,16 @@ def one_way(member: str, member_id: int, asked: str, failure: str | None) -> Cau
         text = f"{name} connects to others, and they cannot connect to it: {failure}"
         advice = "open its peer address to them; it gets no data and no vote until then"
     return Cause(ONE_WAY, Severity.WARNING, text, advice, member_id)
+
+
+def rehearsal() -> Cause:
+    """The note for a cluster that `kvshim restore --rehearse` made."""
+    return Cause(
+        REHEARSAL_CODE,
+        Severity.INFO,
+        "this cluster is a rehearsal of a restore, and sends no backups",
+        "when you are done, stop it and delete its data directory",
+    )
 
 
 def runs_twice(member: str, member_id: int, first: str, second: str) -> Cause:

@@ -226,6 +226,7 @@ class ClusterStatus:
                 "path": backup.path,
                 "revision": backup.revision,
             },
+            "backup_configured": self._context.config.backup is not None,
             "warnings": warnings(found),
         }
 
