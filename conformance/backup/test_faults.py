@@ -19,7 +19,8 @@ import pytest
 
 from conformance.backup.relay import ConnectionFault, Direction, Relay, http_answer, relay_to
 from conformance.backup.stores import ObjectServer
-from kvshim.backup.object_store import PART_BYTES, ObjectStore, RequestTimes
+from kvshim.backup.object_clients import RequestTimes
+from kvshim.backup.object_store import PART_BYTES, ObjectStore
 from kvshim.backup.places import PlaceError
 from tests.support.messages import says, wording
 
@@ -209,6 +210,10 @@ REFUSALS = (
     (http_answer("418 I'm a teapot"), wording("object_store.refused")),
     (b"SSH-2.0-OpenSSH_9.2\r\n", wording("object_store.not_an_object_store")),
 )
+REFUSED_DELETES = {
+    wording("object_store.access_denied"): wording("object_store.delete_denied"),
+    wording("object_store.refused"): wording("object_store.delete_refused"),
+}
 
 
 @pytest.mark.parametrize("phase", PHASES)
@@ -219,7 +224,9 @@ async def test_object_store_refusal_is_reported_with_advice(
         for answer, sentence in REFUSALS:
             tried.relay.set_fault(ConnectionFault(answer=answer))
             said = await tried.fail(phase)
-            if phase != "get_file" or b"<Code>" not in answer:  # an answer to HEAD has no cause
+            if phase == "delete":
+                assert says(said, REFUSED_DELETES.get(sentence, sentence))
+            else:
                 assert says(said, sentence)
 
 

@@ -21,9 +21,17 @@ from typing import BinaryIO, Final, Self, TypeVar
 
 from kvshim.backend.disk_reserve import disk_usage
 from kvshim.backend.files import sync
+from kvshim.backup.batched_delete import delete_in_batches
 from kvshim.backup.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.backup.local_files import created, received, size_of
-from kvshim.backup.places import PAGE_FILES, LostFile, PlaceError, ProgressCallback, StoredFile
+from kvshim.backup.places import (
+    PAGE_FILES,
+    DeleteRefused,
+    LostFile,
+    PlaceError,
+    ProgressCallback,
+    StoredFile,
+)
 
 _T = TypeVar("_T")
 
@@ -50,6 +58,7 @@ _DELETED_AT_ONCE: Final = 1000
 
 _READ_ONLY: Final = (errno.EROFS, errno.EACCES, errno.EPERM)
 _LOST: Final = (errno.ENOENT, errno.EIO)
+_PROTECTED: Final = "this user lacks the permission, or they are immutable"
 _ADVICE: Final = {
     errno.ENOSPC: "it is full",
     errno.EDQUOT: "its quota is used up",
@@ -177,16 +186,9 @@ class Folder:
         return await self._done(look)
 
     async def delete(self, names: Iterable[str]) -> None:
-        def remove(some: list[str]) -> None:
-            self._refuse_gone()
-            for name in some:
-                (self.path / name).unlink(missing_ok=True)
-            for parent in {(self.path / name).parent for name in some}:
-                _remove_empty(parent, self.path)
-
-        left = iter(names)
-        while some := list(islice(left, _DELETED_AT_ONCE)):
-            await self._done(partial(remove, some))
+        await delete_in_batches(
+            names, _DELETED_AT_ONCE, lambda some: self._done(partial(self._remove, some))
+        )
 
     async def _done(
         self, work: Callable[[], _T], size: int = 0, seconds: float | None = None
@@ -214,6 +216,21 @@ class Folder:
         if not file.exists():
             raise PlaceError(f"{self.path} has lost its file {ID_NAME}: is it still mounted?")
         self._id = file.read_text(errors="replace").strip() or self._id  # of another disk there
+
+    def _remove(self, names: list[str]) -> None:
+        self._refuse_gone()
+        reason = ""
+        for name in names:
+            try:
+                (self.path / name).unlink(missing_ok=True)
+            except OSError as error:
+                if error.errno not in _READ_ONLY:
+                    raise
+                reason = _ADVICE[error.errno] if error.errno == errno.EROFS else _PROTECTED
+        for parent in {(self.path / name).parent for name in names}:
+            _remove_empty(parent, self.path)
+        if reason:
+            raise DeleteRefused(f"cannot delete files in {self.path}: {reason}")
 
     def _write(self, name: str, chunks: Iterable[bytes], size: int) -> None:
         self._refuse_gone()

@@ -14,6 +14,9 @@ from kvshim.backup.object_settings import Cloud
 from kvshim.backup.places import PlaceError
 
 _CODE: Final = re.compile(r"<Code>(\w{1,64})</Code>")
+_CODE_OF_FILE: Final = re.compile(r"request failed for key .*\(code: (\w{1,64})\)")
+"""A bulk delete succeeds as a request, and reports each file: S3 by a code, Azure by a status."""
+
 _STATUS: Final = re.compile(r"status code: (\d{3})|status: (\d{3})\b")
 _ADDRESS: Final = re.compile(r"\w+://\S*")
 
@@ -54,6 +57,8 @@ _BY_CODE: Final = {
     "XMinioAdminBucketQuotaExceeded": _FULL,
     "InsufficientStorage": _FULL,
     "SlowDown": _BUSY,
+    "InternalError": _BUSY,
+    "ServiceUnavailable": _BUSY,
 }
 
 _BY_STATUS: Final = {
@@ -66,8 +71,15 @@ _BY_STATUS: Final = {
     "507": _FULL,
 }
 
+_LOCKED: Final = (
+    r"(?i)by object lock|WORM protected|retention policy|is immutable|legal hold"
+    r"|<Code>(?:BlobImmutable|ObjectLocked|RetentionPolicyNotMet|ObjectUnderActiveHold)"
+)
+
 _CUT: Final = (
     r"IncompleteMessage|ConnectionReset|BrokenPipe|UnexpectedEof|kind: (?:Interrupted|Decode)"
+    # The library continues a cut download with a range, which some servers answer badly.
+    r"|partial response|CONTENT_RANGE|Requested \S+, got"
 )
 
 _BY_TEXT: Final = (
@@ -113,6 +125,44 @@ def lacks_parts(error: Exception) -> bool:
     return _BY_CODE.get(_code(error)) == _NO_PARTS
 
 
+def lacks_file(error: Exception) -> bool:
+    """Is the file missing, rather than its bucket?"""
+    if isinstance(error, FileNotFoundError):
+        return not lacks_bucket(error)
+    return _code(error) == "NoSuchKey"
+
+
+def wants_checksum(error: Exception) -> bool:
+    """Was an upload refused for having no checksum, as by a bucket with Object Lock?"""
+    named = re.search(r"(?i)Content-?MD5|x-amz-checksum", str(error))
+    return _status(error) == "400" and named is not None
+
+
+def was_refused(error: Exception) -> bool:
+    """Did a working server decline this request, for a reason that would not fail all others?"""
+    status = _status(error)
+    if _code(error) in _BY_CODE or status in ("401", "407", "408", "429"):
+        return False
+    if status:
+        return status.startswith("4") or status == "501"
+    return was_about_one_file(error) or "invalid DeleteObjects response" in str(error)
+
+
+def was_about_one_file(error: Exception) -> bool:
+    """Did the server carry out a bulk delete, and report that it failed for a file?"""
+    return _CODE_OF_FILE.search(str(error)) is not None
+
+
+def delete_sentence(error: Exception) -> str:
+    """Like `sentence`, for a delete that `was_refused`."""
+    said = "refuses to delete files"
+    if re.search(_LOCKED, str(error)):
+        said += ": Object Lock or a retention policy protects them"
+    elif _status(error) == "403" or _code(error) == "AccessDenied":
+        said += ": the credentials or the bucket's policy do not allow it"
+    return _with_answer(said, error)
+
+
 def was_cut(error: Exception) -> bool:
     """Did the connection end before the answer was complete?"""
     text = str(error)
@@ -123,7 +173,7 @@ def sentence(error: Exception, cloud: Cloud) -> str:
     """The reason as a predicate: the caller puts the name of the object store in front."""
     text = str(error)
     code = _code(error)
-    status = (found[1] or found[2]) if (found := _STATUS.search(text)) else ""
+    status = _status(error)
     said = _BY_CODE.get(code) or _BY_STATUS.get(status)
     if said is None and status.startswith("5"):
         said = _BUSY
@@ -131,7 +181,6 @@ def sentence(error: Exception, cloud: Cloud) -> str:
         said = next((said for pattern, said in _BY_TEXT if re.search(pattern, text)), None)
     if said is None and not status:
         return f"cannot be used: {_first_line(text) or type(error).__name__}"
-    answer = " ".join(part for part in (status, code) if part)
     said = (said or "refuses this").format(
         prefix=cloud.prefix,
         credentials=cloud.credentials,
@@ -139,11 +188,23 @@ def sentence(error: Exception, cloud: Cloud) -> str:
         endpoint=cloud.endpoints[-1],
         ca="AWS_CA_BUNDLE" if cloud.prefix == "AWS_" else "SSL_CERT_FILE",
     )
+    return _with_answer(said, error)
+
+
+def _with_answer(said: str, error: Exception) -> str:
+    answer = f"{_status(error)} {_code(error)}".strip()
     return f"{said} ({answer})" if answer else said
 
 
+def _status(error: Exception) -> str:
+    if (found := _CODE_OF_FILE.search(str(error))) and found[1].isdigit():
+        return found[1]
+    return (found[1] or found[2]) if (found := _STATUS.search(str(error))) else ""
+
+
 def _code(error: Exception) -> str:
-    return found[1] if (found := _CODE.search(str(error))) else ""
+    found = _CODE.search(str(error)) or _CODE_OF_FILE.search(str(error))
+    return found[1] if found and not found[1].isdigit() else ""
 
 
 def _first_line(text: str) -> str:

@@ -9,22 +9,32 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
-from datetime import timedelta
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 import obstore
-from obstore.store import ObjectStore as _Store
-from obstore.store import from_url
 
+from kvshim.backup.batched_delete import delete_in_batches
 from kvshim.backup.local_files import received, size_of
-from kvshim.backup.object_errors import ConnectionCut, lacks_bucket, lacks_parts, sentence, was_cut
+from kvshim.backup.object_clients import LIMITS, Clients, RequestTimes
+from kvshim.backup.object_errors import (
+    ConnectionCut,
+    delete_sentence,
+    lacks_file,
+    lacks_parts,
+    sentence,
+    wants_checksum,
+    was_about_one_file,
+    was_cut,
+    was_refused,
+)
 from kvshim.backup.object_listing import Listing
-from kvshim.backup.object_settings import CLOUDS, client_of, config_of, has_identity, tidy
+from kvshim.backup.object_settings import CLOUDS, has_identity
 from kvshim.backup.places import (
     PAGE_FILES,
+    DeleteRefused,
     LostFile,
     PlaceError,
     ProgressCallback,
@@ -33,7 +43,7 @@ from kvshim.backup.places import (
 )
 
 if TYPE_CHECKING:
-    from obstore.store import ClientConfig, RetryConfig
+    from obstore import GetOptions, GetResult
 
 _T = TypeVar("_T")
 
@@ -41,6 +51,7 @@ PART_BYTES: Final = 5 << 20
 """Size of a part of a large file. S3 accepts no smaller ones, and 10,000 parts a file."""
 
 PARTS_AT_ONCE: Final = 2
+_PIECE_BYTES: Final = 1 << 20
 _DELETED_AT_ONCE: Final = 256
 """The most that Azure deletes in one request, so that the time limit is for one request."""
 
@@ -50,59 +61,26 @@ _REPEATS: Final = 2
 _REPEAT_SECONDS: Final = 0.1
 
 
-@dataclass(frozen=True, slots=True)
-class RequestTimes:
-    """Limits of one request including its retries, in seconds."""
-
-    small: float = 30.0
-    part: float = 180.0
-    """For a part of a large file: a line of 1 Mbit/s needs it."""
-    connect: float = 5.0
-
-    def client(self, seconds: float) -> ClientConfig:
-        """obstore's client options. One attempt gets two thirds of the time, so one retry fits."""
-        return {
-            "timeout": timedelta(seconds=seconds * 2 / 3),
-            "connect_timeout": timedelta(seconds=min(self.connect, seconds / 3)),
-        }
-
-    def retries(self, seconds: float) -> RetryConfig:
-        """obstore's retry options. No retry begins after a third of the time."""
-        return {"max_retries": 8, "retry_timeout": timedelta(seconds=seconds / 3)}
-
-
-LIMITS: Final = RequestTimes()
-
-
 class ObjectStore:
     """The `Place` for an object store."""
 
-    def __init__(self, url: str, small: _Store, large: _Store, limits: RequestTimes) -> None:
+    def __init__(self, url: str, clients: Clients, limits: RequestTimes) -> None:
         self._url = url
-        self._small = small
-        self._large = large
+        self._clients = clients
         self._limits = limits
         self._cloud = CLOUDS[url.partition(":")[0]]
         self._listing = Listing(self.id, self._list)
+        self._has_bulk_delete = True
 
     @classmethod
     async def open(cls, url: str, limits: RequestTimes = LIMITS) -> Self:
         """Prepare the client; nothing is sent. Raises `PlaceError`."""
-        cloud = CLOUDS[url.partition(":")[0]]
-        tidy(os.environ, cloud)
-        client: Any = client_of(os.environ, cloud)
-        config: Any = config_of(os.environ, cloud)
-
-        def store(seconds: float) -> _Store:
-            options: Any = {**client, **limits.client(seconds)}
-            retries = limits.retries(seconds)
-            return from_url(
-                url, config=config or None, client_options=options, retry_config=retries
-            )
-
         try:
-            return cls(url.rstrip("/"), store(limits.small), store(limits.part), limits)
+            return cls(url.rstrip("/"), Clients(url, limits), limits)
+        except PlaceError:
+            raise
         except Exception as error:
+            cloud = CLOUDS[url.partition(":")[0]]
             raise PlaceError(f"{redacted_url(url)} {sentence(error, cloud)}") from None
 
     @property
@@ -110,7 +88,10 @@ class ObjectStore:
         return redacted_url(self._url)
 
     async def put(self, name: str, data: bytes) -> None:
-        await self._call(lambda: obstore.put_async(self._small, name, data, use_multipart=False))
+        def send() -> Awaitable[object]:
+            return obstore.put_async(self._clients.small, name, data, use_multipart=False)
+
+        await self._upload(lambda: self._call(send))
 
     async def put_file(self, name: str, path: Path) -> None:
         """Upload once more if the parts are gone.
@@ -118,53 +99,76 @@ class ObjectStore:
         When the answer to the request that joins them is lost, the library repeats that request,
         and the server has used them up. A file of this name would not show that it is this one.
         """
-        with suppress(_PartsGone):
-            return await self._upload(name, path)
-        return await self._upload(name, path)
-
-    async def _upload(self, name: str, path: Path) -> None:
         size = await asyncio.to_thread(size_of, path)
         begun_and_ended = 2
-        await self._call(
-            lambda: obstore.put_async(
-                self._large, name, path, chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE
-            ),
-            self._limits.part * (size // PART_BYTES + 1 + begun_and_ended),
-            repeats=0,  # the library repeats single parts
-        )
+        seconds = self._limits.part * (size // PART_BYTES + 1 + begun_and_ended)
+
+        def send() -> Awaitable[object]:
+            large = self._clients.large
+            return obstore.put_async(
+                large, name, path, chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE
+            )
+
+        upload = partial(self._call, send, seconds, repeats=0)  # the library repeats single parts
+        try:
+            await self._upload(upload)
+        except _PartsGone:
+            await self._upload(upload)
+
+    async def _upload(self, upload: Callable[[], Awaitable[object]]) -> None:
+        try:
+            await upload()
+        except _Refused as refusal:
+            if not wants_checksum(refusal.error):
+                raise
+            await asyncio.to_thread(self._clients.add_checksums)
+            await upload()
 
     async def get(self, name: str) -> bytes:
         async def read() -> bytes:
-            found = await obstore.get_async(self._small, name)
+            found = await obstore.get_async(self._clients.small, name)
             return bytes(await found.bytes_async())
 
         return await self._call(read)
 
     async def get_file(self, name: str, path: Path, tell: ProgressCallback) -> None:
-        """Fetch part by part, so that a part that breaks off can be fetched again."""
-        size = (await self._call(lambda: obstore.head_async(self._small, name)))["size"]
-
-        async def read(start: int) -> bytes:
-            end = min(start + PART_BYTES, size)
-            data = await self._call(
-                lambda: obstore.get_range_async(self._large, name, start=start, end=end),
-                self._limits.part,
-            )
-            return bytes(data)
-
+        """Fetch the file by one request, and continue for as long as each attempt gets further."""
         with received(path) as write:
-            starts = iter(range(0, size, PART_BYTES))
-            done = 0
-            while some := list(islice(starts, PARTS_AT_ONCE)):
-                for data in await _all(read(start) for start in some):
-                    await asyncio.to_thread(write, data)
-                    done += len(data)
-                    tell(done, size)
+            done = failures = 0
+            while True:
+                answer = await self._get_from(name, done)
+                at, size = answer.range[0], answer.meta["size"]
+                pieces = answer.stream(min_chunk_size=_PIECE_BYTES)
+                try:
+                    while piece := await self._next(pieces, self._limits.part):
+                        new, at = bytes(piece)[done - at :], at + len(piece)
+                        if new:
+                            await asyncio.to_thread(write, new)
+                            done, failures = at, 0
+                            tell(done, size)
+                except PlaceError:
+                    if failures == _REPEATS:
+                        raise
+                else:
+                    if done == size:
+                        return
+                    if failures == _REPEATS:
+                        raise PlaceError(f"{self.id} sent {done} bytes of a file of {size}")
+                failures += 1
+
+    async def _get_from(self, name: str, start: int) -> GetResult:
+        """The file from `start` on; the whole file if the server does not answer ranges well."""
+        get = partial(obstore.get_async, self._clients.download, name)
+        if start:
+            with suppress(PlaceError):
+                rest: GetOptions = {"range": {"offset": start}}
+                return await self._call(lambda: get(options=rest), repeats=0)
+        return await self._call(get)
 
     async def exists(self, name: str) -> bool:
         """An answer to HEAD has no body, so a missing bucket looks like a missing file."""
         try:
-            await self._call(lambda: obstore.head_async(self._small, name))
+            await self._call(lambda: obstore.head_async(self._clients.small, name))
         except _Gone:
             return False
         return True
@@ -178,8 +182,10 @@ class ObjectStore:
         return await self._listing.files(folder, after, until)
 
     async def _list(self, folder: str, offset: str) -> AsyncIterator[list[StoredFile]]:
-        pages = obstore.list(self._small, folder, offset=offset or None, chunk_size=PAGE_FILES)
-        while page := await self._call(lambda: anext(pages, None), repeats=0):
+        pages = obstore.list(
+            self._clients.small, folder, offset=offset or None, chunk_size=PAGE_FILES
+        )
+        while page := await self._next(pages, self._limits.small):
             yield [
                 StoredFile(each["path"], each["size"], int(each["last_modified"].timestamp() * 1e3))
                 for each in page
@@ -187,27 +193,52 @@ class ObjectStore:
 
     async def folders(self, folder: str = "") -> list[str]:
         found = await self._call(
-            lambda: obstore.list_with_delimiter_async(self._small, folder or None)
+            lambda: obstore.list_with_delimiter_async(self._clients.small, folder or None)
         )
         names = (prefix.rstrip("/").rpartition("/")[2] for prefix in found["common_prefixes"])
         return sorted(f"{name}/" for name in names)
 
     async def delete(self, names: Iterable[str]) -> None:
-        left = iter(names)
-        while some := list(islice(left, _DELETED_AT_ONCE)):
+        await delete_in_batches(names, _DELETED_AT_ONCE, self._delete_batch)
+
+    async def _delete_batch(self, names: list[str]) -> None:
+        if self._has_bulk_delete:
             try:
-                await self._delete(some)
-            except _Gone:  # some clouds stop at the first missing file
-                singly = iter(some)
-                while few := list(islice(singly, _DELETED_SINGLY_AT_ONCE)):
-                    await _all(self._delete_one(name) for name in few)
+                return await self._call(lambda: obstore.delete_async(self._clients.small, names))
+            except _Gone:
+                pass  # some clouds stop at the first missing file
+            except _Refused as refusal:
+                if was_about_one_file(refusal.error):
+                    raise self._delete_refused(refusal) from None
+                self._has_bulk_delete = False
+        return await self._delete_singly(names)
 
-    async def _delete_one(self, name: str) -> None:
-        with suppress(_Gone):
-            await self._delete(name)
+    async def _delete_singly(self, names: list[str]) -> None:
+        """Gives up once a whole group of files is refused."""
+        refusals: list[_Refused] = []
 
-    async def _delete(self, names: str | list[str]) -> None:
-        await self._call(lambda: obstore.delete_async(self._small, names))
+        async def is_deleted(name: str) -> bool:
+            try:
+                with suppress(_Gone):
+                    await self._call(lambda: obstore.delete_async(client, name))
+            except _Refused as refusal:
+                refusals.append(refusal)
+                return False
+            return True
+
+        client = self._clients.single_delete
+        left = iter(names)
+        while group := list(islice(left, _DELETED_SINGLY_AT_ONCE)):
+            if not any(await _all(map(is_deleted, group))):
+                break
+        if refusals:
+            raise self._delete_refused(refusals[0])
+
+    def _delete_refused(self, refusal: _Refused) -> DeleteRefused:
+        return DeleteRefused(f"{self.id} {delete_sentence(refusal.error)}")
+
+    async def _next(self, stream: AsyncIterator[_T], seconds: float) -> _T | None:
+        return await self._call(lambda: anext(stream, None), seconds, repeats=0)
 
     async def _call(
         self,
@@ -244,18 +275,29 @@ class ObjectStore:
         except TimeoutError:
             raise
         except Exception as error:  # the library has several kinds, and one for its own faults
+            said = f"{self.id} {sentence(error, self._cloud)}"
             kind = PlaceError
             if lacks_parts(error):
                 kind = _PartsGone
-            elif isinstance(error, FileNotFoundError) and not lacks_bucket(error):
+            elif lacks_file(error):
                 kind = _Gone
             elif was_cut(error):
                 kind = ConnectionCut
-            raise kind(f"{self.id} {sentence(error, self._cloud)}") from None
+            elif was_refused(error):
+                raise _Refused(said, error) from None
+            raise kind(said) from None
 
 
 class _Gone(LostFile):
     """The file does not exist."""
+
+
+class _Refused(PlaceError):
+    """The server declined a request. The library's `error` may hold secrets."""
+
+    def __init__(self, message: str, error: Exception) -> None:
+        super().__init__(message)
+        self.error = error
 
 
 class _PartsGone(PlaceError):

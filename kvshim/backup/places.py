@@ -86,7 +86,10 @@ class Place(Protocol):
         ...
 
     async def delete(self, names: Iterable[str]) -> None:
-        """Remove files. Missing files are ignored."""
+        """Remove files, in any order. Missing files are ignored.
+
+        Raises `DeleteRefused` after trying the other files; if many are refused, only a sample.
+        """
         ...
 
 

@@ -18,6 +18,7 @@ import pytest
 
 URL = "s3://bucket"
 _PAGE_FILES = 1000
+_COUNTING = threading.Lock()
 _CHECKSUM = "x-amz-checksum-sha256"
 
 
@@ -40,6 +41,8 @@ class MockS3:
     """Or "required", as with Object Lock, or "refused"."""
     ranges: str = "obeyed"
     """Or "ignored", "status 200", "no header" or "short"."""
+    silence: threading.Event | None = None
+    """No request is answered until this is set."""
     parts: dict[int, bytes] = field(default_factory=dict)
 
 
@@ -58,7 +61,10 @@ class _Handler(BaseHTTPRequestHandler):
         self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         kinds = {"list-type": "list", "delete": "bulk_delete", "uploads": "begin_upload"}
         self.kind = next((kinds[key] for key in self.query if key in kinds), self.command.lower())
-        self.s3.requests[self.kind] += 1
+        with _COUNTING:
+            self.s3.requests[self.kind] += 1
+        if self.s3.silence is not None:
+            self.s3.silence.wait(60)
         if self.kind in self.s3.refusals:
             self.refuse(*self.s3.refusals[self.kind])
         else:
@@ -185,4 +191,6 @@ def mock_s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[MockS3]:
         try:
             yield server.s3
         finally:
+            if server.s3.silence is not None:
+                server.s3.silence.set()
             server.shutdown()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import subprocess
 import threading
@@ -16,8 +17,8 @@ import pytest
 from kvshim.backup import folder as module
 from kvshim.backup.blocking_calls import HANGING_MAX
 from kvshim.backup.folder import DRAFTS, ID_NAME, Folder
-from kvshim.backup.places import PlaceError, open_place
-from tests.support.messages import says, wording
+from kvshim.backup.places import DeleteRefused, PlaceError, open_place
+from tests.support.messages import pattern, says, wording
 from tests.support.waiting import async_wait_until
 
 
@@ -210,8 +211,27 @@ async def test_folder_on_a_read_only_disk_can_be_read(
     assert [file.name for file in await place.files("c/")] == ["c/5"]
     with refused(wording("backup_folder.read_only")):
         await place.put("c/6", b"six")
-    with refused(wording("backup_folder.read_only")):
+    with pytest.raises(DeleteRefused, match=pattern(wording("backup_folder.read_only"))):
         await place.delete(["c/5"])
+
+
+async def test_folder_deletes_the_other_files_if_one_is_protected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    place = await Folder.open(tmp_path)
+    for name in ("c/5", "c/6", "c/7"):
+        await place.put(name, b"")
+    unlink = Path.unlink
+
+    def protecting(path: Path, **how: bool) -> None:
+        if path.name == "6":
+            raise PermissionError(errno.EPERM, "Operation not permitted")
+        unlink(path, **how)
+
+    monkeypatch.setattr(Path, "unlink", protecting)
+    with pytest.raises(DeleteRefused, match=pattern(wording("backup_folder.delete_denied"))):
+        await place.delete(["c/5", "c/6", "c/7"])
+    assert [file.name for file in await place.files("c/")] == ["c/6"]
 
 
 async def test_missing_file_in_a_folder_is_named(tmp_path: Path):

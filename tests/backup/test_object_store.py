@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from kvshim.backup import current_timeline
+from kvshim.backup.object_clients import LIMITS
 from kvshim.backup.object_errors import lacks_bucket, sentence, was_cut
 from kvshim.backup.object_settings import CLOUDS, client_of, config_of, has_identity, tidy
-from kvshim.backup.object_store import LIMITS, PART_BYTES, PARTS_AT_ONCE, ObjectStore
+from kvshim.backup.object_store import PART_BYTES, PARTS_AT_ONCE, ObjectStore
 from kvshim.backup.places import PlaceError, open_place
 from tests.support.messages import pattern, says, wording
 
