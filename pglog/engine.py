@@ -456,7 +456,10 @@ class PostgresEngine:
         if not self._may_lack_entries:
             self._known_token = record.token
         self._proposals.resolve_unknown(session)
-        command = self._hooks.lost_history_command() if self._may_lack_entries else b""
+        command = b""
+        if self._may_lack_entries:
+            self._replay.wait_applied()
+            command = self._hooks.lost_history_command()
         batch = EntryBatch.of(self._replay.position.index + 1, record.epoch, [command])
         if not append(session, record, batch) or session.warning:
             return

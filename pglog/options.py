@@ -56,7 +56,8 @@ class PostgresHooks:
     """Called on the log's thread when the newest snapshot does not fit beside the state machine's
     store. That store is of no use any more: the next start may remove it."""
     lost_history_command: Callable[[], bytes] = bytes
-    """Returns the first command after that, for all state machines. The log's thread."""
+    """Returns the first command after that, for all state machines. Called on the log's thread,
+    once this state machine has applied the whole log."""
 
 
 @dataclass(frozen=True, slots=True)

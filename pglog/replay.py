@@ -103,7 +103,7 @@ class EntryReplay:
             if self.position.index < snapshots.log_begins(session)
             else MissingReason.LOST
         )
-        self._wait_applied()
+        self.wait_applied()
         for tries_left in reversed(range(LOAD_TRIES)):
             newest = snapshots.complete_snapshots(session)[0]
             self._check_room(newest.bytes)
@@ -121,7 +121,7 @@ class EntryReplay:
         self._on_snapshot()  # not earlier: the snapshot may hold what was sent to the writer since
         self.position = EntryPosition(newest.meta.index, newest.meta.term)
         self._machine.install(generation, newest.meta)
-        self._wait_applied()  # until then its applied index may be that of a lost entry
+        self.wait_applied()  # until then its applied index may be that of a lost entry
         return left
 
     def start_log(self, session: PostgresSession) -> bool:
@@ -151,7 +151,7 @@ class EntryReplay:
                 f" {free_bytes >> 20} MiB are free: make room there"
             )
 
-    def _wait_applied(self) -> None:
+    def wait_applied(self) -> None:
         """Wait until the state machine's applied index equals `position`."""
         deadline = time.monotonic() + APPLY_SECONDS_MAX
         while self._machine.applied_index() != self.position.index:

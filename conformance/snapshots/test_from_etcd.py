@@ -80,20 +80,21 @@ def test_import_raises_the_revision_and_compacts_by_default(etcd: Datastore, tmp
         snapshot = save(etcd, tmp_path / "s.db")
     store = Datastore(Kind.KVSHIM, tmp_path / "kvshim")
     told = run_import(snapshot, f"--data-dir={store.data_dir}")
-    assert says(told, wording("import.revision_raised", revision=f"{revision + SKIPPED}…"))
     with store, client(store) as target:
-        assert target.revision() == revision + SKIPPED
+        raised = target.revision()
+        assert raised > revision + SKIPPED
+        assert says(told, wording("import.revision_raised", revision=f"{raised}…"))
         assert list(target.range(b"\x00", b"\x00").kvs) == list(had.kvs)
         with pytest.raises(grpc.RpcError, match="compacted"):
             target.range(b"k", revision=revision)
         with target.watch_stream() as stream:
             stream.create(b"k", start_revision=revision)
-            assert stream.next().compact_revision == revision + SKIPPED
-        assert target.put(b"new").header.revision == revision + SKIPPED + 1
+            assert stream.next().compact_revision == raised
+        assert target.put(b"new").header.revision == raised + 1
         # etcd sees the same gap as kvshim does.
         snapshot = save(store, tmp_path / "again.db")
     with restored(snapshot, tmp_path / "restored") as store, client(store) as target:
-        assert target.revision() == revision + SKIPPED + 1
+        assert target.revision() == raised + 1
         assert list(target.range(b"\x00", b"\x00").kvs)[: len(had.kvs) - 1] == list(had.kvs)[:-1]
 
 

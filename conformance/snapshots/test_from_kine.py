@@ -20,6 +20,7 @@ from tests.support.messages import says, wording
 from tests.support.process import serving
 from tests.support.waiting import wait_until
 
+BUMP = f"--bump-revision={SKIPPED}"
 KEYS = 1300
 """More than two pages."""
 
@@ -51,7 +52,7 @@ def test_import_from_a_running_kine(kine: Datastore, tmp_path: Path):
         revision = etcd.range(b"/registry/", b"/registry0", limit=1).header.revision
     assert len(had) == KEYS - KEYS // 10 + 2  # kine keeps /registry/health
     store = Datastore(Kind.KVSHIM, tmp_path / "kvshim")
-    told = run_import(f"--from-endpoint={kine.client_url}", f"--data-dir={store.data_dir}")
+    told = run_import(f"--from-endpoint={kine.client_url}", f"--data-dir={store.data_dir}", BUMP)
     assert says(told, wording("import.endpoint_without_snapshot"))
     _check(store, had, revision + SKIPPED)
 
@@ -72,7 +73,7 @@ def test_import_of_the_file_of_a_running_kine(kine: Datastore, tmp_path: Path):
         had = stored_pairs(etcd)
         revision = etcd.range(b"/registry/", b"/registry0", limit=1).header.revision
     store = Datastore(Kind.KVSHIM, tmp_path / "kvshim")
-    told = run_import(kine.data_dir / "kine.db", f"--data-dir={store.data_dir}")
+    told = run_import(kine.data_dir / "kine.db", f"--data-dir={store.data_dir}", BUMP)
     assert says(told, wording("import.kine_limits"))
     _check(store, had, revision + SKIPPED)
 

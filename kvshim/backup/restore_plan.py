@@ -33,7 +33,6 @@ from kvshim.backup.restore_selection import (
     changes_near,
     cluster_by_id,
     copies_before,
-    first_revision,
     last_moment,
     lineage,
     moment_at,
@@ -42,6 +41,7 @@ from kvshim.backup.restore_selection import (
     related_clusters,
     timeline_at,
 )
+from kvshim.mvcc.revision_jump import first_revision
 from kvshim.mvcc.store import Store
 
 
@@ -97,8 +97,8 @@ class RestorePlan:
         return (last if self.index is None else min(last, self.index)) - self.copy.index
 
     def new_revision(self, now_ms: int) -> int:
-        """First revision of the new cluster. Raises `BackupNotFound` if none is left."""
-        return first_revision(self.newest_revision, self.newest_ms, now_ms)
+        """First revision of the new cluster. Raises `StorageError` if none is left."""
+        return first_revision(self.newest_revision, now_ms)
 
     async def rebuild(
         self, path: Path, begin_bar: Callable[[str], ProgressCallback]

@@ -11,17 +11,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import pairwise
-from typing import Final
 
-from kvshim.backend.version_ids import REVISION_MAX
 from kvshim.backup.catalog import Copy, Timeline, timeline_covering
 from kvshim.backup.changes import Moment
 from kvshim.backup.names import ChangesName
 from kvshim.errors import KvshimError
-from kvshim.mvcc.store import REVISIONS_SKIPPED
-
-REVISIONS_A_SECOND: Final = 1_000
-"""How fast a cluster's revision may have risen since its newest backup."""
 
 
 class BackupNotFound(KvshimError):
@@ -218,23 +212,6 @@ def copies_before(timeline: Timeline, index: int | None) -> list[Copy]:
     """
     fitting = [copy for copy in timeline.copies if index is None or copy.index <= index]
     return fitting[::-1] or timeline.copies[:1]
-
-
-# -- the revision
-
-
-def first_revision(newest: int, newest_ms: int, now_ms: int) -> int:
-    """First revision of a restored cluster; `newest` is the newest revision that was ever sent.
-
-    The result is above every revision that the old cluster can have given out, and above that of an
-    earlier restore of the same backup. Raises `BackupNotFound` when no revisions are left.
-    """
-    least = newest + REVISIONS_SKIPPED
-    if least > REVISION_MAX:
-        raise BackupNotFound(f"there are no revisions left above {newest}")
-    seconds = max(0, now_ms - newest_ms) // 1000
-    # At least half of the remaining revisions stay free, even if a clock is wrong by a century.
-    return min(least + REVISIONS_A_SECOND * seconds, least + (REVISION_MAX - least) // 2)
 
 
 def format_time(time_ms: int) -> str:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import getpass
 import os
 import sys
+import time
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 import click
@@ -28,7 +30,8 @@ from kvshim.exchange.buckets import InvalidEtcdFile
 from kvshim.exchange.etcd_dir import open_etcd_file
 from kvshim.exchange.load import LoadedStore, load_etcd_file, load_present, summary
 from kvshim.exchange.saved_store import load_saved_store
-from kvshim.mvcc.store import REVISIONS_SKIPPED, Store
+from kvshim.mvcc.revision_jump import first_revision
+from kvshim.mvcc.store import Store
 from kvshim.startup.import_staging import make_data
 from kvshim.startup.offline_member import check_log_beside
 from kvshim.text import shell
@@ -38,6 +41,14 @@ PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
 """The variable that etcdctl uses."""
 
 _file = FilePath()
+
+
+@dataclass(frozen=True, slots=True)
+class _Imported:
+    found: LoadedStore
+    lost: str
+    """A sentence on what the source could not provide, or empty."""
+    bumped: int
 
 
 def run(arguments: Sequence[str]) -> int:
@@ -67,9 +78,8 @@ def run(arguments: Sequence[str]) -> int:
 @click.option(
     "--bump-revision",
     type=click.IntRange(min=0),
-    default=REVISIONS_SKIPPED,
-    show_default=True,
-    help="By how much the revision rises, with all before compacted; 0 leaves both as they were.",
+    help="Raise the revision by this much and compact all earlier ones; 0 does neither."
+    " By default it is raised according to the clock, above those of earlier imports.",
 )
 def _import(
     *,
@@ -81,7 +91,7 @@ def _import(
     key: Path | None,
     user: str | None,
     skip_hash_check: bool,
-    bump_revision: int,
+    bump_revision: int | None,
 ) -> None:
     """Make a new data directory of what another store holds.
 
@@ -103,11 +113,11 @@ def _import(
     password = _password() if user is not None else ""
     login = Credentials(cacert, cert, key, user, password)
 
-    def fill(store: Store, room: Path) -> tuple[LoadedStore, str]:
+    def fill(store: Store, room: Path) -> _Imported:
         lost = from_server(from_endpoint, login, store, room)
-        return _bumped(store, bump_revision), lost
+        return _bump(store, bump_revision, lost)
 
-    _tell(*make_data(data_dir, fill), bump_revision, data_dir)
+    _tell(make_data(data_dir, fill), data_dir)
 
 
 def import_file(
@@ -115,7 +125,7 @@ def import_file(
     data_dir: Path,
     *,
     skip_hash_check: bool = False,
-    bump_revision: int = REVISIONS_SKIPPED,
+    bump_revision: int | None = None,
 ) -> None:
     """Make a new data directory from a file or a directory, and print a report.
 
@@ -123,9 +133,9 @@ def import_file(
     """
     packed = source
 
-    def fill(store: Store, _room: Path) -> tuple[LoadedStore, str]:
+    def fill(store: Store, _room: Path) -> _Imported:
         lost = _from_file(source, store, skip_hash_check=skip_hash_check)
-        return _bumped(store, bump_revision), lost
+        return _bump(store, bump_revision, lost)
 
     def find_store(room: Path) -> Path | None:
         nonlocal source
@@ -142,25 +152,27 @@ def import_file(
             " is to be imported, its kv-N.db"
         )
     try:
-        found, lost = make_data(data_dir, fill, find_store=find_store)
+        imported = make_data(data_dir, fill, find_store=find_store)
     except KvshimError as error:
         if source is packed:
             raise
         raise InvalidEtcdFile(str(error).replace(str(source), f"{packed}, unpacked,")) from error
-    _tell(found, lost, bump_revision, data_dir)
+    _tell(imported, data_dir)
 
 
-def _bumped(store: Store, bump_revision: int) -> LoadedStore:
+def _bump(store: Store, bump_revision: int | None, lost: str) -> _Imported:
     """Summarize the store, then raise its revision."""
     found = summary(store)
+    if bump_revision is None:
+        bump_revision = first_revision(store.revision, int(time.time() * 1000)) - store.revision
     if bump_revision:
         with store.write() as batch:
             batch.skip(bump_revision)
-    return found
+    return _Imported(found, lost, bump_revision)
 
 
-def _tell(found: LoadedStore, lost: str, bump_revision: int, data_dir: Path) -> None:
-    for line in _report(found, lost, bump_revision, data_dir):
+def _tell(imported: _Imported, data_dir: Path) -> None:
+    for line in _report(imported.found, imported.lost, imported.bumped, data_dir):
         say(line)
 
 

@@ -243,8 +243,8 @@ def _consequences(found: OfflineMember) -> Iterator[str]:
     else:
         yield "  - The cluster gets a new id. Join tokens end."
     yield (
-        "  - The revision rises by 1,000,000,000 and everything before is compacted, so that no"
-        " revision is used twice: watchers are told, and list anew."
+        "  - The revision is raised and all earlier ones are compacted, so that none is used"
+        " twice. Watchers must list again."
     )
     if found.others:
         yield (

@@ -31,7 +31,8 @@ from kvshim.front_ends.peers import FrontEndLink, FrontEndLog, FrontEndPeers
 from kvshim.logs import LogEvent, Logger
 from kvshim.membership.context import MemberContext
 from kvshim.membership.peers import Peers
-from kvshim.mvcc.store import REVISIONS_SKIPPED, Store
+from kvshim.mvcc.revision_jump import first_revision
+from kvshim.mvcc.store import Store
 from kvshim.operator.outage import Outage
 from kvshim.pb.kvshim.command_pb2 import HistoryLostRequest
 from kvshim.pki.self_signed_tls import SelfSignedTls
@@ -143,9 +144,7 @@ class FrontEndNode:
                 on_history_lost=self._tell_lost_history,
                 on_snapshot=self._tell_growth,
                 on_no_room=self._cache.invalidate,
-                lost_history_command=Command(
-                    "history_lost", HistoryLostRequest(revisions=REVISIONS_SKIPPED)
-                ).encode,
+                lost_history_command=partial(lost_history_command, store),
             ),
         )
         return OwnLog(
@@ -225,6 +224,15 @@ class FrontEndNode:
     def _tell_lost_history(self, sentence: str) -> None:
         self._logger.error(LogEvent.HISTORY_LOST, reason=sentence)
         self._outage.lost_history(sentence)
+
+
+def lost_history_command(store: Store) -> bytes:
+    """The command that raises the revision. `store` must have applied the whole log."""
+    with store.read() as view:  # `store.revision` is set a moment after the applied index
+        revision = view.revision
+    known = max(revision, store.replaced_revision)
+    revisions = first_revision(known, int(time.time() * 1000)) - revision
+    return Command("history_lost", HistoryLostRequest(revisions=revisions)).encode()
 
 
 async def _confirmed(log: FrontEndLog) -> Index:

@@ -39,8 +39,8 @@ __all__ = ["Snapshot", "Store", "WriteBatch", "WriteTxn"]
 _T = TypeVar("_T")
 
 REVISIONS_SKIPPED: Final = 1_000_000_000
-"""More revisions than a restored store can lack. etcd's manual has the same number for restored
-clusters.
+"""More revisions than a restored store can lack, by etcd's manual. `revision_jump` skips at least
+this many when it cannot go by the clock.
 """
 
 
@@ -55,6 +55,8 @@ class Store:
         self._lock = threading.Lock()
         self._retirements: list[threading.Thread] = []
         self.compactions = CompactionStats()
+        self.replaced_revision = 0
+        """The highest revision of the databases that `replace` has retired."""
         backend.checkpointer.on_tick = self.retained_revisions.expire
         self._switch_to(backend, None)
 
@@ -89,6 +91,7 @@ class Store:
         after its last read.
         """
         old = self._generation
+        self.replaced_revision = max(self.replaced_revision, self.revision)
         backend.adopt_callbacks(old.backend)
         self._switch_to(backend, self.on_compacted)
         retirement = threading.Thread(target=old.retire, name="retire", daemon=True)

@@ -36,7 +36,8 @@ from kvshim.errors import MemberNotFound
 from kvshim.joining.admission import hosts_of
 from kvshim.membership.joined import JOINED_NAME, Joined
 from kvshim.mvcc.integrity_check import find_damage
-from kvshim.mvcc.store import REVISIONS_SKIPPED, Store
+from kvshim.mvcc.revision_jump import first_revision
+from kvshim.mvcc.store import Store
 from kvshim.pki.certificates import make_csr, new_key
 from kvshim.pki.files import Pki
 from kvshim.startup.data_dir_facts import DataDirFacts
@@ -309,7 +310,8 @@ def _begin_anew(store: Store, plan: RecoveryPlan) -> None:
     member_id = plan.member_id
     with store.write() as batch:
         store_cluster(batch, plan.cluster_id)
-        batch.skip(REVISIONS_SKIPPED)  # the lost members may have used some of them
+        # The lost members may have used later revisions.
+        batch.skip(first_revision(batch.revision, int(time.time() * 1000)) - batch.revision)
         try:
             keep_only(batch, member_id)
         except MemberNotFound:

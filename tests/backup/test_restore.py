@@ -30,6 +30,7 @@ from kvshim.cli.admin_options import CommandUsageError
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.errors import KvshimError, StartupError
 from kvshim.mvcc.records import LeaseRecord
+from kvshim.mvcc.revision_jump import first_revision
 from kvshim.mvcc.store import Store
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim import member_pb2
@@ -182,7 +183,7 @@ def test_restore_makes_a_whole_member_of_the_newest_state(
     store = opened(path)
     assert content(store) == source.contents[source.index]
     newest = source.revisions[source.index]
-    assert store.revision >= newest + 1_000_000_000 + 1000 * (before - source.time_ms // 1000 - 1)
+    assert store.revision >= first_revision(newest, int(before * 1000))
     assert store.compact_revision == store.revision
     with store.read() as view:
         (member,) = members_of(view)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from kvshim.backend.version_ids import REVISION_MAX
 from kvshim.backup.catalog import Copy, Timeline
 from kvshim.backup.changes import Moment
 from kvshim.backup.names import ChangesName, CopyName, EntryName, TimelineName
@@ -14,7 +13,6 @@ from kvshim.backup.restore_selection import (
     changes_near,
     cluster_by_id,
     copies_before,
-    first_revision,
     format_time,
     gap_after,
     last_moment,
@@ -279,22 +277,7 @@ def test_moment_at_a_time_in_a_gap_is_the_copy_before_the_gap() -> None:
     assert moment_at(gap, ms_at(205), Moment(ms_at(205), 95)) == Moment(ms_at(205), 95)
 
 
-# -- revisions
-
-
-def test_first_revision_is_above_the_old_cluster_and_earlier_restores() -> None:
-    first = first_revision(5_000, ms_at(0), ms_at(60))
-    assert first == 5_000 + 1_000_000_000 + 60_000
-    second = first_revision(5_000, ms_at(0), ms_at(600))
-    assert second - first == 540_000, "a thousand revisions a second"
-
-
-def test_first_revision_leaves_room_even_if_the_clock_is_wrong() -> None:
-    assert first_revision(5, ms_at(100), ms_at(0)) == 1_000_000_005
-    far = first_revision(5, 0, ms_at(0) * 50)
-    assert 1_000_000_005 < far < REVISION_MAX * 0.51
-    with pytest.raises(BackupNotFound, match=pattern(wording("restore.revisions_exhausted"))):
-        first_revision(REVISION_MAX - 1000, ms_at(0), ms_at(0))
+# -- times
 
 
 def test_times_are_shown_in_the_form_that_can_be_typed() -> None:

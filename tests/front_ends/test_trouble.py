@@ -55,7 +55,8 @@ def test_database_restore_raises_the_revisions(start: Start, postgres: Postgres)
     one, two = (end.client for end in ends)
     one.put(b"kept")
     postgres.stop()
-    subprocess.run(["cp", "-a", "data", "old"], check=True, cwd=postgres.directory)
+    for copy in ("old", "older"):
+        subprocess.run(["cp", "-a", "data", copy], check=True, cwd=postgres.directory)
     postgres.start()
     before = one.put(b"lost").header.revision
     with two.watch_stream() as stream:
@@ -73,6 +74,15 @@ def test_database_restore_raises_the_revisions(start: Start, postgres: Postgres)
     for client in (one, two):
         found = client.range(b"\0", b"\0")
         assert [kv.key for kv in found.kvs] == [b"kept", b"new"]
+
+    # The same backup again: it knows nothing of the first raise.
+    raised = two.revision()
+    postgres.stop()
+    shutil.rmtree(postgres.directory / "data")
+    (postgres.directory / "older").rename(postgres.directory / "data")
+    postgres.start()
+    wait_until(lambda: is_written(ends[1], b"newer", b""))
+    assert raised < two.range(b"newer").kvs[0].mod_revision < raised + 3 * REVISIONS_SKIPPED
 
 
 def test_front_end_without_a_database_ends_with_the_reason(

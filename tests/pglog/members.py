@@ -42,6 +42,9 @@ class Ledger:
         self.commands: list[str] = []
         self.installed = 0
         self.stalled = False
+        self.unapplied_at_loss: int | None = None
+        """Entries that the log had not seen applied when it asked for the command after a loss."""
+        self._reported = 1
         self._accepted: dict[int, tuple[SnapshotMeta, list[str]]] = {}
 
     def apply(self, entries: Sequence[Entry]) -> None:
@@ -52,7 +55,12 @@ class Ledger:
                 self.commands.append(entry.data.decode())
 
     def applied_index(self) -> Index:
+        self._reported = self.place[0]
         return Index(self.place[0])
+
+    def lost_history_command(self) -> bytes:
+        self.unapplied_at_loss = self.place[0] - self._reported
+        return LOST
 
     def durable_index(self) -> Index:
         return Index(self.place[0])
@@ -131,7 +139,7 @@ class Member:
                 on_database=self.troubles.append,
                 on_history_lost=self.lost.append,
                 on_snapshot=self.snapshots.append,
-                lost_history_command=lambda: LOST,
+                lost_history_command=self.ledger.lost_history_command,
             ),
         )
         for method, handler in self.log.handlers.items():

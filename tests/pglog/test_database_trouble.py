@@ -196,6 +196,7 @@ async def test_new_writer_after_a_failover_reports_possible_loss(
     await two.put("b")
     assert await two.read() == ["a", MISSING, "b"]
     assert says(two.lost[-1], wording("pglog.history_lost"))
+    assert two.ledger.unapplied_at_loss == 0, "the command is made from the whole log's state"
 
 
 async def test_lost_entries_are_removed_from_all_front_ends(start: Start, own_postgres: Postgres):

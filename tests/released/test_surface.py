@@ -18,6 +18,7 @@ CORRECTIONS = {
     "exit of status under the alarm NOSPACE: 0": "`kvshim status` exits with 3",
     "metric etcd_server_health_failures is a gauge with labels ()": _HEALTH,
     "metric etcd_server_health_success is a gauge with labels ()": _HEALTH,
+    'option import --bump-revision defaults to "1000000000"': "`kvshim import` without",
 }
 """Released facts that were wrong results, each with the start of its note in docs/upgrading.md."""
 

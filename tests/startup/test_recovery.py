@@ -37,7 +37,7 @@ from kvshim.startup import recovery
 from kvshim.startup.recovery import STEPS, renew_trust
 from kvshim.startup.recovery_plan import PLAN_NAME
 from kvshim.startup.storage import Storage
-from kvshim.types import KeyRange, LeaseID, Revision
+from kvshim.types import KeyRange, LeaseID
 from raft.core.types import HardState
 from raft.database import LogOptions
 from raft.interface import ConfChange, Entry, EntryKind, Index, LogError, MemberId, Term
@@ -171,7 +171,7 @@ def assert_recovered(path: Path) -> Recovered:
     assert found.removed == set(OTHERS)
     assert set(found.keys) == {b"key%d" % index for index in range(2, LAST)}
     assert found.keys[b"key2"] == 2  # objects keep their revisions
-    assert found.revision == found.compact_revision == Revision(LAST - 1 + REVISIONS_SKIPPED)
+    assert found.revision == found.compact_revision > LAST + REVISIONS_SKIPPED
     assert found.log == (LAST + 1, LAST, LAST)
     assert found.applied == (LAST, TERM)
     assert found.term > TERM
@@ -377,15 +377,16 @@ def test_recovery_refuses_a_damaged_log_and_leaves_it(path: Path) -> None:
     assert not (path / "backups").exists()
 
 
-@pytest.mark.parametrize("skipped", [REVISIONS_SKIPPED, 0])
+@pytest.mark.parametrize("skips", [True, False])
 def test_recovery_reuses_no_revision(
-    path: Path, monkeypatch: pytest.MonkeyPatch, skipped: int
+    path: Path, monkeypatch: pytest.MonkeyPatch, *, skips: bool
 ) -> None:
     """The lost majority acknowledged 25 writes more than this member ever heard of; without the
     margin, which is planted here as a bug, their revisions would come again with other content."""
     make_member(path)
     seen_by_clients = set(range(2, LAST + 25))
-    monkeypatch.setattr(recovery, "REVISIONS_SKIPPED", skipped)
+    if not skips:
+        monkeypatch.setattr(recovery, "first_revision", lambda known, _: known)
     recover(path)
     log = LogStorage.open(path / "raft.db")
     store = Store(Backend.open(path / f"kv-{log.generation}.db"))
@@ -399,7 +400,7 @@ def test_recovery_reuses_no_revision(
     store.close()
     log.close()
     assert len(given) == len(writes)
-    assert bool(given & seen_by_clients) is (skipped == 0)
+    assert bool(given & seen_by_clients) is not skips
 
 
 def test_recovery_does_not_begin_without_disk_space(
