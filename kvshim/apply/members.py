@@ -149,7 +149,7 @@ def apply_change(batch: WritesMeta, change: ConfChange) -> tuple[int, Applied]:
 
 
 def apply_attributes(batch: WritesMeta, request: MemberAttributesRequest) -> Applied:
-    """Set a member's name, client addresses, failure domain and backup retention."""
+    """Set a member's name, client addresses, failure domain, retention and shared flags."""
     book = _load(batch)
     member = _find(book, request.id)
     member.name = request.name
@@ -159,6 +159,7 @@ def apply_attributes(batch: WritesMeta, request: MemberAttributesRequest) -> App
     # Checked here too: an older member passes on a newer spare's request with its unknown fields.
     if request.HasField("retention") and batch.format_version >= RETENTION_VERSION:
         member.retention.CopyFrom(request.retention)
+        member.shared_flags[:] = request.shared_flags
     _store(batch, book.members, book.removed)
     return Applied(MemberAttributesResponse(), effects=_members_changed(book.members).effects)
 

@@ -25,6 +25,7 @@ JOINED: Final = "joined"
 IMPORTED: Final = "imported"
 RECOVERED: Final = "recovered"
 RESTORED: Final = "restored"
+REHEARSED: Final = "rehearsed"
 CACHE: Final = "cache"
 """Not a member's own data: a front end caches here what the log in PostgreSQL holds."""
 
@@ -42,8 +43,8 @@ class MemberNote:
     commit_index: int = 0
     """Entries up to here are in the log, or were cut from it."""
     began: str = ""
-    """The origin of this data: `FOUNDED`, `JOINED`, `IMPORTED`, `RECOVERED`, `RESTORED` or
-    `CACHE`.
+    """The origin of this data: `FOUNDED`, `JOINED`, `IMPORTED`, `RECOVERED`, `RESTORED`,
+    `REHEARSED` or `CACHE`.
     """
     peer_urls: tuple[str, ...] = ()
     """The addresses that the other members have for this one (--initial-advertise-peer-urls)."""

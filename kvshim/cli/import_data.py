@@ -6,7 +6,7 @@ import getpass
 import os
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -106,6 +106,7 @@ def _import(
 
     if source is not None:
         import_file(source, data_dir, skip_hash_check=skip_hash_check, bump_revision=bump_revision)
+        _say_how_to_start(data_dir)
         return
     assert from_endpoint is not None
     from kvshim.cli.import_endpoint import Credentials, from_server
@@ -117,7 +118,12 @@ def _import(
         lost = from_server(from_endpoint, login, store, room)
         return _bump(store, bump_revision, lost)
 
-    _tell(make_data(data_dir, fill), data_dir)
+    _tell(make_data(data_dir, fill))
+    _say_how_to_start(data_dir)
+
+
+def _say_how_to_start(data_dir: Path) -> None:
+    say(f"Start it: kvshim --data-dir {shell(data_dir)}, and the flags that it is to have.")
 
 
 def import_file(
@@ -126,15 +132,17 @@ def import_file(
     *,
     skip_hash_check: bool = False,
     bump_revision: int | None = None,
+    finish: Callable[[Store], None] = lambda _store: None,
 ) -> None:
     """Make a new data directory from a file or a directory, and print a report.
 
-    Raises `KvshimError`.
+    `finish` may change the store before a node can start on it. Raises `KvshimError`.
     """
     packed = source
 
     def fill(store: Store, _room: Path) -> _Imported:
         lost = _from_file(source, store, skip_hash_check=skip_hash_check)
+        finish(store)
         return _bump(store, bump_revision, lost)
 
     def find_store(room: Path) -> Path | None:
@@ -157,7 +165,7 @@ def import_file(
         if source is packed:
             raise
         raise InvalidEtcdFile(str(error).replace(str(source), f"{packed}, unpacked,")) from error
-    _tell(imported, data_dir)
+    _tell(imported)
 
 
 def _bump(store: Store, bump_revision: int | None, lost: str) -> _Imported:
@@ -171,8 +179,8 @@ def _bump(store: Store, bump_revision: int | None, lost: str) -> _Imported:
     return _Imported(found, lost, bump_revision)
 
 
-def _tell(imported: _Imported, data_dir: Path) -> None:
-    for line in _report(imported.found, imported.lost, imported.bumped, data_dir):
+def _tell(imported: _Imported) -> None:
+    for line in _report(imported.found, imported.lost, imported.bumped):
         say(line)
 
 
@@ -225,7 +233,7 @@ def _password() -> str:
     return getpass.getpass("Password: ")
 
 
-def _report(found: LoadedStore, lost: str, bumped: int, data_dir: Path) -> Iterator[str]:
+def _report(found: LoadedStore, lost: str, bumped: int) -> Iterator[str]:
     yield f"Imported, at revision {found.revision}:"
     yield f"  keys: {found.keys}, in {found.versions} versions"
     yield f"  leases: {found.leases}"
@@ -241,4 +249,3 @@ def _report(found: LoadedStore, lost: str, bumped: int, data_dir: Path) -> Itera
         )
     elif found.compact_revision > 0:
         yield f"It can be read back to revision {found.compact_revision}."
-    yield f"Start it: kvshim --data-dir {shell(data_dir)}, and the flags that it is to have."

@@ -7,7 +7,8 @@ Backups of `--backup-to` are selected by time and restored as a whole member
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -25,12 +26,38 @@ from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
 from kvshim.cli.restore_choice import Choice, choice_options, describe, say_restored
-from kvshim.cli.restore_steps import backup_flags, next_steps
+from kvshim.cli.restore_flags import (
+    LOOPBACK,
+    NodeFlags,
+    alone,
+    given_flags,
+    rehearsal_flags,
+    unused_ports,
+    with_old_identity,
+    with_old_settings,
+    with_rehearsal_ports,
+)
+from kvshim.cli.restore_steps import (
+    client_lines,
+    member_lines,
+    new_cluster_lines,
+    rehearsal_lines,
+    start_lines,
+    unknown_flags_lines,
+)
+from kvshim.config.environment import given_variables
 from kvshim.config.own_host import own_host
-from kvshim.config.url import Url
+from kvshim.config.url import Url, parse_url
 from kvshim.membership.own_address import peer_url
 from kvshim.startup.import_staging import refuse_occupied
-from kvshim.startup.restored_member import RestoredMember, restore
+from kvshim.startup.restored_member import (
+    NewMember,
+    OldCluster,
+    RestoredMember,
+    mark_rehearsal,
+    restore,
+)
+from kvshim.startup.restored_peers import needs_own_ca, peer_urls_by_flags
 from kvshim.text import shell
 
 
@@ -56,7 +83,12 @@ def run(arguments: Sequence[str]) -> int:
     "(default: the address by which this machine reaches others, port 2380).",
 )
 @click.option("--dry-run", is_flag=True, help="Say what would be restored, and change nothing.")
-@click.option("--start", is_flag=True, help="Start the node then; its flags come behind --.")
+@click.option(
+    "--rehearse",
+    is_flag=True,
+    help="Make a trial cluster on unused loopback ports, which never sends or deletes backups.",
+)
+@click.option("--start", is_flag=True, help="Start the node after the restore.")
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED)
 def _restore(
     *,
@@ -65,18 +97,19 @@ def _restore(
     choice: Choice,
     address: str,
     dry_run: bool,
+    rehearse: bool,
     start: bool,
     flags: tuple[str, ...],
 ) -> int:
-    """Make a new cluster of a backup, here, and print the lines for the next nodes.
+    """Restore a backup as the first member of a new cluster, and print the next steps.
 
-    Without --at or --revision it is the newest state there is. The new cluster has another id, and
-    a revision above all that the old one had: watchers list anew, and never see time go back.
+    Without --at or --revision, the newest state is restored. The new cluster has a new id, and a
+    revision above all of the old one. Pass the node's own flags after --.
     """
-    if flags and not start:
+    if flags and not flags[0].startswith("-"):
         raise CommandUsageError(
-            f"{shell(*flags)}: what has a space in it needs quotes, as --at '10m ago'; flags of"
-            " the node come behind --start --"
+            f"unexpected argument {shell(flags[0])}: quote values that contain spaces, as in"
+            " --at '10m ago', and pass the node's flags after --"
         )
     if data_dir is None and not dry_run:
         raise CommandUsageError("say --data-dir, a new directory")
@@ -86,31 +119,92 @@ def _restore(
         if place is not None and data_dir.resolve().is_relative_to(place.resolve()):
             raise CommandUsageError(f"{data_dir} lies among the backups: choose another --data-dir")
     own_address = peer_url(address) if address else None
-    if (file := _store_file(source)) is not None:
-        if dry_run or address or choice.selects:
-            raise CommandUsageError(
-                f"{file} holds one moment, and not what --backup-to sends: only --data-dir and"
-                " --start go with it"
-            )
-        assert data_dir is not None
-        import_data.import_file(file, data_dir)
-        node = [f"--data-dir={data_dir.absolute()}"]
-    elif dry_run or data_dir is None:
+    file = _store_file(source)
+    if file is not None and (dry_run or address or choice.selects):
+        raise CommandUsageError(
+            f"{file} is a snapshot of one moment: only --data-dir, --rehearse, --start and the"
+            " node's flags apply to it"
+        )
+    if file is not None and choice.key_file is not None:
+        say(f"The key file is not used, because {file} is not an encrypted backup.")
+    if dry_run or data_dir is None:
         run_cancellable(describe(source, choice))
         return 0
+    if rehearse:
+        node = _rehearse(source, file, choice, own_address, rehearsal_flags(flags, data_dir))
+        say(*start_lines(node, starts=start), *rehearsal_lines(node))
+    elif file is not None:
+        node = alone(given_flags(flags, data_dir, starts=start))
+        _restore_snapshot(file, node, starts=start)
     else:
-        own_address = own_address or peer_url(own_host())
-        made = run_cancellable(_restore_backup(source, data_dir, choice, own_address))
-        backups = backup_flags(source, choice.key_file)
-        node = [f"--data-dir={data_dir.absolute()}", "--initial-cluster-state=existing", *backups]
-        others = [f"--data-dir={data_dir.absolute()}", *backups]
-        for line in next_steps(made, own_address, [*flags, *node], others, starts=start):
-            say(line)
-    if not start:
-        return 0
-    from kvshim.cli import start as starting
+        node = alone(given_flags(flags, data_dir, starts=start))
+        node = _restore_backup(source, choice, own_address, node, starts=start)
+    return _start(node) if start else 0
 
-    return starting.run([*flags, *node])
+
+def _restore_snapshot(file: Path, node: NodeFlags, *, starts: bool) -> None:
+    import_data.import_file(file, node.config.data_dir)
+    say(*start_lines(node, starts=starts))
+    if not node.in_file:
+        say("A snapshot does not record the old flags: add any that are missing.")
+    say(*member_lines(node), *client_lines(node, OldCluster()))
+
+
+def _restore_backup(
+    source: str, choice: Choice, address: Url | None, node: NodeFlags, *, starts: bool
+) -> NodeFlags:
+    """Restore, print the next steps, and return the node's complete flags."""
+    address = _peer_address(node, address, lambda: peer_url(own_host()))
+    new = NewMember(address, needs_own_ca(node.config), rehearsal=False)
+    node = node.completed(_backup_settings(source, choice.key_file))
+    made = run_cancellable(_make_member(source, node.config.data_dir, choice, new))
+    node = with_old_settings(node, made.old, address)
+    if not starts:  # a node that starts at once opens no client port that was not asked for
+        node = with_old_identity(node, made.old, address)
+    say(*start_lines(node, starts=starts), *unknown_flags_lines(node, made.old))
+    say(*member_lines(node, made), *client_lines(node, made.old))
+    return node
+
+
+def _rehearse(
+    source: str, file: Path | None, choice: Choice, address: Url | None, node: NodeFlags
+) -> NodeFlags:
+    """Restore a rehearsal, and return the node's complete flags."""
+    node, (client_port, peer_port) = alone(node), unused_ports(2)
+    if file is not None:
+        import_data.import_file(file, node.config.data_dir, finish=mark_rehearsal)
+        return with_rehearsal_ports(node, OldCluster(), client_port)
+    address = _peer_address(node, address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
+    new = NewMember(address, needs_own_ca(node.config), rehearsal=True)
+    made = run_cancellable(_make_member(source, node.config.data_dir, choice, new))
+    return with_rehearsal_ports(with_old_settings(node, made.old, address), made.old, client_port)
+
+
+def _peer_address(node: NodeFlags, wanted: Url | None, default: Callable[[], Url]) -> Url:
+    """Where other members reach the node: by its flags, else by --address, else the default."""
+    address = wanted or default()
+    urls = [parse_url(url) for url in peer_urls_by_flags(node.config, address.host)]
+    if wanted is not None and urls and wanted.address not in (url.address for url in urls):
+        raise CommandUsageError(
+            f"--address is {wanted.address}, but the node's flags give it the peer URL {urls[0]}:"
+            " omit --address, or pass the new peer URLs after --"
+        )
+    return urls[0] if urls else address
+
+
+def _backup_settings(source: str, key_file: Path | None) -> dict[str, str]:
+    """The new cluster sends backups to the same destination, in a folder of its own."""
+    folder = folder_of(source)
+    texts = {"backup-to": source if folder is None else str(folder.absolute())}
+    return texts if key_file is None else {**texts, "backup-key-file": str(key_file)}
+
+
+def _start(node: NodeFlags) -> int:
+    from kvshim.cli import start
+
+    for variable in given_variables(os.environ):  # a variable beside its own flag is an error
+        del os.environ[variable]
+    return start.run(node.arguments())
 
 
 def _store_file(source: str) -> Path | None:
@@ -126,8 +220,8 @@ def _store_file(source: str) -> Path | None:
     return path if path.is_file() or any(store.exists() for store in stores) else None
 
 
-async def _restore_backup(
-    source: str, data_dir: Path, choice: Choice, address: Url
+async def _make_member(
+    source: str, data_dir: Path, choice: Choice, new: NewMember
 ) -> RestoredMember:
     plan = await choice.plan(source)
     with ExitStack() as bars:
@@ -136,6 +230,7 @@ async def _restore_backup(
             bars.close()  # the previous bar is complete
             return bars.enter_context(progress_bar(what))
 
-        made = await restore(plan, data_dir, address, bar)
+        made = await restore(plan, data_dir, new, bar)
     say_restored(plan, choice, made.rebuilt)
+    say(*new_cluster_lines(made))
     return made

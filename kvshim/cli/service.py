@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.backend.datadir import unrelated_files
-from kvshim.backend.member_file import read_member
+from kvshim.backend.member_file import REHEARSED, read_member
 from kvshim.cli import systemd
 from kvshim.cli.admin_options import node_at
 from kvshim.cli.output import say
@@ -31,6 +31,7 @@ from kvshim.cli.service_variables import (
     service_variables,
     with_variables,
 )
+from kvshim.cli.status_text import BACKUP_ADVICE
 from kvshim.cli.systemd import ServiceError, quoted
 from kvshim.config import ClusterState, LoadedConfig, UsageError, load
 from kvshim.config.arguments import parse_arguments
@@ -107,9 +108,19 @@ def with_service_settings(flags: Sequence[str]) -> list[str]:
     return as_flags(flags, kept)
 
 
+def has_systemd() -> bool:
+    """Does systemd run this machine?"""
+    return Path("/run/systemd/system").is_dir() and shutil.which("systemctl") is not None
+
+
+def is_installed() -> bool:
+    """Does the service have settings on this machine?"""
+    return VARIABLES.exists()
+
+
 def check(data_dir: Path) -> None:
     """Raise `KvshimError` if machine, program or data directory cannot be used for a service."""
-    if not Path("/run/systemd/system").is_dir() or shutil.which("systemctl") is None:
+    if not has_systemd():
         raise ServiceError("a service needs systemd, which does not run here: start kvshim itself")
     if os.geteuid() != 0:
         raise ServiceError("only root can install a service: run it by sudo")
@@ -135,6 +146,12 @@ def _check_data_dir(data_dir: Path) -> None:
             f"the service has its data in {before}: to move it, stop the service, move the"
             f" directory to {data_dir}, and run this again"
         )
+    note = read_member(data_dir)
+    if before != data_dir and is_installed() and note is not None and note.began == REHEARSED:
+        raise ServiceError(
+            f"{data_dir} holds a rehearsal, which must not replace the service's node: start it"
+            " with kvshim itself"
+        )
     try:
         others = unrelated_files(data_dir)
     except OSError as error:
@@ -155,7 +172,7 @@ def install(flags: Sequence[str], data_dir: Path) -> None:
     Raises `ServiceError`; then the service is as it was, unless it is only slow to start.
     """
     given = parse_arguments(flags).settings.texts
-    texts = {name: _absolute(name, text) for name, text in given.items()}
+    texts = {name: absolute(name, text) for name, text in given.items()}
     os.umask(_OTHERS_READ)  # other users read the files of a service
     _make_user()
     user = _user_for(texts)
@@ -199,6 +216,17 @@ def install(flags: Sequence[str], data_dir: Path) -> None:
                 f"the service is installed, but still starting after {START_SECONDS_MAX:g} seconds:"
                 f" see journalctl -u kvshim{'' if has_data else f', and {again}'}"
             )
+    if _lacks_backups(flags, data_dir):
+        say(BACKUP_ADVICE)
+
+
+def _lacks_backups(flags: Sequence[str], data_dir: Path) -> bool:
+    """Front ends and rehearsals need none."""
+    loaded, note = load(flags, {}, joins=True), read_member(data_dir)
+    if not isinstance(loaded, LoadedConfig) or loaded.config.datastore_endpoint:
+        return False
+    is_exempt = note is not None and (note.moved or note.began == REHEARSED)
+    return loaded.config.backup is None and not is_exempt
 
 
 def _wait_for_start(data_dir: Path) -> _Start:
@@ -251,7 +279,7 @@ def _holds_data(directory: Path) -> bool:
     return any((directory / name).exists() for name in ("raft.db", "joined.json"))
 
 
-def _absolute(name: str, text: str) -> str:
+def absolute(name: str, text: str) -> str:
     """Make a path absolute, since the service has another working directory."""
     is_path = text and name.endswith(("-file", "-dir"))
     return str(expand_path(text).absolute()) if is_path else text

@@ -334,7 +334,7 @@ def check_initial_cluster(config: Config) -> None:
     given = list(
         chain.from_iterable(urls for name, urls in config.initial_cluster if name == config.name)
     )
-    if config.initial_cluster_given and _differ(given, config.initial_advertise_peer_urls):
+    if config.initial_cluster_given and addresses_differ(given, config.initial_advertise_peer_urls):
         raise ConfigError(
             f"--initial-cluster has {config.name}={','.join(map(str, given))}, but"
             " --initial-advertise-peer-urls is"
@@ -377,7 +377,7 @@ def same_addresses(one: Iterable[Url], other: Iterable[Url]) -> bool:
     return set(map(_located, one)) == set(map(_located, other))
 
 
-def _differ(one: Sequence[Url], other: Sequence[Url]) -> bool:
+def addresses_differ(one: Sequence[Url], other: Sequence[Url]) -> bool:
     """Do the addresses differ? Host names are not looked up, and pass."""
     if same_addresses(one, other):
         return False

@@ -8,15 +8,37 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from kvshim.config.model import QUOTA_BYTES_DEFAULT, AutoCompaction, CompactionMode, Config
+from kvshim.config.model import (
+    QUOTA_BYTES_DEFAULT,
+    AutoCompaction,
+    CompactionMode,
+    Config,
+    RetentionFlags,
+    TlsVersion,
+)
+from kvshim.config.settings import Settings
 from kvshim.config.url import ANYWHERE, Scheme, Url
 from kvshim.logs import go_duration
 
 
 def flags_for_neighbour(config: Config) -> list[str]:
-    """Flags for a joining node. Without TLS, which is the default, none are for its clients."""
+    """Flags for a joining node, which can only take over backups with the backup flags."""
+    flags = shared_flags(config)
+    if config.backup is not None:
+        flags.append(f"--backup-to={config.backup.url}")
+        if config.backup.key_file is not None:
+            flags.append(f"--backup-key-file={config.backup.key_file.absolute()}")
+        flags += retention_flags(config.backup_retention)
+    return flags
+
+
+def shared_flags(config: Config) -> list[str]:
+    """The flags that a member publishes, so that backups record them. None holds a secret.
+
+    Without TLS, which is the default, none are for its clients.
+    """
     urls = [url for url in config.listen_client_urls if url.tls and not url.is_unix]
-    about_data = [*_store_flags(config), *_backup_flags(config)]
+    about_data = [*_store_flags(config), *_interval_flags(config)]
     if not urls:
         return about_data
     return [
@@ -24,6 +46,31 @@ def flags_for_neighbour(config: Config) -> list[str]:
         *_tls_flags(config),
         *about_data,
     ]
+
+
+def retention_flags(retention: RetentionFlags) -> Iterator[str]:
+    """The flags for an explicit retention."""
+    if retention.keep_ms is not None:
+        yield f"--backup-keep={_duration(retention.keep_ms / 1000)}"
+    if retention.keep_daily_ms is not None:
+        yield f"--backup-keep-daily={_duration(retention.keep_daily_ms / 1000)}"
+
+
+def peer_tls_flags(config: Config) -> list[str]:
+    """The names of the given flags that choose or check peer certificates."""
+    tls = config.peer_tls
+    values = {
+        "--peer-cert-file": tls.cert_file,
+        "--peer-key-file": tls.key_file,
+        "--peer-client-cert-file": tls.client_cert_file,
+        "--peer-client-key-file": tls.client_key_file,
+        "--peer-trusted-ca-file": tls.trusted_ca_file,
+        "--peer-crl-file": tls.crl_file,
+        "--peer-cert-allowed-cn": tls.allowed_cns,
+        "--peer-cert-allowed-hostname": tls.allowed_hostnames,
+        "--peer-auto-tls": tls.auto_tls,
+    }
+    return [name for name, value in values.items() if value]
 
 
 def advertised(listened: Sequence[Url], own_host: str) -> str:
@@ -56,12 +103,19 @@ def _store_flags(config: Config) -> Iterator[str]:
             yield f"--auto-compaction-retention={go_duration(period_s)}"
 
 
-def _backup_flags(config: Config) -> Iterator[str]:
-    """Backup flags, since another member can only take over with them."""
-    if config.backup is not None:
-        yield f"--backup-to={config.backup.url}"
-        if config.backup.key_file is not None:
-            yield f"--backup-key-file={config.backup.key_file.absolute()}"
+def _interval_flags(config: Config) -> Iterator[str]:
+    if config.backup is None:
+        return
+    for name, seconds in (
+        ("backup-copy-interval", config.backup.copy_interval_s),
+        ("backup-send-interval", config.backup.send_interval_s),
+    ):
+        if seconds != Settings().seconds(name):
+            yield f"--{name}={_duration(seconds)}"
+
+
+def _duration(seconds: float) -> str:
+    return go_duration(seconds) if seconds % 3600 else f"{seconds // 3600:.0f}h"
 
 
 def _tls_flags(config: Config) -> Iterator[str]:
@@ -82,3 +136,9 @@ def _tls_flags(config: Config) -> Iterator[str]:
         yield "--client-cert-auth=true"
     if tls.allowed_hostnames:
         yield f"--client-cert-allowed-hostname={','.join(tls.allowed_hostnames)}"
+    if tls.cipher_suites:
+        yield f"--cipher-suites={','.join(tls.cipher_suites)}"
+    if tls.min_version is not TlsVersion.TLS12:
+        yield f"--tls-min-version={tls.min_version.value}"
+    if tls.max_version is not None:
+        yield f"--tls-max-version={tls.max_version.value}"

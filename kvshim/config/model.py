@@ -287,3 +287,9 @@ class Config:
     log: LogConfig
     feature_gates: frozenset[str]
     """The feature gates of etcd that are on."""
+
+    @property
+    def peers_by_flags(self) -> bool:
+        """Do the flags secure peer traffic, or leave it in the clear, in place of an own CA?"""
+        in_the_clear = self.peer_urls_given and not all(url.tls for url in self.listen_peer_urls)
+        return self.peer_tls.available or in_the_clear

@@ -308,6 +308,7 @@ def _differs(member: Member, wanted: MemberAttributesRequest) -> bool:
         or wanted.failure_domain not in ("", member.failure_domain)
         or (wanted.HasField("retention") and not member.HasField("retention"))
         or (wanted.HasField("retention") and wanted.retention != member.retention)
+        or (wanted.HasField("retention") and wanted.shared_flags != member.shared_flags)
     )
 
 

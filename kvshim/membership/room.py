@@ -15,6 +15,7 @@ from typing import Final
 from kvshim.apply.members import members_of
 from kvshim.apply.role_numbers import role_numbers_of
 from kvshim.apply.versions import RETENTION_VERSION, ROLES_VERSION
+from kvshim.config.joiner_flags import shared_flags
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT, STANDBYS_MAX, RoleNumbers
 from kvshim.errors import RequestError
 from kvshim.logs import LogEvent
@@ -168,6 +169,7 @@ class ClusterMembership:
                 keep_ms=config.backup_retention.keep_ms,
                 keep_daily_ms=config.backup_retention.keep_daily_ms,
             ),
+            shared_flags=shared_flags(config),
         )
 
     async def _publish(self, request: MemberAttributesRequest) -> None:
@@ -176,6 +178,7 @@ class ClusterMembership:
             request.failure_domain = ""
         if self._context.version.current < RETENTION_VERSION:
             request.ClearField("retention")
+            request.ClearField("shared_flags")
         await self._context.book.publish(request)
 
     async def _remember(self, members: Sequence[Member]) -> None:

@@ -16,11 +16,13 @@ from typing import Final, TypeAlias
 from kvshim.api.authenticator import Authenticator
 from kvshim.apply.machine import ApplyMachine
 from kvshim.backend.datadir import DataDir
+from kvshim.backup.names import REHEARSAL
 from kvshim.backup.room import Backups
 from kvshim.config import Config, WithoutQuorum
-from kvshim.config.joiner_flags import flags_for_neighbour
+from kvshim.config.joiner_flags import flags_for_neighbour, shared_flags
 from kvshim.front_ends.log_move import LogMove
 from kvshim.integrity.room import Integrity
+from kvshim.joining.ignored_flags import warn_of_ignored_flags
 from kvshim.joining.member_tls import MemberTls
 from kvshim.joining.room import Joining
 from kvshim.leases.lessor import Lessor
@@ -310,6 +312,7 @@ def _with_rooms(core: _Core) -> Components:
     config, store, outage = context.config, context.store, core.own_log.outage
     removal = Removal(context.data_dir, context.cluster_id, context.book, store, context.logger)
     tls = MemberTls(context)
+    warn_of_ignored_flags(context)
     peers = _peers(core, removal, tls)
     membership = ClusterMembership(context, peers)
     corruption_handler = core.own_log.corruption_handler(context, peers, machine)
@@ -346,7 +349,7 @@ def _with_rooms(core: _Core) -> Components:
             peers,
             tls,
             numbers=membership.wanted_numbers,
-            joiners_flags=[*_AS_SERVICE * is_service(), *flags_for_neighbour(config)],
+            joiners_flags=_joiners_flags(context),
         ),
         leases=leases,
         integrity=Integrity(context, peers, machine, corruption_handler, core.reports.damaged),
@@ -355,6 +358,14 @@ def _with_rooms(core: _Core) -> Components:
         move=move,
         operator=operator,
     )
+
+
+def _joiners_flags(context: MemberContext) -> list[str]:
+    """Those of a rehearsal name no backups, and leave the joining machine's service alone."""
+    with context.store.read() as view:
+        if view.meta(REHEARSAL):
+            return shared_flags(replace(context.config, backup=None))
+    return [*_AS_SERVICE * is_service(), *flags_for_neighbour(context.config)]
 
 
 def _disk_times(core: _Core) -> DiskTimes:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvshim.backend.member_file import change_member, read_member
+from kvshim.backup.names import REHEARSAL
 from kvshim.config import ClusterState, Config, Url
 from kvshim.config.checks import check_initial_cluster, same_addresses
 from kvshim.config.url import parse_url
@@ -22,6 +23,7 @@ from kvshim.pki.files import Pki
 from kvshim.startup.cluster_info import ask_cluster, wait_for_cluster
 from kvshim.startup.first_members import Founder, bootstrapped, first_members, founding_id
 from kvshim.startup.founding import wait_for_all
+from kvshim.startup.restored_peers import fit_to_flags
 from kvshim.startup.start_check import DataDirContents
 from kvshim.startup.storage import Storage
 from kvshim.types import ClusterID, MemberID
@@ -54,6 +56,7 @@ async def _form(storage: Storage, config: Config, directory: Path, logger: Logge
     match storage.found:
         case DataDirContents.MEMBER | DataDirContents.LOG_ALONE:
             _complete(storage, config, directory)
+            fit_to_flags(storage, config, directory, logger)
             return Formation(*own)
         case DataDirContents.IMPORTED:
             return await _begin_alone(storage, config, directory, logger)
@@ -151,6 +154,9 @@ async def _begin_alone(
             " alone: name no other in --initial-cluster, and let the others join when it runs"
         )
     check_initial_cluster(replace(config, initial_cluster_state=ClusterState.NEW))
+    with storage.store.read() as view:
+        if view.meta(REHEARSAL):  # the real cluster's flags would give it that cluster's id
+            config = replace(config, initial_cluster_given=False)
     return await _begin(storage, config, directory, logger)
 
 

@@ -1,8 +1,8 @@
 """`kvshim restore`: a complete member of a new cluster, made from a backup.
 
-It has a store, a log, ids, a CA and join tokens. All files are made beside the draft of the store.
-Renaming the draft is the last step: before it no node starts on them. The calling thread owns
-everything.
+It has a store, a log and ids, and a CA and join tokens if its flags need them. All files are made
+beside the draft of the store. Renaming the draft is the last step: before it no node starts on
+them. The calling thread owns everything.
 """
 
 from __future__ import annotations
@@ -16,17 +16,18 @@ from typing import Final
 
 from kvshim.apply import backup_retention, role_numbers
 from kvshim.apply.join_tokens import apply_token_add
-from kvshim.apply.members import store_cluster, store_founding, store_members
+from kvshim.apply.members import members_of, store_cluster, store_founding, store_members
 from kvshim.backend.datadir import FIRST_GENERATION, DataDir
 from kvshim.backend.disk_reserve import require_room
-from kvshim.backend.member_file import RESTORED, MemberNote, write_member
-from kvshim.backup.names import PREDECESSOR
+from kvshim.backend.member_file import REHEARSED, RESTORED, MemberNote, write_member
+from kvshim.backup.names import PREDECESSOR, REHEARSAL
 from kvshim.backup.places import ProgressCallback
 from kvshim.backup.restore_plan import RebuiltStore, RestorePlan
+from kvshim.config.model import RetentionFlags
 from kvshim.config.url import Url
 from kvshim.errors import StartupError
 from kvshim.mvcc.store import Store, WriteBatch
-from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.pb.kvshim.member_pb2 import BackupRetention, Member
 from kvshim.pb.kvshim.token_pb2 import Token, TokenAddRequest
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
@@ -50,6 +51,27 @@ TOKEN_SECONDS: Final = 24 * 3600
 SPARE_BYTES: Final = 128 << 20
 """Room for the changes since the copy, and for a node that starts."""
 
+_NO_RETENTION: Final = RetentionFlags(None, None)
+
+
+@dataclass(frozen=True, slots=True)
+class NewMember:
+    """The member to make."""
+
+    address: Url
+    """Where other members reach it."""
+    own_ca: bool
+    rehearsal: bool
+
+
+@dataclass(frozen=True, slots=True)
+class OldCluster:
+    """What a backup tells of how its cluster ran. A snapshot tells nothing."""
+
+    members: Sequence[Member] = ()
+    retention: RetentionFlags = _NO_RETENTION
+    bytes_in_use: int = 0
+
 
 @dataclass(frozen=True, slots=True)
 class RestoredMember:
@@ -60,12 +82,14 @@ class RestoredMember:
     revision: int
     """The store's revision; all earlier ones are compacted."""
     tokens: Sequence[JoinToken]
+    address: Url
+    old: OldCluster
 
 
 async def restore(
-    plan: RestorePlan, path: Path, address: Url, shown: Callable[[str], ProgressCallback]
+    plan: RestorePlan, path: Path, new: NewMember, shown: Callable[[str], ProgressCallback]
 ) -> RestoredMember:
-    """Make the data directory `path` of a member that others reach at `address`.
+    """Make the data directory `path` of the `new` member.
 
     Raises `KvshimError`; then no data is left.
     """
@@ -73,7 +97,7 @@ async def restore(
     with drafting(path) as directory:
         store, rebuilt = await plan.rebuild(path / DRAFT_NAME, shown)
         try:
-            made = _begin_anew(directory, store, plan, rebuilt, address)
+            made = _begin_anew(directory, store, plan, rebuilt, new)
             make_complete(store)
         finally:
             store.close()
@@ -82,13 +106,15 @@ async def restore(
 
 
 def _begin_anew(
-    directory: DataDir, store: Store, plan: RestorePlan, rebuilt: RebuiltStore, address: Url
+    directory: DataDir, store: Store, plan: RestorePlan, rebuilt: RebuiltStore, new: NewMember
 ) -> RestoredMember:
     now = time.time()
     cluster_id, member_id = new_cluster_id(), secrets.randbits(64) or 1
-    pki = Pki.of(directory.path)
-    pki.found(cluster_id, member_id, [address.host], now)
-    tokens = [JoinToken.create(pki.ca_fingerprint()) for _ in range(TOKENS)]
+    old, pki = _old_cluster(store), Pki.of(directory.path)
+    if new.own_ca:
+        pki.found(cluster_id, member_id, [new.address.host], now)
+    wanted_tokens = TOKENS if new.own_ca and not new.rehearsal else 0
+    tokens = [JoinToken.create(pki.ca_fingerprint()) for _ in range(wanted_tokens)]
     # Clients may remember the old cluster's newest term, which is below the clock's seconds.
     term = Term(max(store.applied_term + 1, int(now)))
     raised = plan.new_revision(int(now * 1000)) - store.revision
@@ -98,17 +124,38 @@ def _begin_anew(
         batch.meta_put(PREDECESSOR, plan.cluster.cluster_id.to_bytes(8, "big"))
         store_cluster(batch, cluster_id)
         store_founding(batch, secrets.randbits(64) or 1)
-        store_members(batch, [Member(id=member_id, peer_urls=[str(address)])])
+        store_members(batch, [Member(id=member_id, peer_urls=[str(new.address)])])
+        if new.rehearsal:
+            batch.meta_put(REHEARSAL, b"1")
         for token in tokens:
             _keep(batch, token, int(now * 1000))
         batch.set_applied(FIRST_INDEX, term)
         revision = int(batch.revision)
     _begin_log(directory, cluster_id, member_id, term)
+    began = REHEARSED if new.rehearsal else RESTORED
     note = MemberNote(
-        cluster_id, member_id, FIRST_GENERATION, commit_index=FIRST_INDEX, began=RESTORED
+        cluster_id, member_id, FIRST_GENERATION, commit_index=FIRST_INDEX, began=began
     )
     write_member(directory.path, note)
-    return RestoredMember(rebuilt, cluster_id, revision, tokens)
+    return RestoredMember(rebuilt, cluster_id, revision, tokens, new.address, old)
+
+
+def mark_rehearsal(store: Store) -> None:
+    """Mark the draft of an imported store, and its directory, as a rehearsal."""
+    with store.write() as batch:
+        batch.meta_put(REHEARSAL, b"1")
+    write_member(store.backend.path.parent, MemberNote(began=REHEARSED))
+
+
+def _old_cluster(store: Store) -> OldCluster:
+    with store.read() as view:
+        kept = BackupRetention.FromString(view.meta(backup_retention.META_NAME) or b"")
+        members = members_of(view)
+    retention = RetentionFlags(
+        kept.keep_ms if kept.HasField("keep_ms") else None,
+        kept.keep_daily_ms if kept.HasField("keep_daily_ms") else None,
+    )
+    return OldCluster(members, retention, store.backend.sizes().db_bytes_in_use)
 
 
 def _forget_cluster(batch: WriteBatch) -> None:

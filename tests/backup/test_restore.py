@@ -456,7 +456,12 @@ def test_restore_imports_snapshot_files(tmp_path: Path, capsys: pytest.CaptureFi
             wording("restore.time_and_revision", "--at", "--revision"),
         ),
         (["--revision", "0"], "--revision"),
-        (["--", "--name=a"], wording("restore.stray_argument", "--start")),
+        (["--", "--name=a", "--nmae=b"], "--nmae"),
+        (["--", "--data-dir=/other"], wording("restored_node.data_dir_differs", named="/other")),
+        (
+            ["--", "--initial-advertise-peer-urls=https://10.9.9.9:1"],
+            wording("restored_node.address_differs", url="https://10.9.9.9:1"),
+        ),
         (["--address", "a:b:c"], wording("join.invalid_address")),
     ],
 )

@@ -56,6 +56,15 @@ def test_joiner_flags_pass_on_quota_and_compaction(given: list[str]) -> None:
     assert flags_for_neighbour(config_of([*by_tls, *given]))[-len(given) :] == given
 
 
+def test_joiner_flags_pass_on_all_backup_flags() -> None:
+    given = [
+        *("--backup-copy-interval=6h", "--backup-send-interval=30s", "--backup-to=/mnt/nas"),
+        *("--backup-key-file=/etc/backup.key", "--backup-keep=168h", "--backup-keep-daily=0h"),
+    ]
+    assert flags_for_neighbour(config_of(given)) == given
+    assert flags_for_neighbour(config_of(["--backup-to=/mnt/nas"])) == ["--backup-to=/mnt/nas"]
+
+
 def test_joiner_flags_keep_loopback_addresses() -> None:
     argv = ["--listen-client-urls=https://127.0.0.1:1,https://10.0.0.1:2", "--auto-tls"]
     assert flags_for_neighbour(

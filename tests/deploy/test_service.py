@@ -67,6 +67,18 @@ def test_service_as_root_may_use_files_of_other_users():
     assert "CapabilityBoundingSet=CAP_DAC_OVERRIDE\n" in made
 
 
+@pytest.mark.parametrize(
+    ("flags", "advises"),
+    [
+        ([], True),
+        (["--backup-to=/mnt/nas"], False),
+        (["--datastore-endpoint=postgresql://kvshim@127.0.0.1/kvshim"], False),
+    ],
+)
+def test_install_service_advises_backups_where_they_are_missing(flags, advises, tmp_path):
+    assert service._lacks_backups([f"--data-dir={tmp_path}", *flags], tmp_path) is advises
+
+
 def test_install_service_adds_nothing_to_a_config_file(monkeypatch, tmp_path):
     file = tmp_path / "kv.yaml"
     file.write_text(f"data-dir: {tmp_path / 'data'}\n")

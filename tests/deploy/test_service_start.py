@@ -77,7 +77,9 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Systemd
 @pytest.mark.long
 def test_slow_single_node_is_waited_for_and_gets_the_guard(manager: Systemd, capsys) -> None:
     manager.install()
-    assert says(capsys.readouterr().out, wording("service.running"))
+    printed = capsys.readouterr().out
+    assert says(printed, wording("service.running"))
+    assert says(printed, wording("service.backup_advice"))
     assert manager.variables()[GUARD] == "existing"
 
 

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Member(_message.Message):
-    __slots__ = ("id", "name", "peer_urls", "client_urls", "learner", "managed", "failure_domain", "spare", "retention")
+    __slots__ = ("id", "name", "peer_urls", "client_urls", "learner", "managed", "failure_domain", "spare", "retention", "shared_flags")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,7 @@ class Member(_message.Message):
     FAILURE_DOMAIN_FIELD_NUMBER: _ClassVar[int]
     SPARE_FIELD_NUMBER: _ClassVar[int]
     RETENTION_FIELD_NUMBER: _ClassVar[int]
+    SHARED_FLAGS_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
@@ -26,7 +27,8 @@ class Member(_message.Message):
     failure_domain: str
     spare: bool
     retention: BackupRetention
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., learner: _Optional[bool] = ..., managed: _Optional[bool] = ..., failure_domain: _Optional[str] = ..., spare: _Optional[bool] = ..., retention: _Optional[_Union[BackupRetention, _Mapping]] = ...) -> None: ...
+    shared_flags: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., learner: _Optional[bool] = ..., managed: _Optional[bool] = ..., failure_domain: _Optional[str] = ..., spare: _Optional[bool] = ..., retention: _Optional[_Union[BackupRetention, _Mapping]] = ..., shared_flags: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class BackupRetention(_message.Message):
     __slots__ = ("keep_ms", "keep_daily_ms")
@@ -83,18 +85,20 @@ class MemberChange(_message.Message):
     def __init__(self, id: _Optional[int] = ..., member: _Optional[_Union[Member, _Mapping]] = ...) -> None: ...
 
 class MemberAttributesRequest(_message.Message):
-    __slots__ = ("id", "name", "client_urls", "failure_domain", "retention")
+    __slots__ = ("id", "name", "client_urls", "failure_domain", "retention", "shared_flags")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
     FAILURE_DOMAIN_FIELD_NUMBER: _ClassVar[int]
     RETENTION_FIELD_NUMBER: _ClassVar[int]
+    SHARED_FLAGS_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     client_urls: _containers.RepeatedScalarFieldContainer[str]
     failure_domain: str
     retention: BackupRetention
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., client_urls: _Optional[_Iterable[str]] = ..., failure_domain: _Optional[str] = ..., retention: _Optional[_Union[BackupRetention, _Mapping]] = ...) -> None: ...
+    shared_flags: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., client_urls: _Optional[_Iterable[str]] = ..., failure_domain: _Optional[str] = ..., retention: _Optional[_Union[BackupRetention, _Mapping]] = ..., shared_flags: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class MemberAttributesResponse(_message.Message):
     __slots__ = ()

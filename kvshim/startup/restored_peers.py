@@ -1,0 +1,70 @@
+"""Fits a restored member to the peer flags that it is started with. Before anything runs.
+
+`kvshim restore` may not know those flags, so it lists the member at an address of its own choice
+and creates a CA. The flags then win, as they do on a new node.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from kvshim.apply.members import removed_of
+from kvshim.backend.member_file import REHEARSED, RESTORED, change_member, read_member
+from kvshim.backend.own_files import PKI, remove_own
+from kvshim.config import Config
+from kvshim.config.joiner_flags import advertised
+from kvshim.config.url import parse_url
+from kvshim.logs import LogEvent, Logger
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.pki.files import Pki
+from kvshim.startup.storage import FIRST_INDEX, Storage
+
+
+def needs_own_ca(config: Config) -> bool:
+    """Does a restored member with these flags use a CA of its own?"""
+    return config.client_tls.of_cluster or not config.peers_by_flags
+
+
+def peer_urls_by_flags(config: Config, host: str) -> list[str]:
+    """The peer URLs that the flags give a restored member on `host`; empty if they give none."""
+    if config.advertise_peer_urls_given:
+        urls = config.initial_advertise_peer_urls
+        is_usable = not needs_own_ca(config) or all(url.tls for url in urls)
+        return [str(url) for url in urls] if is_usable else []
+    if config.peer_urls_given and not needs_own_ca(config):
+        return advertised(config.listen_peer_urls, host).split(",")
+    return []
+
+
+def fit_to_flags(storage: Storage, config: Config, directory: Path, logger: Logger) -> None:
+    """Apply the peer flags to a restored member that has never had another member beside it."""
+    note, members = read_member(directory), storage.members()
+    if note is None or note.began not in (RESTORED, REHEARSED) or len(members) != 1:
+        return
+    with storage.store.read() as view:
+        if removed_of(view):
+            return
+    [own], pki = members, Pki.of(directory)
+    if storage.log.last_index == FIRST_INDEX:
+        _list_at_flags(storage, config, own)
+    # Clients may hold certificates of a CA that has served --client-tls.
+    if pki.exists() and not needs_own_ca(config) and not pki.client_ca_file.exists():
+        # With this note, `OwnAddress` takes another address in the flags for a move.
+        change_member(directory, lambda note: replace(note, peer_urls=tuple(own.peer_urls)))
+        remove_own(directory, PKI)
+        logger.warn(
+            LogEvent.SETTING_ADVICE,
+            name="--peer-cert-file" if config.peer_tls.cert_file else "--listen-peer-urls",
+            reason="the peer flags replace the CA that kvshim restore created, so its join commands"
+            " no longer work: add members with etcdctl member add",
+        )
+
+
+def _list_at_flags(storage: Storage, config: Config, own: Member) -> None:
+    """Change the store without a log entry, which is safe only while the log has none."""
+    urls = peer_urls_by_flags(config, parse_url(own.peer_urls[0]).host)
+    if urls and urls != list(own.peer_urls):
+        own.peer_urls[:] = urls
+        storage.name_sole_member(own)
+        storage.backend.checkpointer.truncate()
