@@ -34,8 +34,9 @@ class ClusterRetention:
 def retention_of(view: ReadsMeta) -> ClusterRetention:
     """The longest explicit settings of the members, else the last such, else the defaults."""
     kept = BackupRetention.FromString(view.meta(META_NAME) or b"")
+    unpublished = [m.name or f"{m.id:x}" for m in members_of(view) if not m.HasField("retention")]
     return ClusterRetention(
         kept.keep_ms if kept.HasField("keep_ms") else KEEP_MS_DEFAULT,
         kept.keep_daily_ms if kept.HasField("keep_daily_ms") else KEEP_DAILY_MS_DEFAULT,
-        tuple(m.name or f"{m.id:x}" for m in members_of(view) if not m.HasField("retention")),
+        tuple(sorted(unpublished)),
     )

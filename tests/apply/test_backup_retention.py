@@ -35,7 +35,7 @@ def publish(batch, *members, **flags):
 
 
 def test_members_are_unpublished_until_they_publish(batch):
-    assert retention_of(batch) == ClusterRetention(KEEP, DAILY, ("n1", "n2", "ab"))
+    assert retention_of(batch) == ClusterRetention(KEEP, DAILY, ("ab", "n1", "n2"))
     publish(batch, 1, 0xAB)
     apply_attributes(batch, MemberAttributesRequest(id=2, name="old"))
     assert retention_of(batch).unpublished == ("old",)

@@ -3,30 +3,38 @@
 from __future__ import annotations
 
 from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import apsw
+import pytest
 
-from kvshim.apply.backup_retention import KEEP_DAILY_MS_DEFAULT, ClusterRetention, retention_of
+from kvshim.apply.backup_retention import (
+    KEEP_DAILY_MS_DEFAULT,
+    KEEP_MS_DEFAULT,
+    ClusterRetention,
+    retention_of,
+)
 from kvshim.apply.versions import RETENTION_VERSION
 from kvshim.backend.schema import GET_META
 from tests.cluster.conftest import FormCluster
+from tests.cluster.joined_nodes import Node, wait_on_nodes
 from tests.cluster.member import Member
-from tests.cluster.test_divergence import store_of
 from tests.support.previous_versions import made_up_program
 from tests.support.waiting import wait_until
 
 HOUR_MS = 3_600_000
 
 
-def retention(member: Member) -> ClusterRetention:
-    with closing(apsw.Connection(str(store_of(member)), apsw.SQLITE_OPEN_READONLY)) as db:
+def retention(data_dir: Path) -> ClusterRetention:
+    (store,) = data_dir.glob("kv-*.db")
+    with closing(apsw.Connection(str(store), apsw.SQLITE_OPEN_READONLY)) as db:
         db.set_busy_timeout(5000)
         return retention_of(SimpleNamespace(meta=lambda name: db.execute(GET_META, (name,)).get))
 
 
-def wait_retention(member: Member, wanted: ClusterRetention) -> None:
-    wait_until(lambda: retention(member) == wanted, 30, lambda: str(retention(member)))
+def wait_retention(data_dir: Path, wanted: ClusterRetention) -> None:
+    wait_until(lambda: retention(data_dir) == wanted, 30, lambda: str(retention(data_dir)))
 
 
 def test_members_publish_retention_when_the_version_rises_and_at_a_start(form: FormCluster) -> None:
@@ -38,14 +46,32 @@ def test_members_publish_retention_when_the_version_rises_and_at_a_start(form: F
 
     cluster = form(2, prepare=prepare)
     first, second = cluster.members
-    assert retention(first).unpublished == ("a", "b")
+    wait_retention(
+        first.data_dir, ClusterRetention(KEEP_MS_DEFAULT, KEEP_DAILY_MS_DEFAULT, ("a", "b"))
+    )
 
     second.stop()
     second.program = ()
     cluster.restart(second)
-    wait_retention(second, ClusterRetention(2160 * HOUR_MS, KEEP_DAILY_MS_DEFAULT, ()))
+    wait_retention(second.data_dir, ClusterRetention(2160 * HOUR_MS, KEEP_DAILY_MS_DEFAULT, ()))
 
     first.stop()
     first.flags = [*second.flags, "--backup-keep-daily=0"]
     cluster.restart(first)
-    wait_retention(second, ClusterRetention(2160 * HOUR_MS, 0, ()))
+    wait_retention(second.data_dir, ClusterRetention(2160 * HOUR_MS, 0, ()))
+
+
+@pytest.mark.nightly(part="clusters")
+def test_retention_of_a_spare_counts(tmp_path: Path) -> None:
+    first = Node(tmp_path, "a", "--voters=1", "--standbys=0", "--backup-keep=24h")
+    spare = Node(tmp_path, "b", "--backup-keep=2160h")
+    try:
+        first.start()
+        wait_on_nodes(lambda: first.voters() == 1, "the first node does not start")
+        wait_retention(first.data, ClusterRetention(24 * HOUR_MS, KEEP_DAILY_MS_DEFAULT, ()))
+        spare.join(first.join_line())
+        wait_retention(first.data, ClusterRetention(2160 * HOUR_MS, KEEP_DAILY_MS_DEFAULT, ()))
+        assert first.members_with_role("spare") == {"b"}
+    finally:
+        spare.kill()
+        first.kill()
