@@ -96,7 +96,7 @@ def client_lines(flags: NodeFlags, old: OldCluster) -> Iterator[str]:
     yield "When the node runs, move the old certificate folder away, and run:"
     yield f"  {_certs_command(flags, _CERTIFICATES)}"
     yield "Copy the folder to every API server, and restart them."
-    if old.members and not any(member.shared_flags for member in old.members):
+    if any(url.tls for url in before) and not any(member.shared_flags for member in old.members):
         yield (
             "If the old members ran with --cert-file, use their TLS flags instead of --client-tls:"
             " then clients keep their certificates."
