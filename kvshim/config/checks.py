@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable, Sequence
+from importlib.util import find_spec
 from itertools import chain
 
+from kvshim.config.backup_url import OBJECT_STORES
 from kvshim.config.ciphers import KNOWN_SUITES
 from kvshim.config.errors import ConfigError
 from kvshim.config.model import ClusterState, Config, TlsVersion, TransportKind
@@ -43,6 +45,7 @@ def check(config: Config, settings: Settings, *, joins: bool = False) -> list[Se
     _check_roles(config)
     if config.datastore_endpoint:
         check_front_end(config)
+    _check_backup_libraries(config)
     return notices
 
 
@@ -76,6 +79,21 @@ def check_front_end(config: Config) -> None:
             "--client-tls needs the cluster's own certificates, which front ends do not have: give"
             " --cert-file, --key-file and --trusted-ca-file"
         )
+
+
+def _check_backup_libraries(config: Config) -> None:
+    """Without them the node would serve and back up nothing. They are too large to import here."""
+    if config.backup is None:
+        return
+    for flag, is_needed, library in (
+        ("backup-to", config.backup.url.startswith(OBJECT_STORES), "obstore"),
+        ("backup-key-file", config.backup.key_file is not None, "pyrage"),
+    ):
+        if is_needed and find_spec(library) is None:
+            raise ConfigError(
+                f"--{flag} needs the library {library}, which is not installed:"
+                " pip install 'kvshim[backup]'"
+            )
 
 
 def _check_addresses(config: Config) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 
 from kvshim.config import NoticeKind, TlsVersion
@@ -503,6 +505,22 @@ def test_client_address_may_be_a_unix_socket():
 )
 def test_only_explicit_and_valid_retention_flags_are_published(argv, flags):
     assert config_of(argv).backup_retention == flags
+
+
+@pytest.mark.parametrize(
+    ("argv", "flag", "library"),
+    [
+        (["--backup-to=s3://bucket"], "backup-to", "obstore"),
+        (["--backup-to=/b", "--backup-key-file=/k"], "backup-key-file", "pyrage"),
+    ],
+)
+def test_backups_without_their_library_are_refused(argv, flag, library, monkeypatch):
+    monkeypatch.delitem(sys.modules, library, raising=False)
+    assert config_of(argv).backup is not None
+    assert library not in sys.modules
+    monkeypatch.setitem(sys.modules, library, None)  # as if it were not installed
+    assert says(refusal(argv), wording("flags.backup_library_missing", flag=flag, library=library))
+    assert config_of(["--backup-to=/b"]).backup is not None
 
 
 def test_backup_flags_without_backup_to_are_a_warning():
