@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import fcntl
 import hmac
+import json
 import os
 import shutil
 import ssl
@@ -20,17 +21,28 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from email.utils import formatdate
 from pathlib import Path
+from typing import Any
+
+import boto3
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
 
 from conformance.build import TARGETS, binary, build
 from tests.support.certs import CertFiles
 from tests.support.datastore import BUILD_DIR
 from tests.support.ports import free_ports
 from tests.support.process import accepts, serving
+from tests.support.waiting import wait_until
 
 BUCKET = "backups"
+S3_ID, S3_SECRET = "test-id", "test-secret-0123456789"
+_S3_ADMIN_ID = "test-admin"
 READY_SECONDS_MAX = 60.0
-NPM_SECONDS_MAX = 900
+INSTALL_SECONDS_MAX = 900
 """npm installs 190 MB of many small packages."""
+
+_SEAWEED_PARTS = ("master", "volume", "filer")
 
 AZURE_ACCOUNT = "devstoreaccount1"
 AZURE_KEY = (
@@ -40,6 +52,8 @@ AZURE_KEY = (
 
 HERE = Path(__file__).resolve().parent
 AZURITE = BUILD_DIR / "azurite"
+CONDA = BUILD_DIR / "object-stores"
+CONDA_PACKAGES = ("seaweedfs=4.18", "rclone=1.73.3")
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,13 +109,35 @@ def _request(
     urllib.request.urlopen(request, timeout=10, context=context).close()
 
 
+def _install_once(directory: Path, command: list[str], inputs: Mapping[str, str]) -> None:
+    """Run an installer beside its input files; once, even if several workers ask."""
+    directory.mkdir(parents=True, exist_ok=True)
+    stamp, wanted = directory / ".installed", "".join(inputs.values())
+    with (directory / ".lock").open("w") as handle:
+        fcntl.flock(handle, fcntl.LOCK_EX)
+        if stamp.exists() and stamp.read_text() == wanted:
+            return
+        for name, text in inputs.items():
+            (directory / name).write_text(text)
+        done = subprocess.run(
+            command,
+            cwd=directory,
+            capture_output=True,
+            text=True,
+            timeout=INSTALL_SECONDS_MAX,
+            check=False,
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        stamp.write_text(wanted)
+
+
 # -- S3
 
 
 def _s3(port: int, _: Path) -> Mapping[str, str]:
     return {
-        "AWS_ACCESS_KEY_ID": "test-id",
-        "AWS_SECRET_ACCESS_KEY": "test-secret-0123456789",
+        "AWS_ACCESS_KEY_ID": S3_ID,
+        "AWS_SECRET_ACCESS_KEY": S3_SECRET,
         "AWS_REGION": "us-east-1",
         "AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}",
     }
@@ -137,6 +173,70 @@ def _make_s3_bucket(port: int) -> None:
     _request("PUT", f"http://127.0.0.1:{port}/{BUCKET}")
 
 
+def s3_admin(port: int) -> Any:
+    """Amazon's client, which signs its requests."""
+    return boto3.client(
+        "s3",
+        endpoint_url=f"http://127.0.0.1:{port}",
+        aws_access_key_id=_S3_ADMIN_ID,
+        aws_secret_access_key=S3_SECRET,
+        region_name="us-east-1",
+        config=Config(defaults_mode="legacy"),
+    )
+
+
+def _make_signed_s3_bucket(port: int) -> None:
+    """SeaweedFS listens before it can store files."""
+    client = s3_admin(port)
+    client.create_bucket(Bucket=BUCKET)
+    wait_until(
+        lambda: client.put_object(Bucket=BUCKET, Key="ready", Body=b"ready"),
+        READY_SECONDS_MAX,
+        ignoring=ClientError,
+    )
+
+
+def _rclone(port: int, directory: Path) -> list[str]:
+    (directory / "buckets").mkdir()
+    return [
+        *(_conda_program("rclone"), "serve", "s3", str(directory / "buckets")),
+        *(f"--auth-key={key},{S3_SECRET}" for key in (S3_ID, _S3_ADMIN_ID)),
+        *(
+            f"--addr=127.0.0.1:{port}",
+            f"--config={os.devnull}",
+            f"--cache-dir={directory / 'cache'}",
+        ),
+    ]
+
+
+def _seaweedfs(port: int, directory: Path) -> list[str]:
+    """kvshim is no admin here, since SeaweedFS creates a missing bucket for one."""
+    identities = [
+        {"name": key, "credentials": [{"accessKey": key, "secretKey": S3_SECRET}], "actions": may}
+        for key, may in ((_S3_ADMIN_ID, ["Admin"]), (S3_ID, ["Read", "Write", "List"]))
+    ]
+    (directory / "s3.json").write_text(json.dumps({"identities": identities}))
+    listeners = ["s3.port.grpc"]
+    listeners += [f"{part}.{kind}" for part in _SEAWEED_PARTS for kind in ("port", "port.grpc")]
+    ports = zip(listeners, free_ports(len(listeners)), strict=True)
+    return [
+        *(_conda_program("weed"), "-logtostderr", "server", f"-dir={directory}", "-ip=127.0.0.1"),
+        *("-s3", "-s3.config=s3.json", f"-s3.port={port}", "-s3.port.iceberg=0"),
+        *(f"-{listener}={number}" for listener, number in ports),
+        *("-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock", "-master.telemetry=false"),
+        *("-master.volumeSizeLimitMB=64", "-volume.max=100", "-volume.preStopSeconds=0"),
+    ]
+
+
+def _conda_program(name: str) -> str:
+    if shutil.which("micromamba") is None:
+        pytest.skip("needs micromamba")
+    command = ["micromamba", "create", "--yes", "--prefix", str(CONDA / "env")]
+    command += ["--override-channels", "--channel", "conda-forge", *CONDA_PACKAGES]
+    _install_once(CONDA, command, {"packages.txt": "\n".join(CONDA_PACKAGES)})
+    return str(CONDA / "env" / "bin" / name)
+
+
 # -- Azure
 
 
@@ -148,29 +248,11 @@ def _azurite(port: int, _: Path) -> list[str]:
 
 
 def install_azurite() -> None:
-    """Install Azurite by npm, as package-lock.json says; once, even if several workers ask."""
+    """Install Azurite by npm, as package-lock.json says."""
     if shutil.which("npm") is None:
         raise AssertionError("no `npm` in PATH; azurite needs Node 20")
-    AZURITE.mkdir(parents=True, exist_ok=True)
-    lock = (HERE / "package-lock.json").read_text()
-    stamp = AZURITE / ".installed"
-    with (AZURITE / ".lock").open("w") as handle:
-        fcntl.flock(handle, fcntl.LOCK_EX)
-        if stamp.exists() and stamp.read_text() == lock:
-            return
-        for name in ("package.json", "package-lock.json"):
-            shutil.copy(HERE / name, AZURITE / name)
-        command = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
-        done = subprocess.run(
-            command,
-            cwd=AZURITE,
-            capture_output=True,
-            text=True,
-            timeout=NPM_SECONDS_MAX,
-            check=False,
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
-        stamp.write_text(lock)
+    inputs = {name: (HERE / name).read_text() for name in ("package.json", "package-lock.json")}
+    _install_once(AZURITE, ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], inputs)
 
 
 def _azure(port: int, _: Path) -> Mapping[str, str]:
@@ -197,7 +279,16 @@ GOFAKES3 = Kind("gofakes3", "s3", _gofakes3, _make_s3_bucket, _s3)
 MOTO = Kind("moto", "s3", _moto, _make_s3_bucket, _s3)
 AZURITE_KIND = Kind("azurite", "az", _azurite, _make_azure_container, _azure)
 
-KINDS = {kind.name: kind for kind in (GOFAKES3, MOTO, AZURITE_KIND)}
+RCLONE = Kind("rclone", "s3", _rclone, _make_signed_s3_bucket, _s3)
+SEAWEEDFS = Kind("seaweedfs", "s3", _seaweedfs, _make_signed_s3_bucket, _s3)
+
+KINDS = {kind.name: kind for kind in (GOFAKES3, MOTO, AZURITE_KIND, RCLONE, SEAWEEDFS)}
+
+NIGHTLY = pytest.mark.nightly(part="conformance")
+EACH_KIND = [
+    pytest.param(name, marks=[NIGHTLY] if kind in (RCLONE, SEAWEEDFS) else [])
+    for name, kind in KINDS.items()
+]
 
 CLOUD_PREFIXES = ("AWS_", "GOOGLE_", "AZURE_")
 

@@ -14,13 +14,14 @@ from pathlib import Path
 import pytest
 
 from conformance.backup.relay import ConnectionFault, http_answer, relay_to
-from conformance.backup.stores import KINDS, ObjectServer
+from conformance.backup.stores import EACH_KIND, KINDS, NIGHTLY, ObjectServer
+from kvshim.backup.places import open_place
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import pattern, says, wording
 from tests.support.ports import free_ports
 from tests.support.program import KVSHIM
-from tests.support.waiting import wait_until
+from tests.support.waiting import async_wait_until, wait_until
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -77,7 +78,7 @@ def keys(node: Datastore) -> list[str]:
     return found
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", EACH_KIND)
 async def test_cluster_is_restored_from_an_object_store(
     kind: str,
     server: Callable[[str], ObjectServer],
@@ -125,3 +126,56 @@ async def test_cluster_is_restored_from_an_object_store(
             assert await asyncio.to_thread(keys, back) == ["k1", "k2", "k3", "k4"]
         finally:
             await asyncio.to_thread(back.stop)
+
+
+def succeeds(*arguments: str) -> None:
+    done = subprocess.run(
+        [str(KVSHIM), *arguments], capture_output=True, text=True, timeout=120, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@NIGHTLY
+@pytest.mark.parametrize("kind", KINDS)
+async def test_retention_deletes_in_an_object_store_and_the_rest_restores(
+    kind: str,
+    server: Callable[[str], ObjectServer],
+    set_variables: Callable[[Mapping[str, str]], None],
+    tmp_path: Path,
+):
+    store = server(kind)
+    set_variables(store.variables())
+    url = f"{store.url}/{uuid.uuid4()}"
+    place = await open_place(url)
+    flags = (f"--backup-to={url}", "--backup-keep=1s", "--backup-keep-daily=0")
+    node = Datastore(Kind.KVSHIM, tmp_path / "node", flags)
+    written: list[str] = []
+
+    async def back_up() -> set[str]:
+        """Write a key and make a full backup. Returns the names of all full backups."""
+        written.append(f"k{len(written):03}")
+        await asyncio.to_thread(put, node, written[-1])
+        await asyncio.to_thread(succeeds, "backup", "now", f"--data-dir={node.directory / 'data'}")
+        return {file.name for file in await place.files("") if ".db.zst" in file.name}
+
+    async def has_deleted(names: set[str]) -> bool:
+        return not names & await back_up()
+
+    await asyncio.to_thread(node.start)
+    try:
+        first = await back_up()
+        assert first
+        await async_wait_until(lambda: has_deleted(first), SECONDS_MAX)
+    finally:
+        await asyncio.to_thread(node.stop)
+
+    await asyncio.to_thread(succeeds, "backup", "verify", "--all", url)
+    [port] = free_ports(1)
+    back = Restored(Kind.KVSHIM, tmp_path / "back")
+    restored = (f"--data-dir={back.directory / 'data'}", f"--address=127.0.0.1:{port}")
+    await asyncio.to_thread(succeeds, "restore", "--from", url, *restored)
+    await asyncio.to_thread(back.start)
+    try:
+        assert await asyncio.to_thread(keys, back) == written
+    finally:
+        await asyncio.to_thread(back.stop)

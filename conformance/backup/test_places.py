@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from conformance.backup.stores import KINDS, ObjectServer
+from conformance.backup.stores import EACH_KIND, NIGHTLY, ObjectServer, s3_admin
 from kvshim.backup.object_store import PART_BYTES
 from kvshim.backup.places import Place, PlaceError, open_place
 from tests.support.messages import pattern, wording
@@ -18,7 +18,7 @@ from tests.support.messages import pattern, wording
 pytestmark = pytest.mark.timeout(1200)  # the first test builds or installs the server
 
 
-@pytest.fixture(params=KINDS)
+@pytest.fixture(params=EACH_KIND)
 def place_url(
     request: pytest.FixtureRequest,
     server: Callable[[str], ObjectServer],
@@ -41,6 +41,8 @@ async def test_object_store_round_trips_small_files(place: Place):
     await place.put("c/1/copies/5.proved", b"")
     assert await place.get("c/1/copies/5.json") == b"five again"
     assert await place.get("c/1/copies/5.proved") == b""
+    assert await place.exists("c/1/copies/5.proved")
+    assert not await place.exists("c/1/copies/5")
 
 
 @pytest.mark.parametrize("size", [0, 1, PART_BYTES, 3 * PART_BYTES + 5])
@@ -74,6 +76,8 @@ async def test_object_store_lists_more_than_a_page(place: Place):
         await asyncio.gather(*(place.put(name, b"") for name in names[at : at + 50]))
     assert [file.name for file in await place.files("c/1/changes/")] == names
     assert [file.name for file in await place.files("c/1/changes/", "01100")] == names[1101:]
+    pages = place.pages("c/1/changes/", "00009x", "01150")
+    assert [file.name async for page in pages for file in page] == names[10:1150]
     await place.delete(names[:1100])
     assert [file.name for file in await place.files("c/1/changes/")] == names[1100:]
 
@@ -89,7 +93,7 @@ async def test_object_store_deletes_the_rest_if_some_files_are_gone(place: Place
 
 
 async def test_object_store_reports_a_missing_file_or_bucket(
-    place: Place, place_url: str, tmp_path
+    place: Place, place_url: str, tmp_path, request: pytest.FixtureRequest
 ):
     with pytest.raises(
         PlaceError,
@@ -108,19 +112,48 @@ async def test_object_store_reports_a_missing_file_or_bucket(
 
     missing = await open_place(place_url.replace("//backups", "//nobodys"))
     (tmp_path / "large").write_bytes(bytes(2 * PART_BYTES))
+    causes = [
+        wording("object_store.no_bucket", bucket="bucket"),
+        wording("object_store.no_bucket", bucket="container"),
+        wording("object_store.no_bucket_or_file", bucket="bucket"),
+        wording("object_store.no_bucket_or_file", bucket="container"),
+    ]
+    if request.node.callspec.params["place_url"] == "seaweedfs":
+        causes.append(wording("object_store.access_denied"))  # it may not create the bucket
     for call in (
         missing.put("c/5", b"five"),
         missing.put_file("c/5", tmp_path / "large"),
         missing.files("c/"),
         missing.folders(),
     ):
-        with pytest.raises(
-            PlaceError,
-            match=pattern(
-                wording("object_store.no_bucket", bucket="bucket"),
-                wording("object_store.no_bucket", bucket="container"),
-                wording("object_store.no_bucket_or_file", bucket="bucket"),
-                wording("object_store.no_bucket_or_file", bucket="container"),
-            ),
-        ):
+        with pytest.raises(PlaceError, match=pattern(*causes)):
             await call
+
+
+@NIGHTLY
+async def test_bucket_with_object_lock_takes_backups_and_keeps_deleted_ones(
+    server: Callable[[str], ObjectServer],
+    set_variables: Callable[[Mapping[str, str]], None],
+    tmp_path: Path,
+):
+    """Not on moto: it demands x-amz-sdk-checksum-algorithm, which the library does not send."""
+    started = server("seaweedfs")
+    set_variables(started.variables())
+    client = s3_admin(started.port)
+    client.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": rule}
+    client.put_object_lock_configuration(Bucket="locked", ObjectLockConfiguration=lock)
+    large = os.urandom(PART_BYTES + 5)
+    (tmp_path / "large").write_bytes(large)
+
+    place = await open_place("s3://locked")
+    await place.put("c/marker", b"")
+    await place.put_file("c/large", tmp_path / "large")
+    await place.get_file("c/large", tmp_path / "back", lambda *_: None)
+    assert (tmp_path / "back").read_bytes() == large
+
+    await place.delete(["c/large"])
+    assert [file.name for file in await place.files("c/")] == ["c/marker"]
+    [kept] = client.list_object_versions(Bucket="locked", Prefix="c/large")["Versions"]
+    assert kept["Size"] == len(large)
