@@ -25,7 +25,7 @@ from kvshim.cli.backup_place import (
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
-from kvshim.cli.restore_choice import Choice, choice_options, describe, say_restored
+from kvshim.cli.restore_choice import Choice, choice_options, describe, say_restored, warn_if_alive
 from kvshim.cli.restore_flags import (
     LOOPBACK,
     NodeFlags,
@@ -46,8 +46,9 @@ from kvshim.cli.restore_steps import (
     unknown_flags_lines,
 )
 from kvshim.config.environment import given_variables
+from kvshim.config.joiner_flags import advertised
 from kvshim.config.own_host import own_host
-from kvshim.config.url import Url, parse_url
+from kvshim.config.url import Url, parse_url, parse_urls
 from kvshim.membership.own_address import peer_url
 from kvshim.startup.import_staging import refuse_occupied
 from kvshim.startup.restored_member import (
@@ -183,6 +184,9 @@ def _rehearse(
 def _peer_address(node: NodeFlags, wanted: Url | None, default: Callable[[], Url]) -> Url:
     """Where other members reach the node: by its flags, else by --address, else the default."""
     address = wanted or default()
+    listened = [url for url in node.config.listen_peer_urls if url.tls and not url.is_unix]
+    if wanted is None and listened:
+        address = parse_urls(advertised(listened, address.host))[0]
     urls = [parse_url(url) for url in peer_urls_by_flags(node.config, address.host)]
     if wanted is not None and urls and wanted.address not in (url.address for url in urls):
         raise CommandUsageError(
@@ -232,5 +236,7 @@ async def _make_member(
 
         made = await restore(plan, data_dir, new, bar)
     say_restored(plan, choice, made.rebuilt)
+    if not new.rehearsal:
+        warn_if_alive(plan)
     say(*new_cluster_lines(made))
     return made

@@ -89,6 +89,10 @@ def say_restored(plan: RestorePlan, choice: Choice, rebuilt: RebuiltStore) -> No
     )
     for line in _missing_lines(plan, choice.point, rebuilt.time_ms, rebuilt.problems):
         say(line)
+
+
+def warn_if_alive(plan: RestorePlan) -> None:
+    """Advise stopping the old cluster if it may still run. Not for a rehearsal."""
     if time.time() * _MS - plan.newest_ms < _ALIVE_MS:
         say("The old cluster has just sent something: stop it, or clients may write to both.")
 

@@ -6,16 +6,16 @@ from pathlib import Path
 
 from kvshim.apply.members import store_members
 from kvshim.backup.folder import Folder
-from tests.support.backups import Source
+from tests.support.backups import BEGIN_MS, Source
 
 
-def backups_of(directory: Path, *members) -> Path:
+def backups_of(directory: Path, *members, time_ms=BEGIN_MS) -> Path:
     """A destination with a full backup whose store lists these members."""
     destination = directory / "backups"
     destination.mkdir()
 
     async def back_up():
-        source = Source(directory / "source", await Folder.open(destination))
+        source = Source(directory / "source", await Folder.open(destination), time_ms=time_ms)
         with source.store.write() as batch:
             store_members(batch, members)
         source.write(5)

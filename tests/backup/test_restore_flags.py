@@ -1,6 +1,7 @@
 """The commands that `kvshim restore` prints fit how the cluster ran."""
 
 import os
+import time
 
 import pytest
 
@@ -38,8 +39,8 @@ def member(number, *, scheme="https", **more):
 def restoring(tmp_path, capsys):
     """Restores the backup of these members into `data`, and returns the output."""
 
-    def run(members, *arguments):
-        source = backups_of(tmp_path, *members)
+    def run(members, *arguments, **when):
+        source = backups_of(tmp_path, *members, **when)
         assert restore.run([f"--from={source}", f"--data-dir={tmp_path / 'data'}", *arguments]) == 0
         return capsys.readouterr().out
 
@@ -120,6 +121,17 @@ def test_restore_with_peer_certificates_makes_no_ca(restoring, tmp_path):
     assert says(printed, wording("restored_node.begins_alone"))
     assert commands(printed, "etcdctl member add")
     assert not commands(printed, "kvshim join")
+
+
+def test_restore_takes_the_peer_port_from_the_listen_flag(restoring):
+    printed = restoring([member(1)], "--", "--listen-peer-urls=https://10.0.0.1:3380")
+    assert commands(printed, "kvshim join 10.0.0.1:3380#")
+
+
+@pytest.mark.parametrize(("option", "warns"), [("--address=10.0.0.1", True), ("--rehearse", False)])
+def test_only_a_real_restore_advises_stopping_the_old_cluster(restoring, option, warns):
+    printed = restoring([member(1)], option, time_ms=int(time.time() * 1000))
+    assert bool(says(printed, wording("restore.old_cluster_alive"))) is warns
 
 
 def test_restore_reads_the_environment(restoring, monkeypatch):
