@@ -64,7 +64,6 @@ async def test_object_store_lists_files_and_folders(place: Place):
     assert await place.folders("nobody/") == []
     found = await place.files("c/1/copies/")
     assert {file.name: file.size for file in found} == {"c/1/copies/5": 12, "c/1/copies/6": 12}
-    assert all(file.changed_ms > 1_700_000_000_000 for file in found)
     assert [file.name for file in await place.files("c/1/copies/", "5")] == ["c/1/copies/6"]
     assert await place.files("c/1/copies/", "6") == []
     assert await place.files("nobody/") == []

@@ -22,6 +22,9 @@ RECORD_NAME: Final = "last-backup.json"
 COPY_NAME: Final = "backup-copy.tmp"
 """The store's copy while a backup is being made. Files that belong to it have longer names."""
 
+OLD_COPY_NAME: Final = "backup-copy.old.tmp"
+"""A full backup that 0.2.0 wrote, while it is being identified."""
+
 
 @dataclass(frozen=True, slots=True)
 class BackupRecord:

@@ -1,17 +1,27 @@
-"""What a place holds, read from the names of its files, and the changes that lead to a moment."""
+"""What a destination holds, read from the names of its files.
+
+A week has 150,000 files of changes, so a `Timeline` holds only a window of them: the newest ones,
+or the range that `with_changes` was asked for.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import AsyncGenerator, Iterable, Iterator
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from typing import Final, cast
 
+from kvshim.backup.encryption import Cipher, Keyring
+from kvshim.backup.markers import ABOUT, IDLE, Gap, Mark, Owner, Predecessor
 from kvshim.backup.names import (
     CHANGES,
     COPIES,
     ENCRYPTED,
     KEYS,
     MANIFEST,
+    PIN,
     PROVED,
+    UPTIME,
     ChangesName,
     CopyName,
     EntryName,
@@ -21,14 +31,17 @@ from kvshim.backup.names import (
 )
 from kvshim.backup.places import Place, StoredFile
 
+FILE_ENTRIES_MAX: Final = 2_000
+"""The most entries in a file of changes, which bounds how far a listing must look back."""
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class Copy:
-    """A full copy whose files are all there."""
+    """A full backup."""
 
     name: CopyName
-    encrypted: bool = False
-    proved: bool = False
+    endings: tuple[str, ...] = ()
+    """Of the files that it has."""
     size: int = 0
 
     @property
@@ -36,28 +49,65 @@ class Copy:
         """The last entry that the copy holds."""
         return self.name.at.index
 
+    @property
+    def is_whole(self) -> bool:
+        """Does it have its database and its manifest?"""
+        return MANIFEST in self.endings and any(each.startswith(".db") for each in self.endings)
+
+    @property
+    def was_whole(self) -> bool:
+        """Does it have a file that is written after the database, and deleted before it?"""
+        return bool(self.pins or {MANIFEST, PROVED} & set(self.endings))
+
+    @property
+    def encrypted(self) -> bool:
+        return f".db.zst{ENCRYPTED}" in self.endings
+
+    @property
+    def proved(self) -> bool:
+        return PROVED in self.endings
+
+    @property
+    def pins(self) -> list[str]:
+        return self._values(PIN)
+
+    @property
+    def uptime_ms(self) -> int | None:
+        """The cluster's running time when it was made; None for a copy of 0.2.0."""
+        return max(map(int, self._values(UPTIME)), default=None)
+
+    def _values(self, prefix: str) -> list[str]:
+        return [each.removeprefix(prefix) for each in self.endings if each.startswith(prefix)]
+
 
 @dataclass(slots=True)
 class Timeline:
-    """One history without a gap, which begins with a copy."""
+    """A full backup, and the changes and full backups that follow it, under one key."""
 
     cluster_id: int
     name: TimelineName
     copies: list[Copy] = field(default_factory=list)
     """Sorted by entry."""
+    unfinished: list[Copy] = field(default_factory=list)
+    """Copies that lack a file: their upload is under way or was given up, or the file is lost."""
     changes: list[ChangesName] = field(default_factory=list)
-    """Sorted by first entry."""
-    unfinished: list[CopyName] = field(default_factory=list)
-    """Copies that lack a file: their upload is under way, or was given up."""
-    size: int = 0
+    """The window, sorted by first entry."""
     key: str = ""
     """The name of the key that encrypts the whole timeline; empty without encryption."""
-    changed_ms: int = 0
-    """Time of the newest change by the clock of the place; 0 if the place has no clock."""
+    owner: Owner | None = None
+    """None in a timeline of 0.2.0."""
+    predecessors: list[Predecessor] = field(default_factory=list)
+    gaps: list[Gap] = field(default_factory=list)
+    idle: Mark | None = None
+    """The newest marker of an idle cluster."""
+    end: tuple[EntryName, int] = (EntryName(0, 0), 0)
+    """The last entry that can be restored, and the newest time at which it was the last."""
+    newest: Mark = field(default_factory=lambda: Mark(0, 0))
+    """The newest sign of life, even if it cannot be restored."""
 
     @property
     def folder(self) -> str:
-        """The folder of the timeline in the place."""
+        """The folder of the timeline in the destination."""
         return f"{cluster_folder(self.cluster_id)}{self.name}/"
 
     @property
@@ -66,15 +116,18 @@ class Timeline:
         return self.copies[0].name.time_ms if self.copies else self.name.begun_ms
 
     @property
-    def end(self) -> tuple[EntryName, int]:
-        """The last entry that can be restored, and its time."""
-        if not self.copies:
-            return EntryName(0, 0), self.name.begun_ms
-        newest = self.copies[-1].name
-        chain = self.since(newest.at.index)
-        if not chain:
-            return newest.at, newest.time_ms
-        return chain[-1].last, max(chain[-1].time_ms, newest.time_ms)
+    def first_index(self) -> int:
+        """The entry at which the timeline began, or the oldest one that is known of it."""
+        if self.owner is not None:
+            return self.owner.first_index
+        known = [copy.index for copy in (*self.copies, *self.unfinished)]
+        return min([*known, *(each.first - 1 for each in self.changes[:1])], default=0)
+
+    def cipher(self, keys: Keyring) -> Cipher | None:
+        """The cipher that opens it; None if it is not encrypted. Raises `KeyFileError`."""
+        if not any(copy.encrypted for copy in self.copies):
+            return None
+        return keys.named(self.key, self.cluster_id)
 
     def copy_before(self, index: int) -> Copy | None:
         """The newest copy that holds no entry after `index`."""
@@ -95,13 +148,13 @@ class Timeline:
         return chain
 
     def leads(self, index: int, last: int) -> bool:
-        """Do the files hold all changes from entry `index` to entry `last`?"""
+        """Does the window hold all changes from entry `index` to entry `last`?"""
         chain = self.since(index, last)
         return index >= last or (bool(chain) and chain[-1].last.index >= last)
 
 
 async def clusters(place: Place) -> list[int]:
-    """Ids of the clusters that have backups in the place."""
+    """Ids of the clusters that have backups in the destination."""
     found = (cluster_named(folder.rstrip("/")) for folder in await place.folders())
     return [cluster_id for cluster_id in found if cluster_id is not None]
 
@@ -113,56 +166,101 @@ async def timeline_names(place: Place, cluster_id: int) -> list[TimelineName]:
     return sorted(name for name in found if name is not None)
 
 
-async def timeline(
-    place: Place, cluster_id: int, name: TimelineName, *, newest_only: bool = False
-) -> Timeline:
-    """Read one timeline. `newest_only` leaves out changes older than the newest copy."""
-    found = Timeline(cluster_id, name)
-    files = await place.files(found.folder + COPIES)
-    found.copies, found.unfinished = _copies(found.folder, files)
-    after = ""
-    if newest_only and len(found.copies) > 1:  # no file spans two copies
-        after = f"{found.copies[-2].index:020}"
-    for file in await place.files(found.folder + KEYS):
-        found.key = file.name.rpartition("/")[2]
-    changes = await place.files(found.folder + CHANGES, after)
-    parsed = (ChangesName.parse(file.name.removeprefix(found.folder)) for file in changes)
-    found.changes = sorted(name for name in parsed if name is not None)
-    found.size = sum(file.size for file in (*files, *changes))
-    found.changed_ms = max((file.changed_ms for file in (*files, *changes)), default=0)
-    return found
-
-
 async def timelines(place: Place, cluster_id: int) -> list[Timeline]:
     """All timelines of a cluster, the oldest first."""
     names = await timeline_names(place, cluster_id)
     return [await timeline(place, cluster_id, name) for name in names]
 
 
-def _copies(folder: str, files: Iterable[StoredFile]) -> tuple[list[Copy], list[CopyName]]:
-    """Copies whose files are all there, and the names of the others."""
-    endings: dict[CopyName, set[str]] = {}
+async def timeline(place: Place, cluster_id: int, name: TimelineName) -> Timeline:
+    """Read one timeline, with the changes since its newest copy."""
+    found = await with_copies(place, Timeline(cluster_id, name))
+    for file in await place.files(found.folder + KEYS):
+        found.key = file.name.rpartition("/")[2]
+    for about in _names(found, await place.files(found.folder + ABOUT)):
+        found.owner = found.owner or Owner.parse(about)
+        if (predecessor := Predecessor.parse(about)) is not None:
+            found.predecessors.append(predecessor)
+        if (gap := Gap.parse(about)) is not None:
+            found.gaps.append(gap)
+    # Before the changes: a marker that is sent meanwhile would make them seem incomplete.
+    found.idle = await _newest_idle(place, found)
+    found = await with_changes(place, found, found.copies[-1].index if found.copies else 0)
+    found.end, found.newest = _end(found), _newest(found)
+    return found
+
+
+async def with_copies(place: Place, found: Timeline) -> Timeline:
+    """The timeline with the copies that it has now."""
+    copies = list(_copies(found, await place.files(found.folder + COPIES)))
+    whole = [copy for copy in copies if copy.is_whole]
+    return replace(found, copies=whole, unfinished=[copy for copy in copies if not copy.is_whole])
+
+
+async def with_changes(
+    place: Place, found: Timeline, index: int, last: int | None = None
+) -> Timeline:
+    """The timeline with the changes from entry `index` to the one after `last`, or to its end."""
+    until = "" if last is None else f"{last + 2:020}"
+    changes = await _changes(place, found, max(0, index - FILE_ENTRIES_MAX), index, until)
+    if index > FILE_ENTRIES_MAX and (not changes or changes[0].first > index + 1):
+        changes = await _changes(place, found, 0, index, until)  # 0.2.0 wrote longer files
+    return replace(found, changes=changes)
+
+
+async def _changes(
+    place: Place, found: Timeline, first: int, index: int, until: str
+) -> list[ChangesName]:
+    """The files from the name `first` on that hold entry `index` or later ones."""
+    start, least = len(found.folder) + len(CHANGES) + 21, f"{index:020}"
+    names: list[ChangesName] = []
+    async for page in place.pages(found.folder + CHANGES, f"{first:020}", until):
+        wanted = (file for file in page if file.name[start : start + 20] >= least)
+        names += filter(None, map(ChangesName.parse, _names(found, wanted)))
+    return sorted(names)
+
+
+async def _newest_idle(place: Place, found: Timeline) -> Mark | None:
+    pages = cast(AsyncGenerator[list[StoredFile], None], place.pages(found.folder + IDLE))
+    async with aclosing(pages):
+        async for page in pages:
+            if mark := next(filter(None, map(Mark.parse, _names(found, page))), None):
+                return mark
+    return None
+
+
+def _end(found: Timeline) -> tuple[EntryName, int]:
+    if not found.copies:
+        return EntryName(0, 0), found.name.begun_ms
+    newest = found.copies[-1].name
+    at, time_ms = newest.at, newest.time_ms
+    for changes in found.since(at.index):
+        at, time_ms = changes.last, max(time_ms, changes.time_ms)
+    if found.idle is not None and found.idle.index == at.index:
+        time_ms = max(time_ms, found.idle.time_ms)
+    return at, time_ms
+
+
+def _newest(found: Timeline) -> Mark:
+    marks = [Mark(found.first_index, found.name.begun_ms), *filter(None, [found.idle])]
+    copies = (copy for copy in (*found.copies, *found.unfinished) if copy.was_whole)
+    marks += (Mark(copy.index, copy.name.time_ms) for copy in copies)
+    return max([*marks, *(Mark(each.last.index, each.time_ms) for each in found.changes)])
+
+
+def _names(found: Timeline, files: Iterable[StoredFile]) -> Iterator[str]:
+    length = len(found.folder)
+    return (file.name[length:] for file in files)
+
+
+def _copies(found: Timeline, files: list[StoredFile]) -> Iterator[Copy]:
+    endings: dict[CopyName, list[str]] = {}
     sizes: dict[CopyName, int] = {}
-    for file in files:
-        parsed = CopyName.parse(file.name.removeprefix(folder))
+    for file, file_name in zip(files, _names(found, files), strict=True):
+        parsed = CopyName.parse(file_name)
         if parsed is not None:
             name, ending = parsed
-            endings.setdefault(name, set()).add(ending)
+            endings.setdefault(name, []).append(ending)
             sizes[name] = sizes.get(name, 0) + file.size
-    whole, unfinished = [], []
-    for name, have in sorted(endings.items()):
-        encrypted = any(ending.endswith(ENCRYPTED) for ending in have)
-        if MANIFEST in have and len(have - {PROVED}) > 1:
-            whole.append(Copy(name, encrypted, PROVED in have, sizes[name]))
-        else:
-            unfinished.append(name)
-    return whole, unfinished
-
-
-def timeline_covering(found: Sequence[Timeline], time_ms: int) -> Timeline | None:
-    """The newest timeline that holds a moment; without one, the last that ended before it."""
-    whole = [timeline for timeline in found if timeline.copies and timeline.begins_ms <= time_ms]
-    for each in reversed(whole):
-        if time_ms <= each.end[1]:
-            return each
-    return max(whole, key=lambda each: each.end[1], default=None)
+    for name in sorted(endings, key=lambda each: (each.at.index, each.time_ms)):
+        yield Copy(name, tuple(endings[name]), sizes[name])

@@ -75,7 +75,7 @@ def decode_changes(name: ChangesName, data: bytes, cipher: Cipher | None) -> Cha
 
     if name.encrypted:
         if cipher is None:
-            raise KeyFileError("the backup is encrypted: say --key-file")
+            raise KeyFileError("the backup is encrypted: pass --key-file")
         data = cipher.open(data)
     try:
         message = backup_pb2.Changes.FromString(ZstdDecompressor().decompress(data))

@@ -7,6 +7,7 @@ from a passphrase and the cluster's id. `age -d -i KEY` opens the files without 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, Protocol
 
@@ -127,8 +128,11 @@ class _Files:
         self._target.flush()
 
 
-def read_secret(path: Path) -> str:
-    """Read the key or passphrase from a file, in any form people save it. Raises `KeyFileError`."""
+def read_secrets(path: Path) -> list[str]:
+    """Read a key file, in any form people save it. Raises `KeyFileError`.
+
+    Returns its keys, and then its other lines as one passphrase. The first secret encrypts.
+    """
     try:
         with path.open("rb") as file:
             text = decoded(file.read(_FILE_BYTES_MAX))
@@ -143,12 +147,41 @@ def read_secret(path: Path) -> str:
             " needed, since backups are opened to prove them"
         )
     keys = [line for line in lines if line.upper().startswith(KEY_PREFIX)]
-    secret = keys[0] if keys else "\n".join(lines)
-    if len(secret) < PASSPHRASE_CHARACTERS_MIN:
+    passphrase = "\n".join(line for line in lines if line not in keys)
+    secrets = [each for each in (*keys, passphrase) if len(each) >= PASSPHRASE_CHARACTERS_MIN]
+    if not secrets:
         raise KeyFileError(
             f"{path} holds neither a key nor a passphrase of {PASSPHRASE_CHARACTERS_MIN} characters"
         )
-    return secret
+    return secrets
+
+
+class Keyring:
+    """Secrets that may open backups."""
+
+    def __init__(self, secrets: Iterable[str] = ()) -> None:
+        self.secrets = tuple(dict.fromkeys(secrets))
+        self._ciphers: dict[tuple[str, int], AgeCipher] = {}
+
+    def ciphers(self, cluster_id: int) -> Iterator[AgeCipher]:
+        """The cipher of each secret. Slow for a passphrase, once. Raises `KeyFileError`."""
+        for secret in self.secrets:
+            if (secret, cluster_id) not in self._ciphers:
+                self._ciphers[secret, cluster_id] = cipher_for(secret, cluster_id)
+            yield self._ciphers[secret, cluster_id]
+
+    def named(self, name: str, cluster_id: int) -> AgeCipher:
+        """The cipher of this name; the first one if `name` is empty. Raises `KeyFileError`."""
+        if not self.secrets:
+            raise KeyFileError("the backup is encrypted: pass --key-file")
+        for cipher in self.ciphers(cluster_id):
+            if not name or cipher.name == name:
+                return cipher
+        given = ", ".join(cipher.name for cipher in self.ciphers(cluster_id))
+        raise KeyFileError(
+            f"the backup is encrypted with the key {name}, but --key-file has {given}: pass the"
+            " right key; kvshim backup list shows which backups need which"
+        )
 
 
 def cipher_for(secret: str, cluster_id: int) -> AgeCipher:

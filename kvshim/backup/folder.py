@@ -284,7 +284,7 @@ def _with_sizes(top: Path, folder: str, names: list[str]) -> list[StoredFile]:
                 about = os.stat(name, dir_fd=directory)
             except FileNotFoundError:
                 continue
-            found.append(StoredFile(folder + name, about.st_size, int(about.st_mtime * 1000)))
+            found.append(StoredFile(folder + name, about.st_size))
     finally:
         os.close(directory)
     return found

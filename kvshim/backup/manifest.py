@@ -1,4 +1,4 @@
-"""The manifest of a full copy, stored as JSON beside it. Pure.
+"""The manifest of a full copy, stored as JSON beside it.
 
 Unknown fields, which a later version may add, are ignored.
 """
@@ -9,7 +9,9 @@ import json
 from dataclasses import asdict, dataclass
 from typing import Self
 
-from kvshim.backup.places import PlaceError
+from kvshim.backup.catalog import Copy, Timeline
+from kvshim.backup.names import MANIFEST
+from kvshim.backup.places import Place, PlaceError
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,15 @@ class Manifest:
         """Read the file `name`. Raises `PlaceError`."""
         try:
             kept = json.loads(data)
-            return cls(**{field: kept[field] for field in cls.__slots__ if field in kept})
+            found = cls(**{field: kept[field] for field in cls.__slots__ if field in kept})
+            if any(not isinstance(value, int) for value in (found.revision, found.size)):
+                raise TypeError("a number is missing")
         except (ValueError, TypeError) as error:
             raise PlaceError(f"{name} is damaged: {error}") from None
+        return found
+
+
+async def manifest_of(place: Place, timeline: Timeline, copy: Copy) -> Manifest:
+    """Read the manifest of a copy. Raises `PlaceError`."""
+    name = copy.name.stem + MANIFEST
+    return Manifest.decode(await place.get(timeline.folder + name), name)

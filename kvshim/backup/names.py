@@ -1,8 +1,11 @@
-"""Names of the files in a place. Pure.
+"""Names of the files in a destination. Pure. `kvshim.backup.markers` has some more.
 
     <cluster id>/<timeline>/copies/<index>-<term>-<crc>-<time>.db.zst[.age]         a whole kv.db
     <cluster id>/<timeline>/copies/<index>-<term>-<crc>-<time>.json                 its manifest
     <cluster id>/<timeline>/copies/<index>-<term>-<crc>-<time>.proved               it was restored
+    <cluster id>/<timeline>/copies/<index>-<term>-<crc>-<time>.uptime-<ms>          its age
+    <cluster id>/<timeline>/copies/<index>-<term>-<crc>-<time>.pin-<name>           it is kept
+    <cluster id>/<timeline>/copies/<index>-<term>-<crc>-<time>.pruned               see `PRUNED`
     <cluster id>/<timeline>/keys/<name of the key that encrypts the timeline>
     <cluster id>/<timeline>/changes/<first>-<last>-<term>-<crc>-<time>.zst[.age]    entries
 
@@ -27,12 +30,22 @@ REHEARSAL: Final = "rehearsal"
 ENCRYPTED: Final = ".age"
 MANIFEST: Final = ".json"
 PROVED: Final = ".proved"
+UPTIME: Final = ".uptime-"
+PIN: Final = ".pin-"
+PRUNED: Final = ".pruned"
+"""Retention has removed the changes up to this copy: they are not missing."""
 
-_TIME: Final = r"(?P<time>[0-9]{8}T[0-9]{6}\.[0-9]{3}Z)"
+PIN_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
+TIME_PATTERN: Final = r"[0-9]{8}T[0-9]{6}\.[0-9]{3}Z"
+
+_TIME: Final = f"(?P<time>{TIME_PATTERN})"
+_ENDINGS: Final = (
+    rf"\.db\.zst(?:\.age)?|\.json|\.proved|\.pruned|\.uptime-[0-9]+|\.pin-{PIN_NAME.pattern}"
+)
 _ENTRY: Final = r"([0-9]{20})-([0-9]+)-([0-9a-f]{8})"
 _CLUSTER: Final = re.compile(r"[0-9a-f]{16}")
 _TIMELINE: Final = re.compile(rf"([0-9]{{6}})-{_TIME}")
-_COPY: Final = re.compile(rf"{COPIES}{_ENTRY}-{_TIME}(\.db\.zst(?:\.age)?|\.json|\.proved)")
+_COPY: Final = re.compile(rf"{COPIES}{_ENTRY}-{_TIME}({_ENDINGS})")
 _CHANGES: Final = re.compile(rf"{CHANGES}([0-9]{{20}})-{_ENTRY}-{_TIME}\.zst(\.age)?")
 
 

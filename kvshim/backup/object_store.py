@@ -186,10 +186,7 @@ class ObjectStore:
             self._clients.small, folder, offset=offset or None, chunk_size=PAGE_FILES
         )
         while page := await self._next(pages, self._limits.small):
-            yield [
-                StoredFile(each["path"], each["size"], int(each["last_modified"].timestamp() * 1e3))
-                for each in page
-            ]
+            yield [StoredFile(each["path"], each["size"]) for each in page]
 
     async def folders(self, folder: str = "") -> list[str]:
         found = await self._call(

@@ -33,11 +33,10 @@ class DeleteRefused(PlaceError):
 
 
 class StoredFile(NamedTuple):
-    """A file. `changed_ms` is by the clock of the place; 0 if it does not say."""
+    """A file, with its size in bytes."""
 
     name: str
     size: int
-    changed_ms: int = 0
 
 
 class Place(Protocol):

@@ -23,8 +23,8 @@ from kvshim.backend.files import remove_database
 from kvshim.backup.catalog import Copy, Timeline
 from kvshim.backup.changes import Changes, Moment, decode_changes
 from kvshim.backup.encryption import Cipher, KeyFileError
-from kvshim.backup.manifest import Manifest
-from kvshim.backup.names import COPIES, MANIFEST, ChangesName, EntryName
+from kvshim.backup.manifest import Manifest, manifest_of
+from kvshim.backup.names import COPIES, ChangesName, EntryName
 from kvshim.backup.places import LostFile, Place, PlaceError, ProgressCallback
 from kvshim.errors import KvshimError
 from kvshim.mvcc.store import Store
@@ -74,12 +74,6 @@ def refuse_newer(cluster_version: int) -> None:
         )
 
 
-async def manifest_of(place: Place, timeline: Timeline, copy: Copy) -> Manifest:
-    """Read the manifest of a copy. Raises `PlaceError`."""
-    name = copy.name.stem + MANIFEST
-    return Manifest.decode(await place.get(timeline.folder + name), name)
-
-
 # -- a copy
 
 
@@ -99,7 +93,7 @@ async def fetch_copy(  # noqa: PLR0917  (each is another thing)
     manifest = await manifest_of(place, timeline, copy)
     refuse_newer(manifest.cluster_version)
     if copy.encrypted and cipher is None:
-        raise KeyFileError("the backup is encrypted: say --key-file")
+        raise KeyFileError("the backup is encrypted: pass --key-file")
     packed = path.with_name(path.name + PACKED)
     packed.unlink(missing_ok=True)
     size = 0
@@ -209,7 +203,7 @@ async def replay_changes(
     revision: int | None = None,
     tell: ProgressCallback,
 ) -> ReplayResult:
-    """Apply the changes of a timeline after the store's last entry.
+    """Apply the changes in a timeline's window after the store's last entry.
 
     Stops at the entry `index` or at `revision`; without either, applies everything. A damaged file
     is skipped if another file holds the same entries. Raises `PlaceError` if the place does not
@@ -327,7 +321,7 @@ async def read_changes(
 ) -> Changes | str:
     """A file's content, or why it can never be used. Raises `PlaceError` if the place fails."""
     if name.encrypted and cipher is None:
-        raise KeyFileError("the backup is encrypted: say --key-file")
+        raise KeyFileError("the backup is encrypted: pass --key-file")
     began = time.monotonic()
     while True:
         try:

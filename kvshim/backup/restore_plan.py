@@ -8,50 +8,64 @@ store's only user.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvshim.backend.backend import Backend
 from kvshim.backup import catalog
 from kvshim.backup.catalog import Copy, Timeline
-from kvshim.backup.changes import Moment
-from kvshim.backup.encryption import Cipher, KeyFileError, cipher_for
+from kvshim.backup.encryption import Cipher, KeyFileError, Keyring
+from kvshim.backup.histories import History, read_histories, relatives, replaced_by
 from kvshim.backup.manifest import Manifest
-from kvshim.backup.names import PREDECESSOR, cluster_folder, cluster_named
+from kvshim.backup.markers import Predecessor
 from kvshim.backup.places import Place, PlaceError, ProgressCallback
 from kvshim.backup.rebuild import (
     ReplayResult,
     fetch_copy,
-    manifest_of,
     read_changes,
     refuse_newer,
     replay_changes,
 )
 from kvshim.backup.restore_selection import (
     BackupNotFound,
-    ClusterBackups,
-    changes_near,
-    cluster_by_id,
-    copies_before,
-    last_moment,
-    lineage,
-    moment_at,
-    newest_timeline,
-    refuse_new_beginning,
-    related_clusters,
-    timeline_at,
+    SeveralClusters,
+    choose_line,
+    describe,
+    first_manifest,
+    highest_revision,
+    named,
 )
+from kvshim.backup.restore_target import (
+    Target,
+    newest_target,
+    pinned_target,
+    target_at,
+    target_of_revision,
+)
+from kvshim.backup.times import format_moment
 from kvshim.mvcc.revision_jump import first_revision
 from kvshim.mvcc.store import Store
 
 
+class IncompleteBackup(BackupNotFound):
+    """Only an older state than the one asked for can be restored."""
+
+    def __init__(self, missing: str, time_ms: int) -> None:
+        super().__init__(
+            f"{missing}. Nothing was restored; to accept the state of {format_moment(time_ms)}"
+            " instead, pass --allow-missing"
+        )
+
+
 @dataclass(frozen=True, slots=True)
 class RestorePoint:
-    """The state to restore: at a time, at a revision, or the newest without either."""
+    """The state to restore: at a time, at a revision, a pinned one, or else the newest."""
 
     time_ms: int | None = None
     revision: int | None = None
-    cluster_id: int | None = None
+    cluster: str = ""
+    pin: str = ""
+    allow_missing: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +78,11 @@ class RebuiltStore:
     """The store holds everything acknowledged before this time."""
     revision: int
     problems: Sequence[str]
+    """Damage that was met, even if an older copy made up for it."""
+    missing: str
+    """What the store lacks of the state that was asked for."""
+    predecessors: Sequence[Predecessor]
+    """The restored cluster and then its relatives, as the plan found them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,30 +90,19 @@ class RestorePlan:
     """The plan of a restore."""
 
     place: Place
-    cipher: Cipher | None
-    cluster: ClusterBackups
-    timeline: Timeline
-    copies: Sequence[Copy]
+    keys: Keyring
+    wanted: RestorePoint
+    target: Target
+    starts: Sequence[tuple[Timeline, Copy]]
     """Copies to start from, the best first."""
     copy: Copy
     """The first of them whose manifest can be read."""
     manifest: Manifest
     """Its manifest."""
-    index: int | None
-    """The last entry to apply; None for all."""
-    revision: int | None
-    time_ms: int
-    newest_ms: int
-    """Time of the newest moment that was ever sent."""
+    family: Sequence[History]
+    """The history to restore, and then its relatives."""
     newest_revision: int
-    """Highest revision that the cluster and its relatives may have had at `newest_ms`."""
-
-    @property
-    def changes(self) -> int:
-        """Number of entries to apply, at most."""
-        chain = self.timeline.since(self.copy.index, self.index)
-        last = chain[-1].last.index if chain else self.copy.index
-        return (last if self.index is None else min(last, self.index)) - self.copy.index
+    """Highest revision that a cluster in the destination may have had."""
 
     def new_revision(self, now_ms: int) -> int:
         """First revision of the new cluster. Raises `StorageError` if none is left."""
@@ -109,214 +117,157 @@ class RestorePlan:
         exist.
         """
         problems: list[str] = []
-        for copy in self.copies:
+        for timeline, copy in self.starts:
+            window = await catalog.with_changes(self.place, timeline, copy.index, self.target.index)
+            self._refuse_too_old(window, copy, problems)
             try:
-                fetching = begin_bar("Fetching the copy")
-                await fetch_copy(self.place, self.timeline, copy, self.cipher, path, fetching)
-            except (PlaceError, KeyFileError) as error:
-                if isinstance(error, PlaceError):
-                    await self.place.files(self.timeline.folder)  # raises if the whole place fails
-                elif not await self._key_fits():
-                    raise
+                cipher = timeline.cipher(self.keys)
+                fetching = begin_bar("Fetching the full backup")
+                await fetch_copy(self.place, timeline, copy, cipher, path, fetching)
+            except PlaceError as error:
+                await catalog.with_copies(self.place, timeline)  # raises if the destination fails
                 problems.append(str(error))
+                continue
+            except KeyFileError as error:
+                if not problems and not await self._key_fits(window):
+                    raise
+                problems.append(f"{copy.name.stem}: {error}")
                 continue
             store = Store(Backend.open(path))
             try:
-                return store, await self._replay(store, copy, problems, begin_bar)
+                tell = begin_bar("Applying changes")
+                return store, await self._replay(store, window, cipher, copy, problems, tell)
             except BaseException:
                 store.close()
                 raise
-        raise PlaceError(f"no copy is whole: {'; '.join(problems)}")
+        raise PlaceError(f"no full backup is intact: {'; '.join(problems)}")
 
-    async def _key_fits(self) -> bool:
-        """Does the key open a small file? Then a copy that it does not open is damaged."""
-        for name in self.timeline.changes[-2:]:
-            if not isinstance(
-                await read_changes(self.place, self.timeline, name, self.cipher), str
-            ):
+    def _refuse_too_old(self, window: Timeline, copy: Copy, problems: Sequence[str]) -> None:
+        """Spare the download of a copy whose changes do not lead to the target."""
+        if self.wanted.allow_missing or self.wanted.revision is not None:
+            return
+        if not window.leads(copy.index, self.target.index):
+            times = (each.time_ms for each in window.since(copy.index))
+            missing = "; ".join(problems) or "a file of changes is missing"
+            raise IncompleteBackup(missing, max([copy.name.time_ms, *times]))
+
+    async def _key_fits(self, window: Timeline) -> bool:
+        """Is it the right key? Then a copy that it does not open is damaged."""
+        cipher = window.cipher(self.keys)
+        if window.key:
+            return True
+        for name in window.changes[-2:]:
+            if not isinstance(await read_changes(self.place, window, name, cipher), str):
                 return True
         return False
 
-    async def _replay(
+    async def _replay(  # noqa: PLR0917  (each is another thing)
         self,
         store: Store,
+        window: Timeline,
+        cipher: Cipher | None,
         copy: Copy,
-        problems: list[str],
-        begin_bar: Callable[[str], ProgressCallback],
+        problems: Sequence[str],
+        tell: ProgressCallback,
     ) -> RebuiltStore:
+        target, revision = self.target, self.wanted.revision
         replayed = await replay_changes(
-            self.place,
-            self.timeline,
-            self.cipher,
-            store,
-            index=self.index,
-            revision=self.revision,
-            tell=begin_bar("Applying changes"),
+            self.place, window, cipher, store, index=target.index, revision=revision, tell=tell
         )
-        if replayed.problem:
-            problems.append(replayed.problem)
-        if self.revision is not None and store.revision != self.revision:
-            problem = f" ({replayed.problem})" if replayed.problem else ""
-            raise BackupNotFound(
-                f"there is no revision {self.revision}: this part of the backup goes from"
-                f" {self.manifest.revision} to {store.revision}{problem}"
+        time_ms, missing = replayed.time_ms or copy.name.time_ms, replayed.problem
+        if revision is None and not missing:
+            time_ms, missing = target.time_ms, target.missing
+        elif revision is not None and store.revision != revision:
+            reason = f" ({replayed.problem})" if replayed.problem else ""
+            missing = (
+                f"there is no revision {revision}: this part of the backups goes from"
+                f" {self.manifest.revision} to {store.revision}{reason}"
             )
-        time_ms = replayed.time_ms or copy.name.time_ms
-        if self.index is not None and not replayed.problem:
-            time_ms = self.time_ms
-        return RebuiltStore(copy, replayed, time_ms, store.revision, problems)
-
-
-async def list_backups(place: Place) -> list[ClusterBackups]:
-    """All backups in a place, by cluster. Raises `PlaceError`."""
-    found = []
-    for cluster_id in await catalog.clusters(place):
-        timelines = await catalog.timelines(place, cluster_id)
-        found.append(ClusterBackups(cluster_id, timelines, await _predecessor(place, cluster_id)))
-    return found
-
-
-async def _predecessor(place: Place, cluster_id: int) -> int:
-    folder = cluster_folder(cluster_id)
-    before = PREDECESSOR[:-1]  # a listing starts behind this name
-    for file in await place.files(folder, before):
-        if file.name == folder + PREDECESSOR:
-            text = (await place.get(file.name)).decode("ascii", "replace").strip()
-            return cluster_named(text) or 0
-    return 0
-
-
-async def plan_restore(place: Place, wanted: RestorePoint, secret: str) -> RestorePlan:
-    """Plan a restore; `secret` opens encrypted backups. Raises `KvshimError`."""
-    found = await list_backups(place)
-    line = (
-        lineage(found, wanted.time_ms)
-        if wanted.cluster_id is None
-        else cluster_by_id(found, wanted.cluster_id)
-    )
-    if wanted.revision is not None:
-        cluster, timeline = await _with_revision(place, line, wanted.revision)
-    elif wanted.time_ms is not None:
-        cluster, timeline = timeline_at(line, wanted.time_ms)
-    else:
-        refuse_new_beginning(line[0])
-        cluster, timeline = newest_timeline(line)
-    cipher = _cipher(timeline, cluster.cluster_id, secret)
-    index, time_ms = None, timeline.end[1]
-    if wanted.time_ms is not None:
-        moment = await _moment(place, timeline, cipher, wanted.time_ms)
-        index, time_ms = moment.index, moment.time_ms
-    copies = copies_before(timeline, index)
-    if wanted.revision is not None:
-        copies = await _copies_with(place, timeline, wanted.revision)
-    copy, manifest = await _first_whole(place, timeline, copies)
-    refuse_newer(manifest.cluster_version)
-    await _refuse_newer_changes(place, timeline, cipher, copy)
-    if wanted.revision is not None:
-        _refuse_beyond(timeline, copy, manifest, wanted.revision)
-    family = related_clusters(found, cluster.cluster_id)
-    return RestorePlan(
-        place,
-        cipher,
-        cluster,
-        timeline,
-        copies,
-        copy,
-        manifest,
-        index,
-        wanted.revision,
-        time_ms,
-        newest_ms=max(each.newest_ms for each in family),
-        newest_revision=await _newest_revision(place, family),
-    )
-
-
-async def _first_whole(
-    place: Place, timeline: Timeline, copies: Sequence[Copy]
-) -> tuple[Copy, Manifest]:
-    """The first of the copies whose manifest can be read. Raises `PlaceError`."""
-    for copy in copies[:-1]:
-        try:
-            return copy, await manifest_of(place, timeline, copy)
-        except PlaceError:
-            await place.files(timeline.folder)  # raises if the whole place fails
-    return copies[-1], await manifest_of(place, timeline, copies[-1])
-
-
-def _refuse_beyond(timeline: Timeline, copy: Copy, manifest: Manifest, revision: int) -> None:
-    """Raise `BackupNotFound` for a revision too high for the log: an entry raises it by one."""
-    chain = timeline.since(copy.index)
-    newest = manifest.revision + (chain[-1].last.index - copy.index if chain else 0)
-    if revision > newest:
-        raise BackupNotFound(f"there is no revision {revision}: the newest one is {newest} at most")
-
-
-def _cipher(timeline: Timeline, cluster_id: int, secret: str) -> Cipher | None:
-    encrypted = [copy.encrypted for copy in timeline.copies]
-    if not any((*encrypted, *(changes.encrypted for changes in timeline.changes))):
-        return None
-    if not secret:
-        raise KeyFileError("the backup is encrypted: say --key-file")
-    cipher = cipher_for(secret, cluster_id)
-    if timeline.key and cipher.name != timeline.key:
-        raise KeyFileError(
-            f"what is to be restored is encrypted with the key {timeline.key}, and --key-file has"
-            f" {cipher.name}: kvshim backup list shows what that opens"
+        if missing and not self.wanted.allow_missing:
+            raise IncompleteBackup(missing, time_ms)
+        predecessors = self._predecessors()
+        return RebuiltStore(
+            copy, replayed, time_ms, store.revision, problems, missing, predecessors
         )
-    return cipher
+
+    def _predecessors(self) -> list[Predecessor]:
+        """Forks have one founding, and so one record: that of the newest sign of life."""
+        newest: dict[tuple[int, int], Predecessor] = {}
+        for each in (history.as_predecessor() for history in self.family):
+            key = (each.cluster_id, each.founding)
+            newest[key] = max(each, newest.get(key, each))
+        return list(newest.values())
 
 
-async def _moment(place: Place, timeline: Timeline, cipher: Cipher | None, time_ms: int) -> Moment:
-    found: Moment | None = None
-    for name in changes_near(timeline, time_ms):
-        changes = await read_changes(place, timeline, name, cipher)
-        if isinstance(changes, str):
-            continue  # the replay reports the damage, if it gets there
-        refuse_newer(changes.cluster_version)
-        if (found := last_moment(changes.moments, time_ms)) is not None:
-            break
-    return moment_at(timeline, time_ms, found)
+async def plan_restore(place: Place, wanted: RestorePoint, keys: Keyring) -> RestorePlan:
+    """Plan a restore. Raises `KvshimError`."""
+    found = await read_histories(place)
+    target = await _target(place, found, wanted, keys)
+    if target.missing and not wanted.allow_missing:
+        raise IncompleteBackup(target.missing, target.time_ms)
+    starts = _starts(target)
+    first = await first_manifest(place, starts)
+    if first is None:
+        raise PlaceError("no full backup is intact: their manifests are damaged")
+    timeline, copy, manifest = first
+    refuse_newer(manifest.cluster_version)
+    await _refuse_newer_changes(place, timeline, timeline.cipher(keys), target.index)
+    last_revision = manifest.revision + target.index - copy.index
+    if wanted.revision is not None and wanted.revision > last_revision and not wanted.allow_missing:
+        raise BackupNotFound(
+            f"there is no revision {wanted.revision}: the nearest one before it is {last_revision}"
+            " at most"
+        )
+    family = relatives(target.history, found)
+    newest_revision = await highest_revision(place, found)
+    return RestorePlan(place, keys, wanted, target, starts, copy, manifest, family, newest_revision)
+
+
+async def _target(
+    place: Place, found: Sequence[History], wanted: RestorePoint, keys: Keyring
+) -> Target:
+    if wanted.pin:
+        return pinned_target(await _history_with_pin(place, found, wanted), wanted.pin)
+    line = await choose_line(place, found, wanted.cluster, wanted.time_ms)
+    if wanted.revision is not None:
+        return await target_of_revision(place, line, wanted.revision)
+    if wanted.time_ms is not None:
+        return await target_at(place, line, keys, wanted.time_ms)
+    target = newest_target(line[0])
+    successors = [each for each in found if line[0] in replaced_by(each, found)]
+    if successors and not wanted.cluster:
+        missing = f"the successor {successors[0].label} never completed its first full backup"
+        return replace(target, missing=missing)
+    return target
+
+
+async def _history_with_pin(
+    place: Place, found: Sequence[History], wanted: RestorePoint
+) -> History:
+    asked = named(found, wanted.cluster) if wanted.cluster else found
+    having = [each for each in asked if wanted.pin in each.pins]
+    if not having:
+        pins = ", ".join(pin for each in asked for pin in each.pins) or "none"
+        raise BackupNotFound(f"no backup is pinned as {wanted.pin}; the pins are: {pins}")
+    if len(having) > 1:
+        raise SeveralClusters([await describe(place, each, found) for each in having])
+    return having[0]
+
+
+def _starts(target: Target) -> list[tuple[Timeline, Copy]]:
+    """The copies up to the target: those of its own timeline first, and the newest first."""
+    last = target.index if target.copy is None else target.copy.index
+    fitting = [each for each in reversed(target.history.copies) if each[1].index <= last]
+    return sorted(
+        fitting, key=lambda each: (each[1] != target.copy, each[0].name != target.timeline.name)
+    )
 
 
 async def _refuse_newer_changes(
-    place: Place, timeline: Timeline, cipher: Cipher | None, copy: Copy
+    place: Place, timeline: Timeline, cipher: Cipher | None, index: int
 ) -> None:
-    """Raise `NewerFormat`. The last file is enough, since the version never goes down."""
-    for name in timeline.since(copy.index)[-1:]:
+    """Raise `NewerFormat` before any download. The version never goes down."""
+    for name in [each for each in timeline.changes if each.first <= index][-1:]:
         changes = await read_changes(place, timeline, name, cipher)
         if not isinstance(changes, str):
             refuse_newer(changes.cluster_version)
-
-
-async def _with_revision(
-    place: Place, line: Sequence[ClusterBackups], revision: int
-) -> tuple[ClusterBackups, Timeline]:
-    """The newest timeline that begins at or before a revision."""
-    begins = 0
-    for cluster in line:
-        for timeline in reversed(cluster.whole):
-            begins = (await _first_whole(place, timeline, timeline.copies))[1].revision
-            if begins <= revision:
-                return cluster, timeline
-    raise BackupNotFound(f"the backups begin at revision {begins}")
-
-
-async def _copies_with(place: Place, timeline: Timeline, revision: int) -> list[Copy]:
-    """Copies at or before a revision, the newest first. Binary search."""
-    low, high = 0, len(timeline.copies)
-    while high - low > 1:
-        middle = (low + high) // 2
-        copy, there = await _first_whole(place, timeline, timeline.copies[middle::-1])
-        fits = there.revision <= revision
-        low, high = (middle, high) if fits else (low, timeline.copies.index(copy))
-    return timeline.copies[low::-1]
-
-
-async def _newest_revision(place: Place, family: Sequence[ClusterBackups]) -> int:
-    """Highest possible revision: each entry raises it by one at most."""
-    newest = 0
-    for timeline in (timeline for cluster in family for timeline in cluster.whole):
-        copy, manifest = await _first_whole(place, timeline, timeline.copies[::-1])
-        last = max([copy.index, *(changes.last.index for changes in timeline.changes)])
-        newest = max(newest, manifest.revision + last - copy.index)
-    return newest

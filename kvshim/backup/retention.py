@@ -1,6 +1,6 @@
-"""Selects old backups for deletion. Pure.
+"""Decides which backups of a history have expired. Pure. docs/adr/0031 has the reasons.
 
-Every moment of the last days stays, and then one copy a day.
+Ages are in the cluster's running time, never by a wall clock.
 """
 
 from __future__ import annotations
@@ -9,90 +9,120 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kvshim.backup.catalog import Copy, Timeline, timeline_covering
-from kvshim.backup.names import MANIFEST, PROVED, CopyName
+from kvshim.backup.catalog import Copy, Timeline
+from kvshim.backup.histories import History
 
 DAY_MS: Final = 24 * 3600 * 1000
 UNFINISHED_MS: Final = DAY_MS
-"""A copy that lacks a file for so long is given up."""
+"""An upload may take this long."""
 
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """How long every moment can be restored, and how long one copy a day."""
+    """How long every moment can be restored, and how long one full backup a day."""
 
     moments_ms: int = 7 * DAY_MS
     daily_ms: int = 31 * DAY_MS
 
 
-def outdated(found: Sequence[Timeline], now_ms: int, keep: Retention) -> Iterator[str]:
-    """Files that are no longer needed, in an order that may be interrupted anywhere."""
-    bases = _bases(found, now_ms - keep.moments_ms)
-    kept = _kept(found, now_ms, keep) | {base.name for base in bases.values()}
-    for timeline in found:
-        base = bases.get(timeline.folder)
-        for changes in timeline.changes:
-            if base is None or changes.last.index <= base.index:
-                yield timeline.folder + changes.file
-        for copy in timeline.copies:
-            if copy.name not in kept:
-                yield from _files(timeline.folder, copy.name)
-        for name in timeline.unfinished:
-            if name.time_ms < now_ms - UNFINISHED_MS:
-                yield from _files(timeline.folder, name)
+@dataclass(frozen=True, slots=True)
+class AgedCopy:
+    """A whole copy that is at least `age_ms` old."""
+
+    timeline: Timeline
+    copy: Copy
+    age_ms: int
 
 
-def _kept(found: Sequence[Timeline], now_ms: int, keep: Retention) -> set[CopyName]:
-    copies = sorted((copy for each in found for copy in each.copies), key=_by_time)
-    kept = {copy.name for copy in copies if copy.name.time_ms >= now_ms - keep.moments_ms}
-    days: set[int] = set()
-    for copy in sorted(copies, key=_proved_first):
-        day = copy.name.time_ms // DAY_MS
-        if copy.name.time_ms >= now_ms - keep.daily_ms and day not in days:
-            days.add(day)
-            kept.add(copy.name)
-    kept.update(copy.name for copy in copies[-1:])
-    kept.update([copy.name for copy in copies if copy.proved][-1:])
-    return kept
+@dataclass(frozen=True, slots=True)
+class Expiry:
+    """What may be deleted."""
+
+    base: AgedCopy
+    """The copy that the retained moments start from. The changes up to it have expired."""
+    copies: Sequence[tuple[Timeline, Copy]]
+    """Expired copies, and what is left of abandoned uploads."""
+    timelines: Sequence[Timeline]
+    """Timelines whose changes up to the base may go."""
+    emptied: Sequence[Timeline]
+    """Those of them of which nothing stays."""
 
 
-def _bases(found: Sequence[Timeline], since_ms: int) -> dict[str, Copy]:
-    """The copies that moments to be kept start from, by timeline.
+def expiry(history: History, uptime_ms: int, keep: Retention) -> Expiry | None:
+    """What has expired at the running time `uptime_ms`; None if nothing has."""
+    aged = _aged(history, uptime_ms)
+    base = _newest_verified(aged, keep.moments_ms)
+    if base is None:
+        return None
+    older = aged[: aged.index(base)]
+    daily = list(_daily([each for each in older if each.age_ms < keep.daily_ms]))
+    expired = [each for each in older if each not in daily and not each.copy.pins]
+    copies = [(each.timeline, each.copy) for each in expired if each.timeline.owner is not None]
 
-    A moment in a gap starts from the last copy before the gap.
+    settled = _newest_verified(aged, max(keep.moments_ms, UNFINISHED_MS))
+    abandoned_index = 0 if settled is None else settled.copy.index
+    timelines = [
+        each
+        for each in history.timelines
+        if each.owner is not None and (each.copies or each.first_index < abandoned_index)
+    ]
+    for timeline in timelines:
+        abandoned = (copy for copy in timeline.unfinished if copy.index < abandoned_index)
+        copies += ((timeline, copy) for copy in abandoned if not copy.pins)
+    gone = {(timeline.name, copy.name) for timeline, copy in copies}
+    emptied = [
+        each
+        for each in timelines
+        if (each.newest.index, each.name) < (base.copy.index, base.timeline.name)
+        and all((each.name, copy.name) in gone for copy in (*each.copies, *each.unfinished))
+    ]
+    return Expiry(base, copies, timelines, emptied)
+
+
+def newest_uptime(history: History) -> int:
+    """The highest running time that a copy is stamped with."""
+    copies = (copy for each in history.timelines for copy in (*each.copies, *each.unfinished))
+    return max((copy.uptime_ms or 0 for copy in copies), default=0)
+
+
+def _aged(history: History, uptime_ms: int) -> list[AgedCopy]:
+    """The copies by entry. None is older than one before it; one without a stamp is as old as the
+    next."""
+    copies = history.copies
+    stamps: list[int] = []
+    following = uptime_ms
+    for _, copy in reversed(copies):
+        following = following if copy.uptime_ms is None else copy.uptime_ms
+        stamps.append(following)
+    aged, made_ms = [], 0
+    for (timeline, copy), stamp in zip(copies, reversed(stamps), strict=True):
+        made_ms = max(made_ms, stamp)
+        aged.append(AgedCopy(timeline, copy, uptime_ms - made_ms))
+    return aged
+
+
+def _newest_verified(aged: Sequence[AgedCopy], age_ms: int) -> AgedCopy | None:
+    """Only a marked timeline is known to be this history's."""
+    for each in reversed(aged):
+        if each.copy.proved and each.age_ms >= age_ms and each.timeline.owner is not None:
+            return each
+    return None
+
+
+def _daily(aged: Sequence[AgedCopy]) -> Iterator[AgedCopy]:
+    """The first copy of each day, a verified one if possible.
+
+    A day ends when the date changes, or after 24 hours of running if the date does not.
     """
-    before = timeline_covering(found, since_ms)
-    return {
-        timeline.folder: _base(timeline, since_ms)
-        for timeline in found
-        if timeline.copies and (timeline.end[1] >= since_ms or timeline is before)
-    }
+    days: list[list[AgedCopy]] = []
+    for each in aged:
+        first = days[-1][0] if days else None
+        if first is None or _date(first) != _date(each) or first.age_ms - each.age_ms >= DAY_MS:
+            days.append([])
+        days[-1].append(each)
+    for day in days:
+        yield next((each for each in day if each.copy.proved), day[0])
 
 
-def _base(timeline: Timeline, since_ms: int) -> Copy:
-    older = [copy for copy in timeline.copies if copy.name.time_ms <= since_ms]
-    if not older:
-        return timeline.copies[0]
-    newest = older[-1]
-    for copy in reversed(older):
-        if copy.name.time_ms < since_ms - DAY_MS:
-            break
-        if copy.proved and timeline.leads(copy.index, newest.index):
-            return copy
-    return newest
-
-
-def _proved_first(copy: Copy) -> tuple[bool, int]:
-    return not copy.proved, copy.name.time_ms
-
-
-def _by_time(copy: Copy) -> int:
-    return copy.name.time_ms
-
-
-def _files(folder: str, name: CopyName) -> Iterator[str]:
-    """The files that mark a copy as whole go first."""
-    for ending in (MANIFEST, PROVED):
-        yield folder + name.stem + ending
-    for encrypted in (False, True):
-        yield folder + name.file(encrypted=encrypted)
+def _date(aged: AgedCopy) -> int:
+    return aged.copy.name.time_ms // DAY_MS

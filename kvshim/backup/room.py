@@ -6,18 +6,15 @@ Every member answers those that have `--backup-to`. Event loop.
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from kvshim.backend.last_backup import BackupRecord, record_backup, remove_copies
-from kvshim.backup.names import PREDECESSOR, REHEARSAL
+from kvshim.apply.members import founding_of
+from kvshim.backend.last_backup import remove_copies
+from kvshim.backup.names import PIN_NAME, REHEARSAL
 from kvshim.backup.sender_assignment import SenderAssignment
-from kvshim.config import BackupConfig
-from kvshim.errors import KvshimError, StorageError
+from kvshim.errors import KvshimError
 from kvshim.integrity.content_hash import ContentHash
 from kvshim.integrity.corruption_handler import CorruptionHandler
 from kvshim.logs import LogEvent
@@ -28,40 +25,42 @@ from kvshim.operator.backup_causes import causes_of
 from kvshim.operator.diagnosis import Cause, rehearsal
 from kvshim.room import AdminHandler, first_of
 
-if TYPE_CHECKING:  # most nodes load none of it
-    from kvshim.backup.copier import HashSource, UploadResult
+if TYPE_CHECKING:
+    from kvshim.backup.member_host import LogFiles
     from kvshim.backup.sender import BackupSender
 
 KNOWN_SECONDS: Final = 20.0
 """A member that is there for so long, and never asked for its turn, has no --backup-to."""
 
-_MS_A_SECOND: Final = 1000
 _REHEARSES: Final = "this cluster is a rehearsal, which never sends or deletes backups"
 
 
 class Backups:
-    """See the module. `sender` is None without `--backup-to`."""
+    """Assigns the senders, and runs this member's. `sender` is None without `--backup-to`."""
 
     def __init__(
         self,
         context: MemberContext,
         peers: Peers,
         corruption_handler: CorruptionHandler,
-        log_path: Path,
+        storage: LogFiles,
     ) -> None:
         """Answer other members from now on."""
         self._context = context
         self._peers = peers
-        self._corruption_handler = corruption_handler
         self._now = asyncio.get_running_loop().time
         self._turns = SenderAssignment(context.book.own_id, self._now)
-        self._contents = ContentHash(
+        contents = ContentHash(
             context.store, context.reader.on_thread, lambda: corruption_handler.is_replacing
         )
-        wanted = context.config.backup
-        self.sender = self._make_sender(wanted, log_path) if wanted is not None else None
+        self.sender: BackupSender | None = None
+        if context.config.backup is not None:
+            from kvshim.backup.member_host import MemberHost  # most nodes load none of it
+
+            host = MemberHost(context, peers, corruption_handler, storage, self._turns)
+            self.sender = host.make_sender(context.config.backup, contents)
         peers.calls.answer(BACKUP_TURN, self._handle_turn)
-        peers.calls.answer(BACKUP_HASH, self._contents.handle)
+        peers.calls.answer(BACKUP_HASH, contents.handle)
 
     async def run(self) -> None:
         """Send until cancelled."""
@@ -75,6 +74,11 @@ class Backups:
         with suppress(OSError):
             await asyncio.to_thread(remove_copies, self._context.data_dir)
         await asyncio.Event().wait()
+
+    async def stop(self) -> None:
+        """Send the last changes."""
+        if self.sender is not None:
+            await self.sender.flush()
 
     def _is_rehearsal(self) -> bool:
         with self._context.store.read_short() as view:
@@ -106,7 +110,11 @@ class Backups:
 
     def admin_handlers(self) -> Mapping[str, AdminHandler]:
         """Calls on the admin socket."""
-        return {"backup": self._tell_place, "backup-now": self._copy_now}
+        return {
+            "backup": self._tell_place,
+            "backup-now": self._copy_now,
+            "backup-prune": self._prune,
+        }
 
     # -- the operator's calls
 
@@ -114,33 +122,42 @@ class Backups:
         config = self._context.config.backup
         if config is None:
             raise _no_backups()
-        return {"url": config.url, "key_file": str(config.key_file or "")}
+        with self._context.store.read_short() as view:
+            founding = founding_of(view)
+        return {
+            "url": config.url,
+            "key_file": str(config.key_file or ""),
+            "cluster_id": self._context.cluster_id,
+            "founding": founding,
+        }
 
-    async def _copy_now(self, _arguments: Mapping[str, Any]) -> Mapping[str, Any]:
-        if self._is_rehearsal():
-            raise KvshimError(f"{_REHEARSES}: run this on a member of the real cluster")
-        if self.sender is None:
-            raise _no_backups()
-        done = await self.sender.copy_now()
+    async def _copy_now(self, arguments: Mapping[str, Any]) -> Mapping[str, Any]:
+        sender, pin = self._own_sender(), str(arguments.get("pin", ""))
+        if pin and not PIN_NAME.fullmatch(pin):
+            raise KvshimError(f"invalid name for a pin: {pin!r}")
+        done = await sender.copy_now(pin)
         return {
             "name": done.stem,
             "revision": done.revision,
             "proved": done.proved,
             "reason": done.reason,
-            "place": self.sender.report()["url"],
+            "place": sender.report()["url"],
         }
+
+    async def _prune(self, arguments: Mapping[str, Any]) -> Mapping[str, Any]:
+        return await self._own_sender().prune(dry_run=bool(arguments.get("dry_run")))
+
+    def _own_sender(self) -> BackupSender:
+        if self._is_rehearsal():
+            raise KvshimError(f"{_REHEARSES}: run this on a member of the real cluster")
+        if self.sender is None:
+            raise _no_backups()
+        return self.sender
 
     # -- whose turn it is
 
     async def _handle_turn(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
-        return {"turn": self._turns.ask(int(request["member"], 16), request)}
-
-    async def _ask_for_turn(self, report: Mapping[str, Any]) -> bool:
-        own_id = self._context.book.own_id
-        if self._context.leadership.leads:
-            return self._turns.ask(own_id, report)
-        request = {**report, "member": f"{own_id:x}"}
-        return bool((await self._peers.calls.ask_leader(BACKUP_TURN, request))["turn"])
+        return self._turns.ask(int(request["member"], 16), request)
 
     def _settled_holders(self) -> Mapping[int, str]:
         """By id, names of members that hold the data and have had time to ask for their turn."""
@@ -150,74 +167,6 @@ class Backups:
             return {}
         since = {**self._peers.connections().since, book.own_id: 0.0}
         return {each.id: each.name for each in book.holders if since.get(each.id, now) < long_ago}
-
-    # -- sending
-
-    def _make_sender(self, wanted: BackupConfig, log_path: Path) -> BackupSender:
-        from kvshim.backup.copier import Copier
-        from kvshim.backup.options import BackupOptions
-        from kvshim.backup.retention import Retention
-        from kvshim.backup.sender import BackupSender
-
-        context = self._context
-        store, log = context.store, context.log
-        copier = Copier(
-            context.data_dir,
-            log_path,
-            store,
-            lambda: store.backend.sizes().db_bytes,
-            self._hashes,
-        )
-        retention = Retention(
-            int(wanted.keep_s * _MS_A_SECOND), int(wanted.keep_daily_s * _MS_A_SECOND)
-        )
-        return BackupSender(
-            BackupOptions(wanted.url, wanted.key_file, retention, wanted.copy_interval_s),
-            copier,
-            cluster_id=context.cluster_id,
-            log_path=log_path,
-            log_status=log.status,
-            read_index=log.read_index,
-            cluster_version=lambda: context.version.current,
-            restored_from=self._restored_from,
-            turn=self._ask_for_turn,
-            can_send=self._is_able,
-            on_copy=self._on_copy,
-            logger=context.logger,
-        )
-
-    def _hashes(self) -> Sequence[HashSource]:
-        """This member, and one other that holds the data."""
-        book = self._context.book
-        reached = self._peers.reached() - {book.own_id}
-        others = [member.id for member in book.holders if member.id in reached]
-        return [self._contents.at, *(partial(self._hash_of, member) for member in others[:1])]
-
-    async def _hash_of(self, member: int, revision: int) -> Mapping[str, Any]:
-        try:
-            return await self._peers.calls.ask(member, BACKUP_HASH, {"revision": revision})
-        except Exception:  # the network's, or an older program's: it is not compared
-            return {"refused": "no answer"}
-
-    def _restored_from(self) -> int:
-        with self._context.store.read_short() as view:
-            return int.from_bytes(view.meta(PREDECESSOR) or b"", "big")
-
-    def _is_able(self) -> bool:
-        """Does this member hold the data, and rightly? A spare may have an old store."""
-        context = self._context
-        holds = any(member.id == context.book.own_id for member in context.book.holders)
-        in_doubt = self._corruption_handler.is_replacing or context.alarms.own_corrupt
-        return holds and context.store.applied_index > 0 and not (in_doubt or self._is_rehearsal())
-
-    async def _on_copy(self, done: UploadResult, place: str) -> None:
-        logger = self._context.logger
-        record = BackupRecord(time.time(), "backup-to", place, done.revision)
-        with suppress(StorageError):
-            await asyncio.to_thread(record_backup, self._context.data_dir, record)
-        logger.info(LogEvent.BACKUP_COPIED, revision=done.revision, place=place, proved=done.proved)
-        if not done.proved:
-            logger.warn(LogEvent.BACKUP_NOT_PROVED, place=place, reason=done.reason)
 
 
 def _no_backups() -> KvshimError:

@@ -1,7 +1,10 @@
-"""Names one sender of backups for each place. Runs on the leader. Pure but for the clock.
+"""Names one sender of backups for each destination. Runs on the leader. Pure but for the clock.
 
-The leader chooses a member that can send. Among those it prefers followers, because it has more to
-do itself, and then the present sender. Two senders at once do no harm.
+The leader chooses a member that can send, and that can continue the present timeline. Among those
+it prefers followers, because it has more to do itself, and then the present sender. Two senders at
+once do no harm.
+
+Together with the send interval of 4 s, the times here keep the loss below 10 s if the sender dies.
 """
 
 from __future__ import annotations
@@ -10,22 +13,43 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-GONE_SECONDS: Final = 8.0
-"""A member that has not asked for so long may be gone."""
+SILENT_SECONDS: Final = 2.5
+"""Members ask once a second. A sender that has not asked for this long is replaced."""
 
-GATHER_SECONDS: Final = 3.0
-"""The leader hears all members that start together before it names one."""
+GONE_SECONDS: Final = 8.0
+"""After this long, its report is no longer shown."""
+
+GATHER_SECONDS: Final = 1.5
+"""The leader hears all members that start together before it names the first sender."""
+
+_FOR_THE_LEADER: Final = ("member", "position", "stamp_ms", "first_index")
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """A member with --backup-to, and its last request."""
+
+    asked_at: float
+    request: Mapping[str, Any]
+
+    @property
+    def place(self) -> str:
+        return str(self.request.get("place", ""))
+
+    @property
+    def report(self) -> Mapping[str, Any]:
+        """What `kvshim status` shows."""
+        return {name: value for name, value in self.request.items() if name not in _FOR_THE_LEADER}
 
 
 @dataclass(slots=True)
-class Candidate:
-    """A member with --backup-to, and its last report."""
+class _Turn:
+    """The state of one destination."""
 
-    place: str
-    fails: bool
-    asked_at: float
-    report: Mapping[str, Any]
-    """The report that `kvshim status` shows."""
+    known_since: float
+    sender: int | None = None
+    position: Mapping[str, Any] | None = None
+    """The sender's last `kvshim.backup.position.Position`."""
 
 
 class SenderAssignment:
@@ -35,31 +59,38 @@ class SenderAssignment:
         self._own_id = own_id
         self._now = now
         self._askers: dict[int, Candidate] = {}
-        self._senders: dict[str, int] = {}
-        self._known_since: dict[str, float] = {}
+        self._turns: dict[str, _Turn] = {}
 
-    def ask(self, member: int, report: Mapping[str, Any]) -> bool:
-        """May this member send now? `report` is the report of its backups.
+    def ask(self, member: int, request: Mapping[str, Any]) -> dict[str, Any]:
+        """Answer a member's request: may it send now, and how far have the backups come?
 
         A sender is relieved when it asks, and only then another member begins.
         """
-        place, fails = str(report.get("place", "")), bool(report.get("trouble"))
         now = self._now()
-        self._askers[member] = Candidate(place, fails, now, report)
-        rivals = [other for other, asker in self.candidates().items() if asker.place == place]
-        since = self._known_since.setdefault(place, now)
-        if self._senders.get(place) not in rivals:
-            self._senders.pop(place, None)
-            if report.get("sends"):  # an earlier leader named it
-                self._senders[place] = member
-        best = min(rivals, key=lambda other: self._rank(other, place))
-        sender = self._senders.get(place)
-        if sender is None and member == best and now >= since + GATHER_SECONDS:
-            self._senders[place] = sender = member
-        elif sender == member != best:
-            del self._senders[place]
-            return False
-        return sender == member
+        if not self.candidates():
+            self._turns.clear()  # left from an earlier term
+        asker = self._askers[member] = Candidate(now, request)
+        rivals = {
+            other: each
+            for other, each in self._askers.items()
+            if each.place == asker.place and each.asked_at > now - SILENT_SECONDS
+        }
+        turn = self._turns.setdefault(asker.place, _Turn(now))
+        if turn.sender not in rivals:  # an earlier leader may have named this member
+            turn.sender = member if request.get("sends") else None
+        if turn.sender == member and request.get("sends"):
+            turn.position = request.get("position")
+        best = min(rivals, key=lambda other: self._rank(other, turn))
+        is_gathered = now >= turn.known_since + GATHER_SECONDS or request.get("position")
+        if turn.sender is None and member == best and is_gathered:
+            turn.sender = member
+        elif turn.sender == member != best:
+            turn.sender = None
+        return {
+            "turn": turn.sender == member,
+            "position": turn.position,
+            "stamp_ms": max(int(each.request.get("stamp_ms", 0)) for each in rivals.values()),
+        }
 
     def candidates(self) -> Mapping[int, Candidate]:
         """Members that want to send, by id."""
@@ -69,6 +100,22 @@ class SenderAssignment:
         }
         return self._askers
 
-    def _rank(self, member: int, place: str) -> tuple[bool, bool, bool, int]:
-        asker = self._askers[member]
-        return asker.fails, member == self._own_id, member != self._senders.get(place), member
+    def _rank(self, member: int, turn: _Turn) -> tuple[bool, bool, bool, bool, int]:
+        request, is_sender = self._askers[member].request, member == turn.sender
+        return (
+            bool(request.get("trouble")),
+            not (is_sender or _can_continue(request, turn.position)),
+            member == self._own_id,
+            not is_sender,
+            member,
+        )
+
+
+def _can_continue(request: Mapping[str, Any], position: Mapping[str, Any] | None) -> bool:
+    """A member that has just joined lacks the entries before its snapshot."""
+    return (
+        position is not None
+        and bool(position["copy_index"])
+        and request.get("key") == position["key"]
+        and request.get("first_index", 0) <= position["at"]["index"] + 1
+    )

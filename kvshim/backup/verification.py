@@ -1,7 +1,7 @@
 """Verifies backups: fetches copies, opens and compares them, and applies the changes after each.
 
 The changes after a copy must give the next copy. The calling thread owns the stores, which lie in a
-folder of their own meanwhile.
+folder of their own meanwhile. Files that retention removes during a run are not missing.
 """
 
 from __future__ import annotations
@@ -13,10 +13,15 @@ from pathlib import Path
 from kvshim.backend.backend import Backend
 from kvshim.backend.disk_reserve import require_room
 from kvshim.backend.files import remove_database
+from kvshim.backup import catalog
 from kvshim.backup.catalog import Copy, Timeline
-from kvshim.backup.encryption import Cipher, KeyFileError
+from kvshim.backup.encryption import KeyFileError, Keyring
+from kvshim.backup.histories import History
+from kvshim.backup.manifest import manifest_of
+from kvshim.backup.missing_files import missing_files, with_present_copies
 from kvshim.backup.places import Place, PlaceError, ProgressCallback
-from kvshim.backup.rebuild import DamagedCopy, fetch_copy, manifest_of, replay_changes
+from kvshim.backup.rebuild import fetch_copy, replay_changes
+from kvshim.backup.spans import changes_kept_from, read_runs
 from kvshim.mvcc.hashing import hash_all
 from kvshim.mvcc.store import Store
 
@@ -25,7 +30,6 @@ from kvshim.mvcc.store import Store
 class VerifiedCopy:
     """Result for one copy and the changes after it."""
 
-    timeline: Timeline
     copy: Copy
     revision: int = 0
     entries: int | None = None
@@ -35,82 +39,106 @@ class VerifiedCopy:
     problem: str = ""
 
 
-async def verify(
-    place: Place,
-    timeline: Timeline,
-    cipher: Cipher | None,
-    folder: Path,
-    begin_bar: Callable[[str], ProgressCallback],
-    *,
-    newest_only: bool,
-) -> AsyncIterator[VerifiedCopy]:
-    """Verify the copies of a timeline, the newest first. Raises `PlaceError`, `KeyFileError`."""
-    following: Copy | None = None
-    for copy in reversed(timeline.copies):
-        yield await _verdict(
-            place, timeline, copy, following, cipher, folder / "verify.db", begin_bar
-        )
-        if newest_only:
-            return
-        following = copy
+class Verification:
+    """Verifies one history. Methods raise `PlaceError` if the destination fails."""
 
+    def __init__(
+        self,
+        place: Place,
+        history: History,
+        keys: Keyring,
+        folder: Path,
+        begin_bar: Callable[[str], ProgressCallback],
+    ) -> None:
+        self._place = place
+        self._history = history
+        self._keys = keys
+        self._path = folder / "verify.db"
+        self._begin_bar = begin_bar
+        self._kept_from: dict[str, int] = {}
 
-async def _verdict(  # noqa: PLR0917  (each is another thing)
-    place: Place,
-    timeline: Timeline,
-    copy: Copy,
-    following: Copy | None,
-    cipher: Cipher | None,
-    path: Path,
-    begin_bar: Callable[[str], ProgressCallback],
-) -> VerifiedCopy:
-    try:
-        manifest = await manifest_of(place, timeline, copy)
-        size = manifest.size + copy.size
-        require_room(path.parent, size, instead=", or name another folder by the variable TMPDIR")
-        await fetch_copy(place, timeline, copy, cipher, path, begin_bar("Fetching the copy"))
-        store = Store(Backend.open(path))
+    async def missing(self) -> list[str]:
+        """Sentences about the files that are missing, by the names of all others. Call it first."""
+        runs = {each.name: await read_runs(self._place, each) for each in self._history.timelines}
+        present = await with_present_copies(self._place, self._history)
+        for timeline in present.timelines:
+            kept = changes_kept_from(timeline, runs[timeline.name], present.pruned_index)
+            self._kept_from[timeline.folder] = kept
+        return missing_files(present, runs)
+
+    async def newest(self) -> AsyncIterator[VerifiedCopy]:
+        """Verify the copy and the changes that a restore of the newest state uses."""
+        if self._history.whole:
+            timeline = self._history.latest
+            yield await self._verdict(timeline, timeline.copies[-1], None)
+
+    async def every(self) -> AsyncIterator[VerifiedCopy]:
+        """Verify all copies, the newest first."""
+        for timeline in reversed(self._history.whole):
+            following: Copy | None = None
+            for copy in reversed(timeline.copies):
+                verdict = await self._verdict(timeline, copy, following)
+                if verdict.problem:
+                    present = await with_present_copies(self._place, self._history)
+                    if not any(each.name == copy.name for _, each in present.copies):
+                        continue
+                    if present.pruned_index > self._history.pruned_index:
+                        self._history = present
+                        verdict = await self._verdict(timeline, copy, following)
+                yield verdict
+                following = copy
+
+    async def _verdict(
+        self, timeline: Timeline, copy: Copy, following: Copy | None
+    ) -> VerifiedCopy:
+        place, path = self._place, self._path
         try:
-            if _hash(store) != manifest.content_hash:
-                return VerifiedCopy(
-                    timeline, copy, problem="it holds something else than it should"
-                )
-            return await _changes(place, timeline, copy, following, cipher, store, begin_bar)
+            cipher = timeline.cipher(self._keys)
+            manifest = await manifest_of(place, timeline, copy)
+            size = manifest.size + copy.size
+            require_room(
+                path.parent, size, instead=", or name another folder by the variable TMPDIR"
+            )
+            tell = self._begin_bar("Fetching the full backup")
+            await fetch_copy(place, timeline, copy, cipher, path, tell)
+            store = Store(Backend.open(path))
+            try:
+                if _hash(store) != manifest.content_hash:
+                    return VerifiedCopy(copy, problem="its content differs from its manifest")
+                return await self._changes(timeline, copy, following, store)
+            finally:
+                store.close()
+        except (PlaceError, KeyFileError) as error:
+            await catalog.with_copies(place, timeline)  # raises if the whole destination fails
+            return VerifiedCopy(copy, problem=str(error))
         finally:
-            store.close()
-    except (DamagedCopy, KeyFileError) as error:
-        if copy.encrypted and cipher is None:
-            raise
-        return VerifiedCopy(timeline, copy, problem=str(error))
-    except PlaceError as error:
-        await place.files(timeline.folder)  # raises if the whole place fails
-        return VerifiedCopy(timeline, copy, problem=str(error))
-    finally:
-        remove_database(path)
+            remove_database(path)
 
-
-async def _changes(  # noqa: PLR0917  (each is another thing)
-    place: Place,
-    timeline: Timeline,
-    copy: Copy,
-    following: Copy | None,
-    cipher: Cipher | None,
-    store: Store,
-    begin_bar: Callable[[str], ProgressCallback],
-) -> VerifiedCopy:
-    """Apply the changes after a copy, if they still exist: old copies are kept longer."""
-    revision = store.revision
-    if not timeline.changes or timeline.changes[0].first > copy.index + 1:
-        return VerifiedCopy(timeline, copy, revision)
-    index = None if following is None else following.index
-    tell = begin_bar("Applying changes")
-    done = await replay_changes(place, timeline, cipher, store, index=index, tell=tell)
-    problem = done.problem
-    if following is not None and not problem:
-        expected = await manifest_of(place, timeline, following)
-        if _hash(store) != expected.content_hash:
-            problem = f"with the changes behind it, it is not the next copy, {following.name.stem}"
-    return VerifiedCopy(timeline, copy, revision, done.entries, following is not None, problem)
+    async def _changes(
+        self, timeline: Timeline, copy: Copy, following: Copy | None, store: Store
+    ) -> VerifiedCopy:
+        """Apply the changes after a copy, if they are still kept: old copies are kept longer."""
+        revision = store.revision
+        if copy.index < max(self._kept_from.get(timeline.folder, 0), self._history.pruned_index):
+            return VerifiedCopy(copy, revision)
+        goal = timeline.end[0].index if following is None else following.index
+        window = await catalog.with_changes(self._place, timeline, copy.index, goal)
+        chain = window.since(copy.index, goal)
+        last = min(goal, chain[-1].last.index if chain else copy.index)  # `missing` has the rest
+        done = await replay_changes(
+            self._place,
+            window,
+            timeline.cipher(self._keys),
+            store,
+            index=last,
+            tell=self._begin_bar("Applying changes"),
+        )
+        problem, compares = done.problem, following is not None and last == goal
+        if following is not None and compares and not problem:
+            expected = await manifest_of(self._place, timeline, following)
+            if _hash(store) != expected.content_hash:
+                problem = f"with its changes it does not give the next one, {following.name.stem}"
+        return VerifiedCopy(copy, revision, done.entries, compares, problem)
 
 
 def _hash(store: Store) -> int:

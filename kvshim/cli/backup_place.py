@@ -2,26 +2,86 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, Self
 
 import click
 
-from kvshim.backup.encryption import read_secret
+from kvshim.backup.encryption import Keyring, read_secrets
 from kvshim.backup.folder import ID_NAME
-from kvshim.backup.names import cluster_named
+from kvshim.backup.histories import History
+from kvshim.backup.names import PIN_NAME, cluster_named
 from kvshim.backup.places import Place, PlaceError, open_place, path_of, redacted_url
-from kvshim.cli.admin_options import CommandUsageError, FilePath, refuse_unreadable
+from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refuse_unreadable
 from kvshim.config.backup_url import check_backup_url
 
 _KEY_VARIABLE: Final = "KVSHIM_BACKUP_KEY_FILE"
+_CLUSTER: Final = re.compile(r"[0-9a-f]{1,16}(-[0-9a-f]{8})?")
+
+
+class _KeyFilePath(FilePath):
+    def split_envvar_value(self, rv: str) -> Sequence[str]:
+        """The variable names one file, whatever characters its name has."""
+        return [rv]
+
 
 key_file_option = click.option(
     "--key-file",
+    "key_files",
     envvar=_KEY_VARIABLE,
-    type=FilePath(),
-    help="The file that --backup-key-file names, for encrypted backups.",
+    type=_KeyFilePath(),
+    multiple=True,
+    help="The key of encrypted backups, as for --backup-key-file. Repeat it for older keys.",
 )
+
+cluster_option = click.option(
+    "--cluster",
+    metavar="ID",
+    default="",
+    callback=lambda _context, _option, text: _parse_cluster(text),
+    help="The cluster, as `kvshim backup list` shows it, if the destination has several.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSource:
+    """The destination that a command reads: the given one, or that of the local node."""
+
+    url: str
+    key_files: Sequence[Path]
+    cluster_id: int | None = None
+    """Of the local node."""
+    founding: int = 0
+
+    @classmethod
+    def of(cls, url: str | None, key_files: Sequence[Path], data_dir: Path) -> Self:
+        """Raises `KvshimError` if there is neither a URL nor a node with --backup-to."""
+        if url is not None:
+            return cls(url, key_files)
+        said = node_at(data_dir).call("backup")
+        own_key = [Path(said["key_file"])] if said["key_file"] else []
+        keys = [*key_files, *(file for file in own_key if not key_files or file.exists())]
+        return cls(str(said["url"]), keys, said.get("cluster_id"), said.get("founding", 0))
+
+    def own(self, found: Sequence[History]) -> list[History]:
+        """The local node's history; all of them if a URL was given."""
+        if self.cluster_id is None:
+            return list(found)
+        own = [
+            each
+            for each in found
+            if each.cluster_id == self.cluster_id
+            and (each.id is None or each.id.founding == self.founding)
+        ]
+        return sorted(own, key=lambda each: (each.id is not None, each.timelines[-1].name))[-1:]
+
+
+def format_size(size: int) -> str:
+    """Bytes as MiB or KiB."""
+    return f"{size >> 20} MiB" if size >> 20 else f"{max(1, size >> 10)} KiB"
 
 
 def folder_of(url: str) -> Path | None:
@@ -55,16 +115,23 @@ async def open_backups(url: str) -> Place:
     return await open_place(url)
 
 
-def secret_in(key_file: Path | None) -> str:
-    """The secret that opens encrypted backups; empty without a file. Raises `KeyFileError`."""
-    return "" if key_file is None else read_secret(key_file)
+def keys_in(key_files: Iterable[Path]) -> Keyring:
+    """The secrets that open encrypted backups. Raises `KeyFileError`."""
+    return Keyring(secret for file in key_files for secret in read_secrets(file))
 
 
-def parse_cluster_id(text: str) -> int:
-    """Read a cluster's id in the form in which it is shown, hexadecimal."""
-    try:
-        return int(text.removeprefix("0x"), 16)
-    except ValueError:
+def check_pin(name: str | None) -> str:
+    """The name of a pin, or an empty one for None. Raises `CommandUsageError`."""
+    if name is not None and not PIN_NAME.fullmatch(name):
         raise CommandUsageError(
-            f"{text!r} is no id of a cluster: kvshim backup list shows them"
-        ) from None
+            f"invalid pin name {name!r}: use up to 63 letters, digits, dots, dashes and"
+            " underscores, such as before-1.34"
+        )
+    return name or ""
+
+
+def _parse_cluster(text: str) -> str:
+    label = text.strip().lower().removeprefix("0x")
+    if text and not _CLUSTER.fullmatch(label):
+        raise CommandUsageError(f"{text!r} is not a cluster id: kvshim backup list shows them")
+    return label

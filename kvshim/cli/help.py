@@ -31,7 +31,7 @@ Usage:
   kvshim move        move the cluster's log to PostgreSQL while clients go on
   kvshim recover     after the majority is lost for good: go on from this node alone
   kvshim restore     make a new cluster of a backup, as of a moment that you choose
-  kvshim backup      list, verify or take the backups that --backup-to keeps
+  kvshim backup      list, verify, make, pin or prune the backups of --backup-to
   kvshim import      make data of an etcd snapshot, a data directory or a running server
   kvshim export      write the data of a node that was stopped as a snapshot for etcd
   kvshim with-server run a command, such as tests, with a throw-away etcd of its own

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -12,11 +13,17 @@ from typing import Final
 
 import click
 
-from kvshim.backup.changes import Moment
 from kvshim.backup.restore_plan import RebuiltStore, RestorePlan, RestorePoint, plan_restore
-from kvshim.backup.restore_selection import format_moment, gap_after
+from kvshim.backup.restore_selection import SeveralClusters
+from kvshim.backup.times import format_moment
 from kvshim.cli.admin_options import CommandUsageError
-from kvshim.cli.backup_place import key_file_option, open_backups, parse_cluster_id, secret_in
+from kvshim.cli.backup_place import (
+    check_pin,
+    cluster_option,
+    key_file_option,
+    keys_in,
+    open_backups,
+)
 from kvshim.cli.output import say
 from kvshim.cli.time_option import format_age, parse_time
 
@@ -30,7 +37,12 @@ class Choice:
     """The state that the command line asks for."""
 
     point: RestorePoint
-    key_file: Path | None
+    key_files: Sequence[Path]
+
+    @property
+    def key_file(self) -> Path | None:
+        """The key for the new cluster's backups."""
+        return self.key_files[0] if self.key_files else None
 
     @property
     def selects(self) -> bool:
@@ -39,8 +51,12 @@ class Choice:
 
     async def plan(self, source: str) -> RestorePlan:
         """Find the files to restore in the destination `source`. Raises `KvshimError`."""
-        secret = secret_in(self.key_file)
-        return await plan_restore(await open_backups(source), self.point, secret)
+        keys = keys_in(self.key_files)
+        try:
+            return await plan_restore(await open_backups(source), self.point, keys)
+        except SeveralClusters as error:
+            say("Candidates:", *(f"  {line}" for line in error.candidates), file=sys.stderr)
+            raise
 
 
 def choice_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -49,26 +65,31 @@ def choice_options(command: Callable[..., int]) -> Callable[..., int]:
     @click.option(
         "--at", metavar="TIME", help="A moment: 2026-12-22T10:42:00Z, 10:42+01:00, '10m ago'."
     )
-    @click.option("--revision", type=click.IntRange(min=1), help="Instead of a time.")
-    @click.option("--cluster", metavar="ID", help="Whose backup, if there are several.")
+    @click.option("--revision", type=click.IntRange(min=1), help="A revision instead of a time.")
+    @click.option("--pin", metavar="NAME", help="The backup that `backup now --pin NAME` made.")
+    @cluster_option
+    @click.option(
+        "--allow-missing",
+        is_flag=True,
+        help="Accept an older state if the backups have a gap or are damaged.",
+    )
     @key_file_option
     @functools.wraps(command)
     def with_choice(
         *,
         at: str | None,
         revision: int | None,
-        cluster: str | None,
-        key_file: Path | None,
+        pin: str | None,
+        cluster: str,
+        allow_missing: bool,
+        key_files: Sequence[Path],
         **others: object,
     ) -> int:
-        if at is not None and revision is not None:
-            raise CommandUsageError("say either --at or --revision")
-        point = RestorePoint(
-            None if at is None else _time_ms(at),
-            revision,
-            None if cluster is None else parse_cluster_id(cluster),
-        )
-        return command(choice=Choice(point, key_file), **others)
+        if sum(each is not None for each in (at, revision, pin)) > 1:
+            raise CommandUsageError("pass only one of --at, --revision and --pin")
+        time_ms = None if at is None else _time_ms(at)
+        point = RestorePoint(time_ms, revision, cluster, check_pin(pin), allow_missing)
+        return command(choice=Choice(point, key_files), **others)
 
     return with_choice
 
@@ -77,62 +98,55 @@ async def describe(source: str, choice: Choice) -> None:
     """Print the plan, for --dry-run."""
     plan = await choice.plan(source)
     say("This would be restored; nothing was changed:")
-    for line in _plan_lines(plan, choice.point):
-        say(line)
+    say(*_plan_lines(plan))
 
 
 def say_restored(plan: RestorePlan, choice: Choice, rebuilt: RebuiltStore) -> None:
     """Print what was restored, and what is missing."""
     say(
-        f"Restored: the cluster {plan.cluster.cluster_id:x} as of {_when(rebuilt.time_ms)}, entry"
+        f"Restored: the cluster {plan.target.history.label} as of {_when(rebuilt.time_ms)}, entry"
         f" {rebuilt.replayed.at.index}, revision {rebuilt.revision}."
     )
-    for line in _missing_lines(plan, choice.point, rebuilt.time_ms, rebuilt.problems):
-        say(line)
+    for problem in rebuilt.problems:
+        say(f"Damaged, and not used: {problem}.")
+    say(_missing_line(choice.point, rebuilt.missing))
+    if choice.key_files and not rebuilt.copy.encrypted:
+        say("Warning: this backup is not encrypted, so --key-file does not vouch for its origin.")
 
 
 def warn_if_alive(plan: RestorePlan) -> None:
     """Advise stopping the old cluster if it may still run. Not for a rehearsal."""
-    if time.time() * _MS - plan.newest_ms < _ALIVE_MS:
-        say("The old cluster has just sent something: stop it, or clients may write to both.")
+    if any(abs(time.time() * _MS - each.newest.time_ms) < _ALIVE_MS for each in plan.family):
+        say(
+            "The old cluster sent a backup seconds ago: if it runs, stop it and restore again."
+        )
 
 
-def _plan_lines(plan: RestorePlan, wanted: RestorePoint) -> Iterator[str]:
-    copy, whose = plan.copy, f"the cluster {plan.cluster.cluster_id:x}"
-    if wanted.revision is None:
-        yield f"  {whose} as of {_when(plan.time_ms)}, entry {copy.index + plan.changes}"
+def _plan_lines(plan: RestorePlan) -> Iterator[str]:
+    copy, target, revision = plan.copy, plan.target, plan.wanted.revision
+    whose = f"the cluster {target.history.label}"
+    if revision is None:
+        yield f"  {whose} as of {_when(target.time_ms)}, entry {target.index}"
     else:
-        yield f"  {whose} at revision {wanted.revision}"
-    proved = "proved" if copy.proved else "not proved"
+        yield f"  {whose} at revision {revision}"
+    verified = "verified" if copy.proved else "not verified"
     yield (
-        f"  from the copy of {_when(copy.name.time_ms)}: revision {plan.manifest.revision},"
-        f" {plan.manifest.size >> 20} MiB, {proved}"
+        f"  from the full backup of {_when(copy.name.time_ms)}: revision {plan.manifest.revision},"
+        f" {plan.manifest.size >> 20} MiB, {verified}"
     )
-    most = "up to " if wanted.revision is not None else ""
-    yield f"  and {most}{plan.changes} entries behind it"
-    if wanted.revision is None:
-        yield from _missing_lines(plan, wanted, plan.time_ms, ())
+    most = "up to " if revision is not None else ""
+    yield f"  and {most}{target.index - copy.index} entries after it"
+    if target.missing:
+        yield _missing_line(plan.wanted, target.missing)
+    yield "The files were not fetched: `kvshim backup verify` or --rehearse checks them."
 
 
-def _missing_lines(
-    plan: RestorePlan, wanted: RestorePoint, time_ms: int, problems: Sequence[str]
-) -> Iterator[str]:
-    """Lines about changes that the restored state lacks."""
-    for problem in problems:
-        yield f"Damaged: {problem}."
-    if wanted.revision is not None:
-        return
-    if wanted.time_ms is not None:
-        restored = Moment(plan.time_ms, plan.index or 0)
-        gap = gap_after(plan.cluster.timelines, plan.timeline, restored, wanted.time_ms)
-        if gap:
-            yield f"Missing: {gap}."
-        elif not problems:
-            yield "Missing: nothing that was acknowledged before that moment."
-    elif (seconds := (plan.cluster.newest_ms - time_ms) / _MS) >= 1:
-        yield f"Missing: the last {seconds:.0f} seconds of what was sent."
-    else:
-        yield "Missing: nothing that was sent."
+def _missing_line(wanted: RestorePoint, missing: str) -> str:
+    if missing:
+        return f"Missing: {missing}."
+    if wanted.time_ms is None and wanted.revision is None and not wanted.pin:
+        return "Missing: nothing that was sent."
+    return "Missing: nothing that was acknowledged before that moment."
 
 
 def _when(time_ms: int) -> str:

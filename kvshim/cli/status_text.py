@@ -109,9 +109,9 @@ def _details(found: Mapping[str, Any]) -> Iterator[str]:
     if found["certificates"]:
         listed = (f"{c['kind']} until {c['not_after'] or '?'}" for c in found["certificates"])
         yield f"Certificates of this node: {', '.join(listed)}"
-    backups = [each for each in found.get("backups", ()) if each["sends"] or each["sent_ms"]]
+    backups = _one_for_each_destination(found.get("backups", ()))
     if backups:
-        yield from map(_sent, backups)
+        yield from (_sent(each, found["members"]) for each in backups)
     elif not _are_front_ends(found):  # front ends keep their data, and its backups, in the database
         advises = _lacks_backups(found)
         if found["last_backup"] is not None or not advises:
@@ -142,15 +142,23 @@ def _versions(found: Mapping[str, Any]) -> Iterator[str]:
         yield f"The cluster runs at version {runs_at}; its members' programs can: {named}"
 
 
-def _sent(values: Mapping[str, Any]) -> str:
+def _one_for_each_destination(reports: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    """The sender's report, or else the newest. Equal paths may be a folder on each machine."""
+    known = [each for each in reports if each["sends"] or each["sent_ms"]]
+    ranked = sorted(known, key=lambda each: (each["sends"], each["sent_ms"]))
+    return list({each["place"]: each for each in ranked}.values())
+
+
+def _sent(values: Mapping[str, Any], members: Sequence[Mapping[str, Any]]) -> str:
     """The line about backups by --backup-to."""
+    names = [_name(each) for each in members if each["id"] == values["member_id"]]
+    where = f"Backups in {values['url']}"
+    if values["sends"]:
+        where += f" (sent by {names[0] if names else values['member_id']})"
     if not values["sent_ms"]:
-        return f"Backups in {values['url']}: nothing is there yet"
-    proved = f"the last copy proved {_time(values['proved_ms'])}" if values["proved_ms"] else ""
-    return (
-        f"Backups in {values['url']}: all up to {_time(values['sent_ms'])},"
-        f" {proved or 'no copy proved yet'}"
-    )
+        return f"{where}: nothing is there yet"
+    verified = f"last verified {_time(values['proved_ms'])}" if values["proved_ms"] else ""
+    return f"{where}: newest moment {_time(values['sent_ms'])}, {verified or 'not verified yet'}"
 
 
 def _time(milliseconds: int) -> str:

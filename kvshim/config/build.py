@@ -191,8 +191,6 @@ def _backup(settings: Settings, notices: list[SettingWarning]) -> BackupConfig |
         key_file=_path(settings, "backup-key-file"),
         copy_interval_s=settings.seconds("backup-copy-interval"),
         send_interval_s=settings.seconds("backup-send-interval"),
-        keep_s=settings.seconds("backup-keep"),
-        keep_daily_s=settings.seconds("backup-keep-daily"),
     )
 
 

@@ -172,10 +172,6 @@ class BackupConfig:
     key_file: Path | None
     copy_interval_s: float
     send_interval_s: float
-    keep_s: float
-    """How long every moment can be restored."""
-    keep_daily_s: float
-    """How long one copy a day is kept."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -82,15 +82,25 @@ class BackupMetrics:
         )
         self.last_sent = lazy.gauge(
             "kvshim_backup_last_sent_timestamp_seconds",
-            "When the newest change was committed that this member knows to be in a backup.",
+            "Unix time of the newest moment that can be restored.",
         )
         self.last_copy = lazy.gauge(
             "kvshim_backup_last_copy_timestamp_seconds",
-            "When the newest full copy was made that this member sent.",
+            "Unix time of the newest full backup.",
         )
         self.last_verified = lazy.gauge(
             "kvshim_backup_last_verified_timestamp_seconds",
-            "When the newest full copy was made that came back as it was.",
+            "Unix time of the newest verified full backup.",
+        )
+        self.not_deleted = lazy.gauge(
+            "kvshim_backup_retention_failing", "Whether expired backups cannot be deleted."
+        )
+        self.key_changed = lazy.gauge(
+            "kvshim_backup_key_changed", "Whether the key file does not open all retained backups."
+        )
+        self.other_clusters = lazy.gauge(
+            "kvshim_backup_other_clusters",
+            "Other clusters with this cluster's id that have backups in the destination.",
         )
         self.failures = lazy.counter(
             "kvshim_backup_failures_total", "Times that backups could not be sent."

@@ -117,6 +117,7 @@ class Components:
             self.integrity.stop,
             self.delivery.hub.close,  # watches never finish by themselves
             stop_listening,
+            self.backups.stop,  # after the last write, and while the log still answers
             context.proposer.stop,  # refuses what still waits for the log
             context.reader.stop,
             context.log.stop,  # before the transport, which it still uses
@@ -316,7 +317,7 @@ def _with_rooms(core: _Core) -> Components:
     peers = _peers(core, removal, tls)
     membership = ClusterMembership(context, peers)
     corruption_handler = core.own_log.corruption_handler(context, peers, machine)
-    backups = Backups(context, peers, corruption_handler, core.storage.data_dir.raft_path)
+    backups = Backups(context, peers, corruption_handler, core.storage)
     leases = Leases(context, peers, delivery.lessor, request_timeout_seconds(config.election_ms))
     outage.on_change(lambda: leases.primacy.interrupt(bool(outage.reason)))
     move = LogMove(context, peers, machine, outage, lambda: membership.dataless.forwards)

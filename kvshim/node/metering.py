@@ -143,12 +143,15 @@ def _wire_backups(parts: Components) -> None:
 
     metrics.sends.read_from(read(lambda sender: float(sender.sends)))
     metrics.lag.read_from(read(lambda sender: sender.lag_seconds()))
-    metrics.last_sent.read_from(read(lambda sender: sender.sent_ms / 1000))
-    metrics.last_copy.read_from(read(lambda sender: sender.copied_ms / 1000))
-    metrics.last_verified.read_from(read(lambda sender: sender.proved_ms / 1000))
+    metrics.last_sent.read_from(read(lambda sender: sender.report()["sent_ms"] / 1000))
+    metrics.last_copy.read_from(read(lambda sender: sender.report()["copied_ms"] / 1000))
+    metrics.last_verified.read_from(read(lambda sender: sender.report()["proved_ms"] / 1000))
+    metrics.not_deleted.read_from(read(lambda sender: bool(sender.report()["not_deleted"])))
+    metrics.key_changed.read_from(read(lambda sender: bool(sender.report()["key_problem"])))
+    metrics.other_clusters.read_from(read(lambda sender: len(sender.report()["other_clusters"])))
     metrics.failures.read_from(read(lambda sender: sender.failures_total))
-    metrics.files.read_from(read(lambda sender: sender.sent_total))
-    metrics.sent_bytes.read_from(read(lambda sender: sender.sent_bytes_total))
+    metrics.files.read_from(read(lambda sender: sender.changes.files_total))
+    metrics.sent_bytes.read_from(read(lambda sender: sender.changes.bytes_total))
 
 
 def _room(parts: Components) -> DiskUsage:

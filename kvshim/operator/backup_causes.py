@@ -48,19 +48,51 @@ def causes_of(reports: Sequence[Mapping[str, Any]], holders: Mapping[int, str]) 
     for each in reports:
         if not each.get("sends") or each.get("trouble"):
             continue
-        if each["lag_seconds"] > LAG_SECONDS_MAX:
+        if each["lag_seconds"] > LAG_SECONDS_MAX + each.get("interval_seconds", 0):
             yield Cause(
                 "backup-behind",
                 Severity.WARNING,
                 f"changes of the last {each['lag_seconds']:.0f} seconds are in no backup yet",
-                "see whether the network to their place is fast enough",
+                "check that the destination answers, and that the network to it is fast enough",
                 int(each["member_id"], 16),
             )
         if each.get("unproved"):
             yield Cause(
                 "backup-unproved",
                 Severity.WARNING,
-                f"the newest backup is not proved: {each['unproved']}",
-                "run kvshim backup now when that is mended",
+                f"the newest full backup is not verified: {each['unproved']}",
+                "fix that, then run kvshim backup now",
                 int(each["member_id"], 16),
             )
+        yield from _housekeeping_causes(each)
+
+
+def _housekeeping_causes(report: Mapping[str, Any]) -> Iterator[Cause]:
+    member = int(report["member_id"], 16)
+    if report.get("not_deleted"):
+        yield Cause(
+            "backup-not-deleted",
+            Severity.WARNING,
+            f"expired backups are not deleted: {report['not_deleted']}",
+            "the destination grows until that is fixed; then run kvshim backup prune",
+            member,
+        )
+    if report.get("key_problem"):
+        yield Cause(
+            "backup-key-changed",
+            Severity.WARNING,
+            report["key_problem"],
+            "check --backup-key-file; after an intended change, keep the old key until its backups"
+            " expire",
+            member,
+        )
+    if others := report.get("other_clusters"):
+        yield Cause(
+            "backup-shared",
+            Severity.WARNING,
+            f"the destination also has backups of {', '.join(others)}, which has this cluster's id"
+            " but other data: a second site, or this cluster before it lost its data",
+            "look at them with kvshim backup list; then restore them, give each site its own"
+            " --backup-to, or run kvshim backup prune --cluster",
+            member,
+        )

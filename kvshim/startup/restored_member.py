@@ -20,8 +20,9 @@ from kvshim.apply.members import members_of, store_cluster, store_founding, stor
 from kvshim.backend.datadir import FIRST_GENERATION, DataDir
 from kvshim.backend.disk_reserve import require_room
 from kvshim.backend.member_file import REHEARSED, RESTORED, MemberNote, write_member
-from kvshim.backup.names import PREDECESSOR, REHEARSAL
+from kvshim.backup.names import REHEARSAL
 from kvshim.backup.places import ProgressCallback
+from kvshim.backup.predecessors import store_predecessors
 from kvshim.backup.restore_plan import RebuiltStore, RestorePlan
 from kvshim.config.model import RetentionFlags
 from kvshim.config.url import Url
@@ -121,7 +122,7 @@ def _begin_anew(
     with store.write() as batch:
         _forget_cluster(batch)
         _begin_again(batch, raised)
-        batch.meta_put(PREDECESSOR, plan.cluster.cluster_id.to_bytes(8, "big"))
+        store_predecessors(batch, rebuilt.predecessors)
         store_cluster(batch, cluster_id)
         store_founding(batch, secrets.randbits(64) or 1)
         store_members(batch, [Member(id=member_id, peer_urls=[str(new.address)])])

@@ -1,88 +1,132 @@
-"""A generator of weeks of backups, by names alone, and the moments that they can restore."""
+"""Backups without a store behind them: real names, manifests and moments, but empty databases."""
 
 from __future__ import annotations
 
-import random
-from bisect import bisect_right
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from kvshim.backup.catalog import Timeline, timeline_covering
+from kvshim.backup.changes import Moment, encode_changes
+from kvshim.backup.manifest import Manifest
+from kvshim.backup.markers import Gap, HistoryId, Mark, Owner, Predecessor
 from kvshim.backup.names import (
     MANIFEST,
     PROVED,
-    ChangesName,
+    UPTIME,
     CopyName,
     EntryName,
     TimelineName,
     cluster_folder,
 )
+from raft.interface import Entry, Index, Term
+from raft.log_reader import LogPart
+from tests.backup.memory_place import MemoryPlace
 
-CLUSTER = 7
-HOUR_MS = 3600 * 1000
+T0 = 1_766_400_000_000
+"""2025-12-22T10:40:00Z. Times here are in seconds after it."""
+
+HOUR, DAY = 3600, 86_400
 
 
-@dataclass(slots=True)
-class History:
-    """Adds files in steps of about an hour. `files` are the names of the files in the place."""
+def ms_at(seconds: float) -> int:
+    return T0 + int(seconds * 1000)
 
-    chance: random.Random
-    now_ms: int
-    files: list[str] = field(default_factory=list)
-    entries: dict[TimelineName, list[tuple[int, int]]] = field(default_factory=dict)
-    """By timeline: (time, index) of the last entry at that time."""
-    _line: TimelineName | None = None
-    _last: EntryName = field(default_factory=lambda: EntryName(0, 1))
 
-    def add_until(self, until_ms: int) -> list[str]:
-        """Add files until a time. Returns the new ones, the oldest first."""
-        known = len(self.files)
-        while self.now_ms < until_ms:
-            self.now_ms += self.chance.randint(HOUR_MS // 2, 2 * HOUR_MS)
-            if self._line is None or self.chance.random() < 0.01:
-                self._line = TimelineName(len(self.entries) + 1, self.now_ms)
-                self.entries[self._line] = []
-                self._copy(1.0)
-            else:
-                self._changes()
-                if self.chance.random() < 0.3:
-                    self._copy(0.9)
-        return self.files[known:]
+@dataclass
+class Writer:
+    """Writes one cluster's files. Without a `founding` they are those of 0.2.0."""
 
-    def _changes(self) -> None:
-        first = self._last.index + 1
-        last = EntryName(first + self.chance.randint(0, 50), 1, self.chance.getrandbits(32))
-        self._put(ChangesName(first, last, self.now_ms).file)
-        self._last = last
-        self._note()
+    place: MemoryPlace
+    cluster_id: int = 0xA
+    founding: int | None = 1
+    fork: int = 0
+    index: int = 1
+    seconds: float = 0
+    """The wall clock."""
+    uptime: float = 0
+    first_revision: int = 0
+    predecessors: list[Predecessor] = field(default_factory=list)
+    begun_ms: int = 0
+    folder: str = ""
 
-    def _copy(self, whole: float) -> None:
-        name = CopyName(self._last, self.now_ms + 1)
-        self._put(name.file(encrypted=False))
-        if self.chance.random() < whole:
-            self._put(name.stem + MANIFEST)
-            if self.chance.random() < 0.7:
-                self._put(name.stem + PROVED)
-        self._note()
+    def wait(self, seconds: float) -> Writer:
+        self.seconds += seconds
+        self.uptime += seconds
+        return self
 
-    def _put(self, name: str) -> None:
-        self.files.append(f"{cluster_folder(CLUSTER)}{self._line}/{name}")
+    def begin(self, *, whole: bool = True) -> Writer:
+        """Begin a timeline."""
+        cluster = cluster_folder(self.cluster_id)
+        taken = {name.split("/")[1] for name in self.place.data if name.startswith(cluster)}
+        self.folder = f"{cluster}{TimelineName(len(taken) + 1, self.now_ms)}/"
+        self.begun_ms = self.begun_ms or self.now_ms
+        if self.founding is not None:
+            self.put(Owner(HistoryId(self.founding, self.fork), self.begun_ms, self.index).file)
+            for each in self.predecessors:
+                self.put(each.file)
+        self.copy(whole=whole)
+        return self
 
-    def _note(self) -> None:
-        assert self._line is not None
-        self.entries[self._line].append((self.now_ms + 1, self._last.index))
+    def copy(self, *endings: str, whole: bool = True, proved: bool = True) -> str:
+        """A full backup. Returns the common start of its files' names."""
+        name = CopyName(EntryName(self.index, 2), self.now_ms)
+        self.put(name.file(encrypted=False), b"database")
+        if whole:
+            if self.founding is not None:
+                self.put(f"{name.stem}{UPTIME}{int(self.uptime * 1000) + 1}")
+            revision = self.first_revision + self.index
+            manifest = Manifest(revision, 0, 0, 0, 8, "", 7, keys=self.index)
+            self.put(name.stem + MANIFEST, manifest.encode())
+            for ending in (*endings, PROVED) if proved else endings:
+                self.put(name.stem + ending)
+        return self.folder + name.stem
 
-    def restorable(self, found: Sequence[Timeline], time_ms: int) -> tuple[str, int] | None:
-        """The folder and entry that a moment is restored from; None if files are missing."""
-        line = timeline_covering(found, time_ms)
-        if line is None:
-            return None
-        entries = self.entries[line.name]
-        at = bisect_right(entries, (time_ms, 1 << 63))
-        index = entries[at - 1][1] if at else -1
-        copy = line.copy_before(index)
-        if copy is None:
-            return None
-        chain = line.since(copy.index, index)
-        reached = chain[-1].last.index if chain else copy.index
-        return (line.folder, index) if reached >= index else None
+    def changes(self, entries: int = 4, seconds: float = 4) -> str:
+        """A file of changes with a moment for each entry. Returns its name."""
+        made, moments = [], []
+        for _ in range(entries):
+            self.wait(seconds / entries)
+            self.index += 1
+            made.append(Entry(Index(self.index), Term(2), b""))
+            moments.append(Moment(self.now_ms, self.index))
+        part = LogPart(Term(2), 0, made, [0] * entries)
+        name, data = encode_changes(
+            part, moments, self.now_ms, cluster_id=self.cluster_id, cluster_version=7, cipher=None
+        )
+        self.put(name.file, data)
+        return self.folder + name.file
+
+    def run(self, files: int = 3) -> Writer:
+        for _ in range(files):
+            self.changes()
+        return self
+
+    def idle(self, seconds: float) -> Writer:
+        self.put(Mark(self.index, self.wait(seconds).now_ms).idle_file)
+        return self
+
+    def gap(self, seconds: float) -> Writer:
+        from_ms = self.now_ms
+        self.seconds += seconds
+        self.put(Gap(self.index + 1, from_ms, self.now_ms).file)
+        return self
+
+    def successor(self, cluster_id: int, *others: Writer, after: float = 100) -> Writer:
+        """The cluster that a restore of this one's backups makes. It has sent nothing yet."""
+        seen = [
+            Predecessor(each.cluster_id, each.founding or 0, Mark(each.index, each.now_ms))
+            for each in (self, *others)
+        ]
+        return Writer(
+            self.place,
+            cluster_id,
+            founding=cluster_id,
+            seconds=max(each.seconds for each in (self, *others)) + after,
+            first_revision=cluster_id * 1000,
+            predecessors=seen,
+        )
+
+    def put(self, name: str, data: bytes = b"") -> None:
+        self.place.data[self.folder + name] = data
+
+    @property
+    def now_ms(self) -> int:
+        return ms_at(self.seconds)

@@ -1,4 +1,4 @@
-"""The command `kvshim backup list | verify | now`."""
+"""The command `kvshim backup`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import json
 import re
 import shutil
+import time
 from pathlib import Path
 from typing import Any
 
@@ -13,10 +14,13 @@ import pytest
 
 from kvshim.backup.encryption import cipher_for
 from kvshim.backup.folder import Folder
-from kvshim.backup.names import PROVED
-from kvshim.cli import backup
+from kvshim.backup.histories import read_histories
+from kvshim.backup.names import PROVED, cluster_folder
+from kvshim.cli import backup, backup_place, backup_prune
 from kvshim.cli.main import main
 from kvshim.errors import KvshimError
+from tests.backup.generated_backups import T0, Writer
+from tests.backup.memory_place import MemoryPlace
 from tests.support.backups import CLUSTER, Source
 from tests.support.messages import pattern, says, wording
 
@@ -62,72 +66,43 @@ def output_of(capsys: pytest.CaptureFixture[str], *arguments: str, code: int = 0
 def test_list_shows_restorable_times_copies_and_gaps(
     backups: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    lines = output_of(capsys, "list", str(backups))
+    lines = [line.strip() for line in output_of(capsys, "list", str(backups))]
+    begin, end, again = (f"2025-12-22T10:{time}Z" for time in ("40:00", "40:20", "45:21"))
     assert lines[0] == wording("backup_list.cluster", cluster_id="c1", origin="")
-    assert re.fullmatch(
-        pattern(
-            "  "
-            + wording(
-                "backup_list.range",
-                begin="2025-12-22T10:40:00Z",
-                end="2025-12-22T10:40:20Z",
-                age="…d ago",
-                size="… KiB",
-                encrypted="",
-            )
-        ),
-        lines[1],
-    )
-    assert lines[2] == "    " + wording(
-        "backup_list.copy",
-        time="2025-12-22T10:40:00Z",
-        revision=1,
-        proved=wording("backup_list.verified"),
-    )
-    assert re.fullmatch(
-        pattern(
-            "    "
-            + wording(
-                "backup_list.copy",
-                time="2025-12-22T10:40:20Z",
-                proved=wording("backup_list.not_verified"),
-            )
-        ),
-        lines[4],
-    )
-    gap = "  " + wording(
-        "backup_list.gap", seconds=301, begin="2025-12-22T10:40:20Z", end="2025-12-22T10:45:21Z"
-    )
-    assert lines[5] == gap
-    assert len(lines) == 8
+    assert lines[1].startswith(wording("backup_list.range", begin=begin, end=end))
+    verified, not_verified = wording("backup_list.verified"), wording("backup_list.not_verified")
+    for line, made, state in ((2, begin, verified), (4, end, not_verified)):
+        expected = wording("backup_list.copy", time=made, verified=state, pins="")
+        assert re.fullmatch(pattern(expected), lines[line])
+    assert lines[5] == wording("backup_list.gap", seconds=301, begin=end, end=again)
+    assert len(lines) == 9
+    found = json.loads("".join(output_of(capsys, "list", str(backups), "-o", "json")))
+    assert found["restore_default"] == "c1"
+    assert [each["start"] for each in found["clusters"][0]["periods"]] == [begin, again]
+
+
+def test_list_offers_only_single_moments_where_changes_have_expired(
+    place: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for changes in sorted(place.glob("*/000001-*/changes/*.zst"))[:2]:
+        changes.unlink()
+    lines = [line.strip() for line in output_of(capsys, "list", str(place))]
+    assert lines[1].startswith(wording("backup_list.moment", time="2025-12-22T10:40:00Z"))
+    assert says(lines[3], wording("backup_list.range", begin="2025-12-22T10:40:10Z"))
+    assert not says("".join(lines), wording("backup_verify.wrong"))
 
 
 def test_verify_checks_the_newest_copy_or_all(
     backups: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (newest,) = output_of(capsys, "verify", str(backups))
-    assert re.fullmatch(
-        pattern(
-            wording(
-                "backup_verify.intact",
-                copy=wording("backup_verify.copy", time="…45:21Z"),
-                changes=wording("backup_verify.changes_apply", entries=30),
-            )
-        ),
-        newest,
-    )
+    changes = wording("backup_verify.changes_apply", entries=30, gives="")
+    assert says(newest, wording("backup_verify.intact", copy="…45:21Z", changes=changes))
     lines = output_of(capsys, "verify", str(backups), "--all")
     assert len(lines) == 4
-    assert (
-        sum(
-            line.endswith(
-                wording("backup_verify.changes_apply", entries=100)
-                + wording("backup_verify.changes_give_next_copy")
-            )
-            for line in lines
-        )
-        == 2
-    )
+    gives = wording("backup_verify.changes_give_next_copy")
+    compared = wording("backup_verify.changes_apply", entries=100, gives=gives)
+    assert sum(line.endswith(compared) for line in lines) == 2
 
 
 def test_verify_reports_each_damaged_copy_and_file(
@@ -148,15 +123,100 @@ def test_verify_reports_each_damaged_copy_and_file(
     changes[1].write_bytes(b"")
     lines = output_of(capsys, "verify", str(place), "--all", code=1)
     wrong = [line for line in lines if says(line, wording("backup_verify.wrong"))]
-    assert len(wrong) == 2
-    assert says(wrong[0], wording("backup_verify.wrong_content"))
-    assert changes[1].name in wrong[1]
+    assert len(wrong) == 3
+    assert says(wrong[0], wording("backup_verify.copy_lost_file", time="2025-12-22T10:40:10Z"))
+    assert says(wrong[1], wording("backup_verify.wrong_content"))
+    assert changes[1].name in wrong[2]
+
+
+@pytest.mark.parametrize("lost", [0, 1, 2])
+@pytest.mark.parametrize("command", ["list", "verify"])
+def test_lost_file_of_changes_is_not_taken_for_an_expired_one(
+    place: Path, capsys: pytest.CaptureFixture[str], lost: int, command: str
+) -> None:
+    sorted(place.glob("*/000001-*/changes/*.zst"))[lost].unlink()
+    lines = output_of(capsys, command, str(place), code=int(command == "verify"))
+    missing = wording("backup_verify.entries_missing", first=2 + 50 * lost, last=51 + 50 * lost)
+    assert says("".join(lines), missing)
+
+
+def test_verify_serves_monitoring(place: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def verify(*more: str, code: int) -> dict[str, Any]:
+        return json.loads("".join(output_of(capsys, "verify", *more, "-o", "json", code=code)))
+
+    found = verify(str(place), "--max-age", "876000h", "--cluster", "0xC1", code=0)
+    assert (found["ok"], found["clusters"][0]["newest"]) == (True, "2025-12-22T10:45:23Z")
+    (problem,) = verify(str(place), "--max-age", "1h", code=1)["clusters"][0]["problems"]
+    assert says(problem, wording("backup_verify.too_old", "--max-age"))
+    assert says(verify(str(place / "none"), code=1)["error"], wording("backup_list.source_missing"))
+    with pytest.raises(KvshimError, match="--max-age"):
+        backup.run(["verify", str(place), "--max-age", "1 day"])
+
+
+def test_verify_looks_at_each_cluster_of_a_shared_destination(
+    place: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shutil.copytree(place / cluster_folder(CLUSTER), place / cluster_folder(0xC2))
+    max(place.glob("*c1/*/copies/*.db.zst")).write_bytes(b"damaged")
+    output_of(capsys, "verify", str(place), code=1)
+    output_of(capsys, "verify", str(place), "--cluster", "c2")
+    for cluster_id, code in ((CLUSTER, 1), (0xC2, 0)):
+        monkeypatch.setattr(backup_place, "node_at", lambda _, own=cluster_id: Node(place, own))
+        output_of(capsys, "verify", code=code)
+
+
+def test_prune_deletes_a_cluster_only_when_that_is_safe_and_confirmed(
+    place: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    shutil.copytree(place / cluster_folder(CLUSTER), place / cluster_folder(0xC2))
+    manifest = min(place.glob("*c1/*/copies/*.json"))
+    manifest.with_suffix(".pin-before").touch()
+    prune = ["prune", str(place), "--cluster", "c1"]
+    with pytest.raises(KvshimError, match=pattern(wording("backup_prune.needs_node", "--cluster"))):
+        backup.run(prune[:2])
+    with pytest.raises(KvshimError, match=pattern(wording("backup_prune.pinned", pins="before"))):
+        backup.run([*prune, "--yes"])
+    with pytest.raises(KvshimError, match=pattern(wording("restore.unknown_pin", pin="after"))):
+        backup.run(["unpin", "after", str(place)])
+    output_of(capsys, "unpin", "before", str(place))
+    with pytest.raises(KvshimError, match=pattern(wording("backup_prune.needs_yes", "--yes"))):
+        backup.run(prune)
+    lines = output_of(capsys, *prune, "--dry-run")
+    assert wording("backup_prune.last_copy") in lines
+    assert says(lines[-1], wording("backup_prune.deleted", copies=4, changes=5))
+    assert manifest.exists()
+    output_of(capsys, *prune, "--yes")
+    assert not (place / cluster_folder(CLUSTER)).exists()
+    output_of(capsys, "verify", str(place), "--all")
+
+
+async def test_prune_refuses_a_running_cluster_and_an_id_that_two_share(monkeypatch) -> None:
+    place = MemoryPlace()
+    running = Writer(place, seconds=time.time() - T0 / 1000).begin()
+    Writer(place, founding=2).begin()
+
+    async def opened(_url: str) -> MemoryPlace:
+        return place
+
+    async def sends_meanwhile(_seconds: float) -> None:
+        running.idle(4)
+
+    monkeypatch.setattr(backup_prune, "open_backups", opened)
+    monkeypatch.setattr(backup_prune.asyncio, "sleep", sends_meanwhile)
+    label = (await read_histories(place))[0].label
+    for cluster, cause in (
+        ("a", wording("backup_prune.several")),
+        (label, wording("backup_prune.running")),
+    ):
+        with pytest.raises(KvshimError, match=pattern(cause)):
+            await backup_prune.remove("", cluster, dry_run=False, yes=True)
+    assert len(await read_histories(place)) == 2
 
 
 def test_verify_accepts_changes_deleted_by_retention(
     place: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    for changes in sorted(place.glob("*/000001-*/changes/*.zst"))[:3]:
+    for changes in sorted(place.glob("*/000001-*/changes/*.zst"))[:4]:
         changes.unlink()
     lines = output_of(capsys, "verify", str(place), "--all")
     assert sum(says(line, wording("backup_verify.changes_not_kept")) for line in lines) == 2
@@ -177,8 +237,8 @@ def test_encrypted_backup_is_listed_without_its_key_and_verified_with_it(
     asyncio.run(write())
     url = str(tmp_path / "place")
     assert says(output_of(capsys, "list", url)[1], wording("backup_list.encrypted"))
-    with pytest.raises(KvshimError, match=pattern(wording("backup_file.needs_key", "--key-file"))):
-        backup.run(["verify", url])
+    (line,) = output_of(capsys, "verify", url, "--all", code=1)
+    assert says(line, wording("backup_file.needs_key", "--key-file"))
     key = tmp_path / "key"
     key.write_text(SECRET)
     (line,) = output_of(capsys, "verify", url, "--key-file", str(key))
@@ -191,14 +251,15 @@ def test_encrypted_backup_is_listed_without_its_key_and_verified_with_it(
 class Node:
     """A node that answers on its admin socket."""
 
-    def __init__(self, place: Path) -> None:
+    def __init__(self, place: Path, cluster_id: int = CLUSTER) -> None:
+        self.cluster_id = cluster_id
         self.place = place
         self.calls: list[str] = []
 
     def call(self, name: str, _arguments: Any = None) -> dict[str, Any]:
         self.calls.append(name)
         if name == "backup":
-            return {"url": str(self.place), "key_file": "", "place": "id"}
+            return {"url": str(self.place), "key_file": "", "cluster_id": self.cluster_id}
         return {"name": "copies/x", "revision": 7, "proved": False, "place": "/b", "reason": "full"}
 
 
@@ -206,16 +267,19 @@ def test_backup_commands_without_a_url_ask_the_local_node(
     backups: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = Node(backups)
-    monkeypatch.setattr(backup, "node_at", lambda *_: node)
+    for module in (backup, backup_place):
+        monkeypatch.setattr(module, "node_at", lambda *_: node)
     assert output_of(capsys, "list")[0] == wording(
         "backup_list.cluster", cluster_id="c1", origin=""
     )
     assert len(output_of(capsys, "verify")) == 1
-    assert output_of(capsys, "now") == [
+    assert output_of(capsys, "now", code=1) == [
         wording("backup_now.sent", name="copies/x", revision=7, place="/b"),
-        wording("backup_now.not_verified", reason=": full"),
+        wording("backup_now.not_verified", pinned="", reason="full"),
     ]
     assert node.calls == ["backup", "backup", "backup-now"]
+    with pytest.raises(KvshimError, match=pattern(wording("backup_now.pin_invalid"))):
+        backup.run(["now", "--pin", "../x"])
 
 
 def test_backup_commands_show_help_and_name_mistakes(

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import pytest
-
-from kvshim.backup.catalog import clusters, timeline, timeline_covering, timeline_names, timelines
+from kvshim.backup.catalog import clusters, timeline, timeline_names, with_changes
 from kvshim.backup.names import (
     MANIFEST,
     PROVED,
@@ -54,7 +52,11 @@ async def test_catalog_copy_counts_once_all_its_files_exist():
         (10, False, False),
         (20, True, True),
     ]
-    assert [name.at.index for name in found.unfinished] == [30, 40, 50]
+    assert [(copy.index, copy.was_whole) for copy in found.unfinished] == [
+        (30, False),
+        (40, True),
+        (50, True),
+    ]
 
 
 async def test_catalog_changes_chain_over_duplicates_up_to_a_gap():
@@ -71,13 +73,19 @@ async def test_catalog_changes_chain_over_duplicates_up_to_a_gap():
     assert found.since(20) == []
 
 
-async def test_catalog_newest_only_reads_changes_since_the_newest_copy():
+async def test_catalog_holds_only_the_changes_that_are_asked_for():
     files = [changes(first, first + 4) for first in range(11, 60, 5)]
-    place = MemoryPlace([*copy_at(10), *copy_at(30), *copy_at(40), *files])
-    whole = await timeline(place, CLUSTER, LINE)
-    newest = await timeline(place, CLUSTER, LINE, newest_only=True)
-    assert newest.end == whole.end == (EntryName(60, 1), 6_000)
-    assert len(newest.changes) < len(whole.changes)
+    place = MemoryPlace([*copy_at(10), *copy_at(30), *copy_at(42), *files])
+    found = await timeline(place, CLUSTER, LINE)
+    assert found.end == (EntryName(60, 1), 6_000)
+    assert [each.first for each in found.changes] == [41, 46, 51, 56]
+    window = await with_changes(place, found, 12, 30)
+    assert [each.first for each in window.changes] == [11, 16, 21, 26, 31]
+
+
+async def test_catalog_finds_a_long_file_of_the_old_program_that_spans_a_copy():
+    place = MemoryPlace([*copy_at(10), *copy_at(9_000), changes(11, 9_500), changes(9_501, 9_600)])
+    assert (await timeline(place, CLUSTER, LINE)).end[0].index == 9_600
 
 
 async def test_copy_before_an_entry_holds_no_later_entry():
@@ -90,16 +98,3 @@ async def test_copy_before_an_entry_holds_no_later_entry():
         20,
         20,
     ]
-
-
-@pytest.mark.parametrize(
-    ("time_ms", "number"),
-    [(500, None), (1_000, 1), (1_500, 1), (2_500, 1), (3_000, 2), (3_500, 2), (9_000, 2)],
-)
-async def test_timeline_covering_a_moment_is_the_newest_that_holds_it(time_ms: int, number: int):
-    first = [*copy_at(10), changes(11, 20)]
-    second = f"{cluster_folder(CLUSTER)}{TimelineName(2, 3_000)}/"
-    other = [name.replace(FOLDER, second) for name in copy_at(30)]
-    found = await timelines(MemoryPlace([*first, *other]), CLUSTER)
-    chosen = timeline_covering(found, time_ms)
-    assert (None if chosen is None else chosen.name.number) == number

@@ -9,7 +9,14 @@ from pathlib import Path
 import pyrage
 import pytest
 
-from kvshim.backup.encryption import AgeCipher, KeyFileError, cipher_for, key_of, read_secret
+from kvshim.backup.encryption import (
+    AgeCipher,
+    KeyFileError,
+    Keyring,
+    cipher_for,
+    key_of,
+    read_secrets,
+)
 from tests.support.messages import pattern, wording
 
 IDENTITY = pyrage.x25519.Identity.generate()
@@ -38,7 +45,7 @@ KEY_OF_7 = "AGE-SECRET-KEY-1EG7S7XNZT7UG6WZKEZSC0VJNEDP30J2HHHA856LQVCFZD0ZGPN3Q
 def test_key_file_is_read_in_every_form_people_save_it(text: str, tmp_path: Path):
     file = tmp_path / "my key.txt"
     file.write_text(text, newline="")
-    cipher = cipher_for(read_secret(file), 1)
+    cipher = cipher_for(read_secrets(file)[0], 1)
     assert pyrage.decrypt(cipher.close(DATA), [IDENTITY]) == DATA
     assert cipher.open(pyrage.encrypt(DATA, [IDENTITY.to_public()])) == DATA
 
@@ -46,7 +53,7 @@ def test_key_file_is_read_in_every_form_people_save_it(text: str, tmp_path: Path
 def test_key_file_may_be_utf_16(tmp_path: Path):
     file = tmp_path / "key.txt"
     file.write_text(KEYGEN, encoding="utf-16")
-    assert read_secret(file) == KEY
+    assert read_secrets(file) == [KEY]
 
 
 @pytest.mark.parametrize(
@@ -63,7 +70,7 @@ def test_key_file_may_be_utf_16(tmp_path: Path):
 def test_passphrase_ignores_white_space_around_it(text: str, tmp_path: Path):
     file = tmp_path / "passphrase"
     file.write_text(text, newline="")
-    assert read_secret(file) == PASSPHRASE
+    assert read_secrets(file) == [PASSPHRASE]
 
 
 @pytest.mark.parametrize("text", ["", "\n", "# a comment alone, long enough\n", "short", '""'])
@@ -71,17 +78,17 @@ def test_key_file_without_a_secret_is_refused(text: str, tmp_path: Path):
     file = tmp_path / "key"
     file.write_text(text)
     with pytest.raises(KeyFileError, match=pattern(wording("backup_key.too_short", least=12))):
-        read_secret(file)
+        read_secrets(file)
 
 
 def test_unreadable_key_file_is_named(tmp_path: Path):
     with pytest.raises(KeyFileError, match="missing: No such file"):
-        read_secret(tmp_path / "missing")
+        read_secrets(tmp_path / "missing")
     with pytest.raises(KeyFileError, match="Is a directory"):
-        read_secret(tmp_path)
+        read_secrets(tmp_path)
     (tmp_path / "binary").write_bytes(b"\xff\xd8\xff\xe0" * 10)
     with pytest.raises(KeyFileError, match=pattern(wording("config_file.bad_encoding"))):
-        read_secret(tmp_path / "binary")
+        read_secrets(tmp_path / "binary")
 
 
 @pytest.mark.parametrize(
@@ -152,4 +159,15 @@ def test_public_key_is_refused_as_key_file(tmp_path: Path):
     public = pyrage.x25519.Identity.from_str(KEY).to_public()
     (tmp_path / "key").write_text(f"{public}\n")
     with pytest.raises(KeyFileError, match=pattern(wording("backup_key.public_only"))):
-        read_secret(tmp_path / "key")
+        read_secrets(tmp_path / "key")
+
+
+def test_key_file_may_hold_older_keys_after_the_one_that_encrypts(tmp_path):
+    other = key_of("another passphrase", 1)
+    (tmp_path / "key").write_text(f"# new\n{KEY}\n# old\n{other}\n{PASSPHRASE}\n")
+    keys = Keyring(read_secrets(tmp_path / "key"))
+    assert keys.secrets == (KEY, other, PASSPHRASE)
+    assert keys.named("", 1).name == AgeCipher(KEY).name
+    assert keys.named(AgeCipher(other).name, 1).open(AgeCipher(other).close(b"x")) == b"x"
+    with pytest.raises(KeyFileError, match=pattern(wording("restore.wrong_key", key="0badc0de"))):
+        keys.named("0badc0de", 1)

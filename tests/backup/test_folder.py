@@ -77,7 +77,6 @@ async def test_folder_stores_reads_and_lists_files(tmp_path: Path):
     five, seven = await place.files("c/1/copies/")
     assert (five.name, five.size) == ("c/1/copies/5", 10)
     assert (seven.name, seven.size) == ("c/1/copies/7", 3 << 20)
-    assert abs(seven.changed_ms / 1000 - time.time()) < 60
     assert await place.files("c/1/copies/", "5") == [seven]
     assert await place.files("nobody/") == []
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.backup import current_timeline
+from kvshim.backup import position
 from kvshim.backup.object_clients import LIMITS
 from kvshim.backup.object_errors import lacks_bucket, sentence, was_cut
 from kvshim.backup.object_settings import CLOUDS, client_of, config_of, has_identity, tidy
@@ -237,4 +237,4 @@ def test_parts_of_large_files_fit_a_line_of_1_mbit_a_second():
     seconds = LIMITS.client(LIMITS.part)["timeout"].total_seconds()
     assert seconds >= PARTS_AT_ONCE * PART_BYTES * 8 / 1e6
     small = LIMITS.client(LIMITS.small)["timeout"].total_seconds()
-    assert small >= current_timeline.PART_BYTES * 8 / 1e6
+    assert small >= position.PART_BYTES * 8 / 1e6

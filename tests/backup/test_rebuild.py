@@ -78,7 +78,8 @@ def leftovers(directory: Path) -> list[Path]:
 
 
 async def found(source: Source) -> Timeline:
-    return await catalog.timeline(source.place, source.cluster_id, source.timeline)
+    timeline = await catalog.timeline(source.place, source.cluster_id, source.timeline)
+    return await catalog.with_changes(source.place, timeline, 0)
 
 
 async def rebuilt(

@@ -20,11 +20,11 @@ from kvshim.apply.members import cluster_of, members_of
 from kvshim.apply.role_numbers import role_numbers_of
 from kvshim.backend.backend import Backend
 from kvshim.backend.datadir import DataDir
-from kvshim.backup.encryption import cipher_for
+from kvshim.backup.encryption import Keyring, cipher_for
 from kvshim.backup.folder import Folder
-from kvshim.backup.names import PREDECESSOR, cluster_folder
+from kvshim.backup.names import PREDECESSOR, TimelineName, cluster_folder
 from kvshim.backup.restore_plan import RestorePoint, plan_restore
-from kvshim.backup.restore_selection import format_time
+from kvshim.backup.times import format_time
 from kvshim.cli import restore
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.config.role_numbers import RoleNumbers
@@ -151,11 +151,12 @@ async def test_restore_gives_each_moment_its_content(
         *range(begun_ms, source.moments[-1].time_ms, 1900),
     ]
     for number, time_ms in enumerate(times):
-        plan = await plan_restore(place, RestorePoint(time_ms=time_ms), "")
+        plan = await plan_restore(place, RestorePoint(time_ms=time_ms), Keyring())
         path = tmp_path / f"{number}.db"
         store, rebuilt = await plan.rebuild(path, lambda _: lambda *_: None)
         moment = source.moment_before(time_ms)
-        index = max(moment.index, plan.timeline.copies[0].index)
+        made = [copy for copy in plan.target.timeline.copies if copy.name.time_ms <= time_ms]
+        index = max(moment.index, made[-1].index)
         assert (store.applied_index, rebuilt.problems) == (index, []), format_time(time_ms)
         assert content(store) == source.contents[index]
         assert rebuilt.time_ms <= time_ms
@@ -245,12 +246,12 @@ def test_restore_reports_missing_changes(
     shared_backups: TwoTimelines, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     end_ms, begun_ms = shared_backups.gap
-    assert run(shared_backups.place, tmp_path / "a", "--at", format_time(begun_ms - 60_000)) == 0
-    said = wording(
-        "restore.time_in_gap",
-        begin=format_time(end_ms),
-        until=wording("restore.gap_end", later=format_time(begun_ms)),
-    )
+    at = ("--at", format_time(begun_ms - 60_000))
+    said = wording("restore.time_in_gap", begin=format_time(end_ms))
+    with pytest.raises(KvshimError, match=pattern(wording("restore.incomplete", missing=said))):
+        run(shared_backups.place, tmp_path / "a", *at)
+    assert not (tmp_path / "a").exists()
+    assert run(shared_backups.place, tmp_path / "a", *at, "--allow-missing") == 0
     assert says(capsys.readouterr().out, said)
     assert (
         restored(tmp_path / "a")
@@ -259,9 +260,9 @@ def test_restore_reports_missing_changes(
     for wanted, reason in (
         (
             format_time(BEGIN_MS - 1000),
-            wording("restore.time_too_early", oldest=f"{format_time(BEGIN_MS)}…"),
+            wording("restore.time_too_early", oldest=format_time(BEGIN_MS + 1000)),
         ),
-        ("1m ago", wording("restore.time_too_late", "--at")),
+        ("1m ago", wording("restore.time_too_late")),
     ):
         with pytest.raises(KvshimError, match=pattern(reason)):
             run(shared_backups.place, tmp_path / "b", "--at", wanted)
@@ -282,6 +283,30 @@ def test_restore_replaces_a_damaged_copy_by_the_previous_one(
     assert restored(tmp_path / "new") == backups.source.contents[index]
 
 
+@pytest.mark.parametrize("damaged", ["changes/*", "copies/*.db.zst"])
+def test_restore_of_less_than_the_newest_state_needs_the_flag(
+    backups: TwoTimelines, tmp_path: Path, capsys: pytest.CaptureFixture[str], damaged: str
+) -> None:
+    max(backups.place.glob(f"*/000002-*/{damaged}")).write_bytes(b"damaged")
+    with pytest.raises(KvshimError, match=pattern(wording("restore.incomplete"))):
+        run(backups.place, tmp_path / "new")
+    assert not (tmp_path / "new").exists()
+    assert run(backups.place, tmp_path / "new", "--allow-missing") == 0
+    printed = capsys.readouterr().out
+    assert not says(printed, wording("restore.nothing_missing"))
+    index = int(re.findall(r"entry (\d+), revision", printed)[0])
+    assert 300 < index < backups.source.index
+    assert restored(tmp_path / "new") == backups.source.contents[index]
+
+
+def test_restore_says_that_a_key_was_not_used(
+    shared_backups: TwoTimelines, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "key").write_text(SECRET)
+    assert run(shared_backups.place, tmp_path / "new", "--key-file", str(tmp_path / "key")) == 0
+    assert says(capsys.readouterr().out, wording("restore.unencrypted", "--key-file"))
+
+
 # -- whose
 
 
@@ -292,6 +317,7 @@ def test_restore_asks_which_of_several_unrelated_clusters_is_meant(
         place = await Folder.open(backups.place)
         later = backups.source.time_ms + 60_000
         source = Source(tmp_path / "other", place, cluster_id=0xC2, seed=9, time_ms=later)
+        source.timeline = TimelineName(1, later)
         await source.copy()
         source.write(40)
         await source.send()
@@ -299,19 +325,10 @@ def test_restore_asks_which_of_several_unrelated_clusters_is_meant(
         return source
 
     source = asyncio.run(other())
-    with pytest.raises(
-        KvshimError,
-        match=pattern(
-            wording(
-                "restore.several_clusters",
-                "--cluster",
-                listed=wording("restore.cluster", cluster_id="c1", origin="")
-                + ", "
-                + wording("restore.cluster", cluster_id="c2", origin=""),
-            )
-        ),
-    ):
+    with pytest.raises(KvshimError, match=pattern(wording("restore.several_clusters"))):
         run(backups.place, tmp_path / "new")
+    listed = capsys.readouterr().err
+    assert all(says(listed, wording("restore.candidate", label=label)) for label in ("c1", "c2"))
     assert run(backups.place, tmp_path / "c1", "--cluster", "00000000000000c1") == 0
     assert restored(tmp_path / "c1") == backups.source.contents[backups.source.index]
     (backups.place / cluster_folder(0xC2) / PREDECESSOR).write_text("00000000000000c1")

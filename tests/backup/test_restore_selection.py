@@ -1,284 +1,270 @@
-"""The selection of cluster, timeline, entry and copy for a time, a revision, or neither."""
+"""Which cluster and which entry a restore takes, and when it refuses to choose."""
 
 from __future__ import annotations
 
 import pytest
 
-from kvshim.backup.catalog import Copy, Timeline
-from kvshim.backup.changes import Moment
-from kvshim.backup.names import ChangesName, CopyName, EntryName, TimelineName
-from kvshim.backup.restore_selection import (
-    BackupNotFound,
-    ClusterBackups,
-    changes_near,
-    cluster_by_id,
-    copies_before,
-    format_time,
-    gap_after,
-    last_moment,
-    lineage,
-    moment_at,
-    newest_timeline,
-    refuse_new_beginning,
-    related_clusters,
-    timeline_at,
-)
-from tests.support.messages import pattern, wording
-
-T0 = 1_766_400_000_000
-"""2025-12-22T10:40:00Z; the times below are in seconds after it."""
+from kvshim.backup.encryption import Keyring
+from kvshim.backup.markers import Mark, Predecessor
+from kvshim.backup.names import MANIFEST, PREDECESSOR, cluster_folder
+from kvshim.backup.restore_plan import IncompleteBackup, RestorePoint, plan_restore
+from kvshim.backup.restore_selection import BackupNotFound, SeveralClusters
+from kvshim.backup.times import format_start, format_time
+from tests.backup.generated_backups import DAY, Writer, ms_at
+from tests.backup.memory_place import MemoryPlace
+from tests.support.messages import pattern, says, wording
 
 
-def ms_at(seconds: float) -> int:
-    return T0 + int(seconds * 1000)
+@pytest.fixture
+def place():
+    return MemoryPlace()
 
 
-def timeline(
-    number: int,
-    copies: list[tuple[int, int]],
-    changes: list[tuple[int, int, int]] = [],  # noqa: B006
-) -> Timeline:
-    """Copies are (entry, seconds), files of changes are (first, last, seconds)."""
-    begun = copies[0][1] if copies else changes[0][2]
-    return Timeline(
-        1,
-        TimelineName(number, ms_at(begun)),
-        [Copy(CopyName(EntryName(index, 2), ms_at(seconds))) for index, seconds in copies],
-        [
-            ChangesName(first, EntryName(last, 2), ms_at(seconds))
-            for first, last, seconds in changes
-        ],
-    )
+@pytest.fixture
+def old(place):
+    """The cluster a: entries 1 to 13, in its first 12 seconds."""
+    return Writer(place).begin().run()
 
 
-def cluster(cluster_id: int, seconds: int, predecessor: int = 0) -> ClusterBackups:
-    """A cluster whose backups last ten seconds."""
-    whole = timeline(1, [(1, seconds)], [(2, 9, seconds + 10)])
-    return ClusterBackups(cluster_id, [whole], predecessor)
+async def plan(place, at=None, **wanted):
+    point = RestorePoint(time_ms=None if at is None else ms_at(at), **wanted)
+    return await plan_restore(place, point, Keyring())
+
+
+async def chosen(place, at=None, **wanted):
+    """The cluster's id and the last entry."""
+    target = (await plan(place, at, **wanted)).target
+    return target.history.cluster_id, target.index
+
+
+async def candidates(place, at=None, **wanted):
+    """The labels that restore offers."""
+    asks = pattern(wording("restore.several_clusters", "--cluster"))
+    with pytest.raises(SeveralClusters, match=asks) as caught:
+        await plan(place, at, **wanted)
+    return [line.split()[1].rstrip(":") for line in caught.value.candidates]
+
+
+async def refused(place, missing, at=None, **wanted):
+    """What --allow-missing gives for a state that is refused without it."""
+    with pytest.raises(IncompleteBackup) as caught:
+        await plan(place, at, **wanted)
+    assert says(caught.value, wording("restore.incomplete", "--allow-missing", missing=missing))
+    accepted = await plan(place, at, **wanted, allow_missing=True)
+    assert says(accepted.target.missing, missing)
+    return accepted.target.history.cluster_id, accepted.target.index
 
 
 # -- clusters
 
 
-def ids(found: list[ClusterBackups]) -> list[int]:
-    return [each.cluster_id for each in found]
+async def test_restored_cluster_is_taken_without_a_question(place, old):
+    second = old.successor(0xB).begin().run()
+    second.successor(0xC, old).begin().run(1)
+    assert await chosen(place) == (0xC, 5)
+    assert await chosen(place, 114) == (0xB, 3)
+    assert await chosen(place, 5) == (0xA, 6)
+    assert await chosen(place, cluster="a") == (0xA, 13)
+    assert await chosen(place, revision=11_003) == (0xB, 13)
+    assert await chosen(place, revision=3) == (0xA, 13)
 
 
-def test_lineage_of_the_only_cluster_needs_no_choice() -> None:
-    assert ids(lineage([cluster(7, 0)])) == [7]
+async def test_second_try_at_a_restore_replaces_the_first(place, old):
+    old.successor(0xC, old.successor(0xB).begin().run()).begin()
+    assert await chosen(place) == (0xC, 1)
 
 
-def test_lineage_begins_with_the_restored_cluster() -> None:
-    line = [cluster(0xA, 0), cluster(0xC, 200, 0xB), cluster(0xB, 100, 0xA)]
-    assert ids(lineage(line)) == [0xC, 0xB, 0xA]
-    assert ids(lineage([cluster(0xC, 200, 0xB)])) == [0xC], "the old folder was removed"
+@pytest.mark.parametrize("goes_on", [Writer.run, lambda old: old.idle(4)])
+@pytest.mark.parametrize("clock", [-DAY, 100, DAY])
+async def test_predecessor_that_was_still_alive_leads_to_a_question(place, old, goes_on, clock):
+    """Whatever the clock of the machine that restored it said."""
+    old.successor(0xB, after=clock).begin().run()
+    assert await chosen(place) == (0xB, 13)
+    goes_on(old)
+    assert await candidates(place) == ["a", "b"]
+    assert await chosen(place, cluster="b") == (0xB, 13)
 
 
-def test_lineage_is_ambiguous_if_a_predecessor_still_sends() -> None:
-    with pytest.raises(
-        BackupNotFound,
-        match=pattern(
-            wording(
-                "restore.several_clusters",
-                "--cluster",
-                listed=wording(
-                    "restore.cluster", cluster_id="a", origin="", newest="2025-12-22T10:50:10Z"
-                )
-                + ", "
-                + wording(
-                    "restore.cluster", cluster_id="b", origin=wording("restore.cluster_origin")
-                ),
-            )
-        ),
-    ):
-        lineage([cluster(0xA, 600), cluster(0xB, 100, 0xA)])
+async def test_recovered_cluster_knows_only_the_time_of_its_beginning(place, old):
+    recovered = Writer(place, 0xB, index=9, seconds=60)
+    recovered.predecessors = [Predecessor(0xA, 1, Mark(0, ms_at(50)))]
+    recovered.begin()
+    old.idle(30)
+    assert await chosen(place) == (0xB, 9)
+    old.idle(30)
+    assert await candidates(place) == ["a", "b"]
 
 
-def test_lineage_is_ambiguous_if_a_restore_drill_runs_beside_its_source() -> None:
-    """The result does not depend on which of the two has sent last."""
-    for ends in (600, 95):
-        with pytest.raises(
-            BackupNotFound, match=pattern(wording("restore.several_clusters", "--cluster"))
-        ):
-            lineage([cluster(0xA, ends), cluster(0xB, 100, 0xA)])
+async def test_time_before_all_other_clusters_needs_no_choice(place, old):
+    for number in range(3):
+        old.successor(0xB + number, after=-7).begin()
+    assert await chosen(place, 3) == (0xA, 4)
+    assert await candidates(place, 8) == ["a", "b", "c", "d"]
 
 
-def test_lineage_at_a_time_before_all_drills_is_the_source_cluster() -> None:
-    found = [cluster(0xA, 0), *(cluster(0xB + number, 5, 0xA) for number in range(3))]
-    assert ids(lineage(found, ms_at(3))) == [0xA]
-    with pytest.raises(BackupNotFound, match=r"--cluster: a .* b .* c .* d "):
-        lineage(found, ms_at(8))
+async def test_candidates_show_times_keys_and_the_flag(place, old):
+    old.copy()
+    old.run(1)
+    Writer(place, 0xB, seconds=100).begin()
+    with pytest.raises(SeveralClusters) as caught:
+        await plan(place)
+    begin, end = "2025-12-22T10:40:00Z", "2025-12-22T10:40:16Z"
+    assert caught.value.candidates[0] == wording(
+        "restore.candidate", "--cluster", label="a", begin=begin, end=end
+    ) + wording("restore.candidate_keys", keys=13, time="2025-12-22T10:40:12Z", changes=4)
+    unknown = wording("restore.unknown_cluster", label="cc", there="a, b")
+    with pytest.raises(BackupNotFound, match=pattern(unknown)):
+        await plan(place, cluster="cc")
 
 
-def test_lineage_lists_unrelated_clusters() -> None:
-    with pytest.raises(
-        BackupNotFound, match=pattern(wording("restore.several_clusters", listed="a (… b (…"))
-    ):
-        lineage([cluster(0xA, 0), cluster(0xB, 100)])
-    both = [cluster(0xA, 0), cluster(0xB, 100)]
-    assert ids(cluster_by_id(both, 0xA)) == [0xA]
-    with pytest.raises(
-        BackupNotFound,
-        match=pattern(wording("restore.unknown_cluster", cluster_id="cc", there="a (… b (…")),
-    ):
-        cluster_by_id(both, 0xCC)
+@pytest.mark.parametrize("entries", [1, 5000])
+async def test_same_id_with_another_founding_is_another_cluster(place, old, entries):
+    """A second site, or a new beginning whose first backups have long expired."""
+    Writer(place, founding=2, index=entries, seconds=90 * DAY).begin().run()
+    first, second = await candidates(place)
+    assert await candidates(place, cluster="a") == [first, second]
+    assert await chosen(place, cluster=first) == (0xA, 13)
+    assert await chosen(place, cluster=second) == (0xA, entries + 12)
+    assert await chosen(place, 5) == (0xA, 6)
+    assert await candidates(place, 90 * DAY + 5) == [first, second]
 
 
-def test_lineage_ignores_clusters_without_a_whole_copy() -> None:
-    begun = ClusterBackups(0xB, [timeline(1, [], [(2, 5, 900)])], 0xA)
-    assert ids(lineage([cluster(0xA, 0), begun])) == [0xA]
+async def test_successor_of_one_site_does_not_replace_the_other(place, old):
+    Writer(place, founding=2).begin().run()
+    old.successor(0xB).begin()
+    assert len(await candidates(place)) == 3
+
+
+async def test_successor_without_a_full_backup_is_not_passed_over_in_silence(place, old):
+    old.successor(0xB).begin(whole=False).run()
+    assert await refused(place, wording("restore.successor_incomplete", label="b")) == (0xA, 13)
+    assert await chosen(place, cluster="a") == (0xA, 13)
     with pytest.raises(BackupNotFound, match=pattern(wording("restore.nothing_restorable"))):
-        lineage([begun])
-    with pytest.raises(BackupNotFound, match=pattern(wording("restore.nothing_restorable"))):
-        lineage([])
-    with pytest.raises(
-        BackupNotFound, match=pattern(wording("restore.unknown_cluster", there="nothing"))
-    ):
-        cluster_by_id([begun], 0xB)
+        await plan(place, cluster="b")
 
 
-def test_lineage_ends_in_a_circle_of_predecessors() -> None:
-    assert ids(lineage([cluster(1, 0, 2), cluster(2, 50, 1)])) == [2, 1]
+async def test_circle_of_predecessors_leads_to_a_question(place, old):
+    second = old.successor(0xB).begin()
+    old.put(Predecessor(0xB, 0xB, Mark(second.index, second.now_ms)).file)
+    assert await candidates(place) == ["a", "b"]
 
 
-def test_related_clusters_share_an_ancestor_or_descendant() -> None:
-    found = [cluster(1, 0), cluster(2, 10, 1), cluster(3, 20, 1), cluster(4, 30, 3), cluster(5, 40)]
-    assert ids(related_clusters(found, 1)) == [1, 2, 3, 4]
-    assert ids(related_clusters(found, 4)) == [1, 3, 4]
-    assert ids(related_clusters(found, 5)) == [5]
+async def test_damaged_manifest_of_a_predecessor_blocks_nothing(place, old):
+    old.successor(0xB).begin()
+    (manifest,) = (name for name in place.data if name.startswith(old.folder) and MANIFEST in name)
+    for damage in (b"{", b"[]", b'{"revision": null}'):
+        place.data[manifest] = damage
+        assert await chosen(place) == (0xB, 1)
 
 
-# -- timelines
-
-FIRST = timeline(1, [(1, 0), (50, 100)], [(2, 20, 40), (21, 60, 110), (61, 70, 130)])
-SECOND = timeline(2, [(90, 200)], [(91, 99, 210)])
-LINE = [ClusterBackups(1, [FIRST, SECOND])]
-
-
-@pytest.mark.parametrize(
-    ("seconds", "number"), [(0, 1), (50, 1), (130, 1), (131, 1), (199, 1), (200, 2), (210, 2)]
-)
-def test_timeline_at_a_time_holds_it_or_ended_before(seconds: int, number: int) -> None:
-    assert timeline_at(LINE, ms_at(seconds))[1].name.number == number
+async def test_first_revision_is_above_all_in_the_destination(place, old):
+    Writer(place, 0xB, first_revision=300 * 10**9).begin().run()
+    found = await plan(place, 5, cluster="a")
+    assert found.newest_revision == 300 * 10**9 + 13
+    assert found.new_revision(ms_at(100)) > found.newest_revision
 
 
-def test_timeline_at_a_time_without_backups_names_the_range() -> None:
-    with pytest.raises(
-        BackupNotFound,
-        match=pattern(
-            wording(
-                "restore.time_too_early", oldest="2025-12-22T10:40:00Z", newest="2025-12-22T10:43:…"
-            )
-        ),
-    ):
-        timeline_at(LINE, ms_at(-1))
-    with pytest.raises(
-        BackupNotFound,
-        match=pattern(wording("restore.time_too_late", newest="2025-12-22T10:43:30Z…")),
-    ):
-        timeline_at(LINE, ms_at(211))
+# -- backups of 0.2.0
 
 
-def test_timeline_at_a_time_before_the_restore_is_the_predecessors() -> None:
-    line = lineage([cluster(0xA, 0), cluster(0xB, 100, 0xA)])
-    assert timeline_at(line, ms_at(105))[0].cluster_id == 0xB
-    assert timeline_at(line, ms_at(5))[0].cluster_id == 0xA
-    assert newest_timeline(line)[0].cluster_id == 0xB
+async def test_old_backups_are_one_history_while_their_entries_rise(place):
+    cluster = Writer(place, founding=None).begin().run().wait(100).begin().run()
+    cluster.founding = 1
+    cluster.wait(100).begin().run()
+    assert await chosen(place) == (0xA, 37)
+    Writer(place, founding=None, seconds=500).begin()
+    assert len(await candidates(place)) == 2
 
 
-def test_newest_timeline_is_the_last_with_a_whole_copy() -> None:
-    unfinished = timeline(3, [], [(100, 110, 300)])
-    found = [ClusterBackups(1, [FIRST, SECOND, unfinished])]
-    assert newest_timeline(found)[1] is SECOND
-    assert found[0].newest_ms == ms_at(300)
-    assert found[0].ends_ms == ms_at(210)
-
-
-def test_gap_after_a_timeline_is_described_by_its_ends() -> None:
-    timelines = [FIRST, SECOND]
-    last = Moment(ms_at(130), 70)
-    assert gap_after(timelines, FIRST, last, ms_at(130)) == ""
-    between = wording(
-        "restore.time_in_gap",
-        begin="2025-12-22T10:42:10Z",
-        until=wording("restore.gap_end", later="2025-12-22T10:43:20Z"),
-    )
-    assert gap_after(timelines, FIRST, last, ms_at(150)) == between
-
-
-def test_gap_within_a_timeline_is_described_by_what_is_left_around_it() -> None:
-    thinned = timeline(1, [(1, 0), (50, 100)], [(2, 20, 40), (51, 60, 110)])
-    restored = Moment(ms_at(40), 20)
-    assert gap_after([thinned], thinned, restored, ms_at(30)) == ""
-    between = wording(
-        "restore.time_in_gap",
-        begin="2025-12-22T10:40:40Z",
-        until=wording("restore.gap_end", later="2025-12-22T10:41:40Z"),
-    )
-    assert gap_after([thinned], thinned, restored, ms_at(60)) == between
-
-
-def test_cluster_that_began_anew_with_its_old_id_is_refused() -> None:
-    refuse_new_beginning(LINE[0])
-    anew = timeline(3, [(5, 300)], [(6, 9, 310)])
-    with pytest.raises(
-        BackupNotFound,
-        match=pattern(
-            wording("restore.cluster_started_again", "--at", before="2025-12-22T10:43:30.000Z…")
-        ),
-    ):
-        refuse_new_beginning(ClusterBackups(1, [FIRST, SECOND, anew]))
+async def test_cluster_that_the_old_program_restored_is_taken_without_a_question(place):
+    first = Writer(place, founding=None).begin().run()
+    for cluster_id in (0xB, 0xC):
+        Writer(place, cluster_id, founding=None, seconds=cluster_id * 100).begin().run()
+        place.data[cluster_folder(cluster_id) + PREDECESSOR] = b"%016x" % (cluster_id - 1)
+    assert await chosen(place) == (0xC, 13)
+    first.wait(5000).run()
+    assert await candidates(place) == ["a", "b", "c"]
 
 
 # -- moments
 
 
+async def test_time_gives_the_last_moment_up_to_it(place, old):
+    old.copy()
+    old.run(2).idle(100)
+    for seconds, index in {0: 1, 0.9: 1, 1: 2, 4.5: 5, 12: 13, 13.2: 14, 20: 21, 120.9: 21}.items():
+        assert await chosen(place, seconds) == (0xA, index), seconds
+
+
+async def test_time_outside_the_backups_is_refused(place, old):
+    early = wording("restore.time_too_early", oldest="2025-12-22T10:40:00Z")
+    with pytest.raises(BackupNotFound, match=pattern(early)):
+        await plan(place, -1, allow_missing=True)
+    assert await refused(place, wording("restore.time_too_late"), 14) == (0xA, 13)
+
+
 @pytest.mark.parametrize(
-    ("seconds", "first"), [(10, [2]), (40, [2]), (41, [21, 2]), (130, [61, 21, 2]), (999, [61])]
+    "interrupt", [lambda old: old.gap(100), lambda old: old.wait(100).begin()], ids=["gap", "new"]
 )
-def test_changes_near_a_time_come_most_likely_first(seconds: int, first: list[int]) -> None:
-    assert [name.first for name in changes_near(FIRST, ms_at(seconds))][: len(first)] == first
+async def test_time_in_a_gap_is_refused(place, old, interrupt):
+    interrupt(old).run()
+    gap = wording("restore.time_in_gap", begin="2025-12-22T10:40:12Z")
+    assert await refused(place, gap, 60) == (0xA, 13)
+    assert await chosen(place, 114) == (0xA, 15)
 
 
-def test_last_moment_is_not_later_than_the_time() -> None:
-    moments = [Moment(ms_at(1), 5), Moment(ms_at(2), 8), Moment(ms_at(3), 8)]
-    assert last_moment(moments, ms_at(2.9)) == moments[1]
-    assert last_moment(moments, ms_at(3)) == moments[2]
-    assert last_moment(moments, ms_at(0.9)) is None
+async def test_time_between_two_clusters_is_a_gap(place, old):
+    old.successor(0xB).begin().run()
+    assert await refused(place, wording("restore.time_too_late"), 60) == (0xA, 13)
 
 
-def test_copies_before_a_moment_are_chosen_by_entry_and_not_by_time() -> None:
-    """A copy may hold writes after the moment, and these cannot be removed from it."""
-    moment = Moment(ms_at(101), 45)
-    assert moment_at(FIRST, ms_at(101), moment) == moment
-    assert [copy.index for copy in copies_before(FIRST, 45)] == [1]
-    assert [copy.index for copy in copies_before(FIRST, 50)] == [50, 1]
-    assert [copy.index for copy in copies_before(FIRST, None)] == [50, 1]
+async def test_daily_backup_is_restored_by_the_time_that_is_printed(place, old):
+    old.wait(0.4).copy()
+    old.run().copy()
+    old.run()
+    await place.delete([name for name in place.data if "/changes/" in name][:6])
+    assert format_start(ms_at(12.4)) == format_time(ms_at(13))
+    assert await chosen(place, 13) == (0xA, 13)
+    assert await refused(place, wording("restore.time_in_gap"), 18) == (0xA, 13)
+    assert await chosen(place, 26.5) == (0xA, 27)
 
 
-def test_moment_at_a_time_before_all_moments_is_the_first_copy() -> None:
-    assert moment_at(SECOND, ms_at(201), None) == Moment(ms_at(200), 90)
-    assert moment_at(SECOND, ms_at(201), Moment(ms_at(200), 80)) == Moment(ms_at(200), 90)
-    assert [copy.index for copy in copies_before(SECOND, 80)] == [90]
+async def test_lost_file_makes_the_newest_state_incomplete(place, old):
+    lost = old.changes()
+    old.run()
+    del place.data[lost]
+    assert await refused(place, wording("restore.newest_incomplete")) == (0xA, 13)
+    old.copy()
+    assert await chosen(place) == (0xA, 29)
 
 
-def test_moment_at_a_time_without_changes_is_the_newest_copy_by_then() -> None:
-    old = timeline(1, [(10, 0), (20, 100), (30, 200)], [(31, 40, 210)])
-    assert moment_at(old, ms_at(150), None) == Moment(ms_at(100), 20)
-    assert moment_at(old, ms_at(205), None) == Moment(ms_at(200), 30)
-    assert moment_at(old, ms_at(210), Moment(ms_at(209), 38)) == Moment(ms_at(209), 38)
+async def test_lost_last_file_is_noticed_by_the_idle_marker(place, old):
+    lost = old.changes()
+    old.idle(4)
+    del place.data[lost]
+    assert await refused(place, wording("restore.newest_incomplete")) == (0xA, 13)
 
 
-def test_moment_at_a_time_in_a_gap_is_the_copy_before_the_gap() -> None:
-    """The copy at entry 60 is unfinished, and changes were sent after it."""
-    gap = timeline(1, [(10, 0), (90, 200)], [(11, 20, 20), (61, 90, 180), (91, 99, 210)])
-    assert moment_at(gap, ms_at(100), Moment(ms_at(100), 70)) == Moment(ms_at(0), 10)
-    assert moment_at(gap, ms_at(15), Moment(ms_at(15), 18)) == Moment(ms_at(15), 18)
-    assert moment_at(gap, ms_at(205), Moment(ms_at(205), 95)) == Moment(ms_at(205), 95)
+async def test_damaged_file_that_holds_the_time_is_not_skipped(place, old):
+    place.data[old.changes()] = b"damaged"
+    assert await refused(place, wording("backup_file.damaged"), 15) == (0xA, 13)
+    assert await chosen(place, 12.5) == (0xA, 13)
 
 
-# -- times
+async def test_clock_that_jumped_hides_no_backups(place, old):
+    """It began in the past, as on a machine without a battery, and was set."""
+    old.seconds -= 1000 * DAY
+    old.begin().run().gap(1000 * DAY + 100).run()
+    assert await chosen(place, 5) == (0xA, 6)
+    assert await chosen(place) == (0xA, 37)
 
 
-def test_times_are_shown_in_the_form_that_can_be_typed() -> None:
-    assert format_time(ms_at(0.9)) == "2025-12-22T10:40:00Z"
+async def test_pin_names_its_cluster(place, old):
+    old.copy(".pin-before")
+    old.run().successor(0xB).begin()
+    assert await chosen(place, pin="before") == (0xA, 13)
+    unknown = wording("restore.unknown_pin", pin="after", pins="before")
+    with pytest.raises(BackupNotFound, match=pattern(unknown)):
+        await plan(place, pin="after")
+    Writer(place, 0xC).begin().wait(1).copy(".pin-before")
+    assert await candidates(place, pin="before") == ["a", "c"]

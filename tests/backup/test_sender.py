@@ -5,55 +5,22 @@ from itertools import pairwise
 
 import pytest
 
-from kvshim.backup import catalog, copier, sender
-from kvshim.backup.encryption import KeyFileError, read_secret
-from kvshim.backup.folder import Folder
-from kvshim.backup.options import BackupOptions
+from kvshim.backup import catalog, copier, full_backups, sender
+from kvshim.backup.change_sender import MANY_BYTES
+from kvshim.backup.encryption import KeyFileError, Keyring, read_secrets
+from kvshim.backup.jobs import UploadJob
 from kvshim.backup.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.sender_assignment import SenderAssignment
+from kvshim.errors import KvshimError
 from raft.interface import Index
-from tests.support.backup_senders import Flaky, Member, settled, shorten_intervals
-from tests.support.backups import CLUSTER, Source, content
+from tests.support.backup_senders import Member, newest, settled
+from tests.support.backups import CLUSTER, content
 from tests.support.messages import pattern, says, wording
 from tests.support.waiting import async_wait_until
 
 
-class SenderAndSource:
-    """A source, and one member that sends what the source writes."""
-
-    def __init__(self, source, member):
-        self.source, self.member = source, member
-
-    async def write(self, entries=20):
-        self.source.write(entries)
-        await settled([self.member], self.source)
-
-    async def timelines(self):
-        return await catalog.timelines(self.source.place, CLUSTER)
-
-
-@pytest.fixture
-async def pair(tmp_path, monkeypatch):
-    shorten_intervals(monkeypatch)
-    (tmp_path / "place").mkdir()
-    folder = await Folder.open(tmp_path / "place")
-    flaky = Flaky(folder, None)
-
-    async def opened(_url):
-        return flaky
-
-    monkeypatch.setattr(sender, "open_place", opened)
-    source = Source(tmp_path / "source", folder)
-    member = Member(1, source, flaky, SenderAssignment(1, asyncio.get_running_loop().time))
-    member.copy_seconds = 1_000_000
-    member.start()
-    yield SenderAndSource(source, member)
-    await member.kill()
-    source.close()
-
-
 async def test_sender_makes_a_copy_before_changes_take_long_to_apply(pair, monkeypatch):
-    monkeypatch.setattr(sender, "REPLAY_ENTRIES_MAX", 100)
+    monkeypatch.setattr(full_backups, "REPLAY_ENTRIES_MAX", 100)
     await pair.write()
     for _ in range(12):
         await pair.write(25)
@@ -64,9 +31,9 @@ async def test_sender_makes_a_copy_before_changes_take_long_to_apply(pair, monke
 
 
 async def test_sender_makes_no_further_copies_of_a_quiet_cluster(pair):
-    pair.member.sender._options = BackupOptions("", None, pair.member.sender._options.retention, 0)
+    await pair.restart(copy_seconds=0)
     await pair.write()
-    await asyncio.sleep(0.3)
+    await async_wait_until(lambda: pair.member.sender.progress.position.copy_index == 21, 30)
     (before,) = await pair.timelines()
     await asyncio.sleep(0.5)
     (after,) = await pair.timelines()
@@ -82,6 +49,7 @@ async def test_sender_begins_a_timeline_if_the_log_was_cut_before_sending(pair):
     await settled([pair.member], pair.source)
     first, second = await pair.timelines()
     assert first.end[0].index < second.copies[0].index
+    assert first.owner.history == second.owner.history
 
 
 async def test_sender_begins_a_timeline_if_the_clock_goes_back(pair, tmp_path):
@@ -93,7 +61,7 @@ async def test_sender_begins_a_timeline_if_the_clock_goes_back(pair, tmp_path):
     await pair.write(40)
     assert len(await pair.timelines()) == 2
     for number, time_ms in enumerate([wrong_ms, pair.source.time_ms]):
-        plan = await plan_restore(pair.source.place, RestorePoint(time_ms=time_ms), "")
+        plan = await plan_restore(pair.source.place, RestorePoint(time_ms=time_ms), Keyring())
         store, _ = await plan.rebuild(tmp_path / f"{number}.db", lambda _: lambda *_: None)
         assert content(store) == pair.source.contents[store.applied_index]
         assert (store.applied_index > 45) is (time_ms != wrong_ms)
@@ -109,10 +77,13 @@ async def test_sender_begins_a_timeline_if_the_last_entry_was_replaced(pair):
     entry = source.log.entries(last, last, 1)[0]
     entry.data = entry.data + source._command(last).SerializeToString()
     source.log.append([entry])  # replaces the last one
+    member.assignment = SenderAssignment(1, member.now)
     member.start()
     source.write(5)
     await settled([member], source)
-    assert len(await pair.timelines()) == 2
+    abandoned, present = await pair.timelines()
+    assert abandoned.owner.history != present.owner.history, "its last entries are not superseded"
+    assert len(member.sender.report()["other_clusters"]) == 1
 
 
 async def test_sender_asked_for_a_copy_at_once_begins_the_only_timeline(pair):
@@ -126,10 +97,9 @@ async def test_sender_asked_for_a_copy_at_once_begins_the_only_timeline(pair):
     assert timeline.copies[-1].proved
 
 
-async def test_sender_begins_a_timeline_if_the_place_was_emptied(pair, monkeypatch):
+async def test_sender_begins_a_timeline_if_the_place_was_emptied(pair):
     """Somebody deleted the bucket's content; only the id of the place is left."""
     await pair.write()
-    monkeypatch.setattr(sender, "CHECK_PLACE_SECONDS", 0.05)
     await asyncio.sleep(0.2)
     (before,) = await pair.timelines()
     files = await pair.source.place.files("")
@@ -137,7 +107,7 @@ async def test_sender_begins_a_timeline_if_the_place_was_emptied(pair, monkeypat
     await pair.write()
     after = await pair.timelines()
     assert [each.name for each in after if each.copies] != [before.name]
-    assert pair.member.sender.trouble in ("", wording("backup_sender.sent_again"))
+    assert says(str(pair.member.logger.lines), wording("backup_sender.sent_again"))
 
 
 async def test_sender_gives_a_single_write_its_own_moment(pair):
@@ -160,13 +130,11 @@ async def test_sender_begins_a_timeline_for_another_key(pair, tmp_path):
         pair.member.key_file = key_file
         pair.member.start()
         await pair.write()
-        sealed_with.append(read_secret(key_file))
+        sealed_with.append(Keyring(read_secrets(key_file)))
     plain, first, second = await pair.timelines()
     assert not plain.key
     assert len({first.key, second.key}) == 2
-    with pytest.raises(
-        KeyFileError, match=pattern(wording("restore.wrong_key", key=f"{second.key}…"))
-    ):
+    with pytest.raises(KeyFileError, match=pattern(wording("restore.wrong_key", key=second.key))):
         await plan_restore(pair.source.place, RestorePoint(), sealed_with[0])
     plan = await plan_restore(pair.source.place, RestorePoint(), sealed_with[1])
     store, rebuilt = await plan.rebuild(tmp_path / "restored.db", lambda _: lambda *_: None)
@@ -196,10 +164,9 @@ async def test_sender_makes_concurrently_requested_copies_one_by_one(pair):
     assert all(each.proved for each in done)
 
 
-async def test_sender_sends_removed_changes_again(pair, monkeypatch):
+async def test_sender_sends_removed_changes_again(pair):
     """Changes after a lost file could not be restored."""
     await pair.write()
-    monkeypatch.setattr(sender, "CHECK_PLACE_SECONDS", 0.05)
     for _ in range(3):
         await pair.write()
     (timeline,) = await pair.timelines()
@@ -215,7 +182,7 @@ class Refusing:
     """An assignment that names another member."""
 
     def ask(self, _number, _told):
-        return False
+        return {"turn": False}
 
 
 async def test_sender_named_again_continues_the_newest_timeline(pair):
@@ -230,8 +197,7 @@ async def test_sender_named_again_continues_the_newest_timeline(pair):
     assert [each.name.number for each in await pair.timelines()] == [1, 2]
 
 
-async def test_sender_leaves_its_timeline_for_a_newer_one(pair, monkeypatch):
-    monkeypatch.setattr(sender, "CHECK_PLACE_SECONDS", 0.05)
+async def test_sender_leaves_its_timeline_for_a_newer_one(pair):
     await pair.write()
     await pair.source.begin_timeline()
     await pair.write()
@@ -253,13 +219,14 @@ async def test_sender_whose_clock_is_ahead_deletes_nothing(pair):
 
 async def test_changes_count_as_sent_once_their_first_copy_is(pair):
     may_end = asyncio.Event()
-    carry = pair.member.sender._copier._run
+    run_job = pair.member.run_job
 
-    async def carry_late(*job):
-        await may_end.wait()
-        return await carry(*job)
+    async def upload_late(job, on_report):
+        if isinstance(job, UploadJob):
+            await may_end.wait()
+        return await run_job(job, on_report)
 
-    pair.member.sender._copier._run = carry_late
+    pair.member.run_job = upload_late
     pair.source.write(20)
     while not (found := await pair.timelines()) or not found[0].changes:
         pair.source.write(1)
@@ -273,17 +240,97 @@ async def test_changes_count_as_sent_once_their_first_copy_is(pair):
 
 
 async def test_sender_sends_only_what_is_committed_in_its_own_log(pair):
-    status = pair.member.status
-
-    def behind():
-        known = status()
-        known.commit_index = Index(known.last_index - 5)
-        return known
-
     await pair.write()
-    pair.member.sender._log_status = behind
+    pair.member.uncommitted = 5
     pair.source.write(20)
     last = pair.source.index
     await asyncio.sleep(0.3)
     (timeline,) = await pair.timelines()
-    assert max(each.last.index for each in timeline.changes) <= last - 5
+    assert max((each.last.index for each in timeline.changes), default=0) <= last - 5
+
+
+async def test_sender_begins_a_timeline_when_the_cluster_version_rises(pair):
+    """The older program refuses a timeline that ends with a newer file."""
+    pair.source.cluster_version = 7
+    await pair.write()
+    pair.source.cluster_version = 9
+    await pair.write()
+    old, new = await pair.timelines()
+    assert (old.end[0].index, new.end[0].index) == (21, 41)
+
+
+async def test_idle_sender_shows_that_it_is_alive_without_a_file_of_changes(pair):
+    await pair.write()
+    (before,) = await pair.timelines()
+    pair.source.wait(4)
+    await async_wait_until(
+        lambda: pair.member.sender.report()["sent_ms"] == pair.source.time_ms, 30
+    )
+    (after,) = await pair.timelines()
+    assert (after.end, after.changes) == ((before.end[0], pair.source.time_ms), before.changes)
+
+
+async def test_moments_that_nobody_noted_are_not_offered(pair):
+    await pair.write()
+    await pair.member.kill()
+    pair.source.write(300)
+    pair.member.start()
+    await pair.write()
+    (timeline,) = await pair.timelines()
+    (gap,) = timeline.gaps
+    assert gap.to_ms - gap.from_ms >= 30_000
+    with pytest.raises(KvshimError, match=pattern(wording("restore.time_in_gap"))):
+        await plan_restore(pair.source.place, RestorePoint(gap.from_ms + 15_000), Keyring())
+
+
+async def test_burst_of_large_values_is_sent_before_its_time(pair):
+    await pair.restart(send_seconds=3600)
+    await pair.write()
+    await pair.member.sender.copy_now()
+    pair.source.write(3)
+    await asyncio.sleep(0.1)
+    assert await newest(pair.source) < pair.source.index
+    pair.member.bytes_written += MANY_BYTES
+    await settled([pair.member], pair.source)
+
+
+async def test_stop_sends_what_is_left_or_says_that_it_could_not(pair, monkeypatch):
+    await pair.write()
+    await pair.member.kill()
+    pair.source.write(7)
+    await pair.member.sender.flush()
+    assert await newest(pair.source) == pair.source.index
+
+    pair.source.write(7)
+    monkeypatch.setattr(sender, "FLUSH_SECONDS_MAX", 0.05)
+    pair.member.place.put = lambda *_: asyncio.Event().wait()
+    await pair.member.sender.flush()
+    assert says(str(pair.member.logger.lines[-1]), wording("backup_sender.not_flushed"))
+
+
+async def test_successor_continues_without_waiting_for_a_listing(pair):
+    first, source = pair.member, pair.source
+    await pair.write()
+    second = Member(2, source, first.place, first.assignment)
+    second.copy_seconds, second.run_job = 1_000_000, lambda *_: asyncio.Event().wait()
+    second.start()
+    try:
+        await async_wait_until(lambda: second.sender.progress.position, 30)
+        await first.kill()
+        source.write(20)
+        await settled([second], source)
+    finally:
+        await second.kill()
+    assert len(await pair.timelines()) == 1
+
+
+async def test_silent_destination_does_not_keep_the_sender_from_reporting(pair):
+    await pair.write()
+    member, asked = pair.member, []
+    member.place.put = lambda *_: asyncio.Event().wait()
+    ask = member.ask_leader
+    member.ask_leader = lambda report: asked.append(report) or ask(report)
+    pair.source.write(20)
+    await asyncio.sleep(0.05)
+    pair.source.wait(40)
+    await async_wait_until(lambda: asked and asked[-1]["lag_seconds"] >= 40, 30)

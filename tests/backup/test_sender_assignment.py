@@ -2,9 +2,15 @@
 
 import pytest
 
-from kvshim.backup.sender_assignment import GATHER_SECONDS, GONE_SECONDS, SenderAssignment
+from kvshim.backup.sender_assignment import (
+    GATHER_SECONDS,
+    GONE_SECONDS,
+    SILENT_SECONDS,
+    SenderAssignment,
+)
 
 LEADER, TWO, THREE = 1, 2, 3
+POSITION = {"at": {"index": 50}, "copy_index": 10, "key": ""}
 
 
 class Clock:
@@ -14,8 +20,17 @@ class Clock:
         return self.now
 
 
-def state_of(place="bucket", trouble="", sends=False):
-    return {"place": place, "trouble": trouble, "sends": sends}
+def state_of(place="bucket", trouble="", sends=False, **more):
+    return {"place": place, "trouble": trouble, "sends": sends, "key": "", **more}
+
+
+def sending(**more):
+    return state_of(sends=True, position=POSITION, **more)
+
+
+class Assignment(SenderAssignment):
+    def turn(self, member, request):
+        return self.ask(member, request)["turn"]
 
 
 @pytest.fixture
@@ -25,14 +40,14 @@ def clock():
 
 @pytest.fixture
 def assignment(clock):
-    return SenderAssignment(LEADER, clock)
+    return Assignment(LEADER, clock)
 
 
 def ask_twice(assignment, clock, *members, place="bucket"):
     """All members ask, as after a start. Returns those that may send."""
-    assert not any([assignment.ask(member, state_of(place)) for member in members])
+    assert not any([assignment.turn(member, state_of(place)) for member in members])
     clock.now += GATHER_SECONDS
-    return [member for member in members if assignment.ask(member, state_of(place))]
+    return [member for member in members if assignment.turn(member, state_of(place))]
 
 
 def test_assignment_names_one_sender_if_members_start_together(assignment, clock):
@@ -41,40 +56,44 @@ def test_assignment_names_one_sender_if_members_start_together(assignment, clock
 
 def test_assignment_names_the_leader_only_while_no_follower_asks(assignment, clock):
     assert ask_twice(assignment, clock, LEADER) == [LEADER]
-    assert not assignment.ask(TWO, state_of())
-    assert not assignment.ask(LEADER, state_of(sends=True))
-    assert assignment.ask(TWO, state_of())
-    assert not assignment.ask(LEADER, state_of())
+    assert not assignment.turn(TWO, state_of())
+    assert not assignment.turn(LEADER, sending())
+    assert assignment.turn(TWO, state_of())
+    assert not assignment.turn(LEADER, state_of())
 
 
 def test_assignment_keeps_the_present_sender(assignment, clock):
     assert ask_twice(assignment, clock, THREE) == [THREE]
-    assert not assignment.ask(TWO, state_of())
-    assert assignment.ask(THREE, state_of(sends=True))
+    assert not assignment.turn(TWO, state_of())
+    assert assignment.turn(THREE, state_of(sends=True))
 
 
 def test_assignment_keeps_the_sender_of_an_earlier_leader(assignment):
-    assert assignment.ask(THREE, state_of(sends=True))
-    assert not assignment.ask(TWO, state_of())
+    assert assignment.turn(THREE, state_of(sends=True))
+    assert not assignment.turn(TWO, state_of())
 
 
 def test_assignment_replaces_a_failing_sender_while_another_can_send(assignment, clock):
     assert ask_twice(assignment, clock, TWO, THREE) == [TWO]
-    assert not assignment.ask(TWO, state_of(trouble="403", sends=True))
-    assert assignment.ask(THREE, state_of())
-    assert not assignment.ask(TWO, state_of())
+    assert not assignment.turn(TWO, state_of(trouble="403", sends=True))
+    assert assignment.turn(THREE, state_of())
+    assert not assignment.turn(TWO, state_of())
 
 
 def test_assignment_keeps_a_failing_sender_if_all_fail(assignment, clock):
     assert ask_twice(assignment, clock, TWO, THREE) == [TWO]
-    assert not assignment.ask(THREE, state_of(trouble="503"))
-    assert assignment.ask(TWO, state_of(trouble="503", sends=True))
+    assert not assignment.turn(THREE, state_of(trouble="503"))
+    assert assignment.turn(TWO, state_of(trouble="503", sends=True))
 
 
 def test_assignment_replaces_a_silent_sender(assignment, clock):
     assert ask_twice(assignment, clock, TWO, THREE) == [TWO]
-    clock.now += GONE_SECONDS + 0.1
-    assert assignment.ask(THREE, state_of())
+    assert assignment.turn(TWO, sending(stamp_ms=7))
+    assert assignment.ask(THREE, state_of()) == {"turn": False, "position": POSITION, "stamp_ms": 7}
+    clock.now += SILENT_SECONDS + 0.1
+    answer = assignment.ask(THREE, state_of())
+    assert (answer["turn"], answer["position"]) == (True, POSITION)
+    clock.now += GONE_SECONDS - SILENT_SECONDS
     assert set(assignment.candidates()) == {THREE}
 
 
@@ -83,4 +102,24 @@ def test_assignment_names_a_sender_for_each_place(assignment, clock):
     assert ask_twice(assignment, clock, LEADER, place="a") == [LEADER]
     assert ask_twice(assignment, clock, TWO, place="b") == [TWO]
     assert ask_twice(assignment, clock, THREE, place="c") == [THREE]
-    assert assignment.ask(LEADER, state_of("a", sends=True))
+    assert assignment.turn(LEADER, state_of("a", sends=True))
+
+
+def test_new_leader_names_a_member_that_knows_the_position_at_once(assignment):
+    assert assignment.turn(TWO, state_of(position=POSITION))
+
+
+@pytest.mark.parametrize("unfit", [{"first_index": 52}, {"key": "5f0c21d9"}], ids=str)
+def test_sender_is_not_relieved_by_a_member_that_would_begin_a_timeline(assignment, unfit):
+    assert assignment.turn(LEADER, sending())
+    assert not assignment.turn(TWO, state_of(**unfit))
+    assert assignment.turn(LEADER, sending())
+    assert not assignment.turn(TWO, state_of(first_index=51))
+    assert not assignment.turn(LEADER, sending())
+
+
+def test_sender_is_not_relieved_during_its_first_full_backup(assignment):
+    first = state_of(sends=True, position={**POSITION, "copy_index": 0})
+    assert assignment.turn(LEADER, first)
+    assert not assignment.turn(TWO, state_of())
+    assert assignment.turn(LEADER, first)

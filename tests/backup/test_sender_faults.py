@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.backup import sender
+from kvshim.backup.encryption import Keyring
 from kvshim.backup.folder import Folder
 from kvshim.backup.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.sender_assignment import SenderAssignment
 from kvshim.errors import KvshimError
 from raft.interface import Index
-from tests.support.backup_senders import Flaky, Member, settled, shorten_intervals
+from tests.support.backup_senders import Flaky, Member, send_to, settled
 from tests.support.backups import Source, content
 
 SEEDS = int(os.environ.get("BACKUP_SEEDS", "4"))
@@ -31,16 +31,11 @@ SETTLE_SECONDS_MAX = 30.0
 async def test_backups_restore_every_moment_after_random_faults(tmp_path, monkeypatch, number):
     seed = FIRST + number if FIRST else random.SystemRandom().randrange(1, 1 << 32)
     print(f"BACKUP_SEEDS=1 BACKUP_FIRST={seed}")
-    shorten_intervals(monkeypatch)
     chance = random.Random(seed)
     (tmp_path / "place").mkdir()
     folder = await Folder.open(tmp_path / "place")
     flaky = Flaky(folder, chance)
-
-    async def opened(_url: str) -> Flaky:
-        return flaky
-
-    monkeypatch.setattr(sender, "open_place", opened)
+    send_to(flaky, monkeypatch)
     source = Source(tmp_path / "source", folder, seed=seed)
     assignment = SenderAssignment(1, asyncio.get_running_loop().time)
     members = [Member(number, source, flaky, assignment) for number in (1, 2)]
@@ -80,7 +75,7 @@ async def compare(folder: Folder, source: Source, chance: random.Random, directo
     times = [None, *(moment.time_ms for moment in chance.sample(source.moments, 8))]
     for number, time_ms in enumerate(times):
         try:
-            plan = await plan_restore(folder, RestorePoint(time_ms=time_ms), "")
+            plan = await plan_restore(folder, RestorePoint(time_ms=time_ms), Keyring())
         except KvshimError:
             assert time_ms is not None  # the time is before the first copy, or the clock stepped
             continue

@@ -41,3 +41,17 @@ def test_backup_causes_report_each_trouble_once():
     ]
     assert codes(state_of(ONE, sends=True, lag_seconds=31.0), *rest) == ["backup-behind"]
     assert codes(state_of(ONE, sends=True, unproved="no room"), *rest) == ["backup-unproved"]
+
+
+def test_backup_causes_warn_of_what_the_sender_found_in_the_destination():
+    found = {"not_deleted": "403", "key_problem": "another key", "other_clusters": ["a-0badc0de"]}
+    assert codes(state_of(ONE, sends=True, **found), state_of(TWO), state_of(THREE)) == [
+        "backup-not-deleted",
+        "backup-key-changed",
+        "backup-shared",
+    ]
+
+
+def test_longer_send_interval_is_no_lag():
+    slow = state_of(ONE, sends=True, lag_seconds=299.0, interval_seconds=300.0)
+    assert codes(slow, state_of(TWO), state_of(THREE)) == []

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from kvshim.backup import catalog
-from kvshim.backup.copy_uploader import CopyMismatch, CopyUpload
+from kvshim.backup.copy_upload import CopyMismatch, CopyUpload
+from kvshim.backup.encryption import Keyring
 from kvshim.backup.folder import Folder
+from kvshim.backup.histories import read_histories
+from kvshim.backup.jobs import Job, UploadJob
 from kvshim.backup.names import PROVED
 from kvshim.backup.places import PlaceError
 from kvshim.backup.restore_selection import BackupNotFound
-from kvshim.backup.upload_job import UploadJob
-from kvshim.backup.verification import verify
+from kvshim.backup.verification import Verification
 from kvshim.mvcc.hashing import hash_kv
 from tests.backup.test_restore import run
 from tests.exchange.support import change
@@ -61,10 +63,7 @@ def job_for(source: Source, path: Path) -> UploadJob:
     with source.store.read() as view:
         hashes = [(hash_kv(view, 0).hash, view.compact_revision)]
     return UploadJob(
-        url="",
-        place_id="",
-        secret="",
-        cluster_id=CLUSTER,
+        job=Job("", "", (), CLUSTER, 0, None, 0, None),
         cluster_version=source.cluster_version,
         timeline=(source.timeline.number, source.timeline.begun_ms),
         entry=(index, term, source.sent.crc),
@@ -83,7 +82,7 @@ async def test_copy_that_differs_from_another_member_is_not_uploaded(
     job = replace(job, hashes=[(own, compacted), (own ^ 1, compacted)])
     expected = wording("backup_verify.copy_differs_from_members", "kvshim status")
     with pytest.raises(CopyMismatch, match=pattern(expected)):
-        await CopyUpload(job, source.place).send()
+        await CopyUpload(job, source.place, time.monotonic).send()
     assert await source.place.files(source.folder) == before
 
 
@@ -97,8 +96,8 @@ async def test_copy_is_verified_only_if_the_changes_lead_to_it(
     elif fault == "changes give other content":
         change(source.store, (b"not in the log", b""))
     job = job_for(source, tmp_path / "copy.db")
-    upload = CopyUpload(job, source.place)
-    sent = await upload.send()
+    upload = CopyUpload(job, source.place, time.monotonic)
+    sent, _ = await upload.send()
 
     if fault == "none":
         await upload.prove(sent)
@@ -112,8 +111,8 @@ async def test_copy_is_verified_only_if_the_changes_lead_to_it(
             await upload.prove(sent)
 
     assert any((tmp_path / "place").rglob(f"*{PROVED}")) == (fault == "none")
-    timeline = await catalog.timeline(source.place, CLUSTER, source.timeline)
-    found = verify(source.place, timeline, None, tmp_path, lambda _: ignore, newest_only=False)
+    (history,) = await read_histories(source.place)
+    found = Verification(source.place, history, Keyring(), tmp_path, lambda _: ignore).every()
     newer, older = [verdict async for verdict in found]
     assert not newer.problem
     assert bool(older.problem) == (fault != "none")

@@ -2,28 +2,28 @@
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+import time
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from kvshim.backup import catalog, copier, copy_uploader, sender
-from kvshim.backup.copier import Copier, UploadResult
-from kvshim.backup.copy_uploader import CopyUpload
+from kvshim.apply.backup_retention import KEEP_DAILY_MS_DEFAULT, KEEP_MS_DEFAULT, ClusterRetention
+from kvshim.backup import catalog, destination
+from kvshim.backup.copier import Copier
 from kvshim.backup.folder import Folder
-from kvshim.backup.options import BackupOptions
+from kvshim.backup.jobs import OnReport, SurveyJob, UploadJob, decode_job, encode_job
 from kvshim.backup.places import PlaceError, StoredFile
-from kvshim.backup.restore_selection import ClusterBackups, newest_timeline
-from kvshim.backup.retention import Retention
 from kvshim.backup.sender import BackupSender
 from kvshim.backup.sender_assignment import SenderAssignment
-from kvshim.backup.upload_job import UploadJob
+from kvshim.backup.worker import run_job
+from kvshim.config import BackupConfig
 from kvshim.errors import KvshimError, RevisionCompacted
 from kvshim.mvcc.hashing import hash_content
 from raft.interface import Index, LogStatus, Membership, Term
-from tests.support.backups import CLUSTER, Source
+from tests.support.backups import Source
 from tests.support.waiting import async_wait_until
 
 SETTLE_SECONDS_MAX = 30.0
@@ -63,19 +63,23 @@ class Flaky:
         return call
 
 
-class SilentLogger:
-    """A logger that drops all lines."""
+class KeptLog:
+    """A logger that keeps (event, fields), and fails the test at a bug."""
 
-    def __getattr__(self, _name: str) -> Any:
-        return lambda *_, **__: None
+    def __init__(self) -> None:
+        self.lines: list[tuple[str, dict[str, Any]]] = []
 
+    def info(self, event: str, **fields: Any) -> None:
+        self.lines.append((event, fields))
 
-async def ignore_copy(_copy: UploadResult, _place: str) -> None:
-    """The node's own note of a copy."""
+    warn = info
+
+    def error(self, event: str, **fields: Any) -> None:
+        pytest.fail(f"{event}: {fields}")
 
 
 class Member:
-    """One of two members that may send."""
+    """A member that may send: the `BackupHost` and `Clock` of its sender, on a `Source`."""
 
     def __init__(
         self, number: int, source: Source, place: Flaky, assignment: SenderAssignment
@@ -83,62 +87,31 @@ class Member:
         self.number, self.source, self.place, self.assignment = number, source, place, assignment
         self.directory = source.directory / f"member-{number}"
         self.directory.mkdir()
+        self.log_path = source.directory / "raft.db"
+        self.cluster_id = source.cluster_id
+        self.logger = KeptLog()
         self.copy_seconds = 0.3
+        self.send_seconds = 0.01
         self.key_file: Path | None = None
+        self.kept = ClusterRetention(KEEP_MS_DEFAULT, KEEP_DAILY_MS_DEFAULT, ())
+        self.founding_id = 0xF1
+        self.uptime_skipped = 0.0
+        """Seconds that the monotonic clock is ahead."""
+        self.uncommitted = 0
+        self.bytes_written = 0
+        self.jobs: list[UploadJob | SurveyJob] = []
         self.sender: BackupSender | None = None
         self.task: asyncio.Task[None] | None = None
 
+    def make_sender(self) -> BackupSender:
+        config = BackupConfig("s3://unused", self.key_file, self.copy_seconds, self.send_seconds)
+        store = self.source.store
+        copier = Copier(self.directory, self.log_path, store, lambda: 0, lambda: [self._hashed])
+        self.sender = BackupSender(config, self, copier, self, self._run_job)
+        return self.sender
+
     def start(self) -> None:
-        source = self.source
-        store, log_path = source.store, source.directory / "raft.db"
-
-        def hashed(revision: int) -> Mapping[str, Any]:
-            try:
-                found = hash_content(store, revision)
-            except RevisionCompacted:
-                return {"refused": "compacted"}
-            return {"hash": found.hash, "compact": found.compact_revision}
-
-        async def read_index() -> Index:
-            return Index(source.index)
-
-        async def turn(report: Mapping[str, Any]) -> bool:
-            return self.assignment.ask(self.number, report)
-
-        self.sender = BackupSender(
-            BackupOptions("s3://unused", self.key_file, Retention(), self.copy_seconds),
-            Copier(self.directory, log_path, store, lambda: 0, lambda: [hashed], run=self.carry),
-            cluster_id=source.cluster_id,
-            log_path=log_path,
-            log_status=self.status,
-            read_index=read_index,
-            cluster_version=lambda: source.cluster_version,
-            restored_from=lambda: 0,
-            turn=turn,
-            can_send=lambda: True,
-            on_copy=ignore_copy,
-            logger=SilentLogger(),
-            wall_clock=lambda: source.time_ms / 1000,
-        )
-        self.task = asyncio.create_task(self.sender.run())
-
-    def status(self) -> LogStatus:
-        last = Index(self.source.index)
-        own = self.number
-        return LogStatus(own, own, Term(2), Index(1), last, last, Membership())
-
-    async def carry(self, job: UploadJob, on_sent: Callable[[], None]) -> Mapping[str, Any]:
-        said: dict[str, Any] = {}
-        try:
-            upload = CopyUpload(job, self.place)  # type: ignore[arg-type]
-            sent = await upload.send()
-            said["sent"] = True
-            on_sent()
-            await upload.prove(sent)
-            said["proved"] = True
-        except KvshimError as error:
-            said["error"] = str(error)
-        return said
+        self.task = asyncio.create_task(self.make_sender().run())
 
     async def kill(self) -> None:
         if self.task is not None:
@@ -147,26 +120,104 @@ class Member:
                 await self.task
         self.task = None
 
+    async def run_job(self, job: UploadJob | SurveyJob, on_report: OnReport) -> Mapping[str, Any]:
+        """As the child process does."""
+        self.jobs.append(job)
+        said: dict[str, Any] = {}
 
-def shorten_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shorten all intervals to milliseconds."""
-    for name, seconds in {
-        "POLL_SECONDS": 0.002,
-        "SEND_SECONDS": 0.01,
-        "ASK_SECONDS": 0.004,
-        "ALONE_SECONDS": 0.05,
-        "RETRY_SECONDS": 0.005,
-        "COPY_RETRY_SECONDS": 0.02,
-        "TROUBLE_SECONDS": 0.05,
-        "CHECK_PLACE_SECONDS": 0.1,
+        def report(values: Mapping[str, Any]) -> None:
+            said.update(values)
+            on_report(values)
+
+        try:
+            await run_job(decode_job(encode_job(job)), self.place, report, self.now)
+        except KvshimError as error:
+            said["error"] = str(error)
+        return said
+
+    async def _run_job(self, job: UploadJob | SurveyJob, on_report: OnReport) -> Mapping[str, Any]:
+        return await self.run_job(job, on_report)  # which a test may replace
+
+    def _hashed(self, revision: int) -> Mapping[str, Any]:
+        try:
+            found = hash_content(self.source.store, revision)
+        except RevisionCompacted:
+            return {"refused": "compacted"}
+        return {"hash": found.hash, "compact": found.compact_revision}
+
+    # -- `Clock`
+
+    def wall_ms(self) -> int:
+        return self.source.time_ms
+
+    def now(self) -> float:
+        return time.monotonic() + self.uptime_skipped
+
+    # -- `BackupHost`
+
+    def log_status(self) -> LogStatus:
+        own, last = self.number, Index(self.source.index)
+        first, committed = self.source.log.first_index, Index(last - self.uncommitted)
+        return LogStatus(own, own, Term(2), first, last, committed, Membership())
+
+    def log_bytes_written(self) -> float:
+        return self.bytes_written
+
+    async def read_index(self) -> Index:
+        return Index(self.source.index)
+
+    def cluster_version(self) -> int:
+        return self.source.cluster_version
+
+    def founding(self) -> int:
+        return self.founding_id
+
+    def predecessors(self) -> list:
+        return []
+
+    def restored_from(self) -> int:
+        return 0
+
+    def retention(self) -> ClusterRetention:
+        return self.kept
+
+    async def caught_up(self) -> None:
+        pass
+
+    def can_send(self) -> bool:
+        return True
+
+    async def ask_leader(self, report: Mapping[str, Any]) -> Mapping[str, Any]:
+        return self.assignment.ask(self.number, report)
+
+    async def note_copy(self, revision: int, destination: str) -> None:
+        pass
+
+
+def send_to(place: Flaky, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make `place` the destination of all senders, and shorten their intervals to milliseconds."""
+
+    async def opened(_url: str) -> Flaky:
+        return place
+
+    monkeypatch.setattr(destination, "open_place", opened)
+    for name, value in {
+        "sender.TICK_SECONDS": 0.002,
+        "sender.ALONE_SECONDS": 0.05,
+        "sender.RETRY_SECONDS": 0.005,
+        "sender.TROUBLE_SECONDS": 0.05,
+        "progress.RETRY_SECONDS": 0.005,
+        "progress.RETRY_SECONDS_MAX": 0.02,
+        "housekeeping.CHECK_SECONDS": 0.05,
+        "housekeeping.SURVEY_SECONDS": 0.2,
+        "copier.SPARE_BYTES": 0,
+        "copier._POLL_SECONDS": 0.002,
+        "copy_upload._POLL_SECONDS": 0.005,
+        "copy_upload.CHANGES_SECONDS_MAX": 1.0,
+        "sender_assignment.SILENT_SECONDS": 0.2,
+        "sender_assignment.GATHER_SECONDS": 0.01,
     }.items():
-        monkeypatch.setattr(sender, name, seconds)
-    monkeypatch.setattr(copier, "SPARE_BYTES", 0)
-    monkeypatch.setattr(copier, "_POLL_SECONDS", 0.002)
-    monkeypatch.setattr(copy_uploader, "_POLL_SECONDS", 0.005)
-    monkeypatch.setattr(copy_uploader, "CHANGES_SECONDS_MAX", 0.2)
-    monkeypatch.setattr("kvshim.backup.sender_assignment.GONE_SECONDS", 0.05)
-    monkeypatch.setattr("kvshim.backup.sender_assignment.GATHER_SECONDS", 0.01)
+        monkeypatch.setattr(f"kvshim.backup.{name}", value)
 
 
 async def settled(members: Iterable[Member], source: Source) -> None:
@@ -182,5 +233,8 @@ async def settled(members: Iterable[Member], source: Source) -> None:
 
 
 async def newest(source: Source) -> int:
-    found = ClusterBackups(CLUSTER, await catalog.timelines(source.place, CLUSTER))
-    return newest_timeline([found])[1].end[0].index if found.whole else 0
+    """The last entry that the last timeline with a full backup can restore."""
+    whole = [
+        each for each in await catalog.timelines(source.place, source.cluster_id) if each.copies
+    ]
+    return whole[-1].end[0].index if whole else 0

@@ -1,8 +1,6 @@
-"""The process that uploads a full copy and proves it: `python -m kvshim.backup.copy_uploader`.
+"""The job that uploads a full backup, fetches it back and verifies it.
 
-The process works at the lowest priority and ends with the node that started it. The node writes the
-job, keys included, as one line of JSON to stdin. The process reports each step as a line on stdout.
-It reads the copy and nothing else of the node's data.
+Runs in `kvshim.backup.worker`.
 """
 
 from __future__ import annotations
@@ -11,14 +9,12 @@ import asyncio
 import hashlib
 import json
 import os
-import sys
-import threading
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from kvshim.apply.members import founding_of
 from kvshim.backend.backend import Backend
 from kvshim.backend.disk_reserve import require_room
 from kvshim.backend.files import remove_database
@@ -26,11 +22,13 @@ from kvshim.backup import catalog
 from kvshim.backup.catalog import Copy, Timeline
 from kvshim.backup.copier import SPARE_BYTES
 from kvshim.backup.encryption import Cipher, cipher_for
-from kvshim.backup.manifest import Manifest
-from kvshim.backup.names import MANIFEST, PROVED, TimelineName
-from kvshim.backup.places import Place, open_place
+from kvshim.backup.histories import History, group
+from kvshim.backup.jobs import OnReport, UploadJob
+from kvshim.backup.manifest import Manifest, manifest_of
+from kvshim.backup.names import MANIFEST, PIN, PROVED, UPTIME, TimelineName
+from kvshim.backup.places import Place
 from kvshim.backup.rebuild import fetch_copy, replay_changes
-from kvshim.backup.upload_job import UploadJob
+from kvshim.backup.retention import newest_uptime
 from kvshim.errors import KvshimError
 from kvshim.mvcc.hashing import HashRun, hash_all
 from kvshim.mvcc.integrity_check import find_damage
@@ -39,96 +37,116 @@ from kvshim.mvcc.view import ReadView
 from kvshim.types import KeyRange, Revision
 
 CHANGES_SECONDS_MAX: Final = 60.0
-"""The sender stores changes within seconds of a copy, unless the place is slow."""
+"""How much later than due the changes up to a copy may arrive."""
 
 _ALL_KEYS: Final = KeyRange(b"", None)
 _LEVEL: Final = 3
 _POLL_SECONDS: Final = 1.0
-_NICE: Final = 19
-_STDIN: Final = 0
 
 
 class CopyMismatch(KvshimError):
     """The copy does not hold what it should. The message says what is wrong."""
 
 
-def main() -> int:
-    """Run one job. Returns the exit code."""
-    job = UploadJob(**json.loads(_read_job()))
-    threading.Thread(target=_exit_with_node, daemon=True).start()
-    os.nice(_NICE)
-    try:
-        asyncio.run(_run_job(job))
-    except KvshimError as error:
-        _report(error=str(error), wrong=isinstance(error, CopyMismatch))
-        return 1
-    except OSError as error:
-        _report(error=error.strerror or str(error), wrong=False)
-        return 1
-    return 0
-
-
 class CopyUpload:
-    """The upload of one copy, and the proof that it can be restored."""
+    """The upload of one copy, and the proof that it can be restored. `now` is monotonic."""
 
-    def __init__(self, job: UploadJob, place: Place) -> None:
+    def __init__(self, job: UploadJob, place: Place, now: Callable[[], float]) -> None:
         self._job = job
         self._place = place
-        self._cipher: Cipher | None = cipher_for(job.secret, job.cluster_id) if job.secret else None
-        self._timeline = Timeline(job.cluster_id, TimelineName(*job.timeline))
-        self._copy = Copy(job.name, encrypted=self._cipher is not None)
+        self._now = now
+        secrets, cluster_id = job.job.secrets, job.job.cluster_id
+        self._cipher: Cipher | None = cipher_for(secrets[0], cluster_id) if secrets else None
+        self._timeline = Timeline(cluster_id, TimelineName(*job.timeline))
+        self._stem = self._timeline.folder + job.name.stem
         self._path = Path(job.path)
 
-    async def send(self) -> Manifest:
-        """Pack the copy and store it, then its manifest. Removes the local copy."""
-        path, folder = self._path, self._timeline.folder
+    async def run(self, report: OnReport) -> None:
+        """Take all steps. Raises `KvshimError` and `OSError`."""
+        pin = self._job.pin
+        if pin and pin in (await self._history()).pins:
+            raise KvshimError(
+                f"a backup is already pinned as {pin}: choose another name, or run kvshim backup"
+                f" unpin {pin}"
+            )
+        sent, stamp_ms = await self.send()
+        report({"sent": self._job.name.stem, "stamp_ms": stamp_ms})
+        await self.prove(sent)
+        if pin:
+            await self._place.put(self._stem + PIN + pin, b"")
+            await self._stored()
+        report({"proved": self._job.name.stem})
+
+    async def send(self) -> tuple[Manifest, int]:
+        """Pack the copy and store it, then its manifest. Removes the local copy.
+
+        Also returns the running time that it is stamped with.
+        """
+        path = self._path
         packed = path.with_name(path.name + ".packed")
         manifest = _check_copy(path, self._job)
         try:
             _pack(path, packed, self._cipher)
             remove_database(path)
-            name = self._job.name.file(encrypted=self._copy.encrypted)
-            await self._place.put_file(folder + name, packed)
-            await self._place.put(folder + self._job.name.stem + MANIFEST, manifest.encode())
+            name = self._job.name.file(encrypted=self._cipher is not None)
+            await self._place.put_file(self._timeline.folder + name, packed)
         finally:
             packed.unlink(missing_ok=True)
-        return manifest
+        newest_ms = newest_uptime(await self._history())
+        stamp_ms = self._job.job.uptime.now_ms(newest_ms, self._now()) + 1
+        await self._place.put(f"{self._stem}{UPTIME}{stamp_ms}", b"")
+        await self._place.put(self._stem + MANIFEST, manifest.encode())
+        return manifest, stamp_ms
 
-    async def prove(self, sent: Manifest) -> str:
+    async def prove(self, sent: Manifest) -> None:
         """Fetch the copy back and compare it with the manifest `sent`.
 
-        The previous copy with all changes since must give the same content. Returns the name of the
-        previous copy, or nothing if there is none.
+        The previous copy with all changes since must give the same content.
         """
         require_room(self._path.parent, 2 * sent.size, SPARE_BYTES)
-        await self._compare(self._timeline, self._copy, sent)
-        there = await self._wait_for_changes()
-        before = there.copy_before(self._copy.index - 1)
+        timeline, copy = await self._stored()
+        await self._compare(timeline, copy, sent)
+        before = timeline.copy_before(copy.index - 1)
         if before is not None:
-            await self._compare(there, before, sent)
+            await self._compare(await self._wait_for_changes(timeline, before), before, sent)
         since = "" if before is None else before.name.stem
         proof = json.dumps({"members_compared": sent.members_compared, "changes_since": since})
-        name = self._timeline.folder + self._job.name.stem + PROVED
-        await self._place.put(name, proof.encode() + b"\n")
-        return since
+        await self._place.put(self._stem + PROVED, proof.encode() + b"\n")
 
-    async def _wait_for_changes(self) -> Timeline:
+    async def _history(self) -> History:
+        """The timelines of the job's history, and its own even if 0.2.0 began it."""
+        job = self._job.job
+        own = [
+            timeline
+            for history in group(await catalog.timelines(self._place, job.cluster_id))
+            for timeline in history.timelines
+            if history.id == job.history or timeline.name == self._timeline.name
+        ]
+        return History(job.cluster_id, job.history, own or [self._timeline])
+
+    async def _stored(self) -> tuple[Timeline, Copy]:
+        """The copy as the destination lists it."""
+        timeline = await catalog.with_copies(self._place, self._timeline)
+        for copy in timeline.copies:
+            if copy.name == self._job.name:
+                return timeline, copy
+        raise CopyMismatch(f"the destination does not list {self._job.name.stem} after its upload")
+
+    async def _wait_for_changes(self, timeline: Timeline, before: Copy) -> Timeline:
         """The timeline, once the changes up to this copy are stored, or the time is over."""
-        until = time.monotonic() + CHANGES_SECONDS_MAX
+        last = self._job.name.at.index
+        waited, seconds = 0.0, _POLL_SECONDS
         while True:
-            found = await catalog.timeline(
-                self._place, self._timeline.cluster_id, self._timeline.name
-            )
-            before, last = found.copy_before(self._copy.index - 1), self._copy.index
-            if before is None or time.monotonic() > until:
+            found = await catalog.with_changes(self._place, timeline, before.index, last)
+            sent = any(each.last.index >= last for each in found.changes)
+            if sent or waited > CHANGES_SECONDS_MAX + self._job.send_seconds:
                 return found
-            chain = found.since(before.index, last)
-            if chain and chain[-1].last.index >= last:
-                return found
-            await asyncio.sleep(_POLL_SECONDS)
+            await asyncio.sleep(seconds)
+            waited += seconds
+            seconds = max(seconds, waited / 10)
 
     async def _compare(self, timeline: Timeline, copy: Copy, sent: Manifest) -> None:
-        path, last = self._path, self._copy.index
+        path, last = self._path, self._job.name.at.index
         what = copy.name.stem
         try:
             await fetch_copy(self._place, timeline, copy, self._cipher, path, _ignore)
@@ -149,12 +167,18 @@ class CopyUpload:
             remove_database(path)
 
 
-async def _run_job(job: UploadJob) -> None:
-    upload = CopyUpload(job, await open_place(job.url, job.place_id))
-    sent = await upload.send()
-    _report(sent=job.name.stem, revision=sent.revision)
-    since = await upload.prove(sent)
-    _report(proved=job.name.stem, changes_since=since)
+async def founding_in(place: Place, timeline: Timeline, cipher: Cipher | None, path: Path) -> int:
+    """Read from a timeline's newest copy which founding it descends from. Raises `KvshimError`."""
+    copy = timeline.copies[-1]
+    manifest = await manifest_of(place, timeline, copy)
+    require_room(path.parent, manifest.size + copy.size, SPARE_BYTES)
+    remove_database(path)
+    try:
+        await fetch_copy(place, timeline, copy, cipher, path, _ignore)
+        with _open_store(path) as store, store.read() as view:
+            return founding_of(view)
+    finally:
+        remove_database(path)
 
 
 def _check_copy(path: Path, job: UploadJob) -> Manifest:
@@ -216,30 +240,5 @@ def _open_store(path: Path) -> Iterator[Store]:
         store.close()
 
 
-def _read_job() -> bytes:
-    """Read without a buffer: a thread that still reads would hold its lock when Python ends."""
-    text = b""
-    while not text.endswith(b"\n") and (more := os.read(_STDIN, 1 << 16)):
-        text += more
-    return text
-
-
-def _exit_with_node() -> None:
-    while os.read(_STDIN, 1):
-        pass
-    os._exit(1)
-
-
-def _report(**values: object) -> None:
-    with suppress(BrokenPipeError):
-        print(json.dumps(values), flush=True)  # noqa: T201  # JSON for the node
-
-
 def _ignore(_done: int, _of: int) -> None:
     pass
-
-
-if __name__ == "__main__":
-    code = main()
-    sys.stdout.flush()
-    os._exit(code)  # threads of the library for object stores outlive the interpreter

@@ -1,0 +1,143 @@
+"""Sends the log's committed entries, and the moments at which they were committed. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from kvshim.backup.catalog import FILE_ENTRIES_MAX
+from kvshim.backup.changes import Moment, encode_changes, with_rising_times
+from kvshim.backup.markers import Mark
+from kvshim.backup.places import Place
+from kvshim.backup.position import Position, read_following
+from kvshim.backup.progress import Progress
+from raft.core.types import Compacted
+from raft.interface import LogError, ProposalDropped
+from raft.log_reader import LogPart
+
+MANY_BYTES: Final = 8 << 20
+"""This much is sent at once, long before the log drops entries at 64 MiB."""
+
+FRESH_SECONDS_MAX: Final = 0.5
+"""How long a send waits for a fresh moment."""
+
+LEADERLESS_SECONDS: Final = 2.0
+"""After this long without a moment, committed entries are sent without one."""
+
+_EARLY_SECONDS: Final = 0.5
+"""Half of the sender's tick, so that a send is not a tick late."""
+
+
+class ChangeSender:
+    """Methods raise `KvshimError`, `LogError` and `OSError`."""
+
+    def __init__(self, progress: Progress) -> None:
+        self._progress = progress
+        self._host, self._clock = progress.host, progress.clock
+        self._sent_at = self._noted_at = float("-inf")
+        self._log_bytes = 0.0
+        self.files_total = 0
+        self.bytes_total = 0
+
+    async def note_moment(self, seconds_max: float) -> None:
+        """Note which entries are committed now, if the leader answers in time."""
+        time_ms = self._clock.wall_ms()
+        with suppress(ProposalDropped, LogError, TimeoutError):
+            async with asyncio.timeout(seconds_max):
+                self._progress.moments.note(time_ms, await self._host.read_index())
+            self._noted_at = self._clock.now()
+
+    def is_due(self, position: Position) -> bool:
+        interval = self._progress.config.send_interval_s
+        return (
+            self._clock.now() >= self._sent_at + max(interval - _EARLY_SECONDS, interval / 2)
+            or self._host.log_status().commit_index - position.at.index >= FILE_ENTRIES_MAX
+            or self._host.log_bytes_written() - self._log_bytes >= MANY_BYTES
+        )
+
+    async def send(self, place: Place, *, last_time: bool = False) -> bool:
+        """Send what the destination lacks. Returns whether anything was written."""
+        progress = self._progress
+        began, self._log_bytes = self._clock.now(), self._host.log_bytes_written()
+        await asyncio.to_thread(progress.destination.disk.check_room)
+        await self.note_moment(FRESH_SECONDS_MAX)
+        last = self._host.log_status().commit_index if last_time else self._last_to_send()
+        wrote = False
+        while (position := progress.check_position()) is not None and position.at.index < last:
+            part = await self._read(position, min(last, position.at.index + FILE_ENTRIES_MAX))
+            if part is None:
+                progress.move_to(None)
+            elif part.entries:
+                await self._send_part(place, position, part)
+                wrote = True
+            else:
+                break
+        if position is not None and not wrote:
+            wrote = await self._send_idle(place, position)
+        self._sent_at = began
+        return wrote
+
+    def _last_to_send(self) -> int:
+        """The newest committed entry that has a moment, so that each file ends with one."""
+        committed = int(self._host.log_status().commit_index)
+        if self._clock.now() > self._noted_at + LEADERLESS_SECONDS:
+            return committed
+        moments = self._progress.moments
+        noted = [*moments.between(0, committed)[-1:], *filter(None, [moments.newest])]
+        return max((each.index for each in noted if each.index <= committed), default=0)
+
+    async def _read(self, position: Position, last: int) -> LogPart | None:
+        with suppress(Compacted):
+            return await asyncio.to_thread(read_following, self._host.log_path, position.at, last)
+        return None
+
+    async def _send_part(self, place: Place, position: Position, part: LogPart) -> None:
+        progress, last = self._progress, part.entries[-1].index
+        moments = list(progress.moments.between(position.at.index, last))
+        newest = progress.moments.newest
+        if newest is not None and newest.index == last and newest not in moments:
+            moments.append(newest)
+        marked = list(with_rising_times(moments, position.time_ms))
+        name, data = await asyncio.to_thread(
+            encode_changes,
+            part,
+            marked,
+            marked[-1].time_ms if marked else position.time_ms,
+            cluster_id=self._host.cluster_id,
+            cluster_version=position.cluster_version,
+            cipher=progress.destination.cipher,
+        )
+        await self._put(place, position, name.file, data, Moment(name.time_ms, last))
+        self.files_total += 1
+        self.bytes_total += len(data)
+        self._advance(position, replace(position, at=name.last, time_ms=name.time_ms))
+
+    async def _send_idle(self, place: Place, position: Position) -> bool:
+        """Show that the cluster is alive, and that the backups are complete up to now."""
+        newest = self._progress.moments.newest
+        if not newest or newest.index != position.at.index or newest.time_ms <= position.time_ms:
+            return False
+        await self._put(place, position, Mark(newest.index, newest.time_ms).idle_file, b"", newest)
+        self._advance(position, replace(position, time_ms=newest.time_ms))
+        return True
+
+    async def _put(
+        self, place: Place, position: Position, name: str, data: bytes, reaches: Moment
+    ) -> None:
+        """Gaps go first: without them, the file would claim moments that nobody noted."""
+        folder = position.folder(self._host.cluster_id)
+        for gap in self._progress.moments.gaps(position.time_ms, reaches.time_ms):
+            await place.put(folder + replace(gap, index=reaches.index).file, b"")
+        await place.put(folder + name, data)
+
+    def _advance(self, before: Position, after: Position) -> None:
+        """A full backup or a survey may have changed the position during the upload."""
+        progress, position = self._progress, self._progress.position
+        if position is not None and (position.timeline, position.at) == (
+            before.timeline,
+            before.at,
+        ):
+            progress.move_to(replace(position, at=after.at, time_ms=after.time_ms))
+            progress.moments.forget(after.at.index, after.time_ms)

@@ -1,0 +1,80 @@
+"""The destination that a member sends to, and the key that it encrypts with. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+
+from kvshim.backup.data_disk import DataDisk
+from kvshim.backup.encryption import Cipher, KeyFileError, Keyring, read_secrets
+from kvshim.backup.host import BackupHost
+from kvshim.backup.places import Place, open_place, redacted_url
+from kvshim.config import BackupConfig
+from kvshim.logs import LogEvent
+
+
+class Destination:
+    """Opens the destination at the first use, and again until that succeeds."""
+
+    def __init__(self, config: BackupConfig, host: BackupHost) -> None:
+        self._key_file = config.key_file
+        self._host = host
+        self._place: Place | None = None
+        self.url = config.url
+        self.shown = redacted_url(config.url)
+        self.disk = DataDisk(config.url, host.log_path.parent)
+        self.secrets: tuple[str, ...] = ()
+        self.ciphers: list[Cipher] = []
+        """The first one encrypts."""
+        self.key_trouble = ""
+        """Why the key file can no longer be read."""
+
+    @property
+    def id(self) -> str:
+        """Equal on all members that send to the same destination; empty until it is open."""
+        return "" if self._place is None else self._place.id
+
+    @property
+    def cipher(self) -> Cipher | None:
+        return self.ciphers[0] if self.ciphers else None
+
+    @property
+    def key(self) -> str:
+        """The name of the key that encrypts; empty without one."""
+        return self.ciphers[0].name if self.ciphers else ""
+
+    async def open(self) -> Place:
+        """Raises `KvshimError`."""
+        if self._place is None:
+            await self.read_keys()
+            place = await open_place(self.url)
+            await asyncio.to_thread(self.disk.look)
+            if self.disk.shared:
+                self._host.logger.warn(LogEvent.BACKUP_BESIDE_DATA, place=self.shown)
+            self._place = place
+        return self._place
+
+    async def read_keys(self) -> None:
+        """Read the key file again, so that backups open with the file as it is now.
+
+        Raises `KeyFileError` if it could never be read. Later, the last keys stay in use.
+        """
+        if self._key_file is None:
+            return
+        try:
+            keys = Keyring(await asyncio.to_thread(read_secrets, self._key_file))
+            if keys.secrets != self.secrets:
+                ciphers: list[Cipher] = await asyncio.to_thread(
+                    list, keys.ciphers(self._host.cluster_id)
+                )
+                self.secrets, self.ciphers = keys.secrets, ciphers
+                if self._key_file.stat().st_mode & 0o077:
+                    self._host.logger.warn(
+                        LogEvent.SETTING_ADVICE,
+                        name="--backup-key-file",
+                        reason=f"others may read {self._key_file}: chmod 600",
+                    )
+            self.key_trouble = ""
+        except KeyFileError as error:
+            if not self.ciphers:
+                raise
+            self.key_trouble = str(error)

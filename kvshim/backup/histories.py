@@ -1,0 +1,204 @@
+"""Groups timelines by the cluster that wrote them, and tells which cluster replaced which.
+
+Equal flags give equal cluster ids, so one id may have several histories (docs/adr/0031).
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from kvshim.backup import catalog
+from kvshim.backup.catalog import Copy, Timeline
+from kvshim.backup.markers import HistoryId, Mark, Predecessor
+from kvshim.backup.names import PREDECESSOR, PRUNED, TimelineName, cluster_folder, cluster_named
+from kvshim.backup.places import LostFile, Place
+
+
+@dataclass(slots=True, eq=False)
+class History:
+    """The backups of one cluster."""
+
+    cluster_id: int
+    id: HistoryId | None
+    """None if 0.2.0 wrote all of its timelines."""
+    timelines: list[Timeline]
+    """The oldest first; never empty."""
+    predecessors: list[Predecessor] = field(default_factory=list)
+    shares_id: bool = False
+    """Does another history have this cluster id?"""
+
+    @property
+    def tag(self) -> str:
+        """Distinguishes it from other histories of its cluster id."""
+        if self.id is None:
+            return f"{zlib.crc32(str(self.timelines[0].name).encode()):08x}"
+        return tag_of(self.id)
+
+    @property
+    def label(self) -> str:
+        """What `--cluster` takes."""
+        return f"{self.cluster_id:x}-{self.tag}" if self.shares_id else f"{self.cluster_id:x}"
+
+    @property
+    def whole(self) -> list[Timeline]:
+        """Timelines with at least one whole copy."""
+        return [timeline for timeline in self.timelines if timeline.copies]
+
+    @property
+    def latest(self) -> Timeline:
+        """The timeline with the newest state that can be restored. There must be one."""
+        return max(self.whole, key=lambda each: (each.end[0].index, each.name))
+
+    @property
+    def copies(self) -> list[tuple[Timeline, Copy]]:
+        """All whole copies, by entry. Times cannot order them: a clock may have been wrong."""
+        found = [(timeline, copy) for timeline in self.timelines for copy in timeline.copies]
+        return sorted(found, key=lambda each: (each[1].index, each[0].name, each[1].uptime_ms or 0))
+
+    @property
+    def begun_ms(self) -> int:
+        """When it sent its first backup, as far as that is known."""
+        owners = (each.owner.begun_ms for each in self.timelines if each.owner is not None)
+        return min([*owners, *(min(each.name.begun_ms, each.begins_ms) for each in self.timelines)])
+
+    @property
+    def newest(self) -> Mark:
+        """The newest sign of life."""
+        return max(self.timelines, key=lambda each: (each.newest.index, each.name)).newest
+
+    @property
+    def pruned_index(self) -> int:
+        """Retention has removed the changes up to this entry."""
+        copies = (copy for each in self.timelines for copy in (*each.copies, *each.unfinished))
+        return max((copy.index for copy in copies if PRUNED in copy.endings), default=0)
+
+    @property
+    def pins(self) -> list[str]:
+        """The names under which its backups are pinned."""
+        copies = (copy for each in self.timelines for copy in (*each.copies, *each.unfinished))
+        return [pin for copy in copies for pin in copy.pins]
+
+    def as_predecessor(self) -> Predecessor:
+        """What a successor records of it."""
+        return Predecessor(self.cluster_id, 0 if self.id is None else self.id.founding, self.newest)
+
+    def links_to(self, other: History) -> list[Predecessor]:
+        """Its predecessors that stand for `other`."""
+        return [
+            each
+            for each in self.predecessors
+            if other is not self
+            and each.cluster_id == other.cluster_id
+            and (other.id is None or each.founding in (0, other.id.founding))
+        ]
+
+
+def tag_of(history: HistoryId) -> str:
+    """See `History.tag`."""
+    return f"{zlib.crc32(f'{history.founding:x}-{history.fork:x}'.encode()):08x}"
+
+
+async def read_histories(place: Place) -> list[History]:
+    """All backups in a destination. Raises `PlaceError`."""
+    found: list[History] = []
+    for cluster_id in await catalog.clusters(place):
+        histories = group(await catalog.timelines(place, cluster_id))
+        if histories and not histories[0].predecessors:
+            histories[0].predecessors = await _predecessors_of_old_format(place, histories[0])
+        found += histories
+    return found
+
+
+def group(timelines: Sequence[Timeline]) -> list[History]:
+    """The histories of one cluster id, in the order of their first timelines."""
+    members: dict[HistoryId | TimelineName, list[Timeline]] = {}
+    for run in _runs(timelines):
+        owners = (each.owner.history for each in run if each.owner is not None)
+        key: HistoryId | TimelineName = next(owners, run[0].name)
+        for timeline in run:
+            key = key if timeline.owner is None else timeline.owner.history
+            members.setdefault(key, []).append(timeline)
+    found = [
+        History(
+            own[0].cluster_id,
+            key if isinstance(key, HistoryId) else None,
+            own,
+            sorted({predecessor for each in own for predecessor in each.predecessors}),
+        )
+        for key, own in members.items()
+    ]
+    for history in found:
+        history.shares_id = len(found) > 1
+    return found
+
+
+def _runs(timelines: Sequence[Timeline]) -> Iterator[list[Timeline]]:
+    """Split where the entries go back. Only this tells whose an unmarked timeline is."""
+    run: list[Timeline] = []
+    for timeline in timelines:
+        if timeline.owner is None and not timeline.newest.index:
+            continue  # a lone key marker, left by a failed first backup
+        if run and not _continues(run[-1], timeline):
+            yield run
+            run = []
+        run.append(timeline)
+    if run:
+        yield run
+
+
+def _continues(before: Timeline, after: Timeline) -> bool:
+    # Two members may have sent at once, each in its own timeline.
+    overlap = after.name.begun_ms <= before.newest.time_ms
+    return after.first_index >= (before.first_index if overlap else before.newest.index)
+
+
+async def _predecessors_of_old_format(place: Place, history: History) -> list[Predecessor]:
+    """0.2.0 recorded only the id of the cluster that it restored."""
+    name = cluster_folder(history.cluster_id) + PREDECESSOR
+    if await place.exists(name):
+        with suppress(LostFile):
+            text = (await place.get(name)).decode("ascii", "replace").strip()
+            if cluster_id := cluster_named(text):
+                return [Predecessor(cluster_id, 0, Mark(0, history.begun_ms))]
+    return []
+
+
+def replaced_by(history: History, found: Sequence[History]) -> list[History]:
+    """The histories that had ended when this one, or one that it replaced, took their place."""
+    line = [history]
+    for successor in line:
+        line += [
+            other
+            for other in found
+            if other not in line
+            and any(not link.was_outlived_by(other.newest) for link in successor.links_to(other))
+        ]
+    return line[1:]
+
+
+def not_replaced(candidates: Sequence[History], found: Sequence[History]) -> list[History]:
+    """The candidates that no other candidate replaced."""
+    replaced = [old for each in candidates for old in replaced_by(each, found)]
+    return [each for each in candidates if each not in replaced] or list(candidates)
+
+
+def relatives(history: History, found: Sequence[History]) -> list[History]:
+    """The history, its forks, and all that restores or recoveries connect with it."""
+    family = [history]
+    for member in family:
+        family += [
+            other
+            for other in found
+            if other not in family
+            and (member.links_to(other) or other.links_to(member) or _are_forks(member, other))
+        ]
+    return family
+
+
+def _are_forks(one: History, other: History) -> bool:
+    if one.id is None or other.id is None or not one.id.founding:
+        return False
+    return (one.cluster_id, one.id.founding) == (other.cluster_id, other.id.founding)

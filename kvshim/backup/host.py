@@ -1,0 +1,79 @@
+"""What the sender of backups needs of the member that it runs in. Event loop."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+from kvshim.apply.backup_retention import ClusterRetention
+from kvshim.backup.markers import Predecessor
+from kvshim.logs import Logger
+from raft.interface import Index, LogStatus
+
+
+class Clock(Protocol):
+    """The machine's two clocks."""
+
+    def wall_ms(self) -> int:
+        """Milliseconds since 1970. May be wrong, and may jump."""
+        ...
+
+    def now(self) -> float:
+        """Monotonic seconds, equal in all processes of the machine."""
+        ...
+
+
+class SystemClock:
+    """The real `Clock`."""
+
+    def wall_ms(self) -> int:
+        return int(time.time() * 1000)
+
+    def now(self) -> float:
+        return time.monotonic()
+
+
+class BackupHost(Protocol):
+    """The member."""
+
+    cluster_id: int
+    log_path: Path
+    logger: Logger
+
+    def log_status(self) -> LogStatus: ...
+
+    def log_bytes_written(self) -> float:
+        """A counter of the bytes that were appended to the log."""
+        ...
+
+    async def read_index(self) -> Index:
+        """The leader's commit index. Raises `ProposalDropped` and `LogError`."""
+        ...
+
+    def cluster_version(self) -> int: ...
+
+    def founding(self) -> int: ...
+
+    def predecessors(self) -> Sequence[Predecessor]: ...
+
+    def restored_from(self) -> int: ...
+
+    def retention(self) -> ClusterRetention: ...
+
+    async def caught_up(self) -> None:
+        """Return when the store has all that was committed before. Raises `KvshimError`."""
+        ...
+
+    def can_send(self) -> bool:
+        """False while the store is missing, or may be wrong."""
+        ...
+
+    async def ask_leader(self, report: Mapping[str, Any]) -> Mapping[str, Any]:
+        """`SenderAssignment.ask` on the leader. Raises the errors of the call."""
+        ...
+
+    async def note_copy(self, revision: int, destination: str) -> None:
+        """Record a full backup in the data directory."""
+        ...

@@ -1,0 +1,219 @@
+"""Has a child process look at the destination and delete what has expired. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from kvshim.apply.backup_retention import ClusterRetention
+from kvshim.backend.last_backup import OLD_COPY_NAME
+from kvshim.backup.jobs import SurveyJob
+from kvshim.backup.names import PREDECESSOR, cluster_folder
+from kvshim.backup.places import PlaceError
+from kvshim.backup.position import Position
+from kvshim.backup.progress import Backoff, NextTimeline, Progress
+from kvshim.backup.resuming import Found, Resumed, resume
+from kvshim.errors import KvshimError
+from kvshim.logs import LogEvent
+
+SURVEY_SECONDS: Final = 600.0
+CHECK_SECONDS: Final = 60.0
+"""How often the key file is read, and the newest full backup is looked for."""
+
+UNPUBLISHED_SECONDS: Final = 3600.0
+"""A rolling upgrade may hold up retention this long without a warning."""
+
+OLD_TIMELINES_SECONDS: Final = 24 * 3600.0
+_NEVER: Final = float("-inf")
+
+
+class Housekeeping:
+    """`not_deleted`, `key_problem` and `other_clusters` are for `kvshim status`."""
+
+    def __init__(self, progress: Progress) -> None:
+        self._progress = progress
+        self._host, self._clock = progress.host, progress.clock
+        self._locating, self._pruning = asyncio.Lock(), asyncio.Lock()
+        self._backoff = Backoff(progress.clock)
+        self._surveyed_at = self._checked_at = self._opened_old_at = _NEVER
+        self._retention: ClusterRetention | None = None
+        self._unpublished_since: float | None = None
+        self._keys_needed: Sequence[str] = ()
+        self._failure = ""
+        self.other_clusters: Sequence[str] = ()
+        """Labels of other histories with this cluster's id."""
+
+    @property
+    def not_deleted(self) -> str:
+        """Why old backups are not deleted."""
+        since = self._unpublished_since
+        if self._retention and since and self._clock.now() > since + UNPUBLISHED_SECONDS:
+            return _unpublished(self._retention)
+        return self._failure
+
+    @property
+    def key_problem(self) -> str:
+        """Why the key file does not open all retained backups."""
+        destination = self._progress.destination
+        held = {cipher.name for cipher in destination.ciphers}
+        lacking = ", ".join(key for key in self._keys_needed if key and key not in held)
+        if not lacking:
+            return destination.key_trouble
+        if not held:
+            return f"backups were encrypted with the key {lacking}, and are now sent unencrypted"
+        return f"retained backups need the key {lacking}, which --backup-key-file does not hold"
+
+    def survey_soon(self) -> None:
+        self._surveyed_at = _NEVER
+
+    async def locate(self, *, at_once: bool = False) -> None:
+        """Find the position, or prepare a new timeline. Raises `KvshimError`."""
+        progress = self._progress
+        async with self._locating:
+            if (
+                progress.position
+                or progress.next_timeline
+                or not (at_once or self._backoff.is_over)
+            ):
+                return
+            await self._probe()
+            try:
+                said = await progress.run_job(SurveyJob(progress.job()), lambda _: None)
+                resumed = await self._take(said)
+            except KvshimError:
+                self._backoff.failed()
+                raise
+            self._backoff.reset()
+            if resumed.position is not None and progress.can_continue(resumed.position):
+                progress.move_to(resumed.position)
+            elif progress.position is None:
+                begun_ms = None if resumed.found is None else resumed.found.begun_ms
+                progress.next_timeline = NextTimeline(int(said["next_number"]), begun_ms)
+
+    async def step(self) -> None:
+        """Do what is due. Only the sender calls this."""
+        progress, now = self._progress, self._clock.now()
+        if progress.history is None and progress.position is None:
+            return
+        try:
+            if now >= self._checked_at + CHECK_SECONDS:
+                self._checked_at = now
+                await self._check()
+            retention = self._host.retention()
+            if retention != self._retention or now >= self._surveyed_at + SURVEY_SECONDS:
+                self._retention, self._surveyed_at = retention, now
+                waits = bool(retention.unpublished)
+                self._unpublished_since = (self._unpublished_since or now) if waits else None
+                await self._survey(dry_run=False)
+                self._failure = ""
+        except Exception as error:  # nothing of the node may fail with its backups
+            reason = progress.reason_for(error)
+            if reason != self._failure:
+                self._host.logger.warn(LogEvent.BACKUPS_KEPT, reason=reason)
+            self._failure = reason
+            self._surveyed_at = min(self._surveyed_at, now - SURVEY_SECONDS / 2)
+
+    async def prune(self, *, dry_run: bool) -> Mapping[str, Any]:
+        """Apply the retention now. Raises `KvshimError`."""
+        await self._host.caught_up()
+        if (retention := self._host.retention()).unpublished:
+            raise KvshimError(f"nothing was deleted: {_unpublished(retention)}")
+        said = await self._survey(dry_run=dry_run)
+        if not dry_run:
+            self._failure = ""
+        pruned = said.get("pruned") or {"copies": 0, "changes": 0, "size": 0}
+        return {**pruned, "keep_ms": retention.keep_ms, "keep_daily_ms": retention.keep_daily_ms}
+
+    async def _check(self) -> None:
+        progress = self._progress
+        await progress.destination.read_keys()
+        if (position := progress.position) is not None and position.manifest:
+            place = await progress.destination.open()
+            try:
+                if await place.exists(position.folder(self._host.cluster_id) + position.manifest):
+                    return
+            except PlaceError:
+                return  # the sender reports that
+            self.survey_soon()
+
+    async def _probe(self) -> None:
+        """Raise `PlaceError` if the destination is down, without starting a process for that."""
+        place = await self._progress.destination.open()
+        await place.exists(cluster_folder(self._host.cluster_id) + PREDECESSOR)
+
+    async def _survey(self, *, dry_run: bool) -> Mapping[str, Any]:
+        progress = self._progress
+        async with self._pruning:
+            await self._probe()
+            if progress.history is None:
+                await self._take(await progress.run_job(SurveyJob(progress.job()), lambda _: None))
+            await self._host.caught_up()  # the retention may have been raised
+            retention, before = self._host.retention(), progress.position
+            job = SurveyJob(progress.job(), dry_run=dry_run)
+            if not retention.unpublished:
+                job = replace(job, retention=(retention.keep_ms, retention.keep_daily_ms))
+                job = replace(job, scratch=self._scratch())
+            said = await progress.run_job(job, lambda _: None)
+            if "opens_old" in said:
+                self._opened_old_at = self._clock.now()
+            resumed = await self._take(said)
+            if before is not None:
+                self._correct(before, resumed)
+            if "error" in said:
+                raise KvshimError(said["error"])
+            return said
+
+    def _scratch(self) -> str:
+        """Timelines of 0.2.0 that cannot be opened are tried once a day."""
+        if self._clock.now() < self._opened_old_at + OLD_TIMELINES_SECONDS:
+            return ""
+        return str(self._host.log_path.parent / OLD_COPY_NAME)
+
+    async def _take(self, said: Mapping[str, Any]) -> Resumed:
+        """Learn from a survey's report. Raises `KvshimError`."""
+        if "histories" not in said:
+            raise KvshimError(said["error"])
+        progress = self._progress
+        found = [Found.from_json(each) for each in said["histories"]]
+        resumed = await resume(self._host, found, progress.history)
+        own = resumed.found
+        progress.history = resumed.history
+        progress.see_stamp(0 if own is None else own.stamp_ms)
+        self._keys_needed = () if own is None else own.keys
+        self.other_clusters = [each.label for each in found if each is not own and each.position]
+        return resumed
+
+    def _correct(self, before: Position, resumed: Resumed) -> None:
+        """Compare the survey with what had been sent `before` it began."""
+        progress = self._progress
+        found = None if resumed.found is None else resumed.found.position
+        position = progress.position
+        if position is None or position.timeline != before.timeline:
+            return
+        if found and found.timeline == before.timeline and found.at.index >= before.at.index:
+            if found.copy_index >= position.copy_index:  # another member may have made one
+                newer = replace(position, copy_index=found.copy_index, copy_ms=found.copy_ms)
+                proved_ms = max(found.proved_ms, position.proved_ms)
+                progress.move_to(replace(newer, proved_ms=proved_ms, manifest=found.manifest))
+                return
+            if found.copy_index >= before.copy_index:
+                return
+        if found and found.timeline > before.timeline:
+            progress.move_to(None)  # 0.2.0 restores the newest timeline, so there is only one
+        elif before.copy_index:
+            self._host.logger.warn(
+                LogEvent.BACKUP_FAILED,
+                place=progress.destination.shown,
+                reason="files have disappeared from the destination; sending them again",
+            )
+            progress.move_to(None)
+            progress.restorable = found
+
+
+def _unpublished(retention: ClusterRetention) -> str:
+    return (
+        f"the retention flags of {', '.join(retention.unpublished)} are unknown; start all members"
+        " with this version of kvshim, or remove those that are gone"
+    )

@@ -1,0 +1,159 @@
+"""The jobs that a node gives to a child process (`kvshim.backup.worker`), and running them.
+
+The node writes the job, keys included, as one line of JSON to the child's stdin. The child answers
+with lines of JSON on stdout. Event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import os
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from typing import Any, Final, TypeAlias
+
+from kvshim.backup.markers import HistoryId
+from kvshim.backup.names import CopyName, EntryName
+from kvshim.child_process import python_command, with_own_pythonpath
+
+_REAP_SECONDS: Final = 2.0
+_LINE_BYTES_MAX: Final = 4 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Uptime:
+    """The newest stamp that a member has seen on a full backup, and when it first saw it."""
+
+    stamp_ms: int = 0
+    seen_at: float | None = None
+    """By the machine's monotonic clock."""
+
+    def seeing(self, stamp_ms: int, now: float) -> Uptime:
+        """The same after learning of `stamp_ms`."""
+        return Uptime(stamp_ms, now) if stamp_ms > self.stamp_ms else self
+
+    def now_ms(self, newest_ms: int, now: float) -> int:
+        """The cluster's running time, given the newest stamp in the destination.
+
+        If another member has stamped a backup since, nothing is known of the time after that.
+        """
+        if self.seen_at is None or newest_ms > self.stamp_ms:
+            return newest_ms
+        return self.stamp_ms + int((now - self.seen_at) * 1000)
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """What all jobs need."""
+
+    url: str
+    place_id: str
+    secrets: Sequence[str]
+    """The first one encrypts."""
+    cluster_id: int
+    founding: int
+    fork: int | None
+    """None until the member knows which history is its own."""
+    stamp_ms: int
+    seen_at: float | None
+
+    @property
+    def uptime(self) -> Uptime:
+        return Uptime(self.stamp_ms, self.seen_at)
+
+    @property
+    def history(self) -> HistoryId | None:
+        return None if self.fork is None else HistoryId(self.founding, self.fork)
+
+
+@dataclass(frozen=True, slots=True)
+class UploadJob:
+    """Upload and verify the full backup at `path`.
+
+    `hashes` are the members' hashes at its revision, each with the compact revision that it covers.
+    """
+
+    job: Job
+    cluster_version: int
+    timeline: tuple[int, int]
+    entry: tuple[int, int, int]
+    time_ms: int
+    path: str
+    hashes: Sequence[tuple[int, int]]
+    send_seconds: float = 0.0
+    pin: str = ""
+
+    @property
+    def name(self) -> CopyName:
+        """The name of the copy."""
+        return CopyName(EntryName(*self.entry), self.time_ms)
+
+
+@dataclass(frozen=True, slots=True)
+class SurveyJob:
+    """Find where the cluster's backups end, and with a `retention`, delete what has expired."""
+
+    job: Job
+    retention: tuple[int, int] | None = None
+    dry_run: bool = False
+    scratch: str = ""
+    """A file in which a full backup of 0.2.0 may be opened."""
+
+
+OnReport: TypeAlias = Callable[[Mapping[str, Any]], None]
+JobRunner: TypeAlias = Callable[[UploadJob | SurveyJob, OnReport], Awaitable[Mapping[str, Any]]]
+
+
+def encode_job(job: UploadJob | SurveyJob) -> bytes:
+    """The job as a line of JSON."""
+    return json.dumps(asdict(job)).encode() + b"\n"
+
+
+def decode_job(line: bytes) -> UploadJob | SurveyJob:
+    """Read `encode_job`."""
+    values = json.loads(line)
+    values["job"] = Job(**values["job"])
+    return UploadJob(**values) if "path" in values else SurveyJob(**values)
+
+
+async def run_in_child(job: UploadJob | SurveyJob, on_report: OnReport) -> Mapping[str, Any]:
+    """Run a job. Returns all that it reported; `error` says why it did not finish."""
+    process = await asyncio.create_subprocess_exec(
+        *python_command("kvshim.backup.worker"),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+        env=with_own_pythonpath(os.environ),
+        limit=_LINE_BYTES_MAX,
+    )
+    assert process.stdin is not None
+    assert process.stdout is not None
+    assert process.stderr is not None
+    said: dict[str, Any] = {}
+    logging_stderr = asyncio.create_task(_log_stderr(process.stderr))
+    try:
+        process.stdin.write(encode_job(job))  # stdin stays open: the process ends when it closes
+        async for line in process.stdout:
+            reported = json.loads(line)
+            said.update(reported)
+            on_report(reported)
+        await process.wait()
+        await logging_stderr
+    finally:
+        logging_stderr.cancel()
+        if process.returncode is None:
+            process.kill()
+            with suppress(TimeoutError):  # it may hang in a network share
+                await asyncio.wait_for(process.wait(), _REAP_SECONDS)
+    if process.returncode or not said:
+        said.setdefault("error", f"the backup process exited with code {process.returncode}")
+    return said
+
+
+async def _log_stderr(stderr: asyncio.StreamReader) -> None:
+    """Pass on what Python or a library prints in the child (`kvshim.node.python_output`)."""
+    while text := await stderr.read(1 << 16):
+        logging.getLogger("backup uploader").warning(text.decode(errors="replace"))

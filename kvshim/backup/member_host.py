@@ -1,0 +1,149 @@
+"""Connects the sender of backups to a running member. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Protocol
+
+from kvshim.apply.backup_retention import ClusterRetention, retention_of
+from kvshim.apply.members import founding_of
+from kvshim.backend.datadir import DataDir
+from kvshim.backend.last_backup import BackupRecord, record_backup
+from kvshim.backup.copier import Copier, HashSource
+from kvshim.backup.host import SystemClock
+from kvshim.backup.jobs import run_in_child
+from kvshim.backup.markers import Predecessor
+from kvshim.backup.names import REHEARSAL
+from kvshim.backup.predecessors import predecessors_of, restored_from
+from kvshim.backup.resuming import LEADER_SECONDS_MAX
+from kvshim.backup.sender import BackupSender
+from kvshim.backup.sender_assignment import SenderAssignment
+from kvshim.config import BackupConfig
+from kvshim.errors import KvshimError, RequestError, StorageError
+from kvshim.integrity.content_hash import ContentHash
+from kvshim.integrity.corruption_handler import CorruptionHandler
+from kvshim.membership.context import MemberContext
+from kvshim.membership.member_calls import BACKUP_HASH, BACKUP_TURN
+from kvshim.membership.peers import Peers
+from raft.interface import Index, LogStatus, ProposalDropped
+
+
+class LogFiles(Protocol):
+    """The part of a member's storage that backups read."""
+
+    @property
+    def data_dir(self) -> DataDir: ...
+
+    def log_bytes_written(self) -> float: ...
+
+
+class MemberHost:
+    """The `BackupHost` of a running member."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        peers: Peers,
+        corruption_handler: CorruptionHandler,
+        storage: LogFiles,
+        turns: SenderAssignment,
+    ) -> None:
+        self._context = context
+        self._peers = peers
+        self._corruption_handler = corruption_handler
+        self._storage = storage
+        self._turns = turns
+        self.cluster_id = context.cluster_id
+        self.log_path = storage.data_dir.raft_path
+        self.logger = context.logger
+
+    def make_sender(self, config: BackupConfig, contents: ContentHash) -> BackupSender:
+        """This member's sender. `contents` hashes its store."""
+        store = self._context.store
+        copier = Copier(
+            self._context.data_dir,
+            self.log_path,
+            store,
+            lambda: store.backend.sizes().db_bytes,
+            lambda: [contents.at, *self._other_hash()],
+        )
+        return BackupSender(config, self, copier, SystemClock(), run_in_child)
+
+    def log_status(self) -> LogStatus:
+        return self._context.log.status()
+
+    def log_bytes_written(self) -> float:
+        return self._storage.log_bytes_written()
+
+    async def read_index(self) -> Index:
+        return await self._context.log.read_index()
+
+    def cluster_version(self) -> int:
+        return self._context.version.current
+
+    def founding(self) -> int:
+        with self._context.store.read_short() as view:
+            return founding_of(view)
+
+    def predecessors(self) -> Sequence[Predecessor]:
+        with self._context.store.read_short() as view:
+            return predecessors_of(view)
+
+    def restored_from(self) -> int:
+        with self._context.store.read_short() as view:
+            return restored_from(view)
+
+    def retention(self) -> ClusterRetention:
+        """This member's own flags count even before they are published."""
+        with self._context.store.read_short() as view:
+            kept, own = retention_of(view), self._context.config.backup_retention
+        return ClusterRetention(
+            max(kept.keep_ms, own.keep_ms or 0),
+            max(kept.keep_daily_ms, own.keep_daily_ms or 0),
+            kept.unpublished,
+        )
+
+    async def caught_up(self) -> None:
+        try:
+            async with asyncio.timeout(LEADER_SECONDS_MAX):
+                await self._context.reader.applied(await self.read_index())
+        except (ProposalDropped, RequestError, TimeoutError):
+            raise KvshimError("the cluster has no leader, or this member is behind") from None
+
+    def can_send(self) -> bool:
+        """A spare may have an old store, and a member that joins a rehearsal learns of it late."""
+        context = self._context
+        holds = any(member.id == context.book.own_id for member in context.book.holders)
+        in_doubt = self._corruption_handler.is_replacing or context.alarms.own_corrupt
+        if not holds or not context.store.applied_index or in_doubt:
+            return False
+        with context.store.read_short() as view:
+            return not view.meta(REHEARSAL)
+
+    async def ask_leader(self, report: Mapping[str, Any]) -> Mapping[str, Any]:
+        own_id = self._context.book.own_id
+        if self._context.leadership.leads:
+            return self._turns.ask(own_id, report)
+        return await self._peers.calls.ask_leader(BACKUP_TURN, {**report, "member": f"{own_id:x}"})
+
+    async def note_copy(self, revision: int, destination: str) -> None:
+        record = BackupRecord(time.time(), "backup-to", destination, revision)
+        with suppress(StorageError):
+            await asyncio.to_thread(record_backup, self._context.data_dir, record)
+
+    def _other_hash(self) -> list[HashSource]:
+        """One other member that holds the data, if there is one."""
+        book = self._context.book
+        reached = self._peers.reached() - {book.own_id}
+        others = [member.id for member in book.holders if member.id in reached]
+        return [partial(self._hash_of, member) for member in others[:1]]
+
+    async def _hash_of(self, member: int, revision: int) -> Mapping[str, Any]:
+        try:
+            return await self._peers.calls.ask(member, BACKUP_HASH, {"revision": revision})
+        except Exception:  # the network's, or an older program's: it is not compared
+            return {"refused": "no answer"}

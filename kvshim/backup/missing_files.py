@@ -1,0 +1,41 @@
+"""Which files a history lacks, for `kvshim backup list` and `verify`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from kvshim.backup import catalog
+from kvshim.backup.histories import History
+from kvshim.backup.names import PRUNED, TimelineName
+from kvshim.backup.places import Place
+from kvshim.backup.spans import Run, lost_entries
+from kvshim.backup.times import format_start, format_time
+
+
+async def with_present_copies(place: Place, history: History) -> History:
+    """The history with the copies that it has now: retention may have run since it was read."""
+    timelines = [await catalog.with_copies(place, each) for each in history.timelines]
+    return replace(history, timelines=timelines)
+
+
+def missing_files(history: History, runs: Mapping[TimelineName, Sequence[Run]]) -> list[str]:
+    """A sentence for each. `runs` are those of all changes."""
+    if not history.whole:
+        return ["there is no complete full backup yet"]
+    found: list[str] = []
+    for timeline in history.timelines:
+        found += (
+            f"the full backup of {format_start(copy.name.time_ms)} has lost a file"
+            for copy in timeline.unfinished
+            if copy.was_whole or (PRUNED in copy.endings and copy.index == history.pruned_index)
+        )
+        found += (
+            f"the file with the entries {lost.start} to {lost.stop - 1} is missing from"
+            f" {timeline.folder}"
+            for lost in lost_entries(timeline, runs[timeline.name], history.pruned_index)
+        )
+    at, time_ms = history.latest.end
+    if any(not each.copies and each.newest.index > at.index for each in history.timelines):
+        found.append(f"the changes since {format_time(time_ms)} have no full backup to start from")
+    return found

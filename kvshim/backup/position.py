@@ -1,0 +1,64 @@
+"""Where a cluster's backups end, and the entries of the log that continue them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any, Final, Self
+
+from kvshim.backup.markers import HistoryId
+from kvshim.backup.names import EntryName, TimelineName, cluster_folder
+from raft.interface import Index
+from raft.log_reader import LogPart, read_after
+
+PART_BYTES: Final = 2 << 20
+"""Of entries in one file of changes, which a line of 1 Mbit/s sends within a request's limit."""
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """The end of a timeline. Members pass it on, so that another can continue without listing."""
+
+    timeline: TimelineName
+    history: HistoryId | None
+    """None for a history that 0.2.0 wrote alone."""
+    at: EntryName
+    """The last entry that was sent."""
+    time_ms: int
+    """The newest time at which it was the last."""
+    key: str
+    cluster_version: int
+    copy_index: int = 0
+    """The entry of the newest full backup; 0 while the first is under way."""
+    copy_ms: int = 0
+    proved_ms: int = 0
+    manifest: str = ""
+    """The file that marks the newest full backup as whole."""
+
+    def folder(self, cluster_id: int) -> str:
+        """The timeline's folder in the destination."""
+        return f"{cluster_folder(cluster_id)}{self.timeline}/"
+
+    def to_json(self) -> dict[str, Any]:
+        return asdict(self)
+
+    @classmethod
+    def from_json(cls, values: Mapping[str, Any]) -> Self:
+        """Ignores fields that a later version may add."""
+        known = {name: values[name] for name in cls.__slots__ if name in values}
+        known["timeline"] = TimelineName(**values["timeline"])
+        known["history"] = values["history"] and HistoryId(**values["history"])
+        known["at"] = EntryName(**values["at"])
+        return cls(**known)
+
+
+def read_following(log_path: Path, at: EntryName, last: int) -> LogPart | None:
+    """Read the entries after `at` up to `last`, or the first of them if they are many. Blocks.
+
+    None if the log has another entry in the place of `at`, or none yet. Raises `Compacted`.
+    """
+    part = read_after(log_path, Index(at.index), Index(last), PART_BYTES)
+    if part is None or not EntryName(at.index, part.previous_term, part.previous_crc).agrees(at):
+        return None
+    return part

@@ -1,0 +1,31 @@
+"""The clusters that a restored or recovered store replaced, which its backups name. Any thread."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from kvshim.apply.members import ReadsMeta, WritesMeta
+from kvshim.backup.markers import Predecessor
+from kvshim.backup.names import PREDECESSOR
+
+META_NAME: Final = "predecessors"
+KEPT_MAX: Final = 32
+
+
+def predecessors_of(view: ReadsMeta) -> list[Predecessor]:
+    """The recorded predecessors, the one whose data this is first."""
+    lines = (view.meta(META_NAME) or b"").decode().split()
+    return list(filter(None, map(Predecessor.parse, lines)))
+
+
+def restored_from(view: ReadsMeta) -> int:
+    """The id of the cluster whose data this is, or 0. 0.2.0 records and reads only this."""
+    return int.from_bytes(view.meta(PREDECESSOR) or b"", "big")
+
+
+def store_predecessors(batch: WritesMeta, predecessors: Iterable[Predecessor]) -> None:
+    """Record predecessors. The first is the one whose data this is."""
+    kept = list(dict.fromkeys(predecessors))[:KEPT_MAX]
+    batch.meta_put(PREDECESSOR, kept[0].cluster_id.to_bytes(8, "big"))
+    batch.meta_put(META_NAME, "\n".join(each.file for each in kept).encode())

@@ -1,0 +1,149 @@
+"""Deletes backups: what has expired, or a whole history. Never runs in the serving process.
+
+Each step may be interrupted: what is left is either whole or ignored, and goes the next time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Final
+
+from kvshim.backup import catalog
+from kvshim.backup.catalog import Copy, Timeline
+from kvshim.backup.histories import History
+from kvshim.backup.markers import ABOUT, IDLE, Gap, Mark, Owner, Predecessor
+from kvshim.backup.names import (
+    CHANGES,
+    KEYS,
+    MANIFEST,
+    PREDECESSOR,
+    PROVED,
+    PRUNED,
+    ChangesName,
+    cluster_folder,
+)
+from kvshim.backup.places import DeleteRefused, Place, PlaceError
+from kvshim.backup.retention import Expiry
+
+REFUSALS_MAX: Final = 4
+
+_LAST_TRY: Final = "last-try"
+"""A file in the cluster's folder with which 0.2.0 tested the destination."""
+
+
+@dataclass(slots=True)
+class Pruned:
+    """What was deleted, or would be."""
+
+    copies: int = 0
+    changes: int = 0
+    size: int = 0
+
+
+class Pruner:
+    """Methods raise `PlaceError`. In a dry run they only count."""
+
+    def __init__(self, place: Place, *, dry_run: bool = False) -> None:
+        self._place = place
+        self._dry_run = dry_run
+        self._refusals: list[DeleteRefused] = []
+        self.done = Pruned()
+
+    async def expire(self, expiry: Expiry) -> None:
+        """Delete what has expired."""
+        base = expiry.base.copy
+        note = expiry.base.timeline.folder + base.name.stem + PRUNED
+        noted = self._dry_run or PRUNED in base.endings
+        if not noted:
+            with suppress(PlaceError):  # a full destination takes it afterwards
+                await self._place.put(note, b"")
+                noted = True
+        for timeline, copy in expiry.copies:
+            with self._despite_refusal():
+                await self._copy(timeline, copy)
+        for timeline in expiry.timelines:
+            await self._changes(timeline, base.index)
+            gaps = [gap for gap in timeline.gaps if gap.index < base.index]
+            await self._delete([timeline.folder + gap.file for gap in gaps])
+        if not noted:
+            await self._place.put(note, b"")
+        self._raise_refusal()
+        for timeline in expiry.emptied:
+            await self._markers(timeline)
+
+    async def thin_idle_markers(self, history: History) -> None:
+        """Delete the markers of an idle cluster that a newer one supersedes."""
+        for timeline in history.timelines:
+            if timeline.idle is not None:
+                newest = timeline.idle.idle_file.removeprefix(IDLE)
+                await self._matching(timeline, IDLE, Mark.parse, after=newest)
+
+    async def remove(self, history: History) -> None:
+        """Delete a history, the oldest backups first."""
+        for timeline in history.timelines:
+            for copy in (*timeline.unfinished, *timeline.copies):
+                await self._copy(timeline, copy)
+            await self._changes(timeline, timeline.newest.index)
+            self._raise_refusal()
+            await self._markers(timeline)
+        if not await catalog.timeline_names(self._place, history.cluster_id):
+            folder = cluster_folder(history.cluster_id)
+            await self._delete([folder + PREDECESSOR, folder + _LAST_TRY])
+
+    @contextmanager
+    def _despite_refusal(self) -> Iterator[None]:
+        """One protected file must not keep all later ones, nor a bucket of them cost much."""
+        try:
+            yield
+        except DeleteRefused as error:
+            self._refusals.append(error)
+            if len(self._refusals) >= REFUSALS_MAX:
+                raise
+
+    def _raise_refusal(self) -> None:
+        if self._refusals:
+            raise self._refusals[0]
+
+    async def _copy(self, timeline: Timeline, copy: Copy) -> None:
+        """In the reverse order of writing, so that it never seems to have lost a file."""
+        stem, left = timeline.folder + copy.name.stem, set(copy.endings)
+        for step in ({PROVED, PRUNED}, {MANIFEST}, set(left)):
+            await self._delete(stem + ending for ending in sorted(left & step))
+            left -= step
+        self.done.copies += copy.is_whole
+        self.done.size += copy.size
+
+    async def _changes(self, timeline: Timeline, index: int) -> None:
+        """Delete the files that hold no entry after `index`."""
+        async for page in self._place.pages(timeline.folder + CHANGES, "", f"{index + 1:020}"):
+            expired = [
+                file
+                for file in page
+                if (name := ChangesName.parse(file.name.removeprefix(timeline.folder)))
+                and name.last.index <= index
+            ]
+            with self._despite_refusal():
+                await self._delete([file.name for file in expired])
+            self.done.changes += len(expired)
+            self.done.size += sum(file.size for file in expired)
+
+    async def _markers(self, timeline: Timeline) -> None:
+        """The owner's marker goes last: without it, retention would leave the rest."""
+        await self._matching(timeline, IDLE, Mark.parse)
+        if timeline.key:
+            await self._delete([timeline.folder + KEYS + timeline.key])
+        for parse in (Gap.parse, Predecessor.parse, Owner.parse):
+            await self._matching(timeline, ABOUT, parse)
+
+    async def _matching(
+        self, timeline: Timeline, folder: str, parse: Callable[[str], object], after: str = ""
+    ) -> None:
+        async for page in self._place.pages(timeline.folder + folder, after):
+            names = (file.name for file in page)
+            await self._delete(name for name in names if parse(name.removeprefix(timeline.folder)))
+
+    async def _delete(self, names: Iterable[str]) -> None:
+        if not self._dry_run and (some := list(names)):
+            await self._place.delete(some)

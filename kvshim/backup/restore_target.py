@@ -1,0 +1,151 @@
+"""Finds the entry that a restore must reach: for a time, a revision, a pin or the newest state."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from kvshim.backup import catalog
+from kvshim.backup.catalog import Copy, Timeline
+from kvshim.backup.changes import Moment
+from kvshim.backup.encryption import Keyring
+from kvshim.backup.histories import History
+from kvshim.backup.places import Place
+from kvshim.backup.rebuild import read_changes
+from kvshim.backup.restore_selection import BackupNotFound, choose, first_manifest
+from kvshim.backup.spans import PRECISION_MS, Span, runs_of, spans_of
+from kvshim.backup.times import format_start, format_time
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The state to restore."""
+
+    history: History
+    timeline: Timeline
+    index: int
+    """Its last entry; for a revision, an entry that is not before it."""
+    time_ms: int
+    missing: str = ""
+    """What it lacks of the state that was asked for."""
+    copy: Copy | None = None
+    """The copy to start from, if not the newest one up to `index`."""
+
+
+def newest_target(history: History) -> Target:
+    """The newest state that can be restored."""
+    timeline = history.latest
+    at, time_ms = timeline.end
+    missing = ""
+    if history.newest.index > at.index:
+        missing = (
+            f"the changes from {format_time(time_ms)} to {format_time(history.newest.time_ms)}"
+            " depend on a file that is not in the destination"
+        )
+    return Target(history, timeline, at.index, time_ms, missing)
+
+
+def pinned_target(history: History, pin: str) -> Target:
+    """Raises `BackupNotFound`."""
+    for timeline, copy in reversed(history.copies):
+        if pin in copy.pins:
+            return Target(history, timeline, copy.index, copy.name.time_ms, copy=copy)
+    raise BackupNotFound(f"the backup that is pinned as {pin} has lost a file")
+
+
+# -- a time
+
+
+async def target_at(place: Place, line: Sequence[History], keys: Keyring, time_ms: int) -> Target:
+    """The state at a time, or else the last one before it. Raises `KvshimError`."""
+    head, *replaced = line
+    spans = await _spans_before(place, head, time_ms)
+    if not any(span.holds(time_ms) for span, *_ in spans):
+        older = [each for each in replaced if any(t.begins_ms <= time_ms for t in each.whole)]
+        covering = [each for each in older if any(time_ms <= t.end[1] for t in each.whole)]
+        if covering or (older and not spans):
+            head = await choose(place, covering or older, line)
+            spans = await _spans_before(place, head, time_ms)
+    if not spans:
+        oldest = min(copy.name.time_ms for each in line for _, copy in each.copies)
+        raise BackupNotFound(
+            f"{format_time(time_ms)} is earlier than the oldest backup, {format_start(oldest)}"
+        )
+    for span, window in spans:
+        if span.holds(time_ms):
+            return await _moment(place, head, window, keys, time_ms)
+    span, window = max(spans, key=lambda each: each[0].to_ms)
+    target = await _moment(place, head, window, keys, span.to_ms)
+    if time_ms > max(timeline.end[1] for each in line for timeline in each.whole):
+        missing = f"{format_time(time_ms)} is later than the newest backup"
+    else:
+        missing = f"there is a gap in the backups from {format_time(span.to_ms)} on"
+    return replace(target, missing=missing)
+
+
+async def _spans_before(
+    place: Place, history: History, time_ms: int
+) -> list[tuple[Span, Timeline]]:
+    """Each timeline's last span that begins by a time, with the changes in it; the newest first."""
+    found = []
+    for timeline in reversed(history.whole):
+        if (copy := _copy_by(timeline, time_ms)) is not None:
+            window = timeline
+            if later := [each.index for each in timeline.copies if each.index > copy.index]:
+                window = await catalog.with_changes(place, timeline, copy.index, later[0])
+            spans = spans_of(window, runs_of(window.changes))
+            found.append((max(span for span in spans if span.from_ms <= time_ms), window))
+    return found
+
+
+def _copy_by(timeline: Timeline, time_ms: int) -> Copy | None:
+    return next((copy for copy in reversed(timeline.copies) if copy.name.time_ms <= time_ms), None)
+
+
+async def _moment(
+    place: Place, history: History, window: Timeline, keys: Keyring, time_ms: int
+) -> Target:
+    """The last moment up to a time that one of the timeline's spans holds."""
+    copy = _copy_by(window, time_ms)
+    assert copy is not None
+    chain = window.since(copy.index)
+    needed = next((i for i, each in enumerate(chain) if each.time_ms >= time_ms), len(chain))
+    found, damage = Moment(copy.name.time_ms, copy.index), ""
+    for name in reversed(chain[: needed + 1]):
+        changes = await read_changes(place, window, name, window.cipher(keys))
+        if isinstance(changes, str):
+            damage = changes
+        elif moments := [each for each in changes.moments if each.time_ms <= time_ms]:
+            found = moments[-1] if moments[-1].index >= copy.index else found
+            break
+    missing = damage if time_ms >= found.time_ms + PRECISION_MS else ""
+    return Target(history, window, found.index, found.time_ms, missing)
+
+
+# -- a revision
+
+
+async def target_of_revision(place: Place, line: Sequence[History], revision: int) -> Target:
+    """Raises `KvshimError`. Only the replay shows whether the revision is there."""
+    starts = []
+    for history in line:
+        if (oldest := await first_manifest(place, history.copies)) is not None:
+            starts.append((oldest[2].revision, history))
+    if not starts:
+        raise BackupNotFound("the manifests of all full backups are damaged")
+    fitting = [(first, history) for first, history in starts if first <= revision]
+    if not fitting:
+        raise BackupNotFound(f"the backups begin at revision {min(first for first, _ in starts)}")
+    history = max(fitting, key=lambda each: each[0])[1]
+    copies = history.copies
+    low, high = 0, len(copies)
+    while high - low > 1:  # a damaged manifest counts as the next one that can be read
+        middle = (low + high) // 2
+        there = await first_manifest(place, copies[middle:high])
+        fits = there is not None and there[2].revision <= revision
+        low, high = (middle, high) if fits else (low, middle)
+    timeline, copy = copies[low]
+    # The next readable manifest is above the revision, and bounds the changes to look at.
+    above = await first_manifest(place, [each for each in copies[high:] if each[0] is timeline])
+    index = timeline.end[0].index if above is None else above[1].index
+    return Target(history, timeline, index, copy.name.time_ms, copy=copy)

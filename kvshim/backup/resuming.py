@@ -1,0 +1,108 @@
+"""Decides which history in a destination is this cluster's, and where it ends. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Any, Final, Self
+
+from kvshim.backup.host import BackupHost
+from kvshim.backup.markers import HistoryId
+from kvshim.backup.places import PlaceError
+from kvshim.backup.position import Position, read_following
+from raft.core.types import Compacted
+from raft.interface import ProposalDropped
+
+LEADER_SECONDS_MAX: Final = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """A history with this cluster's id, as `kvshim.backup.survey` reports it."""
+
+    label: str
+    history: HistoryId | None
+    number: int
+    """Of its newest timeline."""
+    begun_ms: int
+    stamp_ms: int
+    keys: Sequence[str]
+    """Names of the keys that its retained moments need; an empty one stands for none."""
+    position: Position | None
+    """None without a whole copy."""
+
+    @classmethod
+    def from_json(cls, values: Mapping[str, Any]) -> Self:
+        history = values["history"] and HistoryId(**values["history"])
+        position = values["position"] and Position.from_json(values["position"])
+        return cls(**{**values, "history": history, "position": position})
+
+
+@dataclass(frozen=True, slots=True)
+class Resumed:
+    """This cluster's history."""
+
+    history: HistoryId
+    found: Found | None
+    """None if the destination has nothing of it."""
+    position: Position | None
+    """None if the log does not continue it."""
+
+
+class _Log(Enum):
+    """What the log says about the last entry in a history."""
+
+    HOLDS = auto()
+    DIFFERS = auto()
+    TRUNCATED = auto()
+
+
+async def resume(host: BackupHost, found: Sequence[Found], known: HistoryId | None) -> Resumed:
+    """`known` is the history that the cluster last sent to. Raises `PlaceError` if the log cannot
+    tell yet."""
+    founding = host.founding()
+    newest_first = sorted(found, key=lambda each: -each.number)
+    own = [each for each in newest_first if each.history and each.history.founding == founding]
+    own = [each for each in own if each.history == known] if known else own
+    old = [each for each in newest_first if each.history is None]
+    verdicts = []
+    for each in (*own, *old):
+        verdicts.append(verdict := await _compare(host, each.position))
+        if verdict is _Log.HOLDS:
+            history = each.history or known or (_fork(founding) if own else HistoryId(founding))
+            return Resumed(history, each, each.position)
+    if not own:
+        return Resumed(known or HistoryId(founding), None, None)
+    # All clusters that 0.1.0 founded have the founding 0, so only the log can vouch for those.
+    if verdicts[0] is _Log.DIFFERS or not (founding or known or own[0].position is None):
+        return Resumed(_fork(founding), None, None)
+    assert own[0].history is not None
+    return Resumed(own[0].history, own[0], None)
+
+
+def _fork(founding: int) -> HistoryId:
+    return HistoryId(founding, secrets.randbits(32) or 1)
+
+
+async def _compare(host: BackupHost, position: Position | None) -> _Log:
+    """Only committed entries count: a deposed leader may hold others."""
+    if position is None:
+        return _Log.TRUNCATED
+    at = position.at
+    if host.log_status().commit_index < at.index:
+        try:
+            async with asyncio.timeout(LEADER_SECONDS_MAX):
+                if await host.read_index() < at.index:
+                    return _Log.DIFFERS
+        except (ProposalDropped, TimeoutError):
+            raise PlaceError("the cluster has no leader") from None
+        if host.log_status().commit_index < at.index:
+            raise PlaceError("this member's log is behind the backups")
+    try:
+        part = await asyncio.to_thread(read_following, host.log_path, at, at.index)
+    except Compacted:
+        return _Log.TRUNCATED if at.term <= host.log_status().term else _Log.DIFFERS
+    return _Log.DIFFERS if part is None else _Log.HOLDS

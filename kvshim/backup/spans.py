@@ -1,0 +1,152 @@
+"""The periods that a timeline can restore, by the names of its files.
+
+`kvshim backup list` and `kvshim restore` both use this, so the one offers what the other accepts.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final
+
+from kvshim.backup.catalog import Timeline
+from kvshim.backup.names import CHANGES, TIME_PATTERN, ChangesName, time_ms
+from kvshim.backup.places import Place
+
+PRECISION_MS: Final = 1000
+"""Moments are noted once a second."""
+
+_CHANGES: Final = re.compile(
+    rf"([0-9]{{20}})-([0-9]{{20}})-[0-9]+-[0-9a-f]{{8}}-({TIME_PATTERN})\.zst(?:\.age)?"
+)
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Span:
+    """Every moment of this period can be restored. A lone full backup is a period of no length."""
+
+    from_ms: int
+    to_ms: int
+
+    def holds(self, time_ms: int) -> bool:
+        return self.from_ms <= time_ms < self.to_ms + PRECISION_MS
+
+
+@dataclass(slots=True)
+class Run:
+    """Files that hold the entries from `first` to `last` without a gap."""
+
+    first: int
+    last: int
+    time_ms: int
+    first_file_last: int
+    size: int = 0
+
+
+def runs_of(changes: Iterable[ChangesName]) -> list[Run]:
+    """Fold sorted names."""
+    runs: list[Run] = []
+    for each in changes:
+        if not runs or each.first > runs[-1].last + 1:
+            runs.append(Run(each.first, each.last.index, each.time_ms, each.last.index))
+        runs[-1].last = max(runs[-1].last, each.last.index)
+        runs[-1].time_ms = max(runs[-1].time_ms, each.time_ms)
+    return runs
+
+
+async def read_runs(place: Place, timeline: Timeline) -> list[Run]:
+    """`runs_of` all changes of a timeline, without keeping their names or parsing their times."""
+    folder = timeline.folder + CHANGES
+    runs: list[Run] = []
+    times: list[str] = []
+    run, start = Run(0, -2, 0, 0), len(folder)
+    async for page in place.pages(folder):
+        for file in page:
+            if (found := _CHANGES.fullmatch(file.name, start)) is None:
+                continue
+            first, last, time = int(found[1]), int(found[2]), found[3]
+            if first > run.last + 1:
+                runs.append(run := Run(first, last, 0, last))
+                times.append(time)
+            run.last = max(run.last, last)
+            run.size += file.size
+            times[-1] = max(times[-1], time)
+    for run, time in zip(runs, times, strict=True):
+        try:
+            run.time_ms = time_ms(time)
+        except ValueError:
+            run.time_ms = 0
+    return runs
+
+
+def spans_of(timeline: Timeline, runs: Sequence[Run]) -> list[Span]:
+    """The periods that the copies and `runs` can restore, sorted and apart."""
+    spans = []
+    for copy in timeline.copies:
+        begin_ms = end_ms = copy.name.time_ms
+        index = copy.index
+        if (run := _run_after(runs, index)) is not None:
+            index, end_ms = run.last, max(end_ms, run.time_ms)
+        if timeline.idle is not None and timeline.idle.index == index:
+            end_ms = max(end_ms, timeline.idle.time_ms)
+        spans.append(Span(begin_ms, end_ms))
+    spans = list(_joined(spans))
+    for gap in timeline.gaps:
+        spans = [part for span in spans for part in _without(span, gap.from_ms, gap.to_ms)]
+    points = (Span(copy.name.time_ms, copy.name.time_ms) for copy in timeline.copies)
+    return list(_joined([*spans, *points]))
+
+
+def changes_kept_from(timeline: Timeline, runs: Sequence[Run], pruned_index: int) -> int:
+    """The entry from which on the timeline should have all changes.
+
+    Retention has removed those up to `pruned_index`. 0.2.0 left no such note, but removed every
+    file that ends before one of its copies.
+    """
+    for before, copy in pairwise(timeline.copies):
+        if before.uptime_ms is None and (not runs or runs[0].first_file_last > copy.index):
+            pruned_index = max(pruned_index, copy.index)
+    return pruned_index
+
+
+def lost_entries(timeline: Timeline, runs: Sequence[Run], pruned_index: int) -> list[range]:
+    """The entries whose files are missing."""
+    kept_from = changes_kept_from(timeline, runs, pruned_index)
+    copies = [copy for copy in timeline.copies if copy.index >= kept_from]
+    if not copies:
+        return []
+    index, holes = copies[0].index, []
+    for run in runs:
+        holes.append(range(index + 1, run.first))
+        index = max(index, run.last)
+    # The changes up to a verified copy, or up to an idle marker, were there once.
+    were_sent = [copy.index for copy in copies if copy.proved]
+    were_sent += [] if timeline.idle is None else [timeline.idle.index]
+    holes.append(range(index + 1, max(were_sent, default=0) + 1))
+    return [hole for hole in holes if hole]
+
+
+def _run_after(runs: Sequence[Run], index: int) -> Run | None:
+    return next((run for run in runs if run.first <= index + 1 <= run.last), None)
+
+
+def _joined(spans: Iterable[Span]) -> Iterator[Span]:
+    last: Span | None = None
+    for span in sorted(spans):
+        if last is not None and span.from_ms <= last.to_ms + PRECISION_MS:
+            last = Span(last.from_ms, max(last.to_ms, span.to_ms))
+            continue
+        if last is not None:
+            yield last
+        last = span
+    if last is not None:
+        yield last
+
+
+def _without(span: Span, from_ms: int, to_ms: int) -> Iterator[Span]:
+    if span.from_ms <= from_ms:
+        yield Span(span.from_ms, min(span.to_ms, from_ms))
+    if span.to_ms >= to_ms:
+        yield Span(max(span.from_ms, to_ms), span.to_ms)

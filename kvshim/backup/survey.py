@@ -1,0 +1,127 @@
+"""The job that tells a node where its cluster's backups end, and deletes what has expired.
+
+Runs in `kvshim.backup.worker`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+from kvshim.backup import catalog
+from kvshim.backup.catalog import Timeline
+from kvshim.backup.encryption import KeyFileError, Keyring
+from kvshim.backup.histories import History, group
+from kvshim.backup.jobs import OnReport, SurveyJob
+from kvshim.backup.manifest import manifest_of
+from kvshim.backup.markers import HistoryId, Owner
+from kvshim.backup.names import MANIFEST, EntryName
+from kvshim.backup.places import Place, PlaceError
+from kvshim.backup.position import Position
+from kvshim.backup.pruning import Pruner
+from kvshim.backup.retention import Expiry, Retention, expiry, newest_uptime
+from kvshim.errors import StorageError
+
+
+async def survey(job: SurveyJob, place: Place, report: OnReport, now: Callable[[], float]) -> None:
+    """Report the histories of the job's cluster id, and then prune. Raises `KvshimError`."""
+    timelines = await catalog.timelines(place, job.job.cluster_id)
+    histories = group(timelines)
+    own = _own(job, histories)
+    keep = None if job.retention is None else Retention(*job.retention)
+    expired = None
+    if own is not None and keep is not None:
+        expired = expiry(own, job.job.uptime.now_ms(newest_uptime(own), now()), keep)
+    report(
+        {
+            "next_number": max((each.name.number for each in timelines), default=0) + 1,
+            "histories": [await _described(place, each, expired) for each in histories],
+        }
+    )
+    if own is None or keep is None:
+        return
+    pruner = Pruner(place, dry_run=job.dry_run)
+    if expired is not None:
+        await pruner.expire(expired)
+    await pruner.thin_idle_markers(own)
+    report({"pruned": asdict(pruner.done)})
+    if job.scratch and not job.dry_run:
+        report({"opens_old": True})
+        await _mark_old_timelines(place, own, Keyring(job.job.secrets), Path(job.scratch))
+
+
+def _own(job: SurveyJob, histories: Sequence[History]) -> History | None:
+    return next((each for each in histories if each.id and each.id == job.job.history), None)
+
+
+async def _described(place: Place, history: History, expired: Expiry | None) -> dict[str, Any]:
+    """What the sender needs to know of a history (`kvshim.backup.resuming.Found`)."""
+    oldest = 0 if expired is None else expired.base.copy.index
+    position = await _position(place, history) if history.whole else None
+    return {
+        "label": history.label,
+        "history": history.id and asdict(history.id),
+        "number": history.timelines[-1].name.number,
+        "begun_ms": history.begun_ms,
+        "stamp_ms": newest_uptime(history),
+        "keys": sorted({each.key for each in history.whole if each.copies[-1].index >= oldest}),
+        "position": position and position.to_json(),
+    }
+
+
+async def _position(place: Place, history: History) -> Position:
+    timeline = history.whole[-1]
+    copy = timeline.copies[-1]
+    try:
+        cluster_version = (await manifest_of(place, timeline, copy)).cluster_version
+    except PlaceError:
+        await catalog.with_copies(place, timeline)  # raises if the whole destination fails
+        cluster_version = 0  # so the sender begins a timeline with a backup that is not damaged
+    return Position(
+        timeline.name,
+        history.id,
+        *await _end_of_changes(place, timeline, history.pruned_index),
+        key=timeline.key,
+        cluster_version=cluster_version,
+        copy_index=copy.index,
+        copy_ms=copy.name.time_ms,
+        proved_ms=next((each.name.time_ms for each in timeline.copies[::-1] if each.proved), 0),
+        manifest=copy.name.stem + MANIFEST,
+    )
+
+
+async def _end_of_changes(
+    place: Place, timeline: Timeline, pruned_index: int
+) -> tuple[EntryName, int]:
+    """The timeline's end, unless its newest copy arrived ahead of the changes that lead to it."""
+    newest = timeline.copies[-1]
+    before = timeline.copy_before(newest.index - 1)
+    if timeline.changes or before is None or before.index < pruned_index:
+        return timeline.end
+    earlier = await catalog.with_changes(place, timeline, before.index)
+    chain = earlier.since(before.index)
+    at, time_ms = before.name.at, before.name.time_ms
+    return (chain[-1].last, max(time_ms, chain[-1].time_ms)) if chain else (at, time_ms)
+
+
+async def _mark_old_timelines(place: Place, own: History, keys: Keyring, scratch: Path) -> None:
+    """Find out whose the timelines of 0.2.0 are, so that retention may delete its own."""
+    assert own.id is not None
+    for timeline in own.whole:
+        if timeline.owner is None and own.id.founding:  # 0 is that of all clusters of 0.1.0
+            # Without its key, or room for it, it stays unmarked.
+            with suppress(KeyFileError, PlaceError, StorageError):
+                founding = await _founding(place, timeline, keys, scratch)
+                history = own.id if founding == own.id.founding else HistoryId(founding)
+                begun_ms = own.begun_ms if history == own.id else timeline.name.begun_ms
+                marker = Owner(history, begun_ms, timeline.first_index)
+                await place.put(timeline.folder + marker.file, b"")
+
+
+async def _founding(place: Place, timeline: Timeline, keys: Keyring, scratch: Path) -> int:
+    from kvshim.backup.copy_upload import founding_in
+
+    return await founding_in(place, timeline, timeline.cipher(keys), scratch)

@@ -1,0 +1,84 @@
+"""The child process that runs one job of a node's backups: `python -m kvshim.backup.worker`.
+
+It ends with the node that started it, and reads none of the node's data but the copy that a job
+names. It runs at the lowest priority, unless the sender waits for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from kvshim.backup.jobs import OnReport, SurveyJob, UploadJob, decode_job
+from kvshim.backup.places import Place, open_place
+from kvshim.errors import KvshimError
+
+_NICE: Final = 19
+_STDIN: Final = 0
+
+
+async def run_job(
+    job: UploadJob | SurveyJob, place: Place, report: OnReport, now: Callable[[], float]
+) -> None:
+    """Run a job; `now` is the monotonic clock. Raises `KvshimError` and `OSError`."""
+    if isinstance(job, UploadJob):
+        from kvshim.backup.copy_upload import CopyUpload  # a survey needs none of the store's code
+
+        await CopyUpload(job, place, now).run(report)
+    else:
+        from kvshim.backup.survey import survey
+
+        await survey(job, place, report, now)
+
+
+def main() -> int:
+    """Run the job on stdin. Returns the exit code."""
+    job = decode_job(_read_job())
+    threading.Thread(target=_exit_with_node, daemon=True).start()
+    if isinstance(job, UploadJob) or job.retention is not None:
+        os.nice(_NICE)
+    try:
+        asyncio.run(_run(job))
+    except KvshimError as error:
+        _report({"error": str(error)})
+        return 1
+    except OSError as error:
+        _report({"error": error.strerror or str(error)})
+        return 1
+    return 0
+
+
+async def _run(job: UploadJob | SurveyJob) -> None:
+    await run_job(job, await open_place(job.job.url, job.job.place_id), _report, time.monotonic)
+
+
+def _read_job() -> bytes:
+    """Read without a buffer: a thread that still reads would hold its lock when Python ends."""
+    text = b""
+    while not text.endswith(b"\n") and (more := os.read(_STDIN, 1 << 16)):
+        text += more
+    return text
+
+
+def _exit_with_node() -> None:
+    while os.read(_STDIN, 1):
+        pass
+    os._exit(1)
+
+
+def _report(values: Mapping[str, Any]) -> None:
+    with suppress(BrokenPipeError):
+        print(json.dumps(values), flush=True)  # noqa: T201  # JSON for the node
+
+
+if __name__ == "__main__":
+    code = main()
+    sys.stdout.flush()
+    os._exit(code)  # threads of the library for object stores outlive the interpreter

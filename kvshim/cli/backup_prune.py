@@ -1,0 +1,114 @@
+"""`kvshim backup prune` and `unpin`: the commands that let backups go."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from kvshim.backup.histories import History, read_histories, replaced_by
+from kvshim.backup.names import PIN
+from kvshim.backup.places import Place
+from kvshim.backup.pruning import Pruned, Pruner
+from kvshim.backup.restore_selection import BackupNotFound, describe, named
+from kvshim.cli.backup_place import BackupSource, format_size, open_backups
+from kvshim.cli.output import say
+from kvshim.errors import KvshimError
+from kvshim.logs import go_duration
+
+WATCH_SECONDS: Final = 10.0
+"""A running cluster sends something within this time, at the default interval."""
+
+_RECENT_MS: Final = 3_600_000
+
+
+def say_expired(done: Mapping[str, Any], *, dry_run: bool) -> None:
+    """Print a node's answer to `backup-prune`."""
+    keep, daily = (_hours(done[name]) for name in ("keep_ms", "keep_daily_ms"))
+    say(f"The cluster keeps every moment for {keep}, and a full backup a day for {daily}.")
+    _say_pruned(Pruned(done["copies"], done["changes"], done["size"]), dry_run=dry_run)
+
+
+async def remove(url: str, cluster: str, *, dry_run: bool, yes: bool) -> int:
+    """Delete all backups of a cluster. Raises `KvshimError`."""
+    place = await open_backups(url)
+    found = await read_histories(place)
+    history = _only(named(found, cluster))
+    say((await describe(place, history, found)).replace("--cluster", "Cluster", 1))
+    if history.pins:
+        raise KvshimError(
+            f"nothing was deleted, since it has pinned backups: run kvshim backup unpin for"
+            f" {', '.join(history.pins)} first"
+        )
+    await _refuse_running(place, history)
+    if not any(history in replaced_by(each, found) and each.whole for each in found):
+        say("No other cluster here has replaced it: this may be the last copy of its data.")
+    if not dry_run and not yes:
+        _confirm()
+    pruner = Pruner(place, dry_run=dry_run)
+    await pruner.remove(history)
+    _say_pruned(pruner.done, dry_run=dry_run)
+    return 0
+
+
+async def unpin(source: BackupSource, cluster: str, pin: str) -> int:
+    """Remove a pin. Raises `KvshimError`."""
+    place = await open_backups(source.url)
+    found = await read_histories(place)
+    asked = named(found, cluster) if cluster else source.own(found)
+    having = [each for each in asked if pin in each.pins]
+    if not having:
+        pins = ", ".join(f"{pin} (--cluster {each.label})" for each in found for pin in each.pins)
+        raise BackupNotFound(f"no backup is pinned as {pin}; the pins are: {pins or 'none'}")
+    await place.delete(
+        timeline.folder + copy.name.stem + PIN + pin
+        for timeline in _only(having).timelines
+        for copy in (*timeline.copies, *timeline.unfinished)
+        if pin in copy.pins
+    )
+    say(f"{pin} is no longer pinned.")
+    return 0
+
+
+def _only(histories: Sequence[History]) -> History:
+    if len(histories) > 1:
+        labels = ", ".join(each.label for each in histories)
+        raise BackupNotFound(f"this fits several clusters: pass --cluster with one of {labels}")
+    return histories[0]
+
+
+async def _refuse_running(place: Place, history: History) -> None:
+    """Clocks may be wrong, so a recent cluster is watched for new files."""
+    if time.time() * 1000 > history.newest.time_ms + _RECENT_MS:
+        return
+    say(f"Checking for {WATCH_SECONDS:.0f} seconds that it no longer sends backups.")
+    await asyncio.sleep(WATCH_SECONDS)
+    now = named(await read_histories(place), f"{history.cluster_id:x}-{history.tag}")
+    if any(each.newest != history.newest for each in now):
+        raise KvshimError(
+            "nothing was deleted, since this cluster still sends backups: stop it first"
+        )
+
+
+def _confirm() -> None:
+    if not sys.stdin.isatty():
+        raise KvshimError("stdin is not a terminal: pass --yes to confirm; nothing was deleted")
+    if input('Type "yes" to delete all of its backups: ').strip() != "yes":
+        raise KvshimError("nothing was deleted")
+
+
+def _say_pruned(done: Pruned, *, dry_run: bool) -> None:
+    if not (done.copies or done.changes or done.size):
+        say("There is nothing to delete.")
+        return
+    say(
+        f"{'Would delete' if dry_run else 'Deleted'} {done.copies} full backups and"
+        f" {done.changes} files of changes, {format_size(done.size)}."
+    )
+
+
+def _hours(milliseconds: int) -> str:
+    hours, rest = divmod(milliseconds, 3_600_000)
+    return go_duration(milliseconds / 1000) if rest else f"{hours}h"

@@ -1,0 +1,127 @@
+"""`kvshim backup verify`: which clusters are verified, and the report."""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+
+from kvshim.backup.encryption import Keyring
+from kvshim.backup.histories import History, not_replaced, read_histories
+from kvshim.backup.moments import CLOCK_MS_MAX
+from kvshim.backup.places import Place, PlaceError, ProgressCallback
+from kvshim.backup.restore_selection import named
+from kvshim.backup.times import format_start, format_time
+from kvshim.backup.verification import Verification, VerifiedCopy
+from kvshim.cli.backup_place import BackupSource, open_backups
+from kvshim.cli.output import say, say_json
+from kvshim.cli.progress import progress_bar
+from kvshim.errors import KvshimError
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """The options of the command."""
+
+    cluster: str
+    every: bool
+    max_age_ms: int | None
+    output: str
+
+
+@dataclass(slots=True)
+class _Result:
+    """Of one cluster; also its JSON."""
+
+    cluster: str
+    newest: str | None = None
+    """The newest moment that can be restored."""
+    age_seconds: int | None = None
+    verified: int = 0
+    """The number of full backups that are intact."""
+    problems: list[str] = field(default_factory=list)
+
+
+async def verify(source: BackupSource, keys: Keyring, wanted: Wanted) -> int:
+    """Returns the exit code. Raises `KvshimError`, unless the output is JSON."""
+    results: list[_Result] = []
+    error = None
+    try:
+        place = await open_backups(source.url)
+        found = await read_histories(place)
+        for history in _selected(found, source, wanted):
+            if len(found) > 1 and wanted.output != "json":
+                say(f"Cluster {history.label}")
+            results.append(result := _Result(history.label))
+            if wanted.cluster or history in not_replaced(found, found):
+                _check_age(history, wanted, result)
+            await _verify_history(place, history, keys, wanted, result)
+    except KvshimError as failure:
+        if wanted.output != "json":
+            raise
+        error = str(failure)
+    ok = error is None and not any(each.problems for each in results)
+    if wanted.output == "json":
+        say_json({"ok": ok, "error": error, "clusters": [asdict(each) for each in results]})
+    return int(not ok)
+
+
+def _selected(found: Sequence[History], source: BackupSource, wanted: Wanted) -> Sequence[History]:
+    """The named cluster, the node's own, or all; but a replaced one only with --all."""
+    if wanted.cluster:
+        return named(found, wanted.cluster)
+    asked = source.own(found)
+    if not asked:
+        raise PlaceError("there are no backups yet")
+    return asked if wanted.every else not_replaced(asked, found)
+
+
+def _check_age(history: History, wanted: Wanted, result: _Result) -> None:
+    if not history.whole:
+        return
+    newest_ms = history.latest.end[1]
+    age_ms = int(time.time() * 1000) - newest_ms
+    result.newest, result.age_seconds = format_time(newest_ms), age_ms // 1000
+    if wanted.max_age_ms is not None and age_ms > wanted.max_age_ms:
+        _wrong(f"the newest moment, {result.newest}, is older than --max-age", wanted, result)
+    if wanted.max_age_ms is not None and age_ms < -CLOCK_MS_MAX:
+        _wrong(f"the newest moment, {result.newest}, is in the future: fix a clock", wanted, result)
+
+
+async def _verify_history(
+    place: Place, history: History, keys: Keyring, wanted: Wanted, result: _Result
+) -> None:
+    with tempfile.TemporaryDirectory(prefix="kvshim-verify-") as folder, ExitStack() as bars:
+
+        def bar(what: str) -> ProgressCallback:
+            bars.close()
+            return bars.enter_context(progress_bar(what))
+
+        verification = Verification(place, history, keys, Path(folder), bar)
+        for problem in await verification.missing():
+            _wrong(problem, wanted, result)
+        async for each in verification.every() if wanted.every else verification.newest():
+            bars.close()
+            name = f"full backup of {format_start(each.copy.name.time_ms)}"
+            if each.problem:
+                _wrong(f"{name}: {each.problem}", wanted, result)
+                continue
+            result.verified += 1
+            if wanted.output != "json":
+                say(f"{name}: intact, revision {each.revision}; {_changes(each)}")
+
+
+def _wrong(problem: str, wanted: Wanted, result: _Result) -> None:
+    result.problems.append(problem)
+    if wanted.output != "json":
+        say(f"WRONG: {problem}")
+
+
+def _changes(result: VerifiedCopy) -> str:
+    if result.entries is None:
+        return "its changes have expired"
+    gives = ", and give the next full backup" if result.compared else ""
+    return f"{result.entries} entries after it apply{gives}"
