@@ -166,7 +166,8 @@ class FullBackups:
         for marker in [*markers, KEYS + key] if key else markers:
             await place.put(position.folder(host.cluster_id) + marker, b"")
         note = cluster_folder(host.cluster_id) + PREDECESSOR
-        if (old := host.restored_from()) and not await place.exists(note):
+        old = host.restored_from()
+        if old not in (0, host.cluster_id) and not await place.exists(note):
             await place.put(note, cluster_folder(old).rstrip("/").encode())
         return position
 

@@ -182,7 +182,10 @@ class Housekeeping:
         progress.history = resumed.history
         progress.see_stamp(0 if own is None else own.stamp_ms)
         self._keys_needed = () if own is None else own.keys
-        self.other_clusters = [each.label for each in found if each is not own and each.position]
+        known = () if own is None else (own.label, *own.replaced)
+        self.other_clusters = [
+            each.label for each in found if each.position and each.label not in known
+        ]
         return resumed
 
     def _correct(self, before: Position, resumed: Resumed) -> None:

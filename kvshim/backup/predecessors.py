@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from kvshim.apply.members import ReadsMeta, WritesMeta
-from kvshim.backup.markers import Predecessor
-from kvshim.backup.names import PREDECESSOR
+from kvshim.apply.members import ReadsMeta, WritesMeta, cluster_of, founding_of
+from kvshim.backup.markers import Mark, Predecessor
+from kvshim.backup.names import PREDECESSOR, REHEARSAL
 
 META_NAME: Final = "predecessors"
 KEPT_MAX: Final = 32
@@ -19,6 +19,17 @@ def predecessors_of(view: ReadsMeta) -> list[Predecessor]:
     return list(filter(None, map(Predecessor.parse, lines)))
 
 
+def predecessors_after(view: ReadsMeta, now_ms: int) -> list[Predecessor]:
+    """The predecessors of a cluster that is made from this store now, away from its backups.
+
+    A rehearsal has replaced nothing, and neither has a store that never belonged to a cluster.
+    """
+    if view.meta(REHEARSAL):
+        return []
+    own = Predecessor(cluster_of(view), founding_of(view), Mark(0, now_ms))
+    return [own, *predecessors_of(view)] if own.cluster_id else predecessors_of(view)
+
+
 def restored_from(view: ReadsMeta) -> int:
     """The id of the cluster whose data this is, or 0. 0.2.0 records and reads only this."""
     return int.from_bytes(view.meta(PREDECESSOR) or b"", "big")
@@ -27,5 +38,7 @@ def restored_from(view: ReadsMeta) -> int:
 def store_predecessors(batch: WritesMeta, predecessors: Iterable[Predecessor]) -> None:
     """Record predecessors. The first is the one whose data this is."""
     kept = list(dict.fromkeys(predecessors))[:KEPT_MAX]
+    if not kept:
+        return
     batch.meta_put(PREDECESSOR, kept[0].cluster_id.to_bytes(8, "big"))
     batch.meta_put(META_NAME, "\n".join(each.file for each in kept).encode())

@@ -31,6 +31,8 @@ class Found:
     stamp_ms: int
     keys: Sequence[str]
     """Names of the keys that its retained moments need; an empty one stands for none."""
+    replaced: Sequence[str]
+    """Labels of the other histories that it has replaced."""
     position: Position | None
     """None without a whole copy."""
 

@@ -14,7 +14,7 @@ from typing import Any
 from kvshim.backup import catalog
 from kvshim.backup.catalog import Timeline
 from kvshim.backup.encryption import KeyFileError, Keyring
-from kvshim.backup.histories import History, group
+from kvshim.backup.histories import History, group, replaced_by
 from kvshim.backup.jobs import OnReport, SurveyJob
 from kvshim.backup.manifest import manifest_of
 from kvshim.backup.markers import HistoryId, Owner
@@ -38,7 +38,7 @@ async def survey(job: SurveyJob, place: Place, report: OnReport, now: Callable[[
     report(
         {
             "next_number": max((each.name.number for each in timelines), default=0) + 1,
-            "histories": [await _described(place, each, expired) for each in histories],
+            "histories": [await _described(place, each, histories, expired) for each in histories],
         }
     )
     if own is None or keep is None:
@@ -57,7 +57,9 @@ def _own(job: SurveyJob, histories: Sequence[History]) -> History | None:
     return next((each for each in histories if each.id and each.id == job.job.history), None)
 
 
-async def _described(place: Place, history: History, expired: Expiry | None) -> dict[str, Any]:
+async def _described(
+    place: Place, history: History, histories: Sequence[History], expired: Expiry | None
+) -> dict[str, Any]:
     """What the sender needs to know of a history (`kvshim.backup.resuming.Found`)."""
     oldest = 0 if expired is None else expired.base.copy.index
     position = await _position(place, history) if history.whole else None
@@ -68,6 +70,7 @@ async def _described(place: Place, history: History, expired: Expiry | None) -> 
         "begun_ms": history.begun_ms,
         "stamp_ms": newest_uptime(history),
         "keys": sorted({each.key for each in history.whole if each.copies[-1].index >= oldest}),
+        "replaced": [each.label for each in replaced_by(history, histories)],
         "position": position and position.to_json(),
     }
 

@@ -12,9 +12,11 @@ from pathlib import Path
 
 import click
 
+from kvshim.apply import backup_retention
 from kvshim.backend.datadir import RAFT_NAME
 from kvshim.backend.kine import KineDatabase, is_sqlite
 from kvshim.backend.saved_store import is_store
+from kvshim.backup.predecessors import predecessors_after, store_predecessors
 from kvshim.cli.admin_options import (
     CommandUsageError,
     DataDirPath,
@@ -188,8 +190,15 @@ def _from_file(source: Path, store: Store, *, skip_hash_check: bool) -> str:
     if is_store(source):
         check_log_beside(source, store)
         versions = summary(store).versions
+        with store.read() as view:
+            predecessors = predecessors_after(view, int(time.time() * 1000))
+            retention = view.meta(backup_retention.META_NAME)
         with progress_bar("Checking") as advance:
             load_saved_store(store, lambda done: advance(done, versions))
+        with store.write() as batch:
+            store_predecessors(batch, predecessors)
+            if retention is not None:
+                batch.meta_put(backup_retention.META_NAME, retention)
         return ""
     if is_sqlite(source):
         with KineDatabase.open(source) as kine, progress_bar("Importing keys") as advance:

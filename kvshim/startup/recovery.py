@@ -25,15 +25,14 @@ from typing import Final, TypeAlias
 from kvshim.apply.join_tokens import forget_tokens
 from kvshim.apply.log_move import forget_log_move
 from kvshim.apply.machine import ApplyMachine
-from kvshim.apply.members import founding_of, keep_only, members_of, store_cluster
+from kvshim.apply.members import keep_only, members_of, store_cluster
 from kvshim.backend.datadir import DataDir
 from kvshim.backend.disk_reserve import existing, require_room
 from kvshim.backend.files import create_private, remove_database, side_files, sync
 from kvshim.backend.last_backup import BackupRecord, record_backup
 from kvshim.backend.member_file import MEMBER_NAME, RECOVERED, MemberNote, change_member
 from kvshim.backend.own_files import NEW_PKI, UNFINISHED_RECOVERY, list_files, remove_own
-from kvshim.backup.markers import Mark, Predecessor
-from kvshim.backup.predecessors import predecessors_of, store_predecessors
+from kvshim.backup.predecessors import predecessors_after, store_predecessors
 from kvshim.errors import MemberNotFound
 from kvshim.joining.admission import hosts_of
 from kvshim.membership.joined import JOINED_NAME, Joined
@@ -311,8 +310,8 @@ def replay(log: LogStorage, store: Store) -> None:
 def _begin_anew(store: Store, plan: RecoveryPlan) -> None:
     member_id = plan.member_id
     with store.write() as batch:
-        old = Predecessor(plan.old_cluster_id, founding_of(batch), Mark(0, int(time.time() * 1000)))
-        store_predecessors(batch, [old, *predecessors_of(batch)])
+        store_cluster(batch, plan.old_cluster_id)  # a store of 0.1.0 does not name its cluster
+        store_predecessors(batch, predecessors_after(batch, int(time.time() * 1000)))
         store_cluster(batch, plan.cluster_id)
         # The lost members may have used later revisions.
         batch.skip(first_revision(batch.revision, int(time.time() * 1000)) - batch.revision)

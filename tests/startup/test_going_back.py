@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.apply.members import store_members
+from kvshim.apply.members import store_cluster, store_members
 from kvshim.backend.backend import Backend
 from kvshim.backend.datadir import DataDir
+from kvshim.backup.predecessors import predecessors_of, restored_from
 from kvshim.cli import import_data, recover, restore
 from kvshim.front_ends.postgres_log import lost_history_command
 from kvshim.mvcc.store import Store
@@ -122,3 +123,17 @@ def test_front_end_starts_above_the_cache_that_it_had_to_replace(tmp_path: Path)
         store.replace(Backend.open(tmp_path / "kv-2.db"))
         apply_lost_history(store)
         assert store.revision > seen
+
+
+@pytest.mark.parametrize("go_back", [import_store, recover_member])
+def test_going_back_records_the_predecessor_for_the_backups(tmp_path: Path, go_back) -> None:
+    source = tmp_path / "kv-1.db"
+    with closing(open_store(source)) as store:
+        change(store, (b"a", b"1"))
+        with store.write() as batch:
+            store_cluster(batch, 0xC1)
+    before_ms = int(time.time() * 1000)
+    with closing(open_store(go_back(source, tmp_path / "new"))) as store, store.read() as view:
+        (predecessor,) = predecessors_of(view)
+        assert (predecessor.cluster_id, restored_from(view)) == (0xC1, 0xC1)
+        assert before_ms <= predecessor.last.time_ms <= time.time() * 1000
