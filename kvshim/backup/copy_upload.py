@@ -34,6 +34,7 @@ from kvshim.mvcc.hashing import HashRun, hash_all
 from kvshim.mvcc.integrity_check import find_damage
 from kvshim.mvcc.store import Store
 from kvshim.mvcc.view import ReadView
+from kvshim.text import shell
 from kvshim.types import KeyRange, Revision
 
 CHANGES_SECONDS_MAX: Final = 60.0
@@ -67,7 +68,7 @@ class CopyUpload:
         if pin and pin in (await self._history()).pins:
             raise KvshimError(
                 f"a backup is already pinned as {pin}: choose another name, or run kvshim backup"
-                f" unpin {pin}"
+                f" unpin {shell(pin)}"
             )
         sent, stamp_ms = await self.send()
         report({"sent": self._job.name.stem, "stamp_ms": stamp_ms})

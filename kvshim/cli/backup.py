@@ -20,6 +20,7 @@ from kvshim.cli.backup_place import (
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.output import say
 from kvshim.config.values import parse_duration
+from kvshim.text import shell
 
 NODE_SECONDS_MAX: Final = 2 * 3600.0
 
@@ -100,7 +101,7 @@ def _now(pin: str | None, data_dir: Path) -> int:
         return 1
     say("It was fetched back and verified.")
     if pin:
-        say(f"It is pinned: restore it with --pin {pin}, release it with kvshim backup unpin {pin}")
+        say(f"It is pinned until you run: kvshim backup unpin {shell(pin)}")
     return 0
 
 

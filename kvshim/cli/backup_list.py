@@ -68,7 +68,7 @@ async def show(url: str, cluster: str, output: str) -> int:
         say(f"Cluster {history.label}{origin(history, found)}", *_lines(each))
     if len(found) > 1 and heads:
         default = f"takes {heads[0].label}" if len(heads) == 1 else "needs --cluster"
-        say(f"kvshim restore {default}.")
+        say(f"A restore {default}.")
     return 0
 
 

@@ -39,8 +39,8 @@ async def remove(url: str, cluster: str, *, dry_run: bool, yes: bool) -> int:
     say((await describe(place, history, found)).replace("--cluster", "Cluster", 1))
     if history.pins:
         raise KvshimError(
-            f"nothing was deleted, since it has pinned backups: run kvshim backup unpin for"
-            f" {', '.join(history.pins)} first"
+            f"nothing was deleted, since it has the pins {', '.join(history.pins)}: remove them"
+            " first with kvshim backup unpin"
         )
     await _refuse_running(place, history)
     if not any(history in replaced_by(each, found) and each.whole for each in found):

@@ -117,9 +117,7 @@ def say_restored(plan: RestorePlan, choice: Choice, rebuilt: RebuiltStore) -> No
 def warn_if_alive(plan: RestorePlan) -> None:
     """Advise stopping the old cluster if it may still run. Not for a rehearsal."""
     if any(abs(time.time() * _MS - each.newest.time_ms) < _ALIVE_MS for each in plan.family):
-        say(
-            "The old cluster sent a backup seconds ago: if it runs, stop it and restore again."
-        )
+        say("The old cluster sent a backup seconds ago: if it runs, stop it and restore again.")
 
 
 def _plan_lines(plan: RestorePlan) -> Iterator[str]:
