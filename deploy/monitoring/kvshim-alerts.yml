@@ -24,6 +24,27 @@ groups:
         annotations:
           summary: "No backup of {{ $labels.job }} was proved for {{ $value | humanizeDuration }}"
           description: "Or nothing has changed since. `kvshim status` says why; `kvshim backup now` tries at once."
+      - alert: KvshimBackupKeyChanged
+        expr: max by (job) (kvshim_backup_key_changed) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The key file of {{ $labels.job }} does not open all of its backups"
+          description: "The key was changed or dropped. `kvshim status` names the key that is needed."
+      - alert: KvshimBackupsNotDeleted
+        expr: max by (job) (kvshim_backup_retention_failing) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "Expired backups of {{ $labels.job }} are not deleted"
+          description: "The destination keeps growing. `kvshim status` says why."
+      - alert: KvshimBackupsOfAnotherCluster
+        expr: max by (job) (kvshim_backup_other_clusters) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Another cluster with the id of {{ $labels.job }} has backups in its destination"
+          description: "It is a second site, or this cluster has lost its data. See `kvshim backup list`."
       - alert: KvshimDiskNearlyFull
         expr: kvshim_disk_free_bytes < 536870912 and kvshim_disk_free_bytes < kvshim_disk_size_bytes / 4
         for: 1m

@@ -8,6 +8,9 @@ tests:
       - {series: 'kvshim_backup_failures_total{job="etcd",instance="a"}', values: '0x30'}
       - {series: 'kvshim_backup_files_total{job="etcd",instance="a"}', values: '0+12x30'}
       - {series: 'kvshim_backup_lag_seconds{job="etcd",instance="a"}', values: '3x30'}
+      - {series: 'kvshim_backup_key_changed{job="etcd",instance="a"}', values: '0x30'}
+      - {series: 'kvshim_backup_retention_failing{job="etcd",instance="a"}', values: '0x30'}
+      - {series: 'kvshim_backup_other_clusters{job="etcd",instance="a"}', values: '0x30'}
       - {series: 'kvshim_backup_last_verified_timestamp_seconds{job="etcd",instance="a"}', values: '60x30'}
       - {series: 'kvshim_disk_free_bytes{job="etcd",instance="a"}', values: '9000000000x30'}
       - {series: 'kvshim_disk_size_bytes{job="etcd",instance="a"}', values: '90000000000x30'}
@@ -30,6 +33,9 @@ tests:
       - {series: 'kvshim_backup_failures_total{job="etcd",instance="a"}', values: '0+10x30'}
       - {series: 'kvshim_backup_files_total{job="etcd",instance="a"}', values: '7x30'}
       - {series: 'kvshim_backup_lag_seconds{job="etcd",instance="a"}', values: '90x30'}
+      - {series: 'kvshim_backup_key_changed{job="etcd",instance="a"}', values: '1x30'}
+      - {series: 'kvshim_backup_retention_failing{job="etcd",instance="a"}', values: '1x30'}
+      - {series: 'kvshim_backup_other_clusters{job="etcd",instance="a"}', values: '1x30'}
       - {series: 'kvshim_backup_last_verified_timestamp_seconds{job="etcd",instance="b"}', values: '0x30'}
       - {series: 'kvshim_disk_free_bytes{job="etcd",instance="a"}', values: '1000000x30'}
       - {series: 'kvshim_disk_size_bytes{job="etcd",instance="a"}', values: '90000000000x30'}
@@ -46,6 +52,9 @@ tests:
         exp_samples:
           - {labels: '{alertname="KvshimBackupsFail"}', value: 1}
           - {labels: '{alertname="KvshimBackupsBehind"}', value: 1}
+          - {labels: '{alertname="KvshimBackupKeyChanged"}', value: 1}
+          - {labels: '{alertname="KvshimBackupsNotDeleted"}', value: 1}
+          - {labels: '{alertname="KvshimBackupsOfAnotherCluster"}', value: 1}
           - {labels: '{alertname="KvshimDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="KvshimAlarm"}', value: 1}
           - {labels: '{alertname="KvshimDataDiffers"}', value: 1}
