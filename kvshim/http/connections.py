@@ -16,7 +16,7 @@ from kvshim.transport.client_certs import (
 from kvshim.transport.http_exchange import Application, Exchange
 from kvshim.transport.inflight import InFlight
 from kvshim.transport.rejections import Rejections, host_of
-from raft.transport.sockets import disable_nagle, set_keepalive, tcp_socket
+from raft.transport.sockets import close_once, disable_nagle, set_keepalive, tcp_socket
 from raft.transport.tracebacks import drop_tracebacks
 
 CLOSE_SECONDS_MAX = 1.0
@@ -149,9 +149,7 @@ def _set_socket_options(transport: asyncio.Transport) -> None:
 
 async def _close(writer: asyncio.StreamWriter) -> None:
     """Close after the output is written; a client that does not read it loses it."""
-    # Closing twice leaves a TLS transport of Python 3.11.2 unable to abort.
-    if not writer.is_closing():
-        writer.close()
+    close_once(writer.transport)
     try:
         async with asyncio.timeout(CLOSE_SECONDS_MAX):
             await writer.wait_closed()

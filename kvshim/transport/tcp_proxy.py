@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Protocol
 
 from raft.transport import ForwardedClient
-from raft.transport.sockets import plain_host, set_keepalive, tcp_socket
+from raft.transport.sockets import close_once, plain_host, set_keepalive, tcp_socket
 
 Forward = Callable[[ForwardedClient], Awaitable[asyncio.Transport]]
 """Finds a member that serves this client. Raises `OSError` when there is none."""
@@ -127,13 +127,13 @@ class _ClientConnection(asyncio.Protocol):
         if self._connecting is not None:
             self._connecting.cancel()
         if self._upstream is not None:
-            self._upstream.close()
+            close_once(self._upstream)
         self._downstream = self._upstream = self._connecting = None
 
     def close(self) -> None:
         """Close the connection; the client connects again."""
         if self._downstream is not None:
-            self._downstream.close()
+            close_once(self._downstream)
 
     def close_when_quiet(self) -> None:
         """Close the connection when nothing passes, at the latest after `QUIET_SECONDS_MAX`."""
@@ -184,7 +184,7 @@ class _UpstreamConnection(asyncio.Protocol):
         self._downstream.resume_reading()
 
     def connection_lost(self, _error: Exception | None) -> None:
-        self._downstream.close()
+        close_once(self._downstream)
 
 
 def _detect_dead_peer(transport: asyncio.Transport) -> None:
@@ -240,7 +240,7 @@ class ForwardedTransport(asyncio.Transport):
         return self._real.is_closing()
 
     def close(self) -> None:
-        self._real.close()
+        close_once(self._real)
 
     def abort(self) -> None:
         self._real.abort()

@@ -15,7 +15,7 @@ from typing import Final, cast
 
 from raft.transport.frames import Frame, FrameKind, FrameReader, ProtocolError, frame
 from raft.transport.options import PeerCertificate
-from raft.transport.sockets import disable_nagle, tcp_socket
+from raft.transport.sockets import close_once, disable_nagle, tcp_socket
 from raft.transport.traffic import Traffic
 
 HELLO_BYTES_MAX: Final = 4_096
@@ -184,9 +184,7 @@ class FrameConnection(asyncio.Protocol):
     def close(self, reason: str) -> None:
         """Close the connection behind what was written; abort it if the other side hangs."""
         if self._transport is not None and not self.reason:
-            # Closing twice leaves a TLS transport of Python 3.11.2 unable to abort.
-            if not self._transport.is_closing():
-                self._transport.close()
+            close_once(self._transport)
             self._loop.call_later(CLOSE_SECONDS_MAX, self._transport.abort)
         self._ended(reason)
 

@@ -136,6 +136,15 @@ def tcp_socket(transport: asyncio.BaseTransport) -> TransportSocket | None:
     return sock
 
 
+def close_once(transport: asyncio.BaseTransport) -> None:
+    """Close a transport unless it is closing or lost. Never call its `close` directly.
+
+    In Python 3.11.2, such a second close makes every method of a TLS transport raise.
+    """
+    if not transport.is_closing():
+        transport.close()
+
+
 def disable_nagle(sock: TransportSocket) -> None:
     """Send small writes at once: Nagle's algorithm makes them wait 40 ms for an acknowledgement.
 

@@ -119,3 +119,47 @@ async def test_forwarded_clients_that_are_never_idle_return_as_well(
             while await served_by(busy):  # noqa: ASYNC110 - being asked is the point
                 await asyncio.sleep(0.02)
         busy[1].close()
+
+
+class OldTlsTransport(asyncio.Transport):
+    """As in Python 3.11.2: a `close` that comes after its end makes it unusable."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.ended = self.unusable = False
+        self.protocol: Any = None
+
+    def is_closing(self) -> bool:
+        return self.ended
+
+    def close(self) -> None:
+        self.unusable, self.ended = self.ended, True
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        self.protocol = protocol
+
+    def write(self, data: object) -> None:
+        pass
+
+    def resume_reading(self) -> None:
+        pass
+
+
+@pytest.mark.parametrize("member_first", [True, False])
+async def test_forwarded_connections_can_be_aborted_after_both_ended(member_first: bool) -> None:
+    """The check of a hanging member aborts them later, and an error there stops the node."""
+    upstream, downstream = OldTlsTransport(), OldTlsTransport()
+
+    async def forward(_client: ForwardedClient) -> asyncio.Transport:
+        return upstream
+
+    front = ForwardingFront(forward)
+    protocol = front.protocol()
+    protocol.connection_made(downstream)
+    await asyncio.sleep(0)
+    ends = [(upstream, upstream.protocol), (downstream, protocol)]
+    for transport, each in ends if member_first else reversed(ends):
+        transport.ended = True
+        each.connection_lost(None)
+        front.close()
+    assert (upstream.unusable, downstream.unusable) == (False, False)

@@ -41,7 +41,7 @@ from kvshim.transport.http2.runner import MethodRunner
 from kvshim.transport.http2.server_budget import ServerBudget
 from kvshim.transport.http2.stream import Stream
 from kvshim.transport.http2.wire import ErrorCode
-from raft.transport.sockets import disable_nagle, plain_host, tcp_socket
+from raft.transport.sockets import close_once, disable_nagle, plain_host, tcp_socket
 
 LINGER_SECONDS: Final = 1.0
 """After GOAWAY for a fault, input is read and dropped: closing at once could discard the GOAWAY."""
@@ -262,9 +262,8 @@ class Http2Protocol(Driver):
     def close(self) -> None:
         """Write the pending output, then close."""
         self.flush()
-        # Closing twice leaves a TLS transport of Python 3.11.2 unable to abort.
-        if self._transport is not None and not self._transport.is_closing():
-            self._transport.close()
+        if self._transport is not None:
+            close_once(self._transport)
 
     def close_when_sent(self) -> None:
         """Close once all answers are written, also those that wait for the client's windows."""
