@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+import threading
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
@@ -73,7 +74,13 @@ def main(argv: Sequence[str] | None = None) -> int:
     if argv is None and "obstore" in sys.modules:
         # obstore's threads outlive the interpreter, and would end the process by SIGABRT.
         exit_now(code)
+    if argv is None and _starts_node(arguments) and _has_busy_threads():
+        exit_now(code)  # the interpreter would wait for them, as for a password's hash
     return code
+
+
+def _has_busy_threads() -> bool:
+    return sum(not thread.daemon for thread in threading.enumerate()) > 1
 
 
 def _starts_node(arguments: Sequence[str]) -> bool:

@@ -7,6 +7,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from contextlib import suppress
 
 import grpc
 import pytest
@@ -151,6 +152,25 @@ def test_logins_do_not_delay_other_calls(kind, tmp_path):
         assert len(set(done)) == FLOOD_LOGINS
         assert gets >= 10 * FLOOD_LOGINS
         root.close()
+        client.close()
+
+
+@pytest.mark.long
+@pytest.mark.kvshim_only
+def test_stop_does_not_wait_for_a_password_hash(kind, tmp_path):
+    """On a busy machine even a cheap one takes seconds, since it has a low priority."""
+    with Datastore(kind, tmp_path, ["--bcrypt-cost=24"]) as store:
+        client = EtcdClient(store.target)
+
+        def add_user() -> None:
+            with suppress(grpc.RpcError):
+                auth(client, "UserAdd", name="root", password="secret")
+
+        adding = threading.Thread(target=add_user)
+        adding.start()
+        adding.join(1)
+        store.stop()
+        adding.join()
         client.close()
 
 
