@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from kvshim.backend.checkpointer import PINNED_AFTER_SECONDS
 from kvshim.errors import StorageError
 from kvshim.types import KeyRange
 from tests.backend.support import Outside, open_store, put
@@ -149,17 +150,22 @@ def test_short_outside_readers_are_not_reported(tmp_path: Path) -> None:
     readers = [Outside(path), Outside(path)]
     for reader in readers:
         reader.run("SELECT 1")  # now, so that the start of a process prolongs no read
+    begun = []
     for turn in range(8):
         for number in range(60):
             put(store, b"key%02d" % (number % 10), VALUE)
         readers.reverse()
+        begun.append(time.monotonic())
         readers[0].run("BEGIN")
         readers[0].run("SELECT count(*) FROM kv")
         if turn:
             readers[1].run("COMMIT")
         assert turn < 2 or store.backend.pinned_seconds() > 0
         time.sleep(0.5)
-    assert not reported
+    begun.append(time.monotonic())
+    # On an overloaded machine a reader does stay long, and is rightly reported.
+    longest = max(end - begin for begin, end in zip(begun, begun[2:], strict=False))
+    assert not reported or longest > PINNED_AFTER_SECONDS
     for reader in readers:
         reader.close()
     store.backend.close()

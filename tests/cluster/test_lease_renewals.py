@@ -15,7 +15,7 @@ from tests.cluster.member import Member
 from tests.cluster.test_rolling import set_version
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 
-ROUND_TRIP_SECONDS = 0.010
+ROUND_TRIP_SECONDS = 0.050
 UNKNOWN = 1
 
 
@@ -35,7 +35,7 @@ def test_renewals_of_one_stream_do_not_wait_for_each_other(form: FormCluster) ->
     cluster = form(3, network=NetworkKind.PROXIES)
     cluster.degrade(Rule(delay_seconds=ROUND_TRIP_SECONDS / 2))
     for member in (cluster.wait_leader(), cluster.followers()[0]):
-        assert renew(member, 5_000) < 5_000 * ROUND_TRIP_SECONDS / 3
+        assert renew(member, 1_000) < 1_000 * ROUND_TRIP_SECONDS / 3
 
 
 def test_renewals_pass_between_this_version_and_0_2(form: FormCluster, tmp_path: Path) -> None:

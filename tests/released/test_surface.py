@@ -39,6 +39,7 @@ def facts(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(400)  # the fixture runs many commands
 @pytest.mark.xdist_group("surface")
 def test_surface_of_every_release_still_holds(facts: set[str]):
     upgrading = (REPOSITORY / "docs" / "upgrading.md").read_text()
@@ -47,6 +48,7 @@ def test_surface_of_every_release_still_holds(facts: set[str]):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(400)  # the fixture runs many commands
 @pytest.mark.xdist_group("surface")
 def test_surface_that_is_not_released_yet_is_recorded(facts: set[str]):
     now = recorded(RECORD, facts).keys()
