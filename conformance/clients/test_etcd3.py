@@ -14,6 +14,8 @@ import pytest
 from conformance.summary import Counts, Recorder, count
 from tests.support.datastore import BUILD_DIR, Datastore, Kind
 
+pytestmark = pytest.mark.nightly(part="conformance")
+
 HERE = Path(__file__).resolve().parent / "etcd3"
 ENVIRONMENT = BUILD_DIR / "venv-etcd3"
 INSTALL_SECONDS_MAX = 300

@@ -27,7 +27,7 @@ from tests.support.datastore import Kind
 SEEDS = ("one", "two", "three")
 FRESH = "fresh"
 REQUESTS = int(os.environ.get("DIFFERENTIAL_REQUESTS", "200000"))
-REQUESTS_IN_CI = 30_000
+REQUESTS_IN_CI = 20_000
 SECONDS_MAX = 1800
 KINE_REQUESTS = 600
 KEPT = sorted(suite.FOUND.glob("*.json"))
@@ -74,6 +74,7 @@ def test_differential_random_requests_have_equal_answers(seed: str, requests: in
     print(f"{report.requests} requests in {report.sequences} sequences, all alike")
 
 
+@pytest.mark.nightly(part="conformance")
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(not Kind.KINE.binary.exists(), reason="needs build/kine")
 def test_differential_tells_kine_from_etcd():

@@ -14,6 +14,8 @@ from tests.support.certs import write_certs
 from tests.support.datastore import Datastore, Kind
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.nightly(part="conformance")
+
 PATH = config_maps("default")
 
 PROGRESS_SECONDS = 3

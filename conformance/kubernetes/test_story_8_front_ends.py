@@ -89,6 +89,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield Site(postgres, front_ends, apiserver)
 
 
+@pytest.mark.nightly(part="conformance")
 @pytest.mark.timeout(300)
 def test_front_ends_and_postgresql_are_killed_without_losing_acknowledged_writes(
     site: Site,

@@ -52,6 +52,7 @@ def test_recipes_under_contention_on_one_node(
     assert failures == 0, "nothing was hurt"
 
 
+@pytest.mark.nightly(part="conformance")
 @both_kinds
 def test_recipes_under_contention_while_leaders_are_killed(
     kind: Kind, tmp_path: Path, record_property: Recorder

@@ -14,6 +14,8 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import ETCDCTL, Datastore, Kind
 from tests.support.grpc_client import ALL
 
+pytestmark = pytest.mark.nightly(part="conformance")
+
 OBJECTS = 40_000
 VALUE = b"x" * 1024
 TXN_OPS = 100

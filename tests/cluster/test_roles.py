@@ -172,6 +172,7 @@ def test_lost_voter_is_replaced_and_returns_as_a_spare(node: NodeMaker) -> None:
     )
 
 
+@pytest.mark.nightly(part="clusters")
 def test_spare_serves_a_burst_of_connections(node: NodeMaker) -> None:
     a, b = first(node, "a", "--voters", "1", "--standbys", "0"), node("b")
     wait_on_nodes(
@@ -215,6 +216,7 @@ def test_lost_first_node_is_replaced_and_returns_like_any_other(node: NodeMaker)
     assert get(a, b"key") == b"two"
 
 
+@pytest.mark.nightly(part="clusters")
 def test_spare_can_restart_move_and_be_removed(node: NodeMaker) -> None:
     a = first(node, "a", "--voters", "1", "--standbys", "0")
     b = node("b", "--voters", "5")  # only the first node's flag sets the number for the cluster
@@ -254,6 +256,7 @@ def test_spare_can_restart_move_and_be_removed(node: NodeMaker) -> None:
     assert a.names() == {"a"}
 
 
+@pytest.mark.nightly(part="clusters")
 def test_voters_are_spread_over_failure_domains(node: NodeMaker) -> None:
     a = first(node, "a", "--failure-domain", "x")
     racks = {"b": "x", "c": "x", "d": "y", "e": "y", "f": "z"}

@@ -56,6 +56,7 @@ def all_moved(cluster: Cluster) -> None:
         wait_until(lambda member=member: is_front_end(member), 40)
 
 
+@pytest.mark.nightly(part="clusters")
 def test_second_log_move_is_refused_while_one_goes_on(cluster: Cluster, postgres: Postgres) -> None:
     leader = cluster.wait_leader(everyone=True)
     assert writes(leader, b"before")()
@@ -101,6 +102,7 @@ def test_leader_killed_behind_the_decision_restarts_as_a_front_end(
     assert max(found.values()) < REVISIONS_SKIPPED
 
 
+@pytest.mark.nightly(part="clusters")
 @pytest.mark.parametrize("cluster", [1], indirect=True)
 def test_status_shows_a_log_move(cluster: Cluster, postgres: Postgres) -> None:
     (member,) = cluster.members
@@ -153,6 +155,7 @@ def test_recover_opens_a_cluster_whose_new_database_is_lost(
     client.close()
 
 
+@pytest.mark.nightly(part="clusters")
 def test_log_move_takes_standbys_and_spares_along(tmp_path: Path, postgres: Postgres) -> None:
     """It has a CA of its own, and the spare no log that could tell it of the move."""
     nodes = [Node(tmp_path, name, *flags) for name, *flags in (("a", *ONE_OF_EACH), "b", "c")]

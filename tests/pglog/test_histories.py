@@ -117,8 +117,7 @@ async def test_acknowledged_commands_are_in_the_log_once_and_in_order(
     "seed",
     [
         2,
-        3,
-        *(pytest.param(seed, marks=pytest.mark.nightly(part="clusters")) for seed in range(4, 10)),
+        *(pytest.param(seed, marks=pytest.mark.nightly(part="clusters")) for seed in range(3, 10)),
     ],
 )
 async def test_longer_random_histories(start: Start, postgres: Postgres, url: str, seed: int):
