@@ -42,7 +42,10 @@ LIMITS: Final = RequestTimes()
 
 
 class Clients:
-    """obstore's clients for one URL. Their settings are fixed, so each use needs its own."""
+    """obstore's clients for one URL. Their settings are fixed, so each use needs its own.
+
+    Making one takes some 15 ms, to read the trusted certificates. A node needs only `small`.
+    """
 
     def __init__(self, url: str, limits: RequestTimes) -> None:
         cloud = CLOUDS[url.partition(":")[0]]
@@ -51,8 +54,12 @@ class Clients:
         self._limits = limits
         self._options: dict[str, Any] = client_of(os.environ, cloud)
         self._config = config_of(os.environ, cloud)
+        self._checksums: dict[str, str] = {}
         self.small = self._made(limits.small)
-        self.large = self._made(limits.part)
+
+    @cached_property
+    def large(self) -> _Store:
+        return self._made(self._limits.part, None, **self._checksums)
 
     @cached_property
     def download(self) -> _Store:
@@ -65,8 +72,9 @@ class Clients:
 
     def add_checksums(self) -> None:
         """Not the default, because servers that do not know these headers may refuse them."""
-        self.small = self._made(self._limits.small, checksum_algorithm="SHA256")
-        self.large = self._made(self._limits.part, checksum_algorithm="SHA256")
+        self._checksums = {"checksum_algorithm": "SHA256"}
+        self.small = self._made(self._limits.small, None, **self._checksums)
+        vars(self).pop("large", None)
 
     def _made(self, seconds: float, options: ClientConfig | None = None, **s3: str) -> _Store:
         config: Any = self._config | (s3 if self._url.startswith("s3:") else {})

@@ -76,7 +76,7 @@ class ObjectStore:
     async def open(cls, url: str, limits: RequestTimes = LIMITS) -> Self:
         """Prepare the client; nothing is sent. Raises `PlaceError`."""
         try:
-            return cls(url.rstrip("/"), Clients(url, limits), limits)
+            return cls(url.rstrip("/"), await asyncio.to_thread(Clients, url, limits), limits)
         except PlaceError:
             raise
         except Exception as error:

@@ -5,7 +5,9 @@ Names of files are relative to the URL, with `/` between folders. A file is whol
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
+from importlib import import_module
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
@@ -99,6 +101,7 @@ async def open_place(url: str, known_id: str = "") -> Place:
     """
     if url.startswith(OBJECT_STORES):
         try:
+            await asyncio.to_thread(import_module, "kvshim.backup.object_store")  # off the loop
             from kvshim.backup.object_store import ObjectStore
         except ImportError:
             raise PlaceError(
