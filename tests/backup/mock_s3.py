@@ -44,6 +44,10 @@ class MockS3:
     silence: threading.Event | None = None
     """No request is answered until this is set."""
     parts: dict[int, bytes] = field(default_factory=dict)
+    listings: dict[tuple[str, str], list[str]] = field(default_factory=dict)
+    """The names of the listings that have further pages, by prefix and offset."""
+    watch: Callable[[str, str, int], None] = lambda *_: None
+    """Called with the kind, the name and the bytes of both bodies of each request."""
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -81,29 +85,45 @@ class _Handler(BaseHTTPRequestHandler):
         self.end_headers()
         if (self.kind, self.s3.requests[self.kind]) in self.s3.cut_requests:
             data, self.close_connection = data[: len(data) // 2], True
-        if self.command != "HEAD":
-            self.wfile.write(data)
+        data = b"" if self.command == "HEAD" else data
+        self.s3.watch(self.kind, self.name, len(self.body) + len(data))
+        self.wfile.write(data)
 
     def refuse(self, status: int, code: str, message: str = ""):
         self.answer(status, f"<Error><Code>{code}</Code><Message>{message}</Message></Error>")
 
     def on_list(self):
         prefix, offset = self.query.get("prefix", ""), self.query.get("start-after", "")
-        names = self.s3.order([name for name in self.s3.files if name.startswith(prefix)])
-        if self.s3.offsets == "obeyed":
-            names = [name for name in names if name > offset]
-        elif self.s3.offsets == "of files" and offset in names:
-            names = names[names.index(offset) + 1 :]
         start = int(self.query.get("continuation-token", 0))
         end = start + _PAGE_FILES
-        rows = [
-            f"<Contents><Key>{name}</Key><Size>{len(self.s3.files[name])}</Size>"
+        names = self.s3.listings[prefix, offset] if start else self.names_from(prefix, offset)
+        rows = []
+        if "delimiter" in self.query:
+            inside = {name.removeprefix(prefix).partition("/")[:2] for name in names}
+            names = sorted(prefix + name for name, slash in inside if not slash)
+            rows += (
+                f"<CommonPrefixes><Prefix>{prefix}{name}/</Prefix></CommonPrefixes>"
+                for name, slash in sorted(inside)
+                if slash and not start
+            )
+        rows += (
+            f"<Contents><Key>{name}</Key><Size>{len(data)}</Size>"
             "<LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
             for name in names[start:end]
-        ]
+            if (data := self.s3.files.get(name)) is not None
+        )
         if end < len(names):
+            self.s3.listings[prefix, offset] = names
             rows.append(f"<NextContinuationToken>{end}</NextContinuationToken>")
         self.answer(200, f"<ListBucketResult>{''.join(rows)}</ListBucketResult>")
+
+    def names_from(self, prefix: str, offset: str) -> list[str]:
+        names = self.s3.order([name for name in list(self.s3.files) if name.startswith(prefix)])
+        if self.s3.offsets == "obeyed":
+            return [name for name in names if name > offset]
+        if self.s3.offsets == "of files" and offset in names:
+            return names[names.index(offset) + 1 :]
+        return names
 
     def on_bulk_delete(self):
         rows = []
