@@ -55,6 +55,8 @@ _DRAFT_SECONDS_MAX: Final = 24 * 3600
 
 _CHUNK_BYTES: Final = 1 << 20
 _DELETED_AT_ONCE: Final = 1000
+_SAMPLE_STEP: Final = 23
+"""A prime, so that the sample does not fall in step with periodic writes."""
 
 _READ_ONLY: Final = (errno.EROFS, errno.EACCES, errno.EPERM)
 _LOST: Final = (errno.ENOENT, errno.EIO)
@@ -149,14 +151,23 @@ class Folder:
     def pages(
         self, folder: str, after: str = "", until: str = ""
     ) -> AsyncIterator[list[StoredFile]]:
-        return self._pages(_names_in, folder, after, until)
+        return self._pages(_names_in, folder, after, until, _with_sizes)
+
+    def estimated_pages(self, folder: str) -> AsyncIterator[list[StoredFile]]:
+        """`pages` whose sizes come from a sample: asking for each takes longer than listing."""
+        return self._pages(_names_in, folder, "", "", _with_estimated_sizes)
 
     async def files(self, folder: str, after: str = "", until: str = "") -> list[StoredFile]:
-        pages = self._pages(_names_below, folder, after, until)
+        pages = self._pages(_names_below, folder, after, until, _with_sizes)
         return [file async for page in pages for file in page]
 
     async def _pages(
-        self, names_of: Callable[[Path], list[str]], folder: str, after: str, until: str
+        self,
+        names_of: Callable[[Path], list[str]],
+        folder: str,
+        after: str,
+        until: str,
+        with_sizes: Callable[[Path, str, list[str]], list[StoredFile]],
     ) -> AsyncIterator[list[StoredFile]]:
         """The mount is checked after each step, since a lost one looks like deleted files."""
 
@@ -166,7 +177,7 @@ class Folder:
             return names[bisect_right(names, after) : bisect_left(names, until) if until else None]
 
         def measure(some: list[str]) -> list[StoredFile]:
-            page = _with_sizes(self.path, folder, some)
+            page = with_sizes(self.path, folder, some)
             self._refuse_gone()
             return page
 
@@ -288,6 +299,17 @@ def _with_sizes(top: Path, folder: str, names: list[str]) -> list[StoredFile]:
     finally:
         os.close(directory)
     return found
+
+
+def _with_estimated_sizes(top: Path, folder: str, names: list[str]) -> list[StoredFile]:
+    """A page that is not full is exact, and so is one whose files are being deleted."""
+    sampled = names[::_SAMPLE_STEP]
+    if len(names) == PAGE_FILES and len(sample := _with_sizes(top, folder, sampled)) == len(
+        sampled
+    ):
+        size = sum(file.size for file in sample) // len(sample)
+        return [StoredFile(folder + name, size) for name in names]
+    return _with_sizes(top, folder, names)
 
 
 def _known_id(path: Path) -> str:

@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import Final
 
 from kvshim.backup.catalog import Timeline
+from kvshim.backup.folder import Folder
 from kvshim.backup.names import CHANGES, TIME_PATTERN, ChangesName, time_ms
 from kvshim.backup.places import Place
 
@@ -43,6 +44,7 @@ class Run:
     time_ms: int
     first_file_last: int
     size: int = 0
+    """In a folder, an estimate."""
 
 
 def runs_of(changes: Iterable[ChangesName]) -> list[Run]:
@@ -61,18 +63,21 @@ async def read_runs(place: Place, timeline: Timeline) -> list[Run]:
     folder = timeline.folder + CHANGES
     runs: list[Run] = []
     times: list[str] = []
-    run, start = Run(0, -2, 0, 0), len(folder)
-    async for page in place.pages(folder):
-        for file in page:
-            if (found := _CHANGES.fullmatch(file.name, start)) is None:
+    run, start, match = Run(0, -2, 0, 0), len(folder), _CHANGES.fullmatch
+    pages = place.estimated_pages(folder) if isinstance(place, Folder) else place.pages(folder)
+    async for page in pages:
+        for name, size in page:  # 150,000 times for a week: `max` would take a third of the time
+            if (found := match(name, start)) is None:
                 continue
-            first, last, time = int(found[1]), int(found[2]), found[3]
-            if first > run.last + 1:
-                runs.append(run := Run(first, last, 0, last))
+            first, last, time = found.groups()
+            if int(first) > run.last + 1:
+                runs.append(run := Run(int(first), int(last), 0, int(last)))
                 times.append(time)
-            run.last = max(run.last, last)
-            run.size += file.size
-            times[-1] = max(times[-1], time)
+            if (index := int(last)) > run.last:
+                run.last = index
+            if time > times[-1]:  # noqa: PLR1730
+                times[-1] = time
+            run.size += size
     for run, time in zip(runs, times, strict=True):
         try:
             run.time_ms = time_ms(time)

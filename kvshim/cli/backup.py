@@ -8,7 +8,7 @@ from typing import Final
 
 import click
 
-from kvshim.cli import backup_list, backup_prune, backup_verify
+from kvshim.cli import backup_list, backup_prune
 from kvshim.cli.admin_options import CommandUsageError, data_dir_option, node_at, run_command
 from kvshim.cli.backup_place import (
     BackupSource,
@@ -80,6 +80,8 @@ def _verify(
     With --all, each full backup and its changes must give the next one. Exits with 1 if anything is
     damaged or missing, or cannot be verified for lack of its key.
     """
+    from kvshim.cli import backup_verify  # the store's code would double the others' start
+
     max_age_ms = None if max_age is None else _duration_ms(max_age)
     source = BackupSource.of(url, key_files, data_dir)
     wanted = backup_verify.Wanted(cluster, every, max_age_ms, output)

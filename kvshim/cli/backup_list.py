@@ -119,7 +119,7 @@ def _lines(cluster: _Cluster) -> Iterator[str]:
         yield from (f"    {_full_backup_line(each)}" for each in period.full_backups)
         before = period
     yield from (f"  WRONG: {each}" for each in cluster.missing)
-    yield f"  {format_size(cluster.size_bytes)} in all"
+    yield f"  about {format_size(cluster.size_bytes)} in all"
 
 
 def _full_backup_line(backup: _FullBackup) -> str:
