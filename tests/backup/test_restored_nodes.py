@@ -119,6 +119,8 @@ def add_as_kubeadm_does(one, two, scheme, *flags):
         ignoring=AssertionError,
         every=0.3,
     )
+    # The promotion is answered once the leader has applied it; the learner does so a moment later.
+    wait_until(lambda: "isLearner" not in two.etcdctl("endpoint", "status", "-w", "json").stdout)
     two.etcdctl("put", "a", "b")
 
 
