@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import subprocess
-import threading
 import time
 from pathlib import Path
 
-import grpc
-
 from kvshim.backup.names import TimelineName
 from kvshim.cli.admin_options import node_at
+from tests.cluster.backup_checks import LOST_SECONDS_MAX, SECONDS_MAX, Writer
 from tests.cluster.clients import client
 from tests.cluster.cluster import Cluster
 from tests.cluster.conftest import FormCluster
@@ -18,46 +16,6 @@ from tests.cluster.member import Member
 from tests.support.datastore import Datastore, Kind
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
-
-LOST_SECONDS_MAX = 10.0
-"""Greatest loss of changes if the whole cluster is lost: docs/backups.md."""
-
-SECONDS_MAX = 60.0
-PACE_SECONDS = 0.02
-
-
-class Writer:
-    """Puts new values at a steady pace, at any member that answers. Notes the time of each."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-        self._stop = threading.Event()
-        self.acknowledged: dict[bytes, float] = {}
-        self._thread = threading.Thread(target=self._run, daemon=True)
-        self._thread.start()
-
-    def stop(self) -> None:
-        self._stop.set()
-        self._thread.join(SECONDS_MAX)
-
-    def _run(self) -> None:
-        number = 0
-        while not self._stop.is_set():
-            members = [member for member in self._cluster.members if member.running]
-            if not members:
-                return
-            member = members[number % len(members)]
-            try:
-                with client(member.target) as etcd:
-                    for _ in range(20):
-                        number += 1
-                        key = b"/paced/%06d" % number
-                        etcd.put(key, b"value")
-                        self.acknowledged[key] = time.time()
-                        if self._stop.wait(PACE_SECONDS):
-                            return
-            except grpc.RpcError:
-                continue
 
 
 def sender(cluster: Cluster) -> Member | None:
@@ -90,7 +48,7 @@ def test_backups_are_taken_over_and_lose_ten_seconds_at_most(
     place.mkdir()
     cluster = form(3, f"--backup-to={place}", "--backup-copy-interval=15s")
     cluster.wait_leader()
-    writer = Writer(cluster)
+    writer = Writer(lambda: [member.target for member in cluster.members if member.running])
     first = wait_until(lambda: sender(cluster), SECONDS_MAX, cluster.log_tails)
     assert first is not cluster.leader(), "the leader has more to do than others"
     first.kill()
