@@ -46,7 +46,7 @@ PART ?= $(PARTS)
 .PHONY: help setup run fmt lint type proto compatibility lock demo-ha demo-backup demo-install
 .PHONY: clean test test-long conformance test-all test-parts coverage suites users differential
 .PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators many versions wheel deb
-.PHONY: image release bench bench-hour bench-ha bench-slow-disks programs build/other
+.PHONY: image release bench bench-hour bench-ha bench-slow-disks bench-backups programs build/other
 .PHONY: $(addprefix part/,$(PARTS))
 
 help:
@@ -256,6 +256,9 @@ bench-hour: $(SETUP) $(TESTED) ## 300 writes/s and a compaction a minute for an 
 
 bench-ha: $(SETUP) $(TESTED) ## three members beside etcd's three: failover, stop, rates, join
 	$(AS_TESTED) $(BIN)/python -m bench.ha --join-objects 200000
+
+bench-backups: $(SETUP) $(TESTED) ## what a day, a week and a year of backups cost a node, list and restore (6 minutes)
+	$(AS_TESTED) $(BIN)/python -m bench.backup_age
 
 bench-slow-disks: $(SETUP) $(TESTED) ## elections and failover beside etcd when syncs take up to 2 s; needs strace
 	$(AS_TESTED) $(BIN)/python -m bench.slow_disks
