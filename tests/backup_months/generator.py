@@ -1,0 +1,71 @@
+"""Chooses the steps of a seed, and checks after each."""
+
+import asyncio
+import random
+import shutil
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.backup_months.checks import Checks
+from tests.backup_months.steps import Steps
+from tests.backup_months.virtual_time import BEGIN_MS, DAY_MS, VirtualLoop, true_ms
+from tests.backup_months.world import World
+
+STEPS = 30
+
+USUAL = {"writes": 1, "hours": 3, "days": 4, "come_back": 3, "end_outage": 3, "end_other": 1}
+"""Steps by their weights."""
+
+UNUSUAL = {
+    **dict.fromkeys(["join", "kill", "outage", "clock_jump"], 4),
+    **dict.fromkeys(["stop", "partition", "truncate_logs", "backup_now", "pin"], 2),
+    **dict.fromkeys(["remove", "power_cut"], 2),
+    **dict.fromkeys(["key_change", "unpin", "prune", "prune_cluster"], 1),
+    **dict.fromkeys(["rehearsal", "trial", "restore", "recover", "full_for_long"], 1),
+    **dict.fromkeys(["second_cluster", "second_site", "lost_disk", "put_back"], 1),
+}
+"""Each seed takes about half of these, so that the chosen ones meet often."""
+
+
+def steps_of(seed):
+    chance = random.Random(f"steps {seed}")
+    weights = USUAL | {name: each for name, each in UNUSUAL.items() if chance.random() < 0.5}
+    names = chance.choices(list(weights), list(weights.values()), k=STEPS)
+    return [getattr(Steps, name) for name in ("begin", *names, "calm_end")]
+
+
+def run(seed, steps=None):
+    """Take the seed's steps, or the given ones. Returns counts. Raises `Violation`."""
+    with (
+        tempfile.TemporaryDirectory(dir=_memory_disk()) as directory,
+        pytest.MonkeyPatch.context() as monkeypatch,
+        asyncio.Runner(loop_factory=VirtualLoop) as runner,
+    ):
+        print(f"MONTHS_FIRST={seed} MONTHS_SEEDS=1")
+        return runner.run(_live(World(seed, Path(directory), monkeypatch), steps or steps_of(seed)))
+
+
+async def _live(world, chosen):
+    steps, checks = Steps(world), Checks(world)
+    try:
+        for number, step in enumerate(chosen, 1):
+            world.trace(f"step {number}: {step.__name__}")
+            await step(steps)
+            await world.settle()
+            await checks.after_step(thorough=number >= len(chosen) - 1)
+    except Exception:
+        world.print_destination()
+        raise
+    finally:
+        while world.running:
+            await world.lose(world.running[0])
+    world.counts.update(steps=len(chosen), days=(true_ms() - BEGIN_MS) // DAY_MS)
+    return world.counts
+
+
+def _memory_disk():
+    """A run syncs thousands of files."""
+    path = Path("/dev/shm")
+    return path if path.is_dir() and shutil.disk_usage(path).free > 2 << 30 else None
