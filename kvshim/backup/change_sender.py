@@ -43,10 +43,13 @@ class ChangeSender:
 
     async def note_moment(self, seconds_max: float) -> None:
         """Note which entries are committed now, if the leader answers in time."""
-        time_ms = self._clock.wall_ms()
+        progress, time_ms = self._progress, self._clock.wall_ms()
         with suppress(ProposalDropped, LogError, TimeoutError):
             async with asyncio.timeout(seconds_max):
-                self._progress.moments.note(time_ms, await self._host.read_index())
+                index = await self._host.read_index()
+            if not progress.moments.reach(time_ms):
+                progress.doubt_position()
+            progress.moments.note(time_ms, index)
             self._noted_at = self._clock.now()
 
     def is_due(self, position: Position) -> bool:

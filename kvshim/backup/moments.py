@@ -30,6 +30,11 @@ class Moments:
         self.newest: Moment | None = None
         """The last moment that was noted, even if it has no new entry."""
 
+    def reach(self, time_ms: int) -> bool:
+        """Would a moment at this time follow the last one without a gap?"""
+        last = self.newest
+        return last is not None and -CLOCK_MS_MAX <= time_ms - last.time_ms <= GAP_MS
+
     def note(self, time_ms: int, index: int) -> None:
         """Entries up to `index` hold everything acknowledged before `time_ms`."""
         last = self.newest

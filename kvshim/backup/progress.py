@@ -84,6 +84,14 @@ class Progress:
             self.move_to(None)
         return self.position
 
+    def doubt_position(self) -> None:
+        """After a time without the leader, other members may have sent more.
+
+        Continuing from the old position would record their moments as a gap.
+        """
+        if self.position is not None and self.position.copy_index:
+            self.move_to(None)
+
     def see_stamp(self, stamp_ms: int) -> None:
         self.uptime = self.uptime.seeing(stamp_ms, self.clock.now())
 

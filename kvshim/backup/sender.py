@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
-from kvshim.backup.change_sender import ChangeSender
+from kvshim.backup.change_sender import FRESH_SECONDS_MAX, ChangeSender
 from kvshim.backup.copier import Copier
 from kvshim.backup.destination import Destination
 from kvshim.backup.full_backups import FullBackups, UploadResult
@@ -127,10 +127,12 @@ class BackupSender:
             return
         if not (self._destination.id or self.trouble):
             return  # members take turns by destination, which the next send opens
+        is_in_touch = progress.moments.reach(self._clock.wall_ms())
+        position = progress.position if is_in_touch else None  # see `Progress.doubt_position`
         request = {
             **self.report(),
             "first_index": host.log_status().first_index,
-            "position": progress.position and progress.position.to_json(),
+            "position": position and position.to_json(),
             "stamp_ms": progress.uptime.stamp_ms,
         }
         try:
@@ -169,6 +171,7 @@ class BackupSender:
         try:
             async with asyncio.timeout(FLUSH_SECONDS_MAX):
                 place = await self._destination.open()
+                await self.changes.note_moment(FRESH_SECONDS_MAX)  # may drop the position
                 await self.housekeeping.locate()
                 await self.changes.send(place, last_time=True)
             position = self.progress.position

@@ -1,0 +1,24 @@
+"""Bugs that the generator found, each in a few steps. The checks run after every step."""
+
+from tests.backup_months.generator import run
+from tests.backup_months.steps import Steps
+
+
+async def three_members(steps):
+    cluster = steps.world.found(0xC1)
+    for _ in range(2):
+        cluster.join(cluster.members[0].flags, None, 0)
+    await steps.writes()
+
+
+async def cut_off_a_follower(steps):
+    cluster = steps.real
+    member = next(
+        each for each in cluster.members if each not in (cluster.leader, *cluster.senders)
+    )
+    member.is_cut_off = True
+    cluster.notice_changes()
+
+
+def test_member_that_was_cut_off_records_no_gap_over_what_others_sent():
+    run(0, [three_members, cut_off_a_follower, Steps.hours, Steps.power_cut])
