@@ -225,9 +225,13 @@ class BackupSender:
         if known is not None and (known.at, known.time_ms) == (position.at, position.time_ms):
             return
         # If this clock is ahead of the sender's, the time in between must become a gap.
-        now_ms = self._clock.wall_ms()
-        is_ahead = now_ms > position.time_ms + CLOCK_MS_MAX
-        progress.moments.forget(position.at.index, now_ms if is_ahead else position.time_ms)
+        now_ms, moments = self._clock.wall_ms(), progress.moments
+        times = [
+            position.time_ms,
+            *(each.time_ms for each in moments.between(0, position.at.index)),
+        ]
+        is_far_ahead = now_ms > position.time_ms + CLOCK_MS_MAX
+        moments.forget(position.at.index, now_ms if is_far_ahead else max(times))
 
     async def _send(self) -> None:
         progress = self.progress

@@ -2,6 +2,7 @@
 
 from tests.backup_months.generator import run
 from tests.backup_months.steps import Steps
+from tests.backup_months.virtual_time import SECOND_MS
 
 
 async def three_members(steps):
@@ -22,3 +23,16 @@ async def cut_off_a_follower(steps):
 
 def test_member_that_was_cut_off_records_no_gap_over_what_others_sent():
     run(0, [three_members, cut_off_a_follower, Steps.hours, Steps.power_cut])
+
+
+def test_successor_of_a_sender_whose_clock_was_behind_records_a_gap():
+    async def sender_falls_behind_and_dies(steps):
+        cluster, world = steps.real, steps.world
+        (sender,) = cluster.senders
+        sender.set_clock(-40 * SECOND_MS)
+        cluster.life.excuse_gap()
+        await world.live(30, writes=1)
+        await sender.kill()
+        cluster.notice_changes()
+
+    run(0, [three_members, sender_falls_behind_and_dies])
