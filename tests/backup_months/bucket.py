@@ -8,7 +8,6 @@ from kvshim.backup.places import DeleteRefused, LostFile, PlaceError
 from tests.backup.memory_place import MemoryPlace
 from tests.backup_months.virtual_time import true_ms
 
-LATENCY_SECONDS_MAX = 0.02
 FAILING_SHARE = 0.1
 
 
@@ -37,6 +36,7 @@ class Bucket(MemoryPlace):
     def __init__(self, chance):
         super().__init__()
         self.chance = chance
+        self.latency_seconds = 0.02
         self.outage = None
         self.capacity = 0
         """In files, while it is full."""
@@ -102,7 +102,7 @@ class Connection:
         return read
 
     async def _request(self):
-        await asyncio.sleep(self._bucket.chance.random() * LATENCY_SECONDS_MAX)
+        await asyncio.sleep(self._bucket.chance.random() * self._bucket.latency_seconds)
         if self._bucket.outage is Outage.DOWN:
             raise PlaceError("connection refused")
         self._fail_at_random()

@@ -28,12 +28,33 @@ UNUSUAL = {
 }
 """Each seed takes about half of these, so that the chosen ones meet often."""
 
+INTERRUPTIONS = ("kill", "stop", "partition", "come_back", "backup_now", "prune", "truncate_logs")
+
 
 def steps_of(seed):
     chance = random.Random(f"steps {seed}")
     weights = USUAL | {name: each for name, each in UNUSUAL.items() if chance.random() < 0.5}
     names = chance.choices(list(weights), list(weights.values()), k=STEPS)
-    return [getattr(Steps, name) for name in ("begin", *names, "calm_end")]
+    steps = [getattr(Steps, name) for name in names]
+    if seed % 2:  # faults strike during uploads, and before the last one is overcome
+        steps = [Steps.slow_destination, *(_hasty(each, chance) for each in steps)]
+    return [Steps.begin, *steps, Steps.calm_end]
+
+
+def _hasty(step, chance):
+    """Half of the time, the same step followed at once by another."""
+    if chance.random() < 0.5:
+        return step
+    following = getattr(Steps, chance.choice(INTERRUPTIONS))
+
+    async def both(steps):
+        await step(steps)
+        for cluster in steps.world.running:
+            cluster.life.excuse_gap()
+        await following(steps)
+
+    both.__name__ = f"{step.__name__}, {following.__name__}"
+    return both
 
 
 def run(seed, steps=None):

@@ -17,12 +17,13 @@ from kvshim.config import BackupConfig
 from kvshim.errors import KvshimError
 from raft.interface import Index, LogStatus, Membership, ProposalDropped, Term
 from raft.storage import LogStorage
-from tests.backup_months.bucket import LATENCY_SECONDS_MAX, Connection, JobKilled
+from tests.backup_months.bucket import Connection, JobKilled
 from tests.backup_months.model import Period
 from tests.backup_months.virtual_time import true_ms
 
 COPY_SECONDS = 3600.0
 SEND_SECONDS = 4.0
+LATENCY_SECONDS_MAX = 0.02
 
 CONNECTION = ContextVar("connection")
 """What `open_place` gives to the calling member."""

@@ -133,6 +133,10 @@ class Steps:
 
     # -- the destination
 
+    async def slow_destination(self):
+        """From now on, a full backup takes several seconds."""
+        self.world.bucket.latency_seconds = 0.3
+
     async def outage(self):
         """It lasts through the following steps."""
         self.world.bucket.begin(self.chance.choice(list(Outage)))
@@ -150,7 +154,7 @@ class Steps:
             began_ms = true_ms()
             world.bucket.begin(Outage.FULL)
             await self._outlast_retention()
-            await world.live(10)
+            await world.live(20)
             check_expired(world, life, before_ms=began_ms)
             world.bucket.outage = None
 
@@ -210,8 +214,8 @@ class Steps:
 
     # -- other clusters
 
-    async def rehearsal(self):
-        if (trial := await self._restore(rehearsal=True)) is not None:
+    async def rehearsal(self, source=None):
+        if (trial := await self._restore(source, rehearsal=True)) is not None:
             await self.writes()
             await self.world.lose(trial)
 
@@ -240,6 +244,8 @@ class Steps:
         if any(each.life is self.real.life for each in await listing(self.world)):
             old = self.real
             await self._lose_real()
+            if self.chance.random() < 0.5:
+                await self.rehearsal(old)
             await self._take_over(await self._restore(old))
 
     async def recover(self):
@@ -284,7 +290,7 @@ class Steps:
             await self.writes()
             await self._outlast_retention()
             await world.settle()
-        await world.live(3)
+        await world.live(20)
         check_expired(world, life, before_ms=began_ms)
 
     # -- inside
@@ -310,7 +316,7 @@ class Steps:
 
     async def _take_out(self, what, how):
         cluster = self._cluster()
-        await self.writes()
+        await self._perhaps_writes()
         if cluster.connected:
             member = self._member(cluster)
             self.say(f"{member} {what}")
