@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -38,6 +39,7 @@ class Housekeeping:
         self._locating, self._pruning = asyncio.Lock(), asyncio.Lock()
         self._backoff = Backoff(progress.clock)
         self._surveyed_at = self._checked_at = self._opened_old_at = _NEVER
+        self._keys_read_at = _NEVER
         self._retention: ClusterRetention | None = None
         self._unpublished_since: float | None = None
         self._keys_needed: Sequence[str] = ()
@@ -92,6 +94,13 @@ class Housekeeping:
                 begun_ms = None if resumed.found is None else resumed.found.begun_ms
                 progress.next_timeline = NextTimeline(int(said["next_number"]), begun_ms)
 
+    async def read_keys(self) -> None:
+        """Every member does, or it could not continue a timeline that has a new key."""
+        if (now := self._clock.now()) >= self._keys_read_at + CHECK_SECONDS:
+            self._keys_read_at = now
+            with suppress(OSError):  # the file is being replaced
+                await self._progress.destination.read_keys()
+
     async def step(self) -> None:
         """Do what is due. Only the sender calls this."""
         progress, now = self._progress, self._clock.now()
@@ -128,7 +137,6 @@ class Housekeeping:
 
     async def _check(self) -> None:
         progress = self._progress
-        await progress.destination.read_keys()
         if (position := progress.position) is not None and position.manifest:
             place = await progress.destination.open()
             try:

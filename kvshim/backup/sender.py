@@ -161,8 +161,10 @@ class BackupSender:
 
     async def keep_house(self) -> None:
         """Retention, also while nothing can be sent: the destination may be full."""
-        if self.sends and self._destination.id:
-            await self.housekeeping.step()
+        if self._destination.id:
+            await self.housekeeping.read_keys()
+            if self.sends:
+                await self.housekeeping.step()
 
     async def flush(self) -> None:
         """Send what is left, after `run` has ended. Any member does: the sender may be gone."""

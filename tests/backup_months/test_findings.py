@@ -21,6 +21,13 @@ async def cut_off_a_follower(steps):
     cluster.notice_changes()
 
 
+async def kill_the_sender(steps):
+    await steps.world.live(10, writes=1)
+    await steps.real.senders[0].kill()
+    steps.real.notice_changes()
+    await steps.world.live(15, writes=1)
+
+
 def test_member_that_was_cut_off_records_no_gap_over_what_others_sent():
     run(0, [three_members, cut_off_a_follower, Steps.hours, Steps.power_cut])
 
@@ -36,3 +43,7 @@ def test_successor_of_a_sender_whose_clock_was_behind_records_a_gap():
         cluster.notice_changes()
 
     run(0, [three_members, sender_falls_behind_and_dies])
+
+
+def test_successor_continues_without_a_gap_after_the_key_file_was_replaced():
+    run(0, [three_members, Steps.key_change, Steps.key_change, kill_the_sender])
