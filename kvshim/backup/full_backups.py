@@ -54,7 +54,12 @@ class FullBackups:
         """Why the newest one could not be verified."""
 
     def start_if_due(self) -> None:
-        if not self._tasks and self._backoff.is_over and self._is_due():
+        if self._tasks:
+            return
+        if not self._is_due():
+            if self._progress.position is not None:
+                self.failure = ""  # another member has made it
+        elif self._backoff.is_over:
             self._start("").add_done_callback(self._note_result)
 
     async def make(self, pin: str = "") -> UploadResult:

@@ -1,5 +1,6 @@
 """Bugs that the generator found, each in a few steps. The checks run after every step."""
 
+from tests.backup_months.bucket import Outage
 from tests.backup_months.generator import run
 from tests.backup_months.steps import Steps
 from tests.backup_months.virtual_time import SECOND_MS
@@ -47,3 +48,20 @@ def test_successor_of_a_sender_whose_clock_was_behind_records_a_gap():
 
 def test_successor_continues_without_a_gap_after_the_key_file_was_replaced():
     run(0, [three_members, Steps.key_change, Steps.key_change, kill_the_sender])
+
+
+def test_successor_reports_no_failure_of_an_outage_that_is_over():
+    async def outage(steps):
+        steps.world.bucket.begin(Outage.DOWN)
+        await steps.hours()
+        await steps.world.live(10)
+        await steps.end_outage()
+
+    async def successor_is_well(steps):
+        await steps.real.senders[0].kill()
+        steps.real.notice_changes()
+        await steps.world.live(12, writes=1)
+        (successor,) = steps.real.senders
+        assert successor.sender.report()["trouble"] == ""
+
+    run(0, [three_members, outage, successor_is_well])
