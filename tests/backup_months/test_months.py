@@ -1,0 +1,40 @@
+"""Months in the life of a destination, from a seed (docs/suites.md, "Months of backups").
+
+`MONTHS_SEEDS=200` runs more seeds, and `MONTHS_FIRST=17` starts at another one.
+"""
+
+import os
+
+import pytest
+
+from tests.backup_months.faults import FAULTS
+from tests.backup_months.generator import run
+from tests.backup_months.model import Violation
+
+SEEDS_IN_CI = 3
+FIRST = int(os.environ.get("MONTHS_FIRST", "0"))
+SEEDS = int(os.environ.get("MONTHS_SEEDS", "60"))
+
+NIGHTLY = pytest.mark.nightly(part="simulation")
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(FIRST + number, marks=pytest.mark.long if number < SEEDS_IN_CI else NIGHTLY)
+        for number in range(SEEDS)
+    ],
+)
+def test_backups_keep_their_promises_for_months(seed):
+    counts = run(seed)
+    print(dict(counts))
+    assert counts["restores"] > 0
+
+
+@NIGHTLY
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.plant.__name__)
+def test_generator_finds_a_planted_fault(fault, monkeypatch):
+    fault.plant(monkeypatch)
+    with pytest.raises(Violation) as found:
+        run(fault.seed)
+    assert found.value.check == fault.check
