@@ -191,8 +191,9 @@ def check_expired(world, life, *, before_ms):
 
 
 def _check_kept(life, periods):
+    """A successor's gap may begin some seconds before the end of what the last sender sent."""
     for reading, time_ms in life.offered.items():
-        if time_ms > life.expired_ms + 10 * SECOND_MS:
+        if time_ms > life.expired_ms + 10 * SECOND_MS and not life.precedes_a_change(time_ms):
             hours = (true_ms() - time_ms) / HOUR_MS
             require(
                 any(first <= reading <= last for first, last in periods),

@@ -121,6 +121,13 @@ class Life:
         )
         return [content for _, content in self.states[max(0, first - 1) : last]]
 
+    def is_near_an_election(self, time_ms):
+        """Or near a change of members or clocks, which may change the sender too."""
+        return any(abs(time_ms - each) <= 2 * ELECTION_PRECISION_MS for each in self.elections)
+
+    def precedes_a_change(self, time_ms):
+        return any(-SECOND_MS <= each - time_ms <= ELECTION_PRECISION_MS for each in self.elections)
+
     def times_of(self, reading_ms, content):
         """The true times at which a member's clock read this, and the cluster held this."""
         found = []
@@ -128,7 +135,7 @@ class Life:
             at_ms, slack_ms = reading_ms - clock.offset_ms, ELECTION_PRECISION_MS
             if not clock.from_ms - slack_ms <= at_ms <= clock.to_ms + slack_ms:
                 continue
-            is_rough = any(abs(at_ms - each) <= 2 * slack_ms for each in self.elections)
+            is_rough = self.is_near_an_election(at_ms)
             early_ms = slack_ms if is_rough else PRECISION_MS
             late_ms = PRECISION_MS
             if is_rough and any(each.offset_ms != clock.offset_ms for each in self.clocks):
