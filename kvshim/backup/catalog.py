@@ -233,7 +233,8 @@ def _end(found: Timeline) -> tuple[EntryName, int]:
     if not found.copies:
         return EntryName(0, 0), found.name.begun_ms
     newest = found.copies[-1].name
-    at, time_ms = newest.at, newest.time_ms
+    at = newest.at
+    time_ms = max([newest.time_ms, *(each.time_ms for each in found.changes if each.last == at)])
     for changes in found.since(at.index):
         at, time_ms = changes.last, max(time_ms, changes.time_ms)
     if found.idle is not None and found.idle.index == at.index:

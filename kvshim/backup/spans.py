@@ -134,7 +134,8 @@ def lost_entries(timeline: Timeline, runs: Sequence[Run], pruned_index: int) -> 
 
 
 def _run_after(runs: Sequence[Run], index: int) -> Run | None:
-    return next((run for run in runs if run.first <= index + 1 <= run.last), None)
+    """A run that ends with the entry counts too: it may have been the last one for some time."""
+    return next((run for run in runs if run.first - 1 <= index <= run.last), None)
 
 
 def _joined(spans: Iterable[Span]) -> Iterator[Span]:
