@@ -90,16 +90,29 @@ async def _spans_before(
     found = []
     for timeline in reversed(history.whole):
         if (copy := _copy_by(timeline, time_ms)) is not None:
-            window = timeline
-            if later := [each.index for each in timeline.copies if each.index > copy.index]:
-                window = await catalog.with_changes(place, timeline, copy.index, later[0])
+            window = await _window(place, timeline, copy, time_ms)
             spans = spans_of(window, runs_of(window.changes))
             found.append((max(span for span in spans if span.from_ms <= time_ms), window))
     return found
 
 
 def _copy_by(timeline: Timeline, time_ms: int) -> Copy | None:
-    return next((copy for copy in reversed(timeline.copies) if copy.name.time_ms <= time_ms), None)
+    """Times of copies need not rise: a member with a wrong clock may have made one."""
+    earlier = [copy for copy in reversed(timeline.copies) if copy.name.time_ms <= time_ms]
+    exact = (copy for copy in earlier if time_ms < copy.name.time_ms + PRECISION_MS)
+    return next(exact, earlier[0] if earlier else None)
+
+
+async def _window(place: Place, timeline: Timeline, copy: Copy, time_ms: int) -> Timeline:
+    """The timeline with the changes from a copy to a time. Those up to the next copy suffice,
+    unless its time is wrong."""
+    later = [each.index for each in timeline.copies if each.index > copy.index]
+    for last in later:
+        window = await catalog.with_changes(place, timeline, copy.index, last)
+        reaches = any(each.time_ms >= time_ms for each in window.changes)
+        if reaches or not window.leads(copy.index, last):
+            return window
+    return await catalog.with_changes(place, timeline, copy.index) if later else timeline
 
 
 async def _moment(
@@ -116,7 +129,8 @@ async def _moment(
         if isinstance(changes, str):
             damage = changes
         elif moments := [each for each in changes.moments if each.time_ms <= time_ms]:
-            found = moments[-1] if moments[-1].index >= copy.index else found
+            if moments[-1].index >= copy.index and moments[-1].time_ms >= copy.name.time_ms:
+                found = moments[-1]
             break
     missing = damage if time_ms >= found.time_ms + PRECISION_MS else ""
     return Target(history, window, found.index, found.time_ms, missing)

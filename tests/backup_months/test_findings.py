@@ -3,7 +3,7 @@
 from tests.backup_months.bucket import Outage
 from tests.backup_months.generator import run
 from tests.backup_months.steps import Steps
-from tests.backup_months.virtual_time import SECOND_MS
+from tests.backup_months.virtual_time import HOUR_MS, SECOND_MS
 
 
 async def three_members(steps):
@@ -65,3 +65,30 @@ def test_successor_reports_no_failure_of_an_outage_that_is_over():
         assert successor.sender.report()["trouble"] == ""
 
     run(0, [three_members, outage, successor_is_well])
+
+
+def test_moments_around_a_full_backup_with_a_wrong_time_are_restored():
+    async def backup_now_with_a_clock_ahead(steps):
+        cluster = steps.real
+        member = next(each for each in cluster.members if each not in cluster.senders)
+        member.set_clock(2 * HOUR_MS)
+        await steps.world.live(1, writes=1)
+        await member.call(member.sender.copy_now())
+        await steps.world.live(25, writes=1)
+
+    async def backup_now_on_the_sender(steps):
+        (sender,) = steps.real.senders
+        await sender.call(sender.sender.copy_now())
+
+    run(0, [three_members, backup_now_with_a_clock_ahead, backup_now_on_the_sender])
+
+
+def test_moments_of_changes_that_arrive_after_their_full_backup_are_restored():
+    async def changes_follow_their_full_backup(steps):
+        world, cluster = steps.world, steps.real
+        member = next(each for each in cluster.members if each not in cluster.senders)
+        cluster.write()
+        await member.call(member.sender.copy_now())
+        await world.lose(cluster)
+
+    run(0, [three_members, changes_follow_their_full_backup])
