@@ -35,7 +35,7 @@ LOG: Final = re.compile(rf"raft\.db(-entries|{_SQLITE})")
 IMPORT_DRAFT: Final = re.compile(rf"kv-import(-source)?\.db(\.packed|{_SQLITE})")
 MOVE_COPY: Final = re.compile(rf"kv-move\.tmp{_SQLITE}")
 BACKUP_COPY: Final = re.compile(rf"backup-copy\.(old\.)?tmp(\.packed|{_SQLITE})")
-NOTE: Final = re.compile(r"(member|joined|recover|last-backup|admin)\.json(\.tmp)?")
+NOTE: Final = re.compile(r"(member|joined|recover|last-backup|backup-folder|admin)\.json(\.tmp)?")
 PKI: Final = re.compile("pki")
 NEW_PKI: Final = re.compile(r"pki\.new")
 

@@ -79,6 +79,9 @@ class ChangeSender:
                 break
         if position is not None and not wrote:
             wrote = await self._send_idle(place, position)
+        elif position is not None and last_time:  # else the loss of the last file would not show
+            end = Mark(position.at.index, position.time_ms).idle_file
+            await place.put(position.folder(self._host.cluster_id) + end, b"")
         self._sent_at = began
         return wrote
 

@@ -1,13 +1,19 @@
-"""Guards the disk of the data if the backups lie on it: they are lost with it, and may fill it."""
+"""Keeps backups off the disk of the data: they would be lost with it, and may fill it."""
 
 from __future__ import annotations
 
+import json
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from kvshim.backend.disk_reserve import disk_usage
+from kvshim.backend.last_backup import write_text_durably
+from kvshim.backup.folder import ID_NAME, unmounted
 from kvshim.backup.places import PlaceError, path_of
 from kvshim.config.backup_url import OBJECT_STORES
+
+NOTE_NAME: Final = "backup-folder.json"
 
 KEPT_BYTES: Final = 1 << 30
 """Free space that stays for the data; on a small disk, a quarter of it."""
@@ -22,14 +28,35 @@ class DataDisk:
         self.shared = False
         """Are the backups on the disk of the data?"""
 
+    def refuse_unmounted(self) -> None:
+        """Raise `PlaceError` for a folder that an earlier run used, and that is bare now."""
+        if not self._url.startswith(OBJECT_STORES) and self._was_used():
+            path = path_of(self._url)
+            if path.is_dir() and not (path / ID_NAME).exists():
+                raise unmounted(path)
+
     def look(self) -> None:
-        """Look at the opened place. Raises `PlaceError` for a folder in the data directory."""
+        """Look at the opened destination, and note a folder for `refuse_unmounted`.
+
+        Raises `PlaceError` for a folder in the data directory, and `StorageError`.
+        """
         if self._url.startswith(OBJECT_STORES):
             return
         path, directory = path_of(self._url).resolve(), self._directory.resolve()
         if path.is_relative_to(directory):
             raise PlaceError(f"{path} lies in the data directory: choose another place for backups")
         self.shared = path.stat().st_dev == directory.stat().st_dev
+        if not self._was_used():
+            write_text_durably(self._directory / NOTE_NAME, self._note)
+
+    @property
+    def _note(self) -> str:
+        return json.dumps({"folder": str(path_of(self._url))}) + "\n"
+
+    def _was_used(self) -> bool:
+        with suppress(OSError, ValueError):
+            return (self._directory / NOTE_NAME).read_text() == self._note
+        return False
 
     def check_room(self) -> None:
         """Raise `PlaceError` if a write would leave the data too little room."""

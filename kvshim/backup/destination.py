@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
+from kvshim.backup.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.backup.data_disk import DataDisk
 from kvshim.backup.encryption import Cipher, KeyFileError, Keyring, read_secrets
+from kvshim.backup.folder import SECONDS_MAX
 from kvshim.backup.host import BackupHost
-from kvshim.backup.places import Place, open_place, redacted_url
+from kvshim.backup.places import Place, PlaceError, open_place, redacted_url
 from kvshim.config import BackupConfig
 from kvshim.logs import LogEvent
 
@@ -19,6 +22,7 @@ class Destination:
         self._key_file = config.key_file
         self._host = host
         self._place: Place | None = None
+        self._calls = BlockingCalls()
         self.url = config.url
         self.shown = redacted_url(config.url)
         self.disk = DataDisk(config.url, host.log_path.parent)
@@ -46,12 +50,19 @@ class Destination:
         """Raises `KvshimError`."""
         if self._place is None:
             await self.read_keys()
+            await self._on_disk(self.disk.refuse_unmounted)
             place = await open_place(self.url)
-            await asyncio.to_thread(self.disk.look)
+            await self._on_disk(self.disk.look)
             if self.disk.shared:
                 self._host.logger.warn(LogEvent.BACKUP_BESIDE_DATA, place=self.shown)
             self._place = place
         return self._place
+
+    async def _on_disk(self, work: Callable[[], None]) -> None:
+        try:
+            await self._calls.run(work, SECONDS_MAX)
+        except CallTimeout:
+            raise PlaceError(f"{self.shown} does not answer: check its server") from None
 
     async def read_keys(self) -> None:
         """Read the key file again, so that backups open with the file as it is now.

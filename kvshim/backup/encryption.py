@@ -29,6 +29,7 @@ PASSPHRASE_CHARACTERS_MIN: Final = 12
 _FILE_BYTES_MAX: Final = 64 << 10
 _HUMAN_PART: Final = "age-secret-key-"
 _ALPHABET: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
+_KEY_CHARACTERS: Final = 58
 _GENERATOR: Final = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
 
 
@@ -152,8 +153,17 @@ def read_secrets(path: Path) -> list[str]:
     if not secrets:
         raise KeyFileError(
             f"{path} holds neither a key nor a passphrase of {PASSPHRASE_CHARACTERS_MIN} characters"
+            " (lines that begin with # are comments)"
         )
-    return secrets
+    if keys and not _is_key(secrets[0]):
+        raise KeyFileError(f"{path} holds an incomplete key: copy the whole line with {KEY_PREFIX}")
+    return [each for each in secrets if each not in keys or _is_key(each)]
+
+
+def _is_key(line: str) -> bool:
+    """By its checksum. A damaged older key must not stop backups with the present one."""
+    values = [_ALPHABET.find(letter) for letter in line.lower().removeprefix(f"{_HUMAN_PART}1")]
+    return len(values) == _KEY_CHARACTERS and -1 not in values and _checksum(values) == 1
 
 
 class Keyring:
@@ -214,14 +224,18 @@ def _bech32(data: bytes) -> str:
     bits = int.from_bytes(data, "big") << (-len(data) * 8 % 5)
     groups = (len(data) * 8 + 4) // 5
     values = [bits >> 5 * (groups - 1 - place) & 31 for place in range(groups)]
+    check = _checksum([*values, *[0] * 6]) ^ 1
+    values += [check >> 5 * (5 - place) & 31 for place in range(6)]
+    return f"{_HUMAN_PART}1{''.join(_ALPHABET[value] for value in values)}"
+
+
+def _checksum(values: list[int]) -> int:
     human = [ord(letter) >> 5 for letter in _HUMAN_PART] + [0]
     human += [ord(letter) & 31 for letter in _HUMAN_PART]
     check = 1
-    for value in [*human, *values, *[0] * 6]:
+    for value in [*human, *values]:
         top = check >> 25
         check = (check & 0x1FFFFFF) << 5 ^ value
         for place, generator in enumerate(_GENERATOR):
             check ^= generator if top >> place & 1 else 0
-    check ^= 1
-    values += [check >> 5 * (5 - place) & 31 for place in range(6)]
-    return f"{_HUMAN_PART}1{''.join(_ALPHABET[value] for value in values)}"
+    return check

@@ -32,6 +32,7 @@ from kvshim.backup.places import (
     ProgressCallback,
     StoredFile,
 )
+from kvshim.text import shell
 
 _T = TypeVar("_T")
 
@@ -225,7 +226,7 @@ class Folder:
             return
         file = self.path / ID_NAME
         if not file.exists():
-            raise PlaceError(f"{self.path} has lost its file {ID_NAME}: is it still mounted?")
+            raise unmounted(self.path)
         self._id = file.read_text(errors="replace").strip() or self._id  # of another disk there
 
     def _remove(self, names: list[str]) -> None:
@@ -310,6 +311,14 @@ def _with_estimated_sizes(top: Path, folder: str, names: list[str]) -> list[Stor
         size = sum(file.size for file in sample) // len(sample)
         return [StoredFile(folder + name, size) for name in names]
     return _with_sizes(top, folder, names)
+
+
+def unmounted(path: Path) -> PlaceError:
+    """The error for a folder that was used before, and lacks its id."""
+    return PlaceError(
+        f"{path} has lost its file {ID_NAME}: mount its disk, or if you have emptied or replaced"
+        f" it, run: touch {shell(path / ID_NAME)}"
+    )
 
 
 def _known_id(path: Path) -> str:

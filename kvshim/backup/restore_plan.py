@@ -180,8 +180,8 @@ class RestorePlan:
         elif revision is not None and store.revision != revision:
             reason = f" ({replayed.problem})" if replayed.problem else ""
             missing = (
-                f"there is no revision {revision}: this part of the backups goes from"
-                f" {self.manifest.revision} to {store.revision}{reason}"
+                f"revision {revision} cannot be restored: the backups before it end with"
+                f" revision {store.revision}{reason}"
             )
         if missing and not self.wanted.allow_missing:
             raise IncompleteBackup(missing, time_ms)
@@ -215,8 +215,8 @@ async def plan_restore(place: Place, wanted: RestorePoint, keys: Keyring) -> Res
     last_revision = manifest.revision + target.index - copy.index
     if wanted.revision is not None and wanted.revision > last_revision and not wanted.allow_missing:
         raise BackupNotFound(
-            f"there is no revision {wanted.revision}: the nearest one before it is {last_revision}"
-            " at most"
+            f"revision {wanted.revision} is not in the backups: the nearest one before it is"
+            f" {last_revision} at most. To accept that, pass --allow-missing"
         )
     family = relatives(target.history, found)
     newest_revision = await highest_revision(place, found)

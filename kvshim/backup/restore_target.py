@@ -40,7 +40,7 @@ def newest_target(history: History) -> Target:
     if history.newest.index > at.index:
         missing = (
             f"the changes from {format_time(time_ms)} to {format_time(history.newest.time_ms)}"
-            " depend on a file that is not in the destination"
+            " depend on a file that was lost, or whose upload has not finished"
         )
     return Target(history, timeline, at.index, time_ms, missing)
 
@@ -76,11 +76,15 @@ async def target_at(place: Place, line: Sequence[History], keys: Keyring, time_m
             return await _moment(place, head, window, keys, time_ms)
     span, window = max(spans, key=lambda each: each[0].to_ms)
     target = await _moment(place, head, window, keys, span.to_ms)
-    if time_ms > max(timeline.end[1] for each in line for timeline in each.whole):
-        missing = f"{format_time(time_ms)} is later than the newest backup"
+    if time_ms > max(timeline.end[1] for timeline in head.whole):
+        missing = (
+            f"{format_time(time_ms)} is later than the newest backup of the cluster {head.label}"
+        )
     else:
         missing = f"there is a gap in the backups from {format_time(span.to_ms)} on"
-    return replace(target, missing=missing)
+    return replace(
+        target, missing=missing, time_ms=target.time_ms if target.missing else span.to_ms
+    )
 
 
 async def _spans_before(

@@ -170,4 +170,6 @@ class Backups:
 
 
 def _no_backups() -> KvshimError:
-    return KvshimError("this node was started without --backup-to")
+    return KvshimError(
+        "this node was started without --backup-to: run this on a member that has it"
+    )

@@ -71,7 +71,8 @@ class BackupSender:
 
     def report(self) -> dict[str, Any]:
         """The state that the leader and `kvshim status` get."""
-        known, housekeeping = self.progress.restorable, self.housekeeping
+        known, position = self.progress.restorable, self.progress.position
+        housekeeping = self.housekeeping
         return {
             "url": self._destination.shown,
             "place": self._destination.id,
@@ -82,6 +83,7 @@ class BackupSender:
             "sent_ms": 0 if known is None else max(known.time_ms, known.copy_ms),
             "copied_ms": 0 if known is None else known.copy_ms,
             "proved_ms": 0 if known is None else known.proved_ms,
+            "awaits_full_backup": known is not None and not (position and position.copy_index),
             "unproved": self.full_backups.unproved,
             "trouble": self.trouble,
             "not_deleted": housekeeping.not_deleted if self.sends else "",

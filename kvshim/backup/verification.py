@@ -58,13 +58,23 @@ class Verification:
         self._kept_from: dict[str, int] = {}
 
     async def missing(self) -> list[str]:
-        """Sentences about the files that are missing, by the names of all others. Call it first."""
+        """Sentences about missing files and damaged manifests. Call it first."""
         runs = {each.name: await read_runs(self._place, each) for each in self._history.timelines}
         present = await with_present_copies(self._place, self._history)
         for timeline in present.timelines:
             kept = changes_kept_from(timeline, runs[timeline.name], present.pruned_index)
             self._kept_from[timeline.folder] = kept
-        return missing_files(present, runs)
+        return [*missing_files(present, runs), *await self._unreadable_manifests(present)]
+
+    async def _unreadable_manifests(self, history: History) -> list[str]:
+        problems = []
+        for timeline, copy in history.copies:
+            try:
+                await manifest_of(self._place, timeline, copy)
+            except PlaceError as error:
+                if copy in (await catalog.with_copies(self._place, timeline)).copies:
+                    problems.append(str(error))
+        return problems
 
     async def newest(self) -> AsyncIterator[VerifiedCopy]:
         """Verify the copy and the changes that a restore of the newest state uses."""

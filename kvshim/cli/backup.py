@@ -103,7 +103,7 @@ def _now(pin: str | None, data_dir: Path) -> int:
         return 1
     say("It was fetched back and verified.")
     if pin:
-        say(f"It is pinned until you run: kvshim backup unpin {shell(pin)}")
+        say(f"It is pinned until you run: kvshim backup unpin {shell(pin, done['place'])}")
     return 0
 
 
@@ -123,15 +123,20 @@ def _unpin(name: str, url: str | None, cluster: str, data_dir: Path) -> int:
 @cluster_option
 @click.option("--dry-run", is_flag=True, help="Say what would be deleted, and delete nothing.")
 @click.option("--yes", is_flag=True, help="With --cluster: do not ask for confirmation.")
+@click.option("--force", is_flag=True, help="With --cluster: also if no other cluster replaced it.")
 @data_dir_option
-def _prune(*, url: str | None, cluster: str, dry_run: bool, yes: bool, data_dir: Path) -> int:
+def _prune(
+    *, url: str | None, cluster: str, dry_run: bool, yes: bool, force: bool, data_dir: Path
+) -> int:
     """Have the node that runs here delete its cluster's expired backups now.
 
     With --cluster, delete all backups of a cluster that no longer runs. Retention never does that.
     """
     if cluster:
         source = BackupSource.of(url, (), data_dir)
-        return run_cancellable(backup_prune.remove(source.url, cluster, dry_run=dry_run, yes=yes))
+        return run_cancellable(
+            backup_prune.remove(source, cluster, dry_run=dry_run, yes=yes, force=force)
+        )
     if url is not None:
         raise CommandUsageError(
             "only a running cluster knows its retention: omit the URL and run this on a member, or"

@@ -123,10 +123,10 @@ def _lines(cluster: _Cluster) -> Iterator[str]:
 
 
 def _full_backup_line(backup: _FullBackup) -> str:
-    if backup.revision is None:
-        return f"full backup of {backup.time}: WRONG: its manifest cannot be read"
     verified = "verified" if backup.verified else "not verified"
     pins = "".join(f", pinned as {pin}" for pin in backup.pins)
+    if backup.revision is None:
+        return f"full backup of {backup.time}{pins}: WRONG: its manifest cannot be read"
     return f"full backup of {backup.time}, revision {backup.revision}, {verified}{pins}"
 
 

@@ -17,6 +17,7 @@ from kvshim.cli.backup_place import BackupSource, format_size, open_backups
 from kvshim.cli.output import say
 from kvshim.errors import KvshimError
 from kvshim.logs import go_duration
+from kvshim.text import shell
 
 WATCH_SECONDS: Final = 10.0
 """A running cluster sends something within this time, at the default interval."""
@@ -31,20 +32,28 @@ def say_expired(done: Mapping[str, Any], *, dry_run: bool) -> None:
     _say_pruned(Pruned(done["copies"], done["changes"], done["size"]), dry_run=dry_run)
 
 
-async def remove(url: str, cluster: str, *, dry_run: bool, yes: bool) -> int:
+async def remove(
+    source: BackupSource, cluster: str, *, dry_run: bool, yes: bool, force: bool
+) -> int:
     """Delete all backups of a cluster. Raises `KvshimError`."""
-    place = await open_backups(url)
+    place = await open_backups(source.url)
     found = await read_histories(place)
     history = _only(named(found, cluster))
     say((await describe(place, history, found)).replace("--cluster", "Cluster", 1))
+    if source.cluster_id is not None and history in source.own(found):
+        raise _still_runs()
     if history.pins:
         raise KvshimError(
-            f"nothing was deleted, since it has the pins {', '.join(history.pins)}: remove them"
-            " first with kvshim backup unpin"
+            f"nothing was deleted, since it has pins ({', '.join(history.pins)}). Remove each"
+            f" first, as in: {_unpin_command(source, history, history.pins[0])}"
+        )
+    is_replaced = any(history in replaced_by(each, found) and each.whole for each in found)
+    if history.whole and not (is_replaced or force):
+        raise KvshimError(
+            "nothing was deleted, since no other cluster here has replaced it: this may be the last"
+            " copy of its data. If you are sure that it is gone and not needed, pass --force"
         )
     await _refuse_running(place, history)
-    if not any(history in replaced_by(each, found) and each.whole for each in found):
-        say("No other cluster here has replaced it: this may be the last copy of its data.")
     if not dry_run and not yes:
         _confirm()
     pruner = Pruner(place, dry_run=dry_run)
@@ -60,8 +69,11 @@ async def unpin(source: BackupSource, cluster: str, pin: str) -> int:
     asked = named(found, cluster) if cluster else source.own(found)
     having = [each for each in asked if pin in each.pins]
     if not having:
-        pins = ", ".join(f"{pin} (--cluster {each.label})" for each in found for pin in each.pins)
-        raise BackupNotFound(f"no backup is pinned as {pin}; the pins are: {pins or 'none'}")
+        if others := [each for each in found if pin in each.pins]:
+            command = _unpin_command(source, others[0], pin)
+            raise BackupNotFound(f"{pin} is a pin of another cluster; to remove it, run: {command}")
+        pins = ", ".join(pin for each in asked for pin in each.pins) or "none"
+        raise BackupNotFound(f"no backup is pinned as {pin}; the pins are: {pins}")
     await place.delete(
         timeline.folder + copy.name.stem + PIN + pin
         for timeline in _only(having).timelines
@@ -87,9 +99,15 @@ async def _refuse_running(place: Place, history: History) -> None:
     await asyncio.sleep(WATCH_SECONDS)
     now = named(await read_histories(place), f"{history.cluster_id:x}-{history.tag}")
     if any(each.newest != history.newest for each in now):
-        raise KvshimError(
-            "nothing was deleted, since this cluster still sends backups: stop it first"
-        )
+        raise _still_runs()
+
+
+def _still_runs() -> KvshimError:
+    return KvshimError("nothing was deleted, since this cluster still runs: stop it first")
+
+
+def _unpin_command(source: BackupSource, history: History, pin: str) -> str:
+    return shell("kvshim", "backup", "unpin", pin, source.url, "--cluster", history.label)
 
 
 def _confirm() -> None:

@@ -76,7 +76,8 @@ def _selected(found: Sequence[History], source: BackupSource, wanted: Wanted) ->
     asked = source.own(found)
     if not asked:
         raise PlaceError("there are no backups yet")
-    return asked if wanted.every else not_replaced(asked, found)
+    heads = not_replaced(asked, found)
+    return [each for each in asked if each in heads or (wanted.every and each.whole)]
 
 
 def _check_age(history: History, wanted: Wanted, result: _Result) -> None:

@@ -76,8 +76,10 @@ def _without_zone(text: str, local: str, universal: str) -> str:
 
 def format_age(time_ms: int, now: datetime) -> str:
     """The rough age of a time, such as `5m ago`."""
-    seconds = max(0, int(now.astimezone(UTC).timestamp()) - time_ms // 1000)
+    seconds = int(now.astimezone(UTC).timestamp()) - time_ms // 1000
+    if seconds < -_UNITS["m"]:
+        return "in the future"
     for unit in ("d", "h", "m"):
         if seconds >= 2 * _UNITS[unit]:
             return f"{seconds // _UNITS[unit]}{unit} ago"
-    return f"{seconds}s ago"
+    return f"{max(0, seconds)}s ago"

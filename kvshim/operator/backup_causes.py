@@ -10,6 +10,9 @@ from kvshim.operator.diagnosis import Cause, Severity
 LAG_SECONDS_MAX: Final = 30.0
 """There is a warning if changes wait longer than this to be sent."""
 
+LOSS_SECONDS_MAX: Final = 10.0
+"""What the manual promises, and a new timeline cannot keep until it has its full backup."""
+
 
 def causes_of(reports: Sequence[Mapping[str, Any]], holders: Mapping[int, str]) -> Iterator[Cause]:
     """What is wrong with backups.
@@ -48,7 +51,16 @@ def causes_of(reports: Sequence[Mapping[str, Any]], holders: Mapping[int, str]) 
     for each in reports:
         if not each.get("sends") or each.get("trouble"):
             continue
-        if each["lag_seconds"] > LAG_SECONDS_MAX + each.get("interval_seconds", 0):
+        if each.get("awaits_full_backup") and each["lag_seconds"] > LOSS_SECONDS_MAX:
+            yield Cause(
+                "backup-behind",
+                Severity.WARNING,
+                f"changes of the last {each['lag_seconds']:.0f} seconds cannot be restored until a"
+                " new full backup is uploaded",
+                "wait for it; this is expected after a change of the key, an upgrade or an outage",
+                int(each["member_id"], 16),
+            )
+        elif each["lag_seconds"] > LAG_SECONDS_MAX + each.get("interval_seconds", 0):
             yield Cause(
                 "backup-behind",
                 Severity.WARNING,

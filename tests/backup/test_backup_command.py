@@ -140,6 +140,13 @@ def test_lost_file_of_changes_is_not_taken_for_an_expired_one(
     assert says("".join(lines), missing)
 
 
+def test_verify_finds_a_damaged_manifest_of_an_older_backup(
+    place: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (manifest := min(place.glob("*/*/copies/*.json"))).write_bytes(b"")
+    assert manifest.name in output_of(capsys, "verify", str(place), code=1)[0]
+
+
 def test_verify_serves_monitoring(place: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def verify(*more: str, code: int) -> dict[str, Any]:
         return json.loads("".join(output_of(capsys, "verify", *more, "-o", "json", code=code)))
@@ -166,7 +173,7 @@ def test_verify_looks_at_each_cluster_of_a_shared_destination(
 
 
 def test_prune_deletes_a_cluster_only_when_that_is_safe_and_confirmed(
-    place: Path, capsys: pytest.CaptureFixture[str]
+    place: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shutil.copytree(place / cluster_folder(CLUSTER), place / cluster_folder(0xC2))
     manifest = min(place.glob("*c1/*/copies/*.json"))
@@ -179,10 +186,15 @@ def test_prune_deletes_a_cluster_only_when_that_is_safe_and_confirmed(
     with pytest.raises(KvshimError, match=pattern(wording("restore.unknown_pin", pin="after"))):
         backup.run(["unpin", "after", str(place)])
     output_of(capsys, "unpin", "before", str(place))
+    with pytest.raises(KvshimError, match=pattern(wording("backup_prune.last_copy", "--force"))):
+        backup.run([*prune, "--yes"])
+    prune.append("--force")
+    monkeypatch.setattr(backup_place, "node_at", lambda _: Node(place))
+    with pytest.raises(KvshimError, match=pattern(wording("backup_prune.running"))):
+        backup.run(["prune", *prune[2:], "--yes"])
     with pytest.raises(KvshimError, match=pattern(wording("backup_prune.needs_yes", "--yes"))):
         backup.run(prune)
     lines = output_of(capsys, *prune, "--dry-run")
-    assert wording("backup_prune.last_copy") in lines
     assert says(lines[-1], wording("backup_prune.deleted", copies=4, changes=5))
     assert manifest.exists()
     output_of(capsys, *prune, "--yes")
@@ -203,13 +215,14 @@ async def test_prune_refuses_a_running_cluster_and_an_id_that_two_share(monkeypa
 
     monkeypatch.setattr(backup_prune, "open_backups", opened)
     monkeypatch.setattr(backup_prune.asyncio, "sleep", sends_meanwhile)
+    source = backup_place.BackupSource("", ())
     label = (await read_histories(place))[0].label
     for cluster, cause in (
         ("a", wording("backup_prune.several")),
         (label, wording("backup_prune.running")),
     ):
         with pytest.raises(KvshimError, match=pattern(cause)):
-            await backup_prune.remove("", cluster, dry_run=False, yes=True)
+            await backup_prune.remove(source, cluster, dry_run=False, yes=True, force=True)
     assert len(await read_histories(place)) == 2
 
 

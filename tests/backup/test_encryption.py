@@ -171,3 +171,12 @@ def test_key_file_may_hold_older_keys_after_the_one_that_encrypts(tmp_path):
     assert keys.named(AgeCipher(other).name, 1).open(AgeCipher(other).close(b"x")) == b"x"
     with pytest.raises(KeyFileError, match=pattern(wording("restore.wrong_key", key="0badc0de"))):
         keys.named("0badc0de", 1)
+
+
+def test_incomplete_key_is_refused_with_its_file_unless_it_is_an_older_one(tmp_path):
+    file = tmp_path / "key"
+    file.write_text(f"{KEY[:-1]}\n{KEY}\n")
+    with pytest.raises(KeyFileError, match=pattern(wording("backup_key.incomplete", path=file))):
+        read_secrets(file)
+    file.write_text(f"{KEY}\n{KEY[:-1]}\n")
+    assert read_secrets(file) == [KEY]

@@ -300,6 +300,7 @@ async def test_stop_sends_what_is_left_or_says_that_it_could_not(pair, monkeypat
     pair.source.write(7)
     await pair.member.sender.flush()
     assert await newest(pair.source) == pair.source.index
+    assert (await pair.timelines())[0].idle.index == pair.source.index, "it shows a lost last file"
 
     pair.source.write(7)
     monkeypatch.setattr(sender, "FLUSH_SECONDS_MAX", 0.05)

@@ -151,6 +151,12 @@ def test_node_reports_a_missing_backup_folder_and_sends_everything_later(node, p
         cause["text"], wording("backup_folder.not_a_directory"), wording("backup_folder.unmounted")
     )
     assert put(node, 1, "written") > 0
+    place.mkdir()  # a bare mount point, at a start
+    node.stop()
+    node.start()
+    (cause,) = wait_until(backup_causes, SENT_SECONDS_MAX, "the bare folder is used", every=0.1)
+    assert says(cause["text"], wording("backup_folder.unmounted"))
+    place.rmdir()
     away.rename(place)
     index = applied(node)
     wait_until(

@@ -55,3 +55,10 @@ def test_backup_causes_warn_of_what_the_sender_found_in_the_destination():
 def test_longer_send_interval_is_no_lag():
     slow = state_of(ONE, sends=True, lag_seconds=299.0, interval_seconds=300.0)
     assert codes(slow, state_of(TWO), state_of(THREE)) == []
+
+
+def test_new_timeline_without_its_full_backup_is_a_warning_after_ten_seconds():
+    rest = state_of(TWO), state_of(THREE)
+    for awaits, expected in ((True, ["backup-behind"]), (False, [])):
+        sender = state_of(ONE, sends=True, lag_seconds=11.0, awaits_full_backup=awaits)
+        assert codes(sender, *rest) == expected

@@ -102,7 +102,10 @@ def test_cluster_that_begins_again_empty_warns_until_the_other_is_pruned(
 
         prune = ("backup", "prune", here, "--cluster")
         assert says(kvshim(*prune, own, "--yes", code=1), wording("backup_prune.running"))
-        assert says(kvshim(*prune, lost, "--yes"), wording("backup_prune.deleted", verb="Deleted"))
+        assert says(
+            kvshim(*prune, lost, "--yes", "--force"),
+            wording("backup_prune.deleted", verb="Deleted"),
+        )
         assert restored_keys(place) == {b"new"}
         kvshim("backup", "prune", here)  # looks at the destination again
         wait_metric(node, "other_clusters", 0)

@@ -172,6 +172,7 @@ def test_service_does_not_take_over_a_system_folder(monkeypatch: pytest.MonkeyPa
     [
         *("lock", "lock/x", "reserve", "admin.sock", "doubtful-cache", "before-move/x"),
         *("member.json", "member.json.tmp", "joined.json", "recover.json", "last-backup.json"),
+        "backup-folder.json",
         *("raft.db", "raft.db-shm", "kv-1.db", "kv-1.db/x", "kv-7.db-wal", "kv-import.db"),
         *("pki", "pki/ca.crt", "pki/node.pem", "pki/server.crt", "fixtures/client/key.pem"),
         *LEFTOVERS,
