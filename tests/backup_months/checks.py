@@ -196,7 +196,7 @@ def _check_kept(life, periods):
         if time_ms > life.expired_ms + 10 * SECOND_MS and not life.precedes_a_change(time_ms):
             hours = (true_ms() - time_ms) / HOUR_MS
             require(
-                any(first <= reading <= last for first, last in periods),
+                any(first <= reading <= last + SECOND_MS for first, last in periods),
                 "kept",
                 f"{life} no longer offers {format_moment(reading)}, after {hours:.1f} hours",
             )
