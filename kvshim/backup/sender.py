@@ -235,7 +235,7 @@ class BackupSender:
             *(each.time_ms for each in moments.between(0, position.at.index)),
         ]
         is_far_ahead = now_ms > position.time_ms + CLOCK_MS_MAX
-        moments.forget(position.at.index, now_ms if is_far_ahead else max(times))
+        moments.forget(position.at.index, now_ms if is_far_ahead else min(now_ms, max(times)))
 
     async def _send(self) -> None:
         progress = self.progress

@@ -92,3 +92,17 @@ def test_moments_of_changes_that_arrive_after_their_full_backup_are_restored():
         await world.lose(cluster)
 
     run(0, [three_members, changes_follow_their_full_backup])
+
+
+def test_successor_whose_clock_is_far_behind_records_no_gap_into_its_future():
+    async def followers_fall_behind(steps):
+        for member in steps.real.members:
+            if member not in steps.real.senders:
+                member.set_clock(-2 * HOUR_MS)
+        steps.real.life.excuse_gap()
+        await steps.world.live(8, writes=1)
+
+    async def sender_is_removed(steps):
+        await steps.real.remove(steps.real.senders[0])
+
+    run(0, [three_members, followers_fall_behind, sender_is_removed, Steps.hours])
