@@ -9,8 +9,13 @@ from typing import Any, Protocol
 
 from kvshim.apply.backup_retention import ClusterRetention
 from kvshim.backup.markers import Predecessor
+from kvshim.errors import KvshimError
 from kvshim.logs import Logger
 from raft.interface import Index, LogStatus
+
+
+class NotCaughtUp(KvshimError):
+    """The cluster has no leader, or this member is behind. That passes, or has its own warning."""
 
 
 class Clock(Protocol):
@@ -63,7 +68,7 @@ class BackupHost(Protocol):
     def retention(self) -> ClusterRetention: ...
 
     async def caught_up(self) -> None:
-        """Return when the store has all that was committed before. Raises `KvshimError`."""
+        """Return when the store has all that was committed before. Raises `NotCaughtUp`."""
         ...
 
     def can_send(self) -> bool:

@@ -10,11 +10,12 @@ from typing import Any, Final
 
 from kvshim.apply.backup_retention import ClusterRetention
 from kvshim.backend.last_backup import OLD_COPY_NAME
+from kvshim.backup.host import NotCaughtUp
 from kvshim.backup.jobs import SurveyJob
 from kvshim.backup.names import PREDECESSOR, cluster_folder
 from kvshim.backup.places import PlaceError
 from kvshim.backup.position import Position
-from kvshim.backup.progress import Backoff, NextTimeline, Progress
+from kvshim.backup.progress import RETRY_SECONDS, Backoff, NextTimeline, Progress
 from kvshim.backup.resuming import Found, Resumed, resume
 from kvshim.errors import KvshimError
 from kvshim.logs import LogEvent
@@ -117,6 +118,8 @@ class Housekeeping:
                 self._unpublished_since = (self._unpublished_since or now) if waits else None
                 await self._survey(dry_run=False)
                 self._failure = ""
+        except NotCaughtUp:
+            self._surveyed_at = now - SURVEY_SECONDS + min(RETRY_SECONDS, SURVEY_SECONDS)
         except Exception as error:  # nothing of the node may fail with its backups
             reason = progress.reason_for(error)
             if reason != self._failure:

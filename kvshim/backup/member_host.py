@@ -14,7 +14,7 @@ from kvshim.apply.members import founding_of
 from kvshim.backend.datadir import DataDir
 from kvshim.backend.last_backup import BackupRecord, record_backup
 from kvshim.backup.copier import Copier, HashSource
-from kvshim.backup.host import SystemClock
+from kvshim.backup.host import NotCaughtUp, SystemClock
 from kvshim.backup.jobs import run_in_child
 from kvshim.backup.markers import Predecessor
 from kvshim.backup.names import REHEARSAL
@@ -23,7 +23,7 @@ from kvshim.backup.resuming import LEADER_SECONDS_MAX
 from kvshim.backup.sender import BackupSender
 from kvshim.backup.sender_assignment import SenderAssignment
 from kvshim.config import BackupConfig
-from kvshim.errors import KvshimError, RequestError, StorageError
+from kvshim.errors import RequestError, StorageError
 from kvshim.integrity.content_hash import ContentHash
 from kvshim.integrity.corruption_handler import CorruptionHandler
 from kvshim.membership.context import MemberContext
@@ -112,7 +112,7 @@ class MemberHost:
             async with asyncio.timeout(LEADER_SECONDS_MAX):
                 await self._context.reader.applied(await self.read_index())
         except (ProposalDropped, RequestError, TimeoutError):
-            raise KvshimError("the cluster has no leader, or this member is behind") from None
+            raise NotCaughtUp("the cluster has no leader, or this member is behind") from None
 
     def can_send(self) -> bool:
         """A spare may have an old store, and a member that joins a rehearsal learns of it late."""

@@ -9,9 +9,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, Final, Self
 
-from kvshim.backup.host import BackupHost
+from kvshim.backup.host import BackupHost, NotCaughtUp
 from kvshim.backup.markers import HistoryId
-from kvshim.backup.places import PlaceError
 from kvshim.backup.position import Position, read_following
 from raft.core.types import Compacted
 from raft.interface import ProposalDropped
@@ -63,7 +62,7 @@ class _Log(Enum):
 
 
 async def resume(host: BackupHost, found: Sequence[Found], known: HistoryId | None) -> Resumed:
-    """`known` is the history that the cluster last sent to. Raises `PlaceError` if the log cannot
+    """`known` is the history that the cluster last sent to. Raises `NotCaughtUp` if the log cannot
     tell yet."""
     founding = host.founding()
     newest_first = sorted(found, key=lambda each: -each.number)
@@ -100,9 +99,9 @@ async def _compare(host: BackupHost, position: Position | None) -> _Log:
                 if await host.read_index() < at.index:
                     return _Log.DIFFERS
         except (ProposalDropped, TimeoutError):
-            raise PlaceError("the cluster has no leader") from None
+            raise NotCaughtUp("the cluster has no leader") from None
         if host.log_status().commit_index < at.index:
-            raise PlaceError("this member's log is behind the backups")
+            raise NotCaughtUp("this member's log is behind the backups")
     try:
         part = await asyncio.to_thread(read_following, host.log_path, at, at.index)
     except Compacted:

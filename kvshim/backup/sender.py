@@ -263,7 +263,7 @@ class BackupSender:
         shown = self._destination.shown
         if reason:
             self._host.logger.warn(LogEvent.BACKUP_FAILED, place=shown, reason=reason)
-        else:
+        elif self.sends:  # another member only stops reporting; it has not tried again
             self._host.logger.info(LogEvent.BACKUP_WELL, place=shown)
         if not (reason and self.trouble):
             self.housekeeping.survey_soon()

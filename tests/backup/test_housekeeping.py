@@ -8,6 +8,7 @@ import pytest
 from kvshim.apply.members import store_founding
 from kvshim.backup.encryption import AgeCipher, Keyring, key_of, read_secrets
 from kvshim.backup.histories import read_histories
+from kvshim.backup.host import NotCaughtUp
 from kvshim.backup.places import DeleteRefused, PlaceError
 from kvshim.backup.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.sender_assignment import SenderAssignment
@@ -186,3 +187,19 @@ async def test_timeline_of_the_old_program_expires_only_if_it_is_the_clusters_ow
     histories = len(await read_histories(source.place))
     assert (histories, len(await pair.timelines())) == ((1, 1) if founding == 0xF1 else (2, 2))
     assert await newest(source) == source.index
+
+
+async def test_election_delays_the_retention_without_a_warning(pair):
+    await backups_of_three_days(pair)
+    member, tries = pair.member, []
+
+    async def no_leader():
+        tries.append(member.sender.report()["not_deleted"])
+        raise NotCaughtUp("no leader")
+
+    member.caught_up = no_leader
+    keep_an_hour(member)
+    await async_wait_until(lambda: len(tries) > 1, 30)
+    assert (any(tries), len(await copies(pair)) > 1) == (False, True)
+    del member.caught_up
+    await until_copies(pair, 1)
