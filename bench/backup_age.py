@@ -39,6 +39,8 @@ AGES = {"day": Age(24), "week": Age(168), "year": Age(168, days=24, timeline_hou
 DESTINATIONS = ("folder", "bucket")
 LOOP_MS_MAX = 20.0
 COMMAND_SECONDS_MAX = 2.0
+COMMAND_RUNS = 3
+"""The fastest counts: other programs on the machine inflate even CPU times."""
 
 OBJECTS = 5_000
 WRITES_PER_SECOND = 10
@@ -239,7 +241,10 @@ def report_age(run: Run, past: Past, age: Age) -> bool:
         "restore --dry-run": plan,
         "restore --dry-run --at": (*plan, f"--at={format_start(past.restored_ms)}"),
     }
-    seconds = {name: command_seconds(*arguments) for name, arguments in commands.items()}
+    seconds = {
+        name: min(command_seconds(*arguments) for _ in range(COMMAND_RUNS))
+        for name, arguments in commands.items()
+    }
     print("  " + ", ".join(f"{name} {took:.2f} s" for name, took in seconds.items()))
     loop_ms = max(step.loop_ms for step in steps.values())
     return loop_ms < LOOP_MS_MAX and max(seconds.values()) < COMMAND_SECONDS_MAX
