@@ -39,6 +39,7 @@ Objects = dict[tuple[str, str], Object]
 """The objects by path of the list, namespace and name."""
 
 
+@pytest.mark.timeout(300)  # it starts three API servers
 def test_apiserver_moves_from_etcd_to_kvshim_and_back(tmp_path: Path) -> None:
     etcd = Datastore(Kind.ETCD, tmp_path / "1-etcd")
     with etcd, running_apiserver(etcd) as api:

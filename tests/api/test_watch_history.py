@@ -170,7 +170,8 @@ def test_fragments_split_one_revision_and_mark_the_last(etcd, stream, prefix, he
     responses = stream.responses_until(12)
     assert len(responses) > 1
     assert [r.fragment for r in responses] == [True] * (len(responses) - 1) + [False]
-    assert {r.header.revision for r in responses} == {revision}
+    (header,) = {r.header.revision for r in responses}
+    assert revision <= header <= etcd.range(prefix).header.revision  # another test's lease may end
     assert all(response.ByteSize() < 2 * 1024 * 1024 for response in responses)
     assert [event.kv.key for r in responses for event in r.events] == names
 
