@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -135,6 +136,7 @@ class BackupSender:
             **self.report(),
             "first_index": host.log_status().first_index,
             "position": position and position.to_json(),
+            "clock_ms": self._clock.wall_ms(),
             "stamp_ms": progress.uptime.stamp_ms,
         }
         try:
@@ -146,7 +148,7 @@ class BackupSender:
         self._answered_at = self._clock.now()
         progress.see_stamp(int(answer.get("stamp_ms", 0)))
         if answer.get("position") and not (self.sends and answer["turn"]):
-            self._follow(Position.from_json(answer["position"]))
+            self._follow(Position.from_json(answer["position"]), answer["clock_ms"])
         self._set_turn(sends=bool(answer["turn"]))
 
     async def send(self) -> None:
@@ -221,20 +223,25 @@ class BackupSender:
             self.housekeeping.survey_soon()
         self.sends = sends
 
-    def _follow(self, position: Position) -> None:
+    def _follow(self, position: Position, senders_now_ms: int) -> None:
         """Take the sender's position, to continue from it if the sender dies."""
         progress, known = self.progress, self.progress.position
-        progress.move_to(position)
         progress.history = position.history or progress.history
-        if known is not None and (known.at, known.time_ms) == (position.at, position.time_ms):
+        if (
+            known is not None
+            and known.timeline == position.timeline
+            and (known.at.index, known.time_ms) >= (position.at.index, position.time_ms)
+        ):  # this member may have sent more, and going back would record that time as a gap
+            progress.move_to(replace(position, at=known.at, time_ms=known.time_ms))
             return
+        progress.move_to(position)
         # If this clock is ahead of the sender's, the time in between must become a gap.
         now_ms, moments = self._clock.wall_ms(), progress.moments
         times = [
             position.time_ms,
             *(each.time_ms for each in moments.between(0, position.at.index)),
         ]
-        is_far_ahead = now_ms > position.time_ms + CLOCK_MS_MAX
+        is_far_ahead = now_ms > senders_now_ms + CLOCK_MS_MAX
         moments.forget(position.at.index, now_ms if is_far_ahead else min(now_ms, max(times)))
 
     async def _send(self) -> None:

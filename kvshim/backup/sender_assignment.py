@@ -22,7 +22,7 @@ GONE_SECONDS: Final = 8.0
 GATHER_SECONDS: Final = 1.5
 """The leader hears all members that start together before it names the first sender."""
 
-_FOR_THE_LEADER: Final = ("member", "position", "stamp_ms", "first_index")
+_FOR_THE_LEADER: Final = ("member", "position", "clock_ms", "stamp_ms", "first_index")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +50,8 @@ class _Turn:
     sender: int | None = None
     position: Mapping[str, Any] | None = None
     """The sender's last `kvshim.backup.position.Position`."""
+    clock_offset_ms: float = 0.0
+    """The sender's wall clock, less the leader's monotonic one."""
 
 
 class SenderAssignment:
@@ -80,6 +82,7 @@ class SenderAssignment:
             turn.sender = member if request.get("sends") else None
         if turn.sender == member and request.get("sends"):
             turn.position = request.get("position")
+            turn.clock_offset_ms = request.get("clock_ms", 0) - now * 1000
         best = min(rivals, key=lambda other: self._rank(other, turn))
         is_gathered = now >= turn.known_since + GATHER_SECONDS or request.get("position")
         if turn.sender is None and member == best and is_gathered:
@@ -89,6 +92,7 @@ class SenderAssignment:
         return {
             "turn": turn.sender == member,
             "position": turn.position,
+            "clock_ms": int(turn.clock_offset_ms + now * 1000),
             "stamp_ms": max(int(each.request.get("stamp_ms", 0)) for each in rivals.values()),
         }
 

@@ -1,6 +1,7 @@
 """When a sender makes copies and begins timelines."""
 
 import asyncio
+from dataclasses import replace
 from itertools import pairwise
 
 import pytest
@@ -9,6 +10,7 @@ from kvshim.backup import catalog, copier, full_backups, sender
 from kvshim.backup.change_sender import MANY_BYTES
 from kvshim.backup.encryption import KeyFileError, Keyring, read_secrets
 from kvshim.backup.jobs import UploadJob
+from kvshim.backup.names import TimelineName
 from kvshim.backup.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.sender_assignment import SenderAssignment
 from kvshim.errors import KvshimError
@@ -178,6 +180,14 @@ async def test_sender_sends_removed_changes_again(pair):
     assert lost.first in {name.first for name in timeline.changes}
 
 
+async def begin_timeline_elsewhere(pair):
+    """As another member of the same cluster does."""
+    source, (first,) = pair.source, await pair.timelines()
+    source.timeline = TimelineName(2, source.time_ms)
+    await source.place.put(source.folder + replace(first.owner, first_index=source.index).file, b"")
+    await source.copy()
+
+
 class Refusing:
     """An assignment that names another member."""
 
@@ -187,11 +197,11 @@ class Refusing:
 
 async def test_sender_named_again_continues_the_newest_timeline(pair):
     await pair.write()
-    member, source = pair.member, pair.source
+    member = pair.member
     assignment, member.assignment = member.assignment, Refusing()
     await async_wait_until(lambda: not member.sender.sends, 60)
     await member.sender.copy_now()
-    await source.begin_timeline()
+    await begin_timeline_elsewhere(pair)
     member.assignment = assignment
     await pair.write()
     assert [each.name.number for each in await pair.timelines()] == [1, 2]
@@ -199,7 +209,7 @@ async def test_sender_named_again_continues_the_newest_timeline(pair):
 
 async def test_sender_leaves_its_timeline_for_a_newer_one(pair):
     await pair.write()
-    await pair.source.begin_timeline()
+    await begin_timeline_elsewhere(pair)
     await pair.write()
     assert [each.name.number for each in await pair.timelines()] == [1, 2]
 
@@ -335,3 +345,16 @@ async def test_silent_destination_does_not_keep_the_sender_from_reporting(pair):
     await asyncio.sleep(0.05)
     pair.source.wait(40)
     await async_wait_until(lambda: asked and asked[-1]["lag_seconds"] >= 40, 30)
+
+
+async def test_relieved_sender_does_not_go_back_to_an_older_position(pair):
+    """Its last upload may end after its last report."""
+    await pair.write()
+    member = pair.member
+    await async_wait_until(lambda: member.sender.progress.position.at.index == 21, 30)
+    older = member.sender.progress.position.to_json()
+    await pair.write()
+    await async_wait_until(lambda: member.sender.progress.position.at.index == 41, 30)
+    member.assignment.ask = lambda *_: {"turn": False, "position": older, "clock_ms": 0}
+    await async_wait_until(lambda: not member.sender.sends, 30)
+    assert member.sender.progress.position.at.index == 41

@@ -88,8 +88,14 @@ def test_assignment_keeps_a_failing_sender_if_all_fail(assignment, clock):
 
 def test_assignment_replaces_a_silent_sender(assignment, clock):
     assert ask_twice(assignment, clock, TWO, THREE) == [TWO]
-    assert assignment.turn(TWO, sending(stamp_ms=7))
-    assert assignment.ask(THREE, state_of()) == {"turn": False, "position": POSITION, "stamp_ms": 7}
+    assert assignment.turn(TWO, sending(stamp_ms=7, clock_ms=5000))
+    clock.now += 1
+    assert assignment.ask(THREE, state_of()) == {
+        "turn": False,
+        "position": POSITION,
+        "clock_ms": 6000,
+        "stamp_ms": 7,
+    }
     clock.now += SILENT_SECONDS + 0.1
     answer = assignment.ask(THREE, state_of())
     assert (answer["turn"], answer["position"]) == (True, POSITION)
