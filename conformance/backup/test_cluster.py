@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from conformance.backup.relay import ConnectionFault, http_answer, relay_to
-from conformance.backup.stores import EACH_KIND, KINDS, NIGHTLY, ObjectServer
+from conformance.backup.stores import KINDS, NIGHTLY, ObjectServer
 from kvshim.backup.places import open_place
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
@@ -78,7 +78,9 @@ def keys(node: Datastore) -> list[str]:
     return found
 
 
-@pytest.mark.parametrize("kind", EACH_KIND)
+@pytest.mark.parametrize(
+    "kind", [pytest.param(name, marks=[] if name == "gofakes3" else [NIGHTLY]) for name in KINDS]
+)
 async def test_cluster_is_restored_from_an_object_store(
     kind: str,
     server: Callable[[str], ObjectServer],

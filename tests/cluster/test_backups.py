@@ -6,6 +6,8 @@ import subprocess
 import time
 from pathlib import Path
 
+import pytest
+
 from kvshim.backup.names import TimelineName
 from kvshim.cli.admin_options import node_at
 from tests.cluster.backup_checks import LOST_SECONDS_MAX, SECONDS_MAX, Writer
@@ -41,6 +43,7 @@ def restored(place: Path, data_dir: Path, *flags: str) -> str:
     return done.stdout
 
 
+@pytest.mark.nightly(part="clusters")
 def test_backups_are_taken_over_and_lose_ten_seconds_at_most(
     form: FormCluster, tmp_path: Path
 ) -> None:

@@ -187,6 +187,7 @@ def test_repair_under_load_loses_nothing(form: FormCluster, seed: int) -> None:
     assert alarms(cluster) == set()
 
 
+@pytest.mark.nightly(part="clusters")
 def test_divergence_check_under_load_blames_no_member(
     form: FormCluster, seed: int, trouble_seconds: float
 ) -> None:

@@ -123,6 +123,7 @@ def test_isolated_minority_of_five_catches_up_later(
         check_when_whole(cluster, traffic)
 
 
+@pytest.mark.nightly(part="clusters")
 @pytest.mark.parametrize("count", [3, 5])
 def test_random_network_partitions_lose_nothing(
     form: FormCluster, cuttable_network: NetworkKind, trouble_seconds: float, seed: int, count: int

@@ -120,6 +120,7 @@ def test_cluster_of_mixed_versions_works_with_any_leader(
         check_when_whole(cluster, traffic)
 
 
+@pytest.mark.nightly(part="clusters")
 def test_rolling_reboot_loses_nothing(form: FormCluster, seed: int) -> None:
     cluster = form(3)
     with Traffic(cluster.targets(), seed) as traffic:
