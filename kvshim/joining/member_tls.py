@@ -29,7 +29,8 @@ class MemberTls:
         self.pki = Pki.of(context.data_dir)
         config, own = context.config, context.book.own
         is_alone = own is not None and len(context.book.members) == 1
-        if not self.pki.exists() and own is not None and is_alone and not config.peers_by_flags:
+        wants_ca = not (config.peers_by_flags or config.datastore_endpoint)
+        if not self.pki.exists() and own is not None and is_alone and wants_ca:
             advertised = (url.host for url in config.advertise_client_urls if not url.is_unix)
             hosts = [*hosts_of(own), *advertised]
             self.pki.found(context.cluster_id, own.id, hosts, time.time())
