@@ -46,6 +46,10 @@ WORK = (
     ("compaction", "3"),
 )
 
+ENTRY_COUNTS = ("etcd_server_proposals_applied_total", "etcd_server_proposals_committed_total")
+FIRST_ENTRIES = {Kind.ETCD: 4, Kind.KVSHIM: 5}
+"""A member publishes its backup retention once the cluster's version has risen."""
+
 SINCE_FIRST_CALL = ("etcd_server_request_duration_seconds", "etcd_server_range_duration_seconds")
 """etcd also counts its internal work, so it has these from the start."""
 
@@ -87,9 +91,15 @@ def lacking(theirs: Page, ours: Page) -> dict[str, object]:
 
 
 def page_after_start(store: Datastore) -> Page:
-    """The page once the cluster has agreed on its version, which is its last initial step."""
-    wait_until(lambda: 'cluster_version="3.7"' in store.metrics(), 30, store.metrics, every=0.1)
-    return parsed_page(store.metrics())
+    """The page once the cluster has agreed on its version, and kvshim has published after it."""
+
+    def settled() -> Page | None:
+        text = store.metrics()
+        page, entries = parsed_page(text), FIRST_ENTRIES[store.kind]
+        has_all = all(page.values[name, frozenset()] >= entries for name in ENTRY_COUNTS)
+        return page if has_all and 'cluster_version="3.7"' in text else None
+
+    return wait_until(settled, 30, store.metrics, every=0.1)
 
 
 @contextmanager
@@ -115,7 +125,8 @@ def test_metrics_of_a_fresh_member_equal_etcds(tmp_path: Path) -> None:
             and not key[0].startswith((*SINCE_FIRST_CALL, "etcd_network_known_peers"))
             and ours.values.get(key) != value
         }
-        assert other == {}
+        counts = (FIRST_ENTRIES[Kind.ETCD], FIRST_ENTRIES[Kind.KVSHIM])
+        assert other == {(name, frozenset()): counts for name in ENTRY_COUNTS}
 
 
 def test_metrics_count_the_same_work_as_etcd(tmp_path: Path) -> None:
