@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from kvshim.backup.sender import TICK_SECONDS
 from tests.backup.mock_s3 import URL, mock_s3
 from tests.cluster.backup_checks import (
     SECONDS_MAX,
@@ -127,6 +128,7 @@ def test_pinned_backup_outlives_pruning_and_metrics_show_refused_deletes_and_a_n
         kvshim("backup", "now", "--pin=keep", here)
         put(node.target, b"later")
         kvshim("backup", "now", here)
+        time.sleep(2)  # past the retention, and the run of it that follows a full backup
         wait_metric(node, "retention_failing", 1)
         kvshim("backup", "prune", here, code=1)
         s3.refusals = {}
@@ -156,5 +158,6 @@ def test_pinned_backup_outlives_pruning_and_metrics_show_refused_deletes_and_a_n
         node.flags = unchanged
         node.restart()
         wait_metric(node, "key_changed", 1)
+        time.sleep(2 * TICK_SECONDS)  # status shows the sender's last report
         warning = kvshim("status", "--check", here, code=WARNING_CODE)
         assert says(warning, wording("backup_sender.key_forgotten"))
