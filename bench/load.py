@@ -56,13 +56,17 @@ def run(
     command += [f"--phases={','.join(phases)}"]
     command += [f"--{name}={value}" for name, value in flags.items()]
     if tls is not None:
-        command += [f"--cacert={tls.ca_cert}", f"--cert={tls.client_cert}"]
-        command += [f"--key={tls.client_key}"]
+        command += tls_flags(tls)
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise LoadError(done.stderr.strip() or f"loadgen exited with code {done.returncode}")
     found: dict[str, Phase] = json.loads(done.stdout)["phases"]
     return found
+
+
+def tls_flags(tls: CertFiles) -> list[str]:
+    """Return the flags with which the load generator connects over TLS."""
+    return [f"--cacert={tls.ca_cert}", f"--cert={tls.client_cert}", f"--key={tls.client_key}"]
 
 
 def cpu_us(phases: Mapping[str, Phase], *names: str) -> float:

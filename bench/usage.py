@@ -46,9 +46,31 @@ def cpu_seconds(pid: int) -> float:
     server = psutil.Process(pid)
     ended = server.cpu_times()
     family = [server, *server.children(recursive=True)]
-    alive = [process.cpu_times() for process in family]
     total = ended.children_user + ended.children_system
-    return float(total + sum(times.user + times.system for times in alive))
+    return float(total + sum(_cpu_clock_seconds(process.pid) for process in family))
+
+
+@dataclass(frozen=True, slots=True)
+class Memory:
+    """The resident memory of a process and its children, in MiB."""
+
+    rss_mib: float
+    rss_peak_mib: float
+    anonymous_mib: float  # the part that no file backs, and that the kernel cannot drop
+
+
+def memory(pid: int) -> Memory:
+    """Read the current memory of the process and of the children that it has now."""
+    family = [pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))]
+
+    def total(name: str) -> float:
+        kib = 0
+        for each in family:
+            with suppress(OSError, ValueError):  # a child that has just ended
+                kib += _status(Path(f"/proc/{each}/status"), name)
+        return kib / 1024
+
+    return Memory(total("VmRSS:"), total("VmHWM:"), total("RssAnon:"))
 
 
 def wakeups(pid: int) -> int:
@@ -96,6 +118,14 @@ def own_seconds() -> float:
     """Return the CPU time of this process and of its children that have exited."""
     who = (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)
     return sum(found.ru_utime + found.ru_stime for found in map(resource.getrusage, who))
+
+
+def _cpu_clock_seconds(pid: int) -> float:
+    """Read the clock of clock_getcpuclockid(3): all threads, and finer than the 10 ms of /proc."""
+    try:
+        return time.clock_gettime(~pid << 3 | 2)
+    except OSError:  # a child that has just ended
+        return 0.0
 
 
 def _rss_peak_kib(pid: int) -> int:

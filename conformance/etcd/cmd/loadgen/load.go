@@ -77,10 +77,10 @@ func (l *load) dialAll(endpoints []string) ([]*kubernetes.Client, error) {
 	return clients, nil
 }
 
-// dial makes a client with a connection of its own.
-func (l *load) dial(endpoint string) (*kubernetes.Client, error) {
+// dial makes a client with a connection of its own to each endpoint.
+func (l *load) dial(endpoints ...string) (*kubernetes.Client, error) {
 	config := clientv3.Config{
-		Endpoints:            []string{endpoint},
+		Endpoints:            endpoints,
 		DialTimeout:          20 * time.Second,
 		DialKeepAliveTime:    30 * time.Second,
 		DialKeepAliveTimeout: 10 * time.Second,

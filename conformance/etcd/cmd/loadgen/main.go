@@ -8,6 +8,8 @@
 // (see check.go): the first wrong one ends the run with one sentence on stderr and exit code 1.
 //
 // The server must have no other writer: revisions are checked to be dense.
+//
+// `loadgen paced` is another mode, with fixed rates instead of the highest possible (see paced.go).
 package main
 
 import (
@@ -20,13 +22,20 @@ import (
 )
 
 func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if len(os.Args) > 1 && os.Args[1] == "paced" {
+		if err := runPaced(ctx, os.Args[2:]); err != nil {
+			fmt.Fprintln(os.Stderr, "loadgen:", err)
+			os.Exit(1)
+		}
+		return
+	}
 	opts, err := parseOptions(os.Args[1:])
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "loadgen:", err)
 		os.Exit(2)
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
 	result, err := run(ctx, opts)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "loadgen:", err)

@@ -50,9 +50,7 @@ func parseOptions(arguments []string) (options, error) {
 	flags := flag.NewFlagSet("loadgen", flag.ContinueOnError)
 	flags.StringVar(&endpoints, "endpoints", "http://127.0.0.1:2379", "client URLs, by comma; connections take them in turn")
 	flags.StringVar(&watchAt, "watch-endpoints", "", "client URLs for the watchers; none: those of the workers")
-	flags.StringVar(&o.tls.TrustedCAFile, "cacert", "", "CA certificate to verify the server with")
-	flags.StringVar(&o.tls.CertFile, "cert", "", "client certificate")
-	flags.StringVar(&o.tls.KeyFile, "key", "", "client key")
+	tlsFlags(flags, &o)
 	flags.StringVar(&o.prefix, "prefix", "/registry/pods/", "prefix of all keys")
 	flags.IntVar(&o.objects, "n", 5000, "number of objects")
 	flags.IntVar(&o.valueBytes, "value-bytes", 1024, "size of each value")
@@ -89,6 +87,12 @@ func parseOptions(arguments []string) (options, error) {
 		o.pageRepeats = o.listRepeats
 	}
 	return o, o.validate()
+}
+
+func tlsFlags(flags *flag.FlagSet, o *options) {
+	flags.StringVar(&o.tls.TrustedCAFile, "cacert", "", "CA certificate to verify the server with")
+	flags.StringVar(&o.tls.CertFile, "cert", "", "client certificate")
+	flags.StringVar(&o.tls.KeyFile, "key", "", "client key")
 }
 
 func (o *options) validate() error {

@@ -1,0 +1,1 @@
+"""Measures the memory, CPU and disk writes of a datastore under Kubernetes."""
