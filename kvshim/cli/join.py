@@ -19,6 +19,7 @@ from pathlib import Path
 
 from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError
+from kvshim.cli.become_node import become_node
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.commands import Option, Syntax
 from kvshim.cli.output import say
@@ -67,7 +68,7 @@ class _JoinOptions:
 
 
 def run(arguments: Sequence[str]) -> int:
-    """Join the cluster, then run the node until it is stopped. Returns the exit code."""
+    """Join the cluster, then become its node. Otherwise returns the exit code."""
     options = _parse(arguments)
     flags = _with_environment(options.flags, os.environ)
     if options.installs:
@@ -92,11 +93,9 @@ def run(arguments: Sequence[str]) -> int:
         service.install(flags, config.data_dir)
         return 0
     say("To start this node later, run:", f"  {shell('kvshim', *flags)}", file=sys.stderr)
-    if not options.starts:
-        return 0
-    from kvshim.cli import start
-
-    return start.run(flags)
+    if options.starts:
+        become_node(flags)
+    return 0
 
 
 def _with_environment(flags: Sequence[str], environ: MutableMapping[str, str]) -> list[str]:

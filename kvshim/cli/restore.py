@@ -22,6 +22,7 @@ from kvshim.cli.backup_source import (
     folder_of,
     holds_backups,
 )
+from kvshim.cli.become_node import become_node
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
@@ -215,11 +216,9 @@ def _backup_settings(source: str, key_file: Path | None) -> dict[str, str]:
 
 
 def _start(node: NodeFlags) -> int:
-    from kvshim.cli import start
-
     for variable in given_variables(os.environ):  # setting both a variable and its flag is an error
         del os.environ[variable]
-    return start.run(node.arguments())
+    become_node(node.arguments())
 
 
 def _store_file(source: str) -> Path | None:

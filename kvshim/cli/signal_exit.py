@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, NoReturn
 if TYPE_CHECKING:
     from sys import UnraisableHookArgs
 
+_STOPPING = (signal.SIGINT, signal.SIGTERM)
+
 
 def exit_on_signals(code: int) -> None:
     """Make both signals end the program with this exit code. Main thread."""
@@ -23,9 +25,15 @@ def exit_on_signals(code: int) -> None:
     def handle(_number: int, _frame: object) -> NoReturn:
         sys.exit(code)
 
-    for number in (signal.SIGINT, signal.SIGTERM):
+    for number in _STOPPING:
         signal.signal(number, handle)
     keep_system_exit()
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _STOPPING)
+
+
+def hold_signals() -> None:
+    """Keep both signals pending, also across an exec, until `exit_on_signals`. Main thread."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, _STOPPING)
 
 
 def exit_on_hangup(code: int) -> None:

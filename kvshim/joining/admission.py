@@ -5,6 +5,9 @@ certificate. `_join` redeems the token through the log, adds the member, and sig
 A crash between these steps does no harm, because repeating a step with the same key changes
 nothing: the key determines the new member's id, and a token that this key has redeemed stays valid
 for it until it expires.
+
+A child process does the cryptography. Only the operator, a member, and a caller that knows the id
+of a valid token can cause one, and they take turns.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ from kvshim.config import Url
 from kvshim.config.url import parse_url
 from kvshim.errors import Code, KvshimError, RequestError
 from kvshim.joining.attempt_limiter import AttemptLimiter
+from kvshim.joining.child_queue import ChildQueue
 from kvshim.logs import LogEvent, Logger
 from kvshim.membership.member_calls import (
     CA_KEY,
@@ -65,10 +69,12 @@ from kvshim.pb.kvshim.token_pb2 import (
     TokenSpendRequest,
     TokenSpendResponse,
 )
-from kvshim.pki.certificates import CertificateAuthority, authorize, inspect, key_hash
-from kvshim.pki.client_ca import ClientAuthority
+from kvshim.pki import operations, tokens
+from kvshim.pki.decoding import decode
 from kvshim.pki.files import Pki
-from kvshim.pki.tokens import JoinToken, proof_holds
+from kvshim.pki.operations import KeyAndCertificate
+from kvshim.pki.peer_identity import authorize
+from kvshim.pki.tokens import JoinToken
 from kvshim.text import shell
 from raft.transport.options import CallPeer
 
@@ -156,6 +162,8 @@ class Admission:
         self._is_listening = is_listening
         self._joiners_flags = joiners_flags
         self._address_lock = asyncio.Lock()
+        self._proof_lock = asyncio.Lock()
+        self._children = ChildQueue()
         self._nonce_key = secrets.token_bytes(32)
         self._address_attempts = AttemptLimiter(
             FAILED_ATTEMPTS_MAX, ADDRESS_WINDOW_SECONDS, ADDRESSES_MAX, clock
@@ -184,9 +192,12 @@ class Admission:
         `renews` is the id of the member that needs a new certificate, or 0 for a new member.
         """
         token = JoinToken.create(self._pki.ca_fingerprint())
+        verifier = await self._children.run(operations.token_verifier, token.secret)
         now_ms = self._now_ms()
         expires_ms = now_ms + TOKEN_TTL_SECONDS * 1000
-        stored = Token(id=token.id, verifier=token.verifier, expires_ms=expires_ms, renews=renews)
+        stored = Token(
+            id=tokens.token_id(verifier), verifier=verifier, expires_ms=expires_ms, renews=renews
+        )
         command = Command("token_add", TokenAddRequest(token=stored, now_ms=now_ms))
         await self._cluster.propose(command, TokenAddResponse)
         return token, expires_ms
@@ -194,7 +205,7 @@ class Admission:
     # --- the operator ----------------------------------------------------------------------------
 
     async def _admin_add_node(self, request: AddNodeRequest) -> AddNodeReply:
-        self._authority()
+        await self._children.run(operations.check_ca, self._ca())
         wanted = request.address
         async with self._address_lock:  # a concurrent call may also open the address
             address = self._own_address()
@@ -237,7 +248,7 @@ class Admission:
     async def _challenge(self, request: ChallengeRequest, caller: CallPeer) -> ChallengeAnswer:
         try:
             self._check_attempts(caller, request.token_id)
-            self._authority()
+            self._ca()
             await self._known_token(caller, request.token_id)
         except _NoCaKey as error:
             return ChallengeAnswer(refusal=str(error), elsewhere=self._voters_urls())
@@ -253,14 +264,15 @@ class Admission:
         try:
             statement = _statement(request)
             self._check_attempts(caller, statement.token_id)
-            authority = self._authority()
-            token = await self._check_proof(caller, request, statement)
-            self._check_identity(token, statement)
+            ca = self._ca()
+            token, key_hash = await self._check_proof(caller, request, statement, ca)
+            id_of_key = _id_of_key(key_hash, self._cluster.cluster_id)
+            self._check_identity(token, statement, id_of_key)
             if token.renews == 0:
-                self._check_addresses(statement)
-            token = await self._spend(statement)
+                self._check_addresses(statement, id_of_key)
+            token = await self._spend(statement, key_hash)
             member = await self._admit(token, statement)
-            certificate = self._sign(authority, statement.csr, member)
+            certificate = await self._sign(ca, statement.csr, member)
         except (KvshimError, RequestError) as error:
             self._log.warn(LogEvent.JOIN_REFUSED, address=caller.address, reason=str(error))
             return JoinAnswer(refusal=_public_reason(error))
@@ -272,7 +284,7 @@ class Admission:
         )
         return JoinAnswer(
             certificate=certificate,
-            ca_certificate=authority.certificate_der,
+            ca_certificate=ca[1],
             cluster_id=self._cluster.cluster_id,
             member_id=member.id,
             members=map(_joined_member, self._cluster.members()),
@@ -293,28 +305,36 @@ class Admission:
         return token
 
     async def _check_proof(
-        self, caller: CallPeer, request: JoinRequest, statement: JoinStatement
-    ) -> Token:
+        self,
+        caller: CallPeer,
+        request: JoinRequest,
+        statement: JoinStatement,
+        ca: KeyAndCertificate,
+    ) -> tuple[Token, bytes]:
+        """The token that the caller has, and the hash of the caller's key."""
         token = await self._known_token(caller, statement.token_id)
         is_addressee = (
             statement.cluster_id == self._cluster.cluster_id
             and statement.member_id == self._cluster.member_id
             and statement.ca_fingerprint == self._pki.ca_fingerprint()
         )
-        if not proof_holds(token.verifier, request.proof, request.statement) or not is_addressee:
-            self._address_attempts.count(caller.address)
-            self._token_attempts.count(statement.token_id)
-            raise AdmissionRefused("join token verification failed")
+        proven = (token.verifier, request.proof, request.statement, statement.csr)
+        async with self._proof_lock:  # each attempt is counted before the next one is allowed
+            self._check_attempts(caller, statement.token_id)
+            key_hash = await self._children.run(operations.proven_key, ca, *proven)
+            if key_hash is None or not is_addressee:
+                self._address_attempts.count(caller.address)
+                self._token_attempts.count(statement.token_id)
+                raise AdmissionRefused("join token verification failed")
         if not self._is_own_nonce(statement.nonce, statement.token_id):
             raise AdmissionRefused("the join handshake timed out: try again")
         _check_statement(statement)
-        return token
+        return token, key_hash
 
-    def _check_identity(self, token: Token, statement: JoinStatement) -> None:
+    def _check_identity(self, token: Token, statement: JoinStatement, id_of_key: int) -> None:
         """Refuse a certificate for any member except the one whose data the node has."""
         if not statement.HasField("joiner_id"):
             return
-        id_of_key = _id_of_key(key_hash(statement.csr), self._cluster.cluster_id)
         own_id = statement.joiner_id or id_of_key
         if token.renews and own_id != token.renews:
             raise AdmissionRefused(
@@ -333,11 +353,10 @@ class Admission:
                 "member"
             )
 
-    def _check_addresses(self, statement: JoinStatement) -> None:
+    def _check_addresses(self, statement: JoinStatement, own_id: int) -> None:
         """Refuse a new member without addresses, or with an address of another member."""
         if not statement.peer_urls:
             raise AdmissionRefused("the joining node has no https:// peer address")
-        own_id = _id_of_key(key_hash(statement.csr), self._cluster.cluster_id)
         for member in self._cluster.members():
             shared = set(member.peer_urls) & set(statement.peer_urls)
             if shared and member.id != own_id:
@@ -346,9 +365,9 @@ class Admission:
                     f"replace that member, first run `kvshim remove-node {member.id:x}`"
                 )
 
-    async def _spend(self, statement: JoinStatement) -> Token:
+    async def _spend(self, statement: JoinStatement, key_hash: bytes) -> Token:
         spending = TokenSpendRequest(
-            id=statement.token_id, spent_by=key_hash(statement.csr), now_ms=self._now_ms()
+            id=statement.token_id, spent_by=key_hash, now_ms=self._now_ms()
         )
         response = await self._cluster.propose(Command("token_spend", spending), TokenSpendResponse)
         return response.token
@@ -387,7 +406,7 @@ class Admission:
     async def _renew(self, request: RenewRequest, caller: CallPeer) -> RenewAnswer:
         try:
             member = self._calling_member(caller)
-            certificate = self._sign(self._authority(), request.csr, member)
+            certificate = await self._sign(self._ca(), request.csr, member)
         except (KvshimError, RequestError) as error:
             return RenewAnswer(refusal=str(error))
         return RenewAnswer(certificate=certificate)
@@ -397,15 +416,16 @@ class Admission:
             member = self._calling_member(caller)
             if member.learner:
                 raise AdmissionRefused("only voters have the CA key")
-            key = self._authority().key_pem
+            ca = self._ca()
+            await self._children.run(operations.check_ca, ca)
         except (KvshimError, RequestError) as error:
             return CaKeyAnswer(refusal=str(error))
-        return CaKeyAnswer(key=key)
+        return CaKeyAnswer(key=ca[0])
 
     async def _client_ca(self, _: ClientCaRequest, caller: CallPeer) -> ClientCaAnswer:
         try:
             self._calling_member(caller)
-            certificate = ClientAuthority(self._authority()).certificate_der
+            certificate = await self._children.run(operations.client_ca, self._ca())
         except (KvshimError, RequestError) as error:
             return ClientCaAnswer(refusal=str(error))
         return ClientCaAnswer(certificate=certificate)
@@ -418,22 +438,23 @@ class Admission:
         reason = authorize(caller.certificate, self._cluster.cluster_id, 0)
         if reason is not None or caller.certificate is None:
             raise AdmissionRefused(reason or "the peer did not present a certificate")
-        member = self._member(inspect(caller.certificate).member_id)
+        member = self._member(decode(caller.certificate).owner()[1])
         if member is None:
             raise AdmissionRefused("the member is not in the cluster")
         return member
 
     # --- shared ----------------------------------------------------------------------------------
 
-    def _authority(self) -> CertificateAuthority:
-        authority = self._pki.authority()
-        if authority is None:
+    def _ca(self) -> KeyAndCertificate:
+        ca = self._pki.ca()
+        if ca is None:
             raise _NoCaKey("this member does not have the CA key: use a voter instead")
-        return authority
+        return ca
 
-    def _sign(self, authority: CertificateAuthority, csr: bytes, member: Member) -> bytes:
-        return authority.issue(
-            csr, self._cluster.cluster_id, member.id, hosts_of(member), self._wall_clock()
+    async def _sign(self, ca: KeyAndCertificate, csr: bytes, member: Member) -> bytes:
+        cluster_id, hosts, now = self._cluster.cluster_id, hosts_of(member), self._wall_clock()
+        return await self._children.run(
+            operations.issue, ca, csr, cluster_id, member.id, hosts, now
         )
 
     def _member(self, member_id: int) -> Member | None:
@@ -504,7 +525,6 @@ def _id_of_key(public_key_hash: bytes, cluster_id: int) -> int:
 
 
 def _check_statement(statement: JoinStatement) -> None:
-    key_hash(statement.csr)  # raises `PkiError`
     if max(len(statement.name), len(statement.failure_domain)) > NAME_CHARACTERS_MAX:
         raise AdmissionRefused("the joining node's name is too long")
     for urls in (statement.peer_urls, statement.client_urls):

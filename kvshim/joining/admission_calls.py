@@ -17,7 +17,7 @@ from kvshim.membership.members import MemberRegistry
 from kvshim.membership.role_steps import needs_standby
 from kvshim.pb.kvshim.member_pb2 import Member, MemberChange, MembersResponse, SpareRequest
 from kvshim.pb.kvshim.token_pb2 import Token
-from kvshim.pki.certificates import authorize
+from kvshim.pki.peer_identity import authorize
 from kvshim.proposals.proposer import Proposer
 from kvshim.reads.reader import Reader
 from raft.transport.options import Hello, PeerCertificate

@@ -10,8 +10,8 @@ from typing import Final
 
 from kvshim.config import Config
 from kvshim.pki.certificates import PkiError
+from kvshim.pki.decoding import decode_file
 from kvshim.pki.files import Pki
-from kvshim.pki.validity import validity_of
 
 WARN_DAYS: Final = 30
 """A member renews its own certificate four months before it expires, so this warns of a failure."""
@@ -71,7 +71,7 @@ def _files(config: Config, data_dir: Path) -> Iterator[tuple[str, Path]]:
 def _read(kind: str, file: Path) -> Expiry:
     """Read the first certificate of a file, which is the leaf; CAs follow it."""
     try:
-        return Expiry(kind, str(file), validity_of(file).not_after)
+        return Expiry(kind, str(file), decode_file(file).validity.not_after)
     except OSError as error:
         return Expiry(kind, str(file), 0.0, error.strerror or str(error))
     except PkiError as error:

@@ -28,10 +28,12 @@ from kvshim.membership.member_calls import (
 from kvshim.pb.kvshim.join_pb2 import CaKeyRequest, ClientCaRequest, RenewRequest
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.periodic import run_periodically
-from kvshim.pki.certificates import PkiError, Validity, inspect, make_csr, new_key
+from kvshim.pki import operations
+from kvshim.pki.certificates import PkiError, Validity
+from kvshim.pki.child import in_child
+from kvshim.pki.decoding import canonical, decode
 from kvshim.pki.files import Pki
 from kvshim.pki.tls_contexts import PeerContexts
-from kvshim.pki.validity import canonical
 from raft.transport.options import CallRefused
 from raft.types import LogError
 
@@ -108,18 +110,17 @@ class CertificateRenewer:
         return validity.renewal_due(now) and not self._pki.predates_ca(now)
 
     async def _renew(self) -> None:
-        key = new_key()
-        csr = make_csr(key)
-        authority = self._pki.authority()
-        own = self._own()
-        if authority is not None and own is not None:
-            certificate = authority.issue(
-                csr, self._members.cluster_id, own.id, hosts_of(own), self._wall_clock()
+        key, csr = await asyncio.to_thread(lambda: in_child(operations.new_request))
+        ca, own = self._pki.ca(), self._own()
+        if ca is not None and own is not None:
+            cluster_id, hosts, now = self._members.cluster_id, hosts_of(own), self._wall_clock()
+            certificate = await asyncio.to_thread(
+                lambda: in_child(operations.issue, ca, csr, cluster_id, own.id, hosts, now)
             )
         else:
             answer = await self._ask_voters(RENEW, RenewRequest(csr=csr))
             certificate = answer.certificate
-            if not inspect(certificate).holds(self._wall_clock()):
+            if not decode(certificate).validity.holds(self._wall_clock()):
                 raise PkiError(
                     "this member's clock differs from that of the voter that signed the "
                     "certificate: synchronize the clocks"

@@ -38,13 +38,14 @@ from kvshim.pb.kvshim.join_pb2 import (
 from kvshim.pki.certificates import (
     PkiError,
     PrivateKey,
-    authorize,
     fingerprint,
     inspect,
+    key_pem,
     make_csr,
     verify_issued,
 )
 from kvshim.pki.files import Pki
+from kvshim.pki.peer_identity import authorize
 from kvshim.pki.tls_contexts import joining_context, probe_context, shown_ca
 from kvshim.pki.tokens import JoinToken
 from kvshim.version import FORMAT_VERSION
@@ -129,7 +130,7 @@ async def join(
     _check(answer, token, key)
     if not pki.exists():
         joined.save(data_dir)
-    pki.keep_certificate(key, answer.certificate, answer.ca_certificate)
+    pki.keep_certificate(key_pem(key), answer.certificate, answer.ca_certificate)
     return joined
 
 

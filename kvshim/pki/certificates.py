@@ -1,8 +1,8 @@
 """The cluster's CA and its members' certificates. Pure: bytes in, bytes out.
 
 A member's certificate names it twice: by the common name for people, and by two URIs,
-`kvshim:cluster:<hex id>` and `kvshim:member:<hex id>`, for `authorize`. Every member is both client
-and server. All keys are ECDSA P-256 (RFC 5280 profile; extensions as RFC 5280, 4.2).
+`kvshim:cluster:<hex id>` and `kvshim:member:<hex id>`, for `peer_identity`. Every member is both
+client and server. All keys are ECDSA P-256 (RFC 5280 profile; extensions as RFC 5280, 4.2).
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class CertificateAuthority:
         Raises `PkiError` if the CSR is invalid or not signed by its own key, or the CA has expired.
         """
         refuse_expired(self._certificate, now)
-        names: list[x509.GeneralName] = [*map(_general_name, _unique(hosts))]
+        names: list[x509.GeneralName] = [*map(general_name, _unique(hosts))]
         names += [
             x509.UniformResourceIdentifier(f"kvshim:cluster:{cluster_id:016x}"),
             x509.UniformResourceIdentifier(f"kvshim:member:{member_id:016x}"),
@@ -224,26 +224,6 @@ def inspect(certificate_der: bytes) -> CertificateInfo:
     )
 
 
-def authorize(certificate_der: bytes | None, cluster_id: int, member_id: int) -> str | None:
-    """Check that a peer's certificate is that of a member. Returns the reason if it is not.
-
-    The TLS library has checked the chain and the validity. `member_id` 0 stands for any member.
-    """
-    if not certificate_der:
-        return "the peer did not present a certificate"
-    try:
-        info = inspect(certificate_der)
-    except PkiError as error:
-        return str(error)
-    if info.is_ca or not info.member_id:
-        return "the peer's certificate is not a member certificate"
-    if info.cluster_id != cluster_id:
-        return f"the peer's certificate is for cluster {info.cluster_id:016x}"
-    if member_id and info.member_id != member_id:
-        return f"the peer's certificate is for member {info.member_id:016x}"
-    return None
-
-
 def verify_issued(certificate_der: bytes, ca_der: bytes, csr: bytes) -> None:
     """Raise `PkiError` unless this CA issued the certificate, for the key of `csr`."""
     certificate = _load_certificate(certificate_der)
@@ -295,7 +275,8 @@ def _unique(hosts: Iterable[str]) -> list[str]:
     return list(dict.fromkeys((*(host for host in hosts if host), *_LOCAL_HOSTS)))
 
 
-def _general_name(host: str) -> x509.GeneralName:
+def general_name(host: str) -> x509.GeneralName:
+    """A host as a subject alternative name. Raises `PkiError`."""
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:

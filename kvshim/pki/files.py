@@ -8,7 +8,8 @@
 
 `node.pem` is one file so that key and certificate change together. Every file is replaced by
 renaming, so that a crash leaves the old one or the new one. Any thread may call; only one process
-uses the data directory.
+uses the data directory. Methods that store keys or certificates wait for a child process
+(`kvshim.pki.child`). Those that return objects of `cryptography` are for commands only.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from kvshim.files import write_atomically
+from kvshim.pki import operations
 from kvshim.pki.certificates import (
     CertificateAuthority,
     CertificateInfo,
@@ -32,12 +34,12 @@ from kvshim.pki.certificates import (
     inspect,
     key_pem,
     load_key,
-    make_csr,
     new_key,
-    verify_issued,
 )
+from kvshim.pki.child import in_child
 from kvshim.pki.client_ca import ClientAuthority
-from kvshim.pki.validity import hosts_of, owner_of, validity_of
+from kvshim.pki.decoding import DecodedCertificate, decode_file, is_ca
+from kvshim.pki.operations import KeyAndCertificate
 
 _T = TypeVar("_T")
 
@@ -115,15 +117,14 @@ class Pki:
         if self.exists():
             return
         self._refuse_foreign()
-        if not self.ca_key_file.exists():
-            made = CertificateAuthority.create(cluster_id, now)
-            self._write(self.ca_file, ssl.DER_cert_to_PEM_cert(made.certificate_der).encode())
-            self._write(self.ca_key_file, made.key_pem)
-        ca = self.authority()
-        assert ca is not None
-        key = new_key()
-        certificate = ca.issue(make_csr(key), cluster_id, member_id, hosts, now)
-        self.keep_certificate(key, certificate, ca.certificate_der)
+        kept = self.ca()
+        (ca_key, ca_certificate), member = in_child(
+            operations.found, kept, cluster_id, member_id, list(hosts), now
+        )
+        if kept is None:
+            self._write(self.ca_file, ssl.DER_cert_to_PEM_cert(ca_certificate).encode())
+            self._write(self.ca_key_file, ca_key)
+        self._write_node(*member, ca_certificate)
 
     def check_ca(self) -> None:
         """Verify that `ca.crt` is the CA of this member's certificate.
@@ -139,15 +140,20 @@ class Pki:
                 f"pair, or remove {self.ca_file.name} so that it is recreated"
             )
 
-    def authority(self) -> CertificateAuthority | None:
-        """The CA; None if this member does not hold its key."""
+    def ca(self) -> KeyAndCertificate | None:
+        """The CA's key and certificate, unchecked; None if this member does not hold its key."""
         try:
             pem = self.ca_key_file.read_bytes()
         except FileNotFoundError:
             return None
         except OSError as error:
             raise _unreadable(self.ca_key_file, error) from None
-        return CertificateAuthority(pem, self.ca_certificate())
+        return pem, self.ca_certificate()
+
+    def authority(self) -> CertificateAuthority | None:
+        """The CA; None if this member does not hold its key."""
+        ca = self.ca()
+        return None if ca is None else CertificateAuthority(*ca)
 
     def client_authority(self) -> ClientAuthority | None:
         """The CA for clients; None if this member does not hold the key of the cluster's CA."""
@@ -168,19 +174,19 @@ class Pki:
 
     def validity(self) -> Validity:
         """The validity period of this member's certificate."""
-        return _checked(self.node_file, validity_of)
+        return _checked(self.node_file, lambda found: found.validity)
 
     def predates_ca(self, now: float) -> bool:
         """Is this time before the CA's validity? Then the clock is wrong, and cannot be trusted."""
-        return now < _checked(self.ca_file, validity_of).not_before
+        return now < _checked(self.ca_file, lambda found: found.validity).not_before
 
     def owner(self) -> tuple[int, int]:
         """The ids of the cluster and the member in this member's certificate."""
-        return _checked(self.node_file, owner_of)
+        return _checked(self.node_file, DecodedCertificate.owner)
 
     def hosts(self) -> frozenset[str]:
         """The hosts in this member's certificate."""
-        return _checked(self.node_file, hosts_of)
+        return _checked(self.node_file, DecodedCertificate.hosts)
 
     def node(self) -> CertificateInfo:
         """The content of this member's certificate."""
@@ -197,32 +203,35 @@ class Pki:
             self._write(self.joining_key_file, key_pem(new_key()))
         return load_key(_read(self.joining_key_file))
 
-    def keep_certificate(self, key: PrivateKey, certificate: bytes, ca_certificate: bytes) -> None:
-        """Store a certificate (DER) for the key, and use it. This makes the node a member."""
-        verify_issued(certificate, ca_certificate, make_csr(key))
+    def keep_certificate(self, key: bytes, certificate: bytes, ca_certificate: bytes) -> None:
+        """Store a certificate (DER) for the key (PEM), and use it. This makes the node a member."""
+        in_child(operations.check_issued, (key, certificate), ca_certificate)
+        self._write_node(key, certificate, ca_certificate)
+
+    def _write_node(self, key: bytes, certificate: bytes, ca_certificate: bytes) -> None:
         ca_pem = ssl.DER_cert_to_PEM_cert(ca_certificate)
         if not self.ca_file.exists():
             self._write(self.ca_file, ca_pem.encode())
         elif self.ca_certificate() != ca_certificate:
             raise PkiError("the certificate and this data directory belong to different clusters")
         chain = ssl.DER_cert_to_PEM_cert(certificate) + ca_pem
-        self._write(self.node_file, key_pem(key) + chain.encode())
+        self._write(self.node_file, key + chain.encode())
         with suppress(FileNotFoundError):
             self.joining_key_file.unlink()
 
     def keep_ca_key(self, pem: bytes) -> None:
         """Store the CA's key on a member that becomes a voter."""
-        CertificateAuthority(pem, self.ca_certificate())
+        in_child(operations.check_ca, (pem, self.ca_certificate()))
         self._write(self.ca_key_file, pem)
 
     def derive_client_ca(self) -> None:
         """Store the CA for clients, if this member holds the key of the cluster's CA."""
-        if not self.client_ca_file.exists() and (ca := self.client_authority()) is not None:
-            self.keep_client_ca(ca.certificate_der)
+        if not self.client_ca_file.exists() and (ca := self.ca()) is not None:
+            self.keep_client_ca(in_child(operations.client_ca, ca))
 
     def keep_client_ca(self, certificate: bytes) -> None:
         """Store a CA (DER) whose certificates admit clients."""
-        if not inspect(certificate).is_ca:
+        if not is_ca(certificate):
             raise PkiError("a member sent a client CA certificate that is not a CA certificate")
         self._write(self.client_ca_file, ssl.DER_cert_to_PEM_cert(certificate).encode())
 
@@ -242,10 +251,10 @@ def _names_kvshim(file: Path) -> bool:
         return False
 
 
-def _checked(file: Path, read: Callable[[Path], _T]) -> _T:
+def _checked(file: Path, read: Callable[[DecodedCertificate], _T]) -> _T:
     """What `read` finds in a certificate's file. Raises `PkiError` with the file's name."""
     try:
-        return read(file)
+        return read(decode_file(file))
     except OSError as error:
         raise _unreadable(file, error) from None
     except PkiError as error:

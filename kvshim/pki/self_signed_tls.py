@@ -12,24 +12,9 @@ import ssl
 import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
-from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final
 
-from kvshim.lazy import LazyModule
-from kvshim.pki.certificates import key_pem, new_key
-from kvshim.pki.issuing import subject
-
-if TYPE_CHECKING:
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes, serialization
-else:
-    x509 = LazyModule("cryptography.x509")
-    hashes = LazyModule("cryptography.hazmat.primitives.hashes")
-    serialization = LazyModule("cryptography.hazmat.primitives.serialization")
-
-_BEGIN: Final = datetime(2000, 1, 1, tzinfo=UTC)
-_END: Final = datetime(9999, 12, 31, tzinfo=UTC)
-"""The certificate is valid while its row is in the database, whatever the clocks say."""
+from kvshim.pki import operations
+from kvshim.pki.child import in_child
 
 
 class CurrentContext(ssl.SSLContext):
@@ -57,20 +42,8 @@ class SelfSignedTls:
 
     def __init__(self, member_id: int) -> None:
         """Create the key. It is on disk only while `ssl` reads it, unreadable to other users."""
-        key = new_key()
-        name = subject(f"{member_id:016x}")
-        certificate = (
-            x509.CertificateBuilder()
-            .subject_name(name)
-            .issuer_name(name)
-            .public_key(key.public_key())
-            .serial_number(x509.random_serial_number())
-            .not_valid_before(_BEGIN)
-            .not_valid_after(_END)
-            .sign(key, hashes.SHA256())
-        )
-        self.certificate = certificate.public_bytes(serialization.Encoding.DER)
-        self._pem = key_pem(key) + ssl.DER_cert_to_PEM_cert(self.certificate).encode()
+        key, self.certificate = in_child(operations.front_end_pair, member_id)
+        self._pem = key + ssl.DER_cert_to_PEM_cert(self.certificate).encode()
         self.server = CurrentContext(ssl.PROTOCOL_TLS_SERVER)
         self.client = CurrentContext(ssl.PROTOCOL_TLS_CLIENT)
         self._trusted: frozenset[bytes] | None = None

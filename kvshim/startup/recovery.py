@@ -42,7 +42,7 @@ from kvshim.membership.joined import JOINED_NAME, Joined
 from kvshim.mvcc.integrity_check import find_damage
 from kvshim.mvcc.revision_jump import first_revision
 from kvshim.mvcc.store import Store
-from kvshim.pki.certificates import make_csr, new_key
+from kvshim.pki.certificates import key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
 from kvshim.startup.data_dir_facts import DataDirFacts
 from kvshim.startup.log_damage import drop_damaged_entries
@@ -222,7 +222,7 @@ def renew_certificate(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) ->
         if draft.exists():  # interrupted between the two renames
             _rename(draft.folder, pki.folder)
         return
-    if pki.node().cluster_id == plan.cluster_id:
+    if pki.owner()[0] == plan.cluster_id:
         return
     with (
         opened_log(data_dir) as log,
@@ -239,7 +239,7 @@ def renew_certificate(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) ->
         certificate = authority.issue(
             make_csr(key), plan.cluster_id, plan.member_id, hosts, time.time()
         )
-        pki.keep_certificate(key, certificate, authority.certificate_der)
+        pki.keep_certificate(key_pem(key), certificate, authority.certificate_der)
         return
     with suppress(OSError):
         remove_own(data_dir.path, NEW_PKI)

@@ -1,20 +1,26 @@
-"""Modules that a plain node must not load, since they would take memory as long as it runs."""
+"""Modules that a serving node must not load, since they would take memory as long as it runs."""
 
 from __future__ import annotations
 
-import json
-import socket
+import os
+import ssl
 import subprocess
 import sys
+import urllib.request
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import pytest
+
 from kvshim.logs import LogEvent
-from tests.support.program import KVSHIM
+from tests.cluster.joined_nodes import Node, TlsNode, wait_on_nodes
+from tests.support.ports import free_ports
+from tests.transport.certs import Authority
 
 NEEDLESS = {
     "bcrypt": "passwords, once there are users",
     "click": "the other commands",
-    "cryptography.hazmat.bindings._rust": "TLS towards clients, making certificates",
+    "cryptography": "making certificates, which a child process does",
     "google.protobuf.json_format": "the JSON gateway",
     "grpc": "--transport=grpcio",
     "jwt": "--auth-token=jwt",
@@ -25,59 +31,141 @@ NEEDLESS = {
 }
 """By module, its purpose."""
 
-PROGRAM = """
-import json, sys
-from kvshim.cli.main import main
-code = main(sys.argv[1:])
-print(json.dumps(sorted(sys.modules)))
-sys.exit(code)
+RECORDER = """
+import os, sys
+
+class Recorder:
+    file = open(f"{os.path.dirname(__file__)}/{os.getpid()}", "w", buffering=1)
+
+    def find_spec(self, name, path, target=None):
+        print(name, file=self.file)
+
+sys.meta_path.insert(0, Recorder())
 """
+"""Lists the imports of each Python process in a file, which an exec truncates."""
+
+Needless = Callable[[Node], set[str]]
 
 
-def serve_once(directory: Path) -> set[str]:
-    """Start a node, read its metrics and status, stop it; returns the loaded modules."""
-    address = directory / "clients"
-    command = [sys.executable, "-c", PROGRAM, "--data-dir", str(directory / "data")]
-    command += ["--listen-client-urls", f"unix://{address}"]
-    command += ["--advertise-client-urls", "http://127.0.0.1:2379"]
-    process = subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, cwd=directory, text=True
+@pytest.fixture
+def nodes() -> Iterator[list[Node]]:
+    started: list[Node] = []
+    yield started
+    for node in started:
+        node.kill()
+
+
+@pytest.fixture
+def needless(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Needless:
+    """Returns what a node has loaded needlessly, once it has shown its metrics and its status."""
+    folder = tmp_path / "imports"
+    folder.mkdir()
+    (folder / "sitecustomize.py").write_text(RECORDER)
+    monkeypatch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
+
+    def of(node: Node) -> set[str]:
+        with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics}/metrics", timeout=30) as page:
+            assert b"etcd_server_has_leader" in page.read()
+        assert node.status()
+        loaded = set((folder / str(node.pid)).read_text().split())
+        assert "kvshim.node.run" in loaded
+        return loaded & NEEDLESS.keys()
+
+    return of
+
+
+def wait_for(node: Node, event: LogEvent) -> None:
+    node.wait_started(lambda: event in node.log.read_text())
+
+
+def test_first_node_that_makes_its_ca(tmp_path: Path, nodes: list[Node], needless: Needless):
+    nodes.append(node := Node(tmp_path, "first"))
+    node.start()
+    wait_for(node, LogEvent.READY)
+    assert (node.data / "pki" / "ca.key").exists()
+    assert needless(node) == set()
+
+
+def test_node_with_self_signed_certificates(tmp_path: Path, nodes: list[Node], needless: Needless):
+    url = f"https://127.0.0.1:{free_ports(1)[0]}"
+    nodes.append(node := Node(tmp_path, "first", "--auto-tls", f"--listen-client-urls={url}"))
+    node.start()
+    wait_for(node, LogEvent.READY)
+    assert (node.data / "fixtures" / "client" / "key.pem").exists()
+    assert needless(node) == set()
+
+
+def test_members_with_kubeadms_flags(tmp_path: Path, nodes: list[Node], needless: Needless):
+    # given two members with certificates of another CA
+    authority = Authority(tmp_path)
+    own = authority.issue("member")
+    nodes += [Node(tmp_path, name) for name in ("one", "two")]
+    peers = {node.name: f"https://127.0.0.1:{node.peer}" for node in nodes}
+    for node in nodes:
+        node.flags = (
+            f"--listen-client-urls=https://127.0.0.1:{node.client}",
+            f"--advertise-client-urls=https://127.0.0.1:{node.client}",
+            f"--listen-peer-urls={peers[node.name]}",
+            f"--initial-advertise-peer-urls={peers[node.name]}",
+            f"--initial-cluster={','.join(map('='.join, peers.items()))}",
+            "--peer-cert-allowed-cn=member",
+        )
+        for side in ("--", "--peer-"):
+            node.flags += (f"{side}cert-file={own.cert_file}", f"{side}key-file={own.key_file}")
+            node.flags += (f"{side}trusted-ca-file={authority.ca_file}", f"{side}client-cert-auth")
+        node.start()
+    for node in nodes:
+        wait_for(node, LogEvent.READY)
+    # when the files are renewed, and a client comes
+    authority.issue("member")
+    tls = ssl.create_default_context(cafile=authority.ca_file)
+    tls.load_cert_chain(own.cert_file, own.key_file)
+    for node in nodes:
+        urllib.request.urlopen(f"https://127.0.0.1:{node.client}/version", context=tls).close()
+        # then
+        assert needless(node) == set()
+
+
+def test_members_that_admit_join_and_renew(tmp_path: Path, nodes: list[Node], needless: Needless):
+    # given a node that has joined, and serves a client
+    nodes += (first := TlsNode(tmp_path, "first"), second := TlsNode(tmp_path, "second"))
+    first.start()
+    wait_for(first, LogEvent.READY)
+    second.join(line := first.join_line())
+    files, _ = first.make_client_certificate(tmp_path / "client")
+    wait_on_nodes(lambda: second.put(files), "the second node serves no client")
+    # then its process is a plain node under the old name, without the token
+    assert needless(second) <= {"zstandard"}
+    assert line.partition("#")[2][:20] not in Path(f"/proc/{second.pid}/cmdline").read_text()
+    assert (
+        Path(f"/proc/{second.pid}/comm").read_text() == Path(f"/proc/{first.pid}/comm").read_text()
     )
-    try:
-        assert process.stderr is not None
-        seen = []
-        for line in process.stderr:
-            seen.append(line)
-            if LogEvent.READY in line:
-                break
-        else:
-            raise AssertionError("".join(seen))
-        assert b"etcd_server_has_leader 1" in metrics(address)
-        status = [KVSHIM, "status", "--data-dir", command[4]]
-        subprocess.run(status, check=True, stdout=subprocess.DEVNULL, timeout=30)
-        process.terminate()
-        output, _ = process.communicate(timeout=20)
-    finally:
-        process.kill()
-    assert process.returncode == 0
-    return set(json.loads(output.splitlines()[-1]))
-
-
-def metrics(address: Path) -> bytes:
-    with socket.socket(socket.AF_UNIX) as client:
-        client.settimeout(10)
-        client.connect(str(address))
-        client.sendall(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-        return b"".join(iter(lambda: client.recv(1 << 16), b""))
-
-
-def test_idle_node_loads_no_unneeded_modules(tmp_path: Path):
-    # given a node with a CA of its own, which its first start made
-    serve_once(tmp_path)
-    # when it runs again, looks after its certificate and says until when that holds
-    loaded = serve_once(tmp_path)
+    second.stop_cleanly(30)
+    # when its certificate must name another host, and the first node signs it
+    second.flags += (f"--advertise-client-urls=https://node.example:{second.client}",)
+    second.start()
+    wait_for(second, LogEvent.CERTIFICATE_RENEWED)
     # then
-    assert loaded & NEEDLESS.keys() == set()
+    assert needless(first) | needless(second) <= {"zstandard"}
+
+
+def test_node_that_sends_backups_or_was_restored(
+    tmp_path: Path, nodes: list[Node], needless: Needless
+):
+    # given a node that has sent a backup
+    (tmp_path / "backups").mkdir()
+    nodes.append(node := Node(tmp_path, "first", f"--backup-to={tmp_path / 'backups'}"))
+    node.start()
+    wait_for(node, LogEvent.BACKUP_COPIED)
+    assert needless(node) <= {"zstandard"}
+    node.stop_cleanly(30)
+    # when a command restores it and starts the node
+    nodes.append(restored := Node(tmp_path, "restored"))
+    where = ("--data-dir", str(restored.data), "--address", f"127.0.0.1:{restored.peer}")
+    restored.start("restore", f"--from={tmp_path / 'backups'}", *where, "--start", "--")
+    wait_for(restored, LogEvent.READY)
+    # then
+    assert needless(restored) <= {"zstandard"}
 
 
 COLLECTIONS = """

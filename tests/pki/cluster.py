@@ -23,7 +23,7 @@ from kvshim.joining.joiner import calls_before_joining
 from kvshim.logs import make_logger
 from kvshim.mvcc.store import Store
 from kvshim.pb.kvshim.member_pb2 import Member
-from kvshim.pki.certificates import inspect, make_csr
+from kvshim.pki.certificates import inspect, key_pem, make_csr
 from kvshim.pki.files import Pki
 from kvshim.pki.tls_contexts import PeerContexts
 from raft.transport.options import CallRefused, Identity, TransportOptions
@@ -39,7 +39,7 @@ def make_expired(voter, pki, member_id, key=None):
     old = voter.pki.authority().issue(
         make_csr(key), CLUSTER_ID, member_id, ["127.0.0.1"], voter.shared.now - 1.1 * YEAR
     )
-    pki.keep_certificate(key, old, voter.pki.ca_certificate())
+    pki.keep_certificate(key_pem(key), old, voter.pki.ca_certificate())
     assert inspect(old).not_after < voter.shared.now
 
 

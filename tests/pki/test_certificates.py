@@ -13,16 +13,16 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from kvshim.pki.certificates import (
     CertificateAuthority,
     PkiError,
-    authorize,
     inspect,
     make_csr,
     new_key,
     verify_issued,
 )
+from kvshim.pki.decoding import decode_file
 from kvshim.pki.files import Pki
+from kvshim.pki.peer_identity import authorize
 from kvshim.pki.tls_contexts import PeerContexts
 from kvshim.pki.tokens import JoinToken, proof_holds
-from kvshim.pki.validity import validity_of
 from tests.support.messages import pattern, says, wording
 from tests.transport.certs import UNUSABLE_HOSTS, Authority
 
@@ -169,7 +169,7 @@ def test_unreadable_certificate_leaves_no_error_for_the_next_openssl_call(tmp_pa
     broken = tmp_path / "server.crt"
     broken.write_text("no certificate")
     with pytest.raises(PkiError, match=pattern(wording("certificate.none_readable"))):
-        validity_of(broken)
+        decode_file(broken)
     PeerContexts(pki)
 
 

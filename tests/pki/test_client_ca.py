@@ -18,7 +18,6 @@ from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.certificates import (
     CertificateAuthority,
     PkiError,
-    authorize,
     inspect,
     key_pem,
     load_key,
@@ -26,6 +25,7 @@ from kvshim.pki.certificates import (
 )
 from kvshim.pki.client_ca import ClientAuthority
 from kvshim.pki.files import Pki
+from kvshim.pki.peer_identity import authorize
 from kvshim.pki.tls_contexts import joining_context
 from kvshim.pki.tokens import JoinToken
 from raft.transport.connection import ConnectionEnded

@@ -26,12 +26,12 @@ from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.certificates import (
     CertificateAuthority,
     PkiError,
-    authorize,
     key_pem,
     make_csr,
     new_key,
 )
 from kvshim.pki.files import Pki
+from kvshim.pki.peer_identity import authorize
 from kvshim.pki.tls_contexts import joining_context, probe_context
 from kvshim.pki.tokens import JoinToken
 from raft.transport.options import CallRefused

@@ -24,7 +24,7 @@ from kvshim.mvcc.store import Store
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.pb.kvshim.member_pb2 import Member
-from kvshim.pki.certificates import make_csr, new_key
+from kvshim.pki.certificates import key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
 from kvshim.startup.forming import Formation, form
 from kvshim.startup.import_staging import make_data
@@ -204,7 +204,7 @@ async def joined(path: Path) -> Made:
     peers = tuple(map(Peer.of, first.storage.members()))
     DataDir.open(path).close()
     Joined(ids.cluster_id, own.id, "b", (url_of("b"),), (), peers).save(path)
-    pki.keep_certificate(key, certificate, ca.certificate_der)
+    pki.keep_certificate(key_pem(key), certificate, ca.certificate_der)
     life = await Life.begin(path)
     install(life, first.storage.store)
     life.stop()

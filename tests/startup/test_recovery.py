@@ -32,8 +32,8 @@ from kvshim.mvcc.store import REVISIONS_SKIPPED, Store
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.pb.kvshim.member_pb2 import Member, MemberChange
-from kvshim.pki.certificates import authorize
 from kvshim.pki.files import Pki
+from kvshim.pki.peer_identity import authorize
 from kvshim.startup import recovery
 from kvshim.startup.recovery import STEPS, renew_certificate
 from kvshim.startup.recovery_plan import PLAN_NAME

@@ -7,9 +7,12 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from kvshim.config import ClientTls, Scheme, TlsVersion, Url
 from kvshim.errors import StartupError
+from kvshim.pki.certificates import key_pem
+from kvshim.pki.decoding import decode_pem
 from kvshim.transport.tls.client_certs import (
     CertificateRefused,
     ClientCertificatePolicy,
@@ -73,6 +76,8 @@ def test_a_directory_is_not_a_certificate(authority: Authority, tmp_path: Path):
 
 def test_a_key_of_another_certificate_is_refused(authority: Authority):
     server, other = authority.issue("server"), authority.issue("other")
+    assert says(sentence(TlsOptions(server.cert_file, other.key_file)), wording("tls.key_mismatch"))
+    other.key_file.write_bytes(key_pem(ed25519.Ed25519PrivateKey.generate()))
     assert says(sentence(TlsOptions(server.cert_file, other.key_file)), wording("tls.key_mismatch"))
 
 
@@ -156,8 +161,8 @@ def test_auto_tls_makes_a_private_pair_once(tmp_path: Path):
     cert_file, key_file = ensure_self_signed(directory, ["127.0.0.1", "node.local"], 2)
     made = cert_file.read_bytes()
     certificate = x509.load_pem_x509_certificate(made)
-    assert matches_hostname(certificate, "127.0.0.1")
-    assert matches_hostname(certificate, "node.local")
+    assert matches_hostname(decode_pem(made), "127.0.0.1")
+    assert matches_hostname(decode_pem(made), "node.local")
     assert certificate.not_valid_after_utc > datetime.now(UTC) + timedelta(days=700)
     for path, mode in ((directory, 0o700), (cert_file, 0o600), (key_file, 0o600)):
         assert stat.S_IMODE(path.stat().st_mode) == mode
@@ -213,7 +218,8 @@ def test_flags_become_options(authority: Authority, tmp_path: Path):
 
 
 def test_names_in_certificates(authority: Authority):
-    certificate = authority.issue("c", ["*.example.org", "Exact.example.com", "::1"]).certificate
+    issued = authority.issue("c", ["*.example.org", "Exact.example.com", "::1"])
+    certificate = decode_pem(issued.cert_pem)
     for host in ("a.example.org", "A.EXAMPLE.org", "exact.example.com", "::1", "0:0::1"):
         assert matches_hostname(certificate, host), host
     for host in ("example.org", "a.b.example.org", "127.0.0.1", "other.example.com", ""):

@@ -2,6 +2,9 @@
 
 The TLS library has verified the chain; this module compares names and serial numbers, as etcd does.
 Results are cached per certificate until the revocation list changes. Event loop only.
+
+Only a revocation list needs `cryptography`. It is read in this process, because a changed list must
+apply to the very next call.
 """
 
 from __future__ import annotations
@@ -15,6 +18,8 @@ from typing import TYPE_CHECKING
 
 from kvshim.errors import Code, RequestError, StartupError
 from kvshim.lazy import LazyModule
+from kvshim.pki.certificates import PkiError
+from kvshim.pki.decoding import DecodedCertificate, canonical, decode_pem
 from kvshim.transport.tls.options import TlsOptions
 
 if TYPE_CHECKING:
@@ -74,21 +79,20 @@ class ClientCertificatePolicy:
             return failure
         refusal = self._refusals.get(pem)
         if refusal is None:
-            refusal = self._decide(pem)
+            try:
+                refusal = self._decide(decode_pem(pem))
+            except PkiError:  # not remembered: the process may only be out of descriptors
+                return "cannot parse the client certificate"
             if len(self._refusals) >= CERTIFICATES_REMEMBERED_MAX:
                 self._refusals.clear()
             self._refusals[pem] = refusal
         return refusal
 
-    def _decide(self, pem: bytes) -> str:
-        try:
-            certificate = x509.load_pem_x509_certificate(pem)
-        except ValueError:
-            return "cannot parse the client certificate"
+    def _decide(self, certificate: DecodedCertificate) -> str:
         if certificate.serial_number in self._revoked:
             return "the client certificate has been revoked"
         if self._common_names:
-            allowed = common_name(certificate) in self._common_names
+            allowed = certificate.common_name in self._common_names
         else:
             names = self._hostnames
             allowed = not names or any(matches_hostname(certificate, name) for name in names)
@@ -138,8 +142,8 @@ def peer_certificate(connection: ssl.SSLObject) -> bytes:
 def common_name_of(pem: bytes) -> str | None:
     """The common name in a certificate that the handshake has verified."""
     try:
-        return common_name(x509.load_pem_x509_certificate(pem))
-    except ValueError:
+        return decode_pem(pem).common_name
+    except PkiError:
         return None
 
 
@@ -156,27 +160,15 @@ def _peer_der(connection: ssl.SSLObject) -> bytes | None:
         raise ConnectionAbortedError("TLS failed after the handshake") from None
 
 
-def common_name(certificate: x509.Certificate) -> str:
-    """The subject's common name, the last of several, or an empty string."""
-    attributes = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
-    return str(attributes[-1].value) if attributes else ""
-
-
-def matches_hostname(certificate: x509.Certificate, host: str) -> bool:
+def matches_hostname(certificate: DecodedCertificate, host: str) -> bool:
     """Whether a subject alternative name covers `host`, by RFC 6125 with a whole-label wildcard."""
     try:
-        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
-        return False
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
-        return False  # a list that is empty or cannot be read covers no host
-    try:
-        return ipaddress.ip_address(host) in names.get_values_for_type(x509.IPAddress)
+        return str(ipaddress.ip_address(host)) in map(canonical, certificate.named("IP Address"))
     except ValueError:
         pass
     wanted = host.lower().rstrip(".")
     _, _, parent = wanted.partition(".")
-    known = {name.lower().rstrip(".") for name in names.get_values_for_type(x509.DNSName)}
+    known = {name.lower().rstrip(".") for name in certificate.named("DNS")}
     return wanted in known or (bool(parent) and f"*.{parent}" in known)
 
 

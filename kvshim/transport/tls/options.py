@@ -14,20 +14,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import NoReturn
 
 from kvshim.config import TlsVersion
 from kvshim.config.ciphers import OPENSSL_NAMES
 from kvshim.errors import StartupError
-from kvshim.lazy import LazyModule
+from kvshim.pki.certificates import PkiError
+from kvshim.pki.decoding import decode_file
 
-if TYPE_CHECKING:
-    from cryptography import x509
-    from cryptography.hazmat.primitives import serialization
-    from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
-else:
-    x509 = LazyModule("cryptography.x509")
-    serialization = LazyModule("cryptography.hazmat.primitives.serialization")
+_MISMATCHES = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
+"""OpenSSL's reasons for a key of another certificate; the last one for a key of another type."""
 
 Warn = Callable[[str], None]
 """Called with a message about renewed files that cannot be used."""
@@ -69,26 +65,23 @@ def load_key_pair(options: TlsOptions) -> KeyPair:
     """Read and check all files. Every StartupError names the file."""
     certificate = _read(options.cert_file, "TLS certificate")
     private_key = _read(options.key_file, "TLS key")
-    chain = _parse_certificates(certificate, options.cert_file, "TLS certificate")
-    key = _parse_key(private_key, options.key_file)
-    if _public_bytes(chain[0].public_key()) != _public_bytes(key):
-        raise StartupError(
-            f"the TLS key {options.key_file} does not match the certificate {options.cert_file}"
-        )
+    _check_certificates(certificate, options.cert_file, "TLS certificate")
+    _check_key(options)
     return KeyPair(certificate, private_key, _client_ca(options))
 
 
 def expiry_warning(options: TlsOptions, now: datetime | None = None) -> str | None:
     """A warning if the certificate is expired or not valid yet. As in etcd, it is served anyway."""
     now = now or datetime.now(UTC)
-    data = _read(options.cert_file, "TLS certificate")
-    leaf = _parse_certificates(data, options.cert_file, "TLS certificate")[0]
-    if leaf.not_valid_after_utc < now:
-        return f"the certificate {options.cert_file} expired at {leaf.not_valid_after_utc}"
-    if leaf.not_valid_before_utc > now:
-        return (
-            f"the certificate {options.cert_file} is not valid before {leaf.not_valid_before_utc}"
-        )
+    try:
+        validity = decode_file(options.cert_file).validity
+    except (OSError, PkiError):
+        return None  # `load_key_pair` reports that
+    begin, end = (datetime.fromtimestamp(t, UTC) for t in (validity.not_before, validity.not_after))
+    if end < now:
+        return f"the certificate {options.cert_file} expired at {end}"
+    if begin > now:
+        return f"the certificate {options.cert_file} is not valid before {begin}"
     return None
 
 
@@ -108,7 +101,7 @@ def _client_ca(options: TlsOptions) -> bytes | None:
         if options.awaits_ca and not options.trusted_ca_file.exists():
             return b""
         data = _read(options.trusted_ca_file, "trusted CA file")
-        _parse_certificates(data, options.trusted_ca_file, "trusted CA file")
+        _check_certificates(data, options.trusted_ca_file, "trusted CA file")
         return data
     system = ssl.get_default_verify_paths().cafile
     if system is None:
@@ -129,28 +122,30 @@ def _read(path: Path, what: str) -> bytes:
         raise StartupError(f"cannot read the {what} {path}: {error.strerror}") from error
 
 
-def _parse_certificates(data: bytes, path: Path, what: str) -> list[x509.Certificate]:
+def _check_certificates(data: bytes, path: Path, what: str) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     try:
-        return x509.load_pem_x509_certificates(data)
-    except ValueError:
+        context.load_verify_locations(cadata=data.decode("ascii", "ignore"))
+    except (ValueError, ssl.SSLError):
         raise StartupError(f"the {what} {path} does not contain a valid PEM certificate") from None
 
 
-def _parse_key(data: bytes, path: Path) -> PublicKeyTypes:
+def _check_key(options: TlsOptions) -> None:
+    path = options.key_file
+
+    def refuse_passphrase() -> NoReturn:
+        raise StartupError(f"the TLS key {path} is encrypted: provide a key without a passphrase")
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.set_ciphers("DEFAULT:@SECLEVEL=0")  # the context that serves judges the key's strength
     try:
-        return serialization.load_pem_private_key(data, password=None).public_key()
-    except TypeError:
-        raise StartupError(
-            f"the TLS key {path} is encrypted: provide a key without a passphrase"
-        ) from None
-    except Exception:  # cryptography raises several unrelated types for keys it cannot read
+        context.load_cert_chain(options.cert_file, path, refuse_passphrase)
+    except OSError as error:
+        if getattr(error, "reason", None) in _MISMATCHES:
+            raise StartupError(
+                f"the TLS key {path} does not match the certificate {options.cert_file}"
+            ) from None
         raise StartupError(f"the TLS key {path} does not contain a valid PEM private key") from None
-
-
-def _public_bytes(key: PublicKeyTypes) -> bytes:
-    return key.public_bytes(
-        serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
-    )
 
 
 _Stamp = tuple[tuple[int, int, int], ...]

@@ -12,16 +12,13 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from kvshim.lazy import LazyModule
 from kvshim.operator.client_expiry import CHECK_SECONDS, ClientExpiry
-from kvshim.transport.tls.client_certs import CERTIFICATES_REMEMBERED_MAX, common_name
+from kvshim.pki.certificates import PkiError
+from kvshim.pki.decoding import DecodedCertificate, decode_pem
+from kvshim.transport.tls.client_certs import CERTIFICATES_REMEMBERED_MAX
 
 if TYPE_CHECKING:
-    from cryptography import x509
-
     from kvshim.transport.grpcio_calls import GrpcioCall
-else:
-    x509 = LazyModule("cryptography.x509")
 
 
 def report_handshake(
@@ -29,12 +26,13 @@ def report_handshake(
 ) -> None:
     """Report the certificate of a finished handshake, if the client showed one."""
     with suppress(ValueError, ssl.SSLError):
-        # `ssl` decodes it, since loading `cryptography` would take 12 MiB.
-        decoded: dict[str, Any] | None = tls.getpeercert()
-        if decoded:
-            subject = dict(pair for part in decoded.get("subject", ()) for pair in part)
-            begin, end = (ssl.cert_time_to_seconds(decoded[k]) for k in ("notBefore", "notAfter"))
-            expiry.presented(subject.get("commonName", ""), address, (begin, end), connection)
+        if fields := tls.getpeercert():
+            found = DecodedCertificate.of(fields)
+            expiry.presented(found.common_name, address, _period(found), connection)
+
+
+def _period(certificate: DecodedCertificate) -> tuple[float, float]:
+    return certificate.validity.not_before, certificate.validity.not_after
 
 
 class CallCertificates:
@@ -60,9 +58,7 @@ class CallCertificates:
         pem = call.peer_certificate()
         if pem is None:
             return
-        with suppress(ValueError):
-            certificate = x509.load_pem_x509_certificate(pem)
-            begin = certificate.not_valid_before_utc.timestamp()
-            end = certificate.not_valid_after_utc.timestamp()
+        with suppress(PkiError):
+            found = decode_pem(pem)
             host = call.peer.rpartition(":")[0].strip("[]")
-            self._expiry.presented(common_name(certificate), host, (begin, end), task)
+            self._expiry.presented(found.common_name, host, _period(found), task)

@@ -6,29 +6,14 @@ are where etcd puts them, `<data-dir>/fixtures/client`, readable by their owner 
 
 from __future__ import annotations
 
-import ipaddress
+import ssl
 from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from kvshim.errors import StartupError
 from kvshim.files import rename_unsynced, write_draft
-from kvshim.lazy import LazyModule
-
-if TYPE_CHECKING:
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.x509 import oid
-else:
-    x509 = LazyModule("cryptography.x509")
-    hashes = LazyModule("cryptography.hazmat.primitives.hashes")
-    serialization = LazyModule("cryptography.hazmat.primitives.serialization")
-    ec = LazyModule("cryptography.hazmat.primitives.asymmetric.ec")
-    oid = LazyModule("cryptography.x509.oid")
-
-CLOCK_SKEW = timedelta(minutes=5)
+from kvshim.pki import operations
+from kvshim.pki.child import in_child
 
 
 def ensure_self_signed(
@@ -40,52 +25,16 @@ def ensure_self_signed(
         return cert_file, key_file
     if validity_years < 1:
         raise StartupError("--self-signed-cert-validity must be at least 1 year")
-    key = ec.generate_private_key(ec.SECP256R1())
-    certificate = _certificate(key, hosts, validity_years)
+    key, certificate = in_child(operations.auto_tls_pair, list(hosts), validity_years)
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        key_pem = key.private_bytes(
-            serialization.Encoding.PEM,
-            serialization.PrivateFormat.TraditionalOpenSSL,
-            serialization.NoEncryption(),
-        )
-        _write_private(key_file, key_pem)
-        _write_private(cert_file, certificate.public_bytes(serialization.Encoding.PEM))
+        _write_private(key_file, key)
+        _write_private(cert_file, ssl.DER_cert_to_PEM_cert(certificate).encode())
     except OSError as error:
         raise StartupError(
             f"cannot save the self-signed certificate in {directory}: {error.strerror}"
         ) from error
     return cert_file, key_file
-
-
-def _certificate(
-    key: ec.EllipticCurvePrivateKey, hosts: Sequence[str], validity_years: int
-) -> x509.Certificate:
-    now = datetime.now(UTC)
-    name = x509.Name([x509.NameAttribute(oid.NameOID.ORGANIZATION_NAME, "kvshim")])
-    builder = (
-        x509.CertificateBuilder()
-        .subject_name(name)
-        .issuer_name(name)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(now - CLOCK_SKEW)
-        .not_valid_after(now + timedelta(days=365 * validity_years))
-        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .add_extension(x509.ExtendedKeyUsage([oid.ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        .add_extension(x509.SubjectAlternativeName(_names(hosts)), critical=False)
-    )
-    return builder.sign(key, hashes.SHA256())
-
-
-def _names(hosts: Sequence[str]) -> list[x509.GeneralName]:
-    names: list[x509.GeneralName] = []
-    for host in dict.fromkeys(hosts):
-        try:
-            names.append(x509.IPAddress(ipaddress.ip_address(host)))
-        except ValueError:
-            names.append(x509.DNSName(host or "localhost"))
-    return names or [x509.DNSName("localhost")]
 
 
 def _write_private(path: Path, data: bytes) -> None:

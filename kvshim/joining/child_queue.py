@@ -1,0 +1,29 @@
+"""Runs operations on certificates for callers, in one child process at a time. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TypeVar, TypeVarTuple
+
+from kvshim.pki.child import in_child
+
+_Arguments = TypeVarTuple("_Arguments")
+_Result = TypeVar("_Result")
+
+
+class ChildQueue:
+    """A caller that is cancelled leaves the queue, but its child keeps the turn until it ends."""
+
+    def __init__(self) -> None:
+        self._turn = asyncio.Lock()
+
+    async def run(
+        self, operation: Callable[[*_Arguments], _Result], *arguments: *_Arguments
+    ) -> _Result:
+        """See `in_child`."""
+        await self._turn.acquire()
+        loop = asyncio.get_running_loop()
+        child = loop.run_in_executor(None, lambda: in_child(operation, *arguments))
+        child.add_done_callback(lambda _: self._turn.release())
+        return await asyncio.shield(child)

@@ -1,0 +1,90 @@
+"""All that a node needs of `cryptography`, to be called through `kvshim.pki.child`. Pure.
+
+Arguments and results are plain values: keys are PEM, certificates and requests are DER. Each
+operation raises `PkiError`. After an upgrade of the package, a running node calls the new version
+of this module: so add operations, and do not change their names or arguments.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from kvshim.pki import self_signed
+from kvshim.pki.certificates import (
+    CertificateAuthority,
+    key_hash,
+    key_pem,
+    load_key,
+    make_csr,
+    new_key,
+    verify_issued,
+)
+from kvshim.pki.client_ca import ClientAuthority
+from kvshim.pki.tokens import JoinToken, proof_holds
+
+KeyAndCertificate: TypeAlias = tuple[bytes, bytes]
+
+
+def found(
+    ca: KeyAndCertificate | None, cluster_id: int, member_id: int, hosts: list[str], now: float
+) -> tuple[KeyAndCertificate, KeyAndCertificate]:
+    """The CA, which is created unless it is given, and its first member."""
+    authority = CertificateAuthority(*ca) if ca else CertificateAuthority.create(cluster_id, now)
+    key, csr = new_request()
+    certificate = authority.issue(csr, cluster_id, member_id, hosts, now)
+    return (authority.key_pem, authority.certificate_der), (key, certificate)
+
+
+def check_ca(ca: KeyAndCertificate) -> None:
+    """Check that a CA's key and certificate belong together."""
+    CertificateAuthority(*ca)
+
+
+def client_ca(ca: KeyAndCertificate) -> bytes:
+    """The certificate of the CA for clients."""
+    return ClientAuthority(CertificateAuthority(*ca)).certificate_der
+
+
+def new_request() -> tuple[bytes, bytes]:
+    """A new key, and the request for its certificate."""
+    key = new_key()
+    return key_pem(key), make_csr(key)
+
+
+def issue(  # noqa: PLR0917
+    ca: KeyAndCertificate, csr: bytes, cluster_id: int, member_id: int, hosts: list[str], now: float
+) -> bytes:
+    """A member's certificate."""
+    return CertificateAuthority(*ca).issue(csr, cluster_id, member_id, hosts, now)
+
+
+def check_issued(member: KeyAndCertificate, ca_certificate: bytes) -> None:
+    """Check that this CA issued the certificate, for this key."""
+    key, certificate = member
+    verify_issued(certificate, ca_certificate, make_csr(load_key(key)))
+
+
+def token_verifier(secret: bytes) -> bytes:
+    """The part of a join token that the cluster stores."""
+    return JoinToken(secret, "").verifier
+
+
+def proven_key(
+    ca: KeyAndCertificate, verifier: bytes, proof: bytes, statement: bytes, csr: bytes
+) -> bytes | None:
+    """The hash of a joining node's key; None if its proof is wrong.
+
+    Also checks the CA, so that no token is redeemed by a member that cannot sign.
+    """
+    check_ca(ca)
+    return key_hash(csr) if proof_holds(verifier, proof, statement) else None
+
+
+def auto_tls_pair(hosts: list[str], validity_years: int) -> KeyAndCertificate:
+    """The key and certificate of `--auto-tls`."""
+    return self_signed.for_hosts(hosts, validity_years)
+
+
+def front_end_pair(member_id: int) -> KeyAndCertificate:
+    """The key and certificate with which a front end calls the others."""
+    return self_signed.for_front_end(member_id)
