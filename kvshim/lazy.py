@@ -7,7 +7,7 @@ A module names them twice, for the type checker and for the running program:
     else:
         x509 = LazyModule("cryptography.x509")
 
-`tests/node/test_idle.py` lists what a node that serves keys without TLS must never load.
+`tests/node/test_idle.py` lists what a serving node must not load.
 """
 
 from __future__ import annotations
@@ -58,19 +58,6 @@ def collector_paused(name: str) -> Iterator[None]:
     finally:
         gc.freeze()
         gc.enable()
-
-
-@contextmanager
-def without(name: str) -> Iterator[None]:
-    """Make an optional library unavailable to the imports inside the `with` block."""
-    if name in sys.modules:
-        yield
-        return
-    sys.modules[name] = None  # type: ignore[assignment] # so an import fails, by Python's rules
-    try:
-        yield
-    finally:
-        del sys.modules[name]
 
 
 def install_advice(extra: Literal["backup", "postgres"]) -> str:

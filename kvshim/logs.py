@@ -8,29 +8,30 @@ disabled level costs one call that returns at once.
 from __future__ import annotations
 
 import json
+import logging
 import os
 import sys
 import time
-from collections.abc import MutableMapping
+import traceback
+from collections.abc import Callable, MutableMapping
 from datetime import UTC, datetime
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Final, Protocol, cast
+from typing import Any, Final, Protocol, TypeAlias, cast
 
 from kvshim.config import ConfigError, LogConfig, LogFormat, Url
-from kvshim.lazy import without
+from kvshim.log_console import console_line
 from kvshim.log_output import Descriptor, Destination, QueuedOutput
 from kvshim.logrotate import RotatingFile
 from kvshim.text import printable, printable_json
-
-with without("rich"):  # structlog would load it for coloured tracebacks: 4 MiB for lines in JSON
-    import structlog
-    from structlog.typing import Processor
 
 FINISH_SECONDS_MAX: Final = 1.0
 
 _STDOUT: Final = 1
 _STDERR: Final = 2
+
+Processor: TypeAlias = Callable[[str, Any], Any]
+"""A step from the fields of a line to its bytes. It gets the level and the last step's result."""
 
 
 class LogEvent(StrEnum):
@@ -191,7 +192,7 @@ class NodeLog:
     """
 
     def __init__(self, config: LogConfig) -> None:
-        self._chain: list[Processor] = [_order_fields, structlog.processors.format_exc_info]
+        self._chain: list[Processor] = [_order_fields, _format_exception]
         self._chain.append(_to_json if config.format is LogFormat.JSON else _console(config))
         self._queues = {
             name: QueuedOutput(_open(name, config), self._dropped_line)
@@ -228,10 +229,7 @@ class NodeLog:
 
     def _dropped_line(self, count: int) -> bytes:
         """Written at every level, since an error may be among the lost lines."""
-        line: Any = {"event": LogEvent.LINES_DROPPED, "count": count}
-        for step in self._chain:
-            line = step(None, "warning", line)
-        return cast(bytes, line)
+        return _line(self._chain, "warn", {"event": LogEvent.LINES_DROPPED, "count": count})
 
 
 def open_logger(config: LogConfig) -> Logger:
@@ -241,21 +239,48 @@ def open_logger(config: LogConfig) -> Logger:
 
 def make_logger(output: Output, chain: list[Processor], level: int) -> Logger:
     """A logger over any output. `chain` ends in bytes. Levels below `level` cost nothing."""
-    wrapper = structlog.make_filtering_bound_logger(level)
-    made = structlog.wrap_logger(_Lines(output), processors=chain, wrapper_class=wrapper)
-    return cast(Logger, made.bind())
+    return _BoundLogger(output, chain, level, {})
 
 
-class _Lines:
-    """The last step of structlog: writes lines of all levels to the output."""
+class _BoundLogger:
+    """The implementation of `Logger`."""
 
-    def __init__(self, output: Output) -> None:
+    def __init__(
+        self, output: Output, chain: list[Processor], level: int, fields: dict[str, object]
+    ) -> None:
         self._output = output
+        self._chain = chain
+        self._level = level
+        self._fields = fields
 
-    def msg(self, line: bytes) -> None:
-        self._output.write(line)
+    def debug(self, event: LogEvent | str, **fields: object) -> None:
+        if self._level <= logging.DEBUG:
+            self._write("debug", event, fields)
 
-    debug = info = warning = error = critical = msg
+    def info(self, event: LogEvent | str, **fields: object) -> None:
+        if self._level <= logging.INFO:
+            self._write("info", event, fields)
+
+    def warn(self, event: LogEvent | str, **fields: object) -> None:
+        if self._level <= logging.WARNING:
+            self._write("warn", event, fields)
+
+    def error(self, event: LogEvent | str, **fields: object) -> None:
+        if self._level <= logging.ERROR:
+            self._write("error", event, fields)
+
+    def bind(self, **fields: object) -> Logger:
+        return _BoundLogger(self._output, self._chain, self._level, self._fields | fields)
+
+    def _write(self, level: str, event: LogEvent | str, fields: dict[str, object]) -> None:
+        self._output.write(_line(self._chain, level, {**self._fields, **fields, "event": event}))
+
+
+def _line(chain: list[Processor], level: str, fields: dict[str, object]) -> bytes:
+    line: Any = fields
+    for step in chain:
+        line = step(level, line)
+    return cast(bytes, line)
 
 
 def _open(name: str, config: LogConfig) -> Destination:
@@ -269,15 +294,10 @@ def _open(name: str, config: LogConfig) -> Destination:
         raise ConfigError(f"cannot open the log file {name}: {error.strerror}") from None
 
 
-_LEVEL_NAMES = {"warning": "warn", "critical": "fatal"}
-
-
-def _order_fields(
-    _: object, method: str, fields: MutableMapping[str, Any]
-) -> MutableMapping[str, Any]:
+def _order_fields(level: str, fields: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
     """etcd's order: level, ts, msg, then the fields in the order they were given."""
     shaped: dict[str, Any] = {
-        "level": _LEVEL_NAMES.get(method, method),
+        "level": level,
         "ts": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
         "msg": str(fields.pop("event")),
     }
@@ -286,7 +306,18 @@ def _order_fields(
     return shaped
 
 
-def _to_json(_: object, __: str, fields: MutableMapping[str, Any]) -> bytes:
+def _format_exception(_: str, fields: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+    """Replace `exc_info`, in any form that `logging` takes, by the traceback."""
+    info = fields.pop("exc_info", None)
+    if info is True:
+        info = sys.exc_info()
+    error = info[1] if isinstance(info, tuple) else info
+    if isinstance(error, BaseException):
+        fields["exception"] = "".join(traceback.format_exception(error)).removesuffix("\n")
+    return fields
+
+
+def _to_json(_: str, fields: MutableMapping[str, Any]) -> bytes:
     text = json.dumps(fields, default=_to_plain, ensure_ascii=False, separators=(",", ":"))
     return printable_json(text).encode() + b"\n"
 
@@ -307,14 +338,13 @@ def _console(config: LogConfig) -> Processor:
     colored = (
         config.outputs == ("stderr",) and sys.stderr.isatty() and not os.environ.get("NO_COLOR")
     )
-    render = structlog.dev.ConsoleRenderer(colors=colored, event_key="msg", timestamp_key="ts")
 
-    def to_console(logger: object, method: str, fields: MutableMapping[str, Any]) -> bytes:
+    def to_console(_: str, fields: MutableMapping[str, Any]) -> bytes:
         # Only a traceback has several lines. Indented, they cannot be mistaken for log lines.
-        traceback = str(fields.pop("exception", "")).split("\n")
+        lines = str(fields.pop("exception", "")).split("\n")
         plain = {printable(name): _console_value(value) for name, value in fields.items()}
-        more = "".join(f"    {printable(line)}\n" for line in traceback if line)
-        return f"{render(logger, method, plain)}\n{more}".encode()
+        more = "".join(f"    {printable(line)}\n" for line in lines if line)
+        return f"{console_line(plain, colored=colored)}\n{more}".encode()
 
     return to_console
 

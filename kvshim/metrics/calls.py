@@ -10,10 +10,9 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final
 
-from prometheus_client import CollectorRegistry
-
 from kvshim.config import MetricsLevel
 from kvshim.errors import Code
+from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import APPLY_SECONDS, DISK_SECONDS
 from kvshim.metrics.tally import Distribution, Tally, TallyFamily, TallyHistogramFamily
 
@@ -155,7 +154,7 @@ class MethodMetrics:
 class CallMetrics:
     """The counters of all calls. `method()` gives those of one method."""
 
-    def __init__(self, registry: CollectorRegistry, level: MetricsLevel) -> None:
+    def __init__(self, registry: Registry, level: MetricsLevel) -> None:
         self.started = TallyFamily(
             "grpc_server_started_total",
             "Number of gRPC calls started.",

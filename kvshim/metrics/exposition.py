@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 
-from prometheus_client import Metric
+from kvshim.metrics.families import Family
 
 WHOLE_BELOW = 1e6
 """Go writes an exponent from this value on."""
@@ -18,16 +18,10 @@ WHOLE_BELOW = 1e6
 SERIES_REMEMBERED_MAX = 8_192
 
 
-def render(families: Iterable[Metric]) -> bytes:
+def render(families: Iterable[Family]) -> bytes:
     """The page in the text format, version 0.0.4."""
-    shown = sorted((typed_name(family), family) for family in families if family.samples)
-    return "".join([line for name, family in shown for line in _lines(name, family)]).encode()
-
-
-def typed_name(family: Metric) -> str:
-    """The name in `# TYPE`. `prometheus_client` removes `_total` from the names of counters."""
-    is_counter = family.type == "counter" and bool(family.samples)
-    return str(family.samples[0].name if is_counter else family.name)
+    shown = sorted(family for family in families if family.samples)
+    return "".join([line for family in shown for line in _lines(family)]).encode()
 
 
 def go_number(value: float) -> str:
@@ -46,7 +40,8 @@ def go_number(value: float) -> str:
     return f"{sign}{mantissa}e+{len(digits) - 1:02}"
 
 
-def _lines(name: str, family: Metric) -> Iterator[str]:
+def _lines(family: Family) -> Iterator[str]:
+    name = family.name
     text = family.documentation.replace("\\", r"\\").replace("\n", r"\n")
     yield f"# HELP {name} {text}\n# TYPE {name} {family.type}\n"
     for sample in family.samples:

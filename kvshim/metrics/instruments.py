@@ -7,11 +7,10 @@ and must be safe on any thread.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
 
-from prometheus_client import CollectorRegistry, Metric
-from prometheus_client.registry import Collector
+from kvshim.metrics.families import Family, Registry, Sample
 
 
 def exponential(start: float, factor: float, count: int) -> tuple[float, ...]:
@@ -39,12 +38,12 @@ Values = Mapping[tuple[str, ...], float]
 """Numbers by the values of their labels."""
 
 
-class CallbackFamily(Collector):
+class CallbackFamily:
     """Numbers with labels, read at each scrape. Without a function, the metric is not shown."""
 
     def __init__(
         self,
-        registry: CollectorRegistry,
+        registry: Registry,
         kind: CallbackKind,
         name: str,
         documentation: str,
@@ -55,7 +54,7 @@ class CallbackFamily(Collector):
         self._documentation = documentation
         self.labels = tuple(labels)
         self._values: Callable[[], Values] | None = None
-        registry.register(self)
+        registry.register(name, self)
 
     @property
     def is_wired(self) -> bool:
@@ -65,18 +64,17 @@ class CallbackFamily(Collector):
         """Read the values from `function`. A later call replaces it."""
         self._values = function
 
-    def describe(self) -> Iterable[Metric]:
-        """The family without values. The registry uses it to refuse duplicate names."""
-        return [self._family({})]
+    def show(self, values: Values) -> None:
+        """Show these values from now on."""
+        self._values = lambda: values
 
-    def collect(self) -> Iterable[Metric]:
-        return [] if self._values is None else [self._family(self._values())]
-
-    def _family(self, values: Values) -> Metric:
-        family = Metric(self.name, self._documentation, self._kind.value)
-        for named, value in values.items():
-            family.add_sample(self.name, dict(zip(self.labels, named, strict=True)), value)
-        return family
+    def collect(self) -> Family:
+        values = {} if self._values is None else self._values()
+        samples = [
+            Sample(self.name, dict(zip(self.labels, named, strict=True)), value)
+            for named, value in values.items()
+        ]
+        return Family(self.name, self._documentation, self._kind.value, samples)
 
 
 class Callback(CallbackFamily):
@@ -90,7 +88,7 @@ class Callback(CallbackFamily):
 class Callbacks:
     """Creates the callbacks of one group on one registry."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         self._registry = registry
 
     def gauge(self, name: str, documentation: str) -> Callback:

@@ -6,8 +6,7 @@ connections are recorded as they occur, on the event loop.
 
 from __future__ import annotations
 
-from prometheus_client import CollectorRegistry
-
+from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import DISK_SECONDS, Callbacks, exponential
 from kvshim.metrics.tally import TallyFamily, TallyHistogram, TallyHistogramFamily
 
@@ -20,7 +19,7 @@ _BOTH = ("Local", "Remote")
 class PeerMetrics:
     """Connections, bytes and failures between this member and the others."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
         self.active = lazy.gauges(
             "etcd_network_active_peers", "1 if this member is connected to the peer, else 0.", _BOTH
@@ -66,7 +65,7 @@ class PeerMetrics:
 class PeerSnapshotMetrics:
     """Snapshots sent and received when a member is too far behind to catch up from the log."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
         to, sender = ("To",), ("From",)
         self.sending = lazy.gauges(

@@ -6,12 +6,10 @@ A node creates one `Metrics` at its start and hands it to the components that co
 
 from __future__ import annotations
 
-from prometheus_client import CollectorRegistry, disable_created_metrics
-from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
-
 from kvshim.config import MetricsLevel
 from kvshim.metrics.calls import CallMetrics
 from kvshim.metrics.exposition import render
+from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import CallbackFamily
 from kvshim.metrics.peers import PeerMetrics, PeerSnapshotMetrics
 from kvshim.metrics.runtime import RuntimeMetrics, ScrapeMetrics
@@ -25,16 +23,14 @@ from kvshim.metrics.storage import (
     WatchMetrics,
 )
 
-CONTENT_TYPE = CONTENT_TYPE_PLAIN_0_0_4
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class Metrics:
     """All metrics, by group. Any thread may increment them."""
 
     def __init__(self, level: MetricsLevel = MetricsLevel.BASIC) -> None:
-        # By default each counter adds a second series with its creation time.
-        disable_created_metrics()  # type: ignore[no-untyped-call]
-        self.registry = CollectorRegistry()
+        self.registry = Registry()
         self.server = ServerMetrics(self.registry)
         self.apply = ApplyMetrics(self.registry)
         self.disk = DiskMetrics(self.registry)

@@ -16,10 +16,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector
-from prometheus_client.process_collector import ProcessCollector
-
+from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import PAUSE_SECONDS, Callbacks
+from kvshim.metrics.process import register_process, register_python
 from kvshim.metrics.tally import TallyFamily, TallyHistogram
 
 SAMPLE_INTERVAL_SECONDS = 1.0
@@ -33,11 +32,16 @@ SAMPLES_MISSED_MAX = 100
 class RuntimeMetrics:
     """Values that the operating system and the interpreter report about this process."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
-        ProcessCollector(registry=registry)
-        PlatformCollector(registry=registry)
-        GCCollector(registry=registry)
+        register_process(lazy)
+        register_python(lazy)
+        lazy.gauge("process_open_fds", "Number of open file descriptors.").read_from(
+            _descriptors_used
+        )
+        lazy.gauge("process_max_fds", "Maximum number of open file descriptors.").read_from(
+            _descriptors_limit
+        )
         lazy.gauge("os_fd_used", "Number of open file descriptors.").read_from(_descriptors_used)
         lazy.gauge("os_fd_limit", "Limit on the number of open file descriptors.").read_from(
             _descriptors_limit
@@ -74,7 +78,7 @@ class RuntimeMetrics:
 class ScrapeMetrics:
     """Metrics of the metrics page itself, under the names of Go's client."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         self._under_way = 0
         Callbacks(registry).gauge(
             "promhttp_metric_handler_requests_in_flight", "Number of scrapes in progress."
@@ -133,8 +137,8 @@ class Sampler:
     While it is busy, the timer runs a hundred times a second, so that short pauses under load are
     observed and the 99.9th percentile is meaningful.
 
-    The garbage collector may run at any allocation, even inside a lock of the metrics library. So
-    its callback only appends to a deque, and the timer does the counting.
+    The garbage collector may run at any allocation, on any thread. So its
+    callback only appends to a deque, and the timer does the counting.
     """
 
     def __init__(self, metrics: RuntimeMetrics, loop: asyncio.AbstractEventLoop) -> None:

@@ -10,8 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from prometheus_client import CollectorRegistry, Counter, Gauge
-
+from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import APPLY_SECONDS, BATCH_SIZES, DISK_SECONDS, Callbacks
 from kvshim.metrics.tally import Distribution, TallyFamily, TallyHistogram, TallyHistogramFamily
 
@@ -26,7 +25,7 @@ OPERATIONS: Final = {
 class ServerMetrics:
     """The member's role in the cluster, and its proposals."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
         self.has_leader = lazy.gauge(
             "etcd_server_has_leader", "1 if this member has a leader, else 0."
@@ -70,11 +69,11 @@ class ServerMetrics:
             "Number of times a client was rejected or throttled by a limit.",
             ("limit",),
         )
-        self.slow_apply = Counter(
+        self.slow_apply = TallyFamily(
             "etcd_server_slow_apply_total",
             "Number of batches that took longer to apply than the warning threshold.",
             registry=registry,
-        )
+        ).labels()
         self.read_indexes_failed = lazy.counter(
             "etcd_server_read_indexes_failed_total", "Number of failed read index requests."
         )
@@ -112,54 +111,50 @@ class ServerMetrics:
             "etcd_server_quota_backend_bytes",
             "Storage quota in bytes. Exceeding it raises the NOSPACE alarm.",
         )
-        self._identity(registry)
+        self._identity(lazy)
 
-    def _identity(self, registry: CollectorRegistry) -> None:
-        self._version = Gauge(
+    def _identity(self, lazy: Callbacks) -> None:
+        self._version = lazy.gauges(
             "etcd_server_version",
             "Always 1; the label is the etcd API version that this member serves.",
             ["server_version"],
-            registry=registry,
         )
-        self._id = Gauge(
+        self._id = lazy.gauges(
             "etcd_server_id",
             "Always 1; the label is the member ID in hexadecimal.",
             ["server_id"],
-            registry=registry,
         )
-        self._cluster_version = Gauge(
+        self._cluster_version = lazy.gauges(
             "etcd_cluster_version",
             "Always 1; the label is the etcd version that all members support.",
             ["cluster_version"],
-            registry=registry,
         )
-        self._features = Gauge(
+        self._features = lazy.gauges(
             "etcd_server_feature_enabled",
             "1 if the feature gate is enabled, else 0.",
             ["name", "stage"],
-            registry=registry,
         )
+        for gauge in (self._version, self._id, self._cluster_version, self._features):
+            gauge.show({})
 
     def show_features(self, features: Mapping[tuple[str, str], bool]) -> None:
         """Show the feature gates by name and stage. Called once, at start."""
-        for (name, stage), is_on in features.items():
-            self._features.labels(name, stage).set(is_on)
+        self._features.show({gate: float(is_on) for gate, is_on in features.items()})
 
     def identify(self, server_version: str, member_id: int) -> None:
         """Show the identity of this member. Called once, at start."""
-        self._version.labels(server_version).set(1)
-        self._id.labels(f"{member_id:x}").set(1)
+        self._version.show({(server_version,): 1})
+        self._id.show({(f"{member_id:x}",): 1})
 
     def set_cluster_version(self, version: str) -> None:
         """Show the cluster's version instead of the previous one."""
-        self._cluster_version.clear()
-        self._cluster_version.labels(version).set(1)
+        self._cluster_version.show({(version,): 1})
 
 
 class ApplyMetrics:
     """Commands in one transaction, and their durations."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         self.batch_size = TallyHistogram(
             "kvshim_apply_batch_size",
             "Number of commands applied per SQLite transaction.",
@@ -194,7 +189,7 @@ class ApplyMetrics:
 class HealthMetrics:
     """Results of `/health`, `/livez` and `/readyz`."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         self.health_success = TallyFamily(
             "etcd_server_health_success",
             "Number of /health requests that reported healthy.",
@@ -205,13 +200,14 @@ class HealthMetrics:
             "Number of /health requests that reported unhealthy.",
             registry=registry,
         ).labels()
-        self._healthcheck = Gauge(
+        self._passed: dict[tuple[str, ...], float] = {}
+        self._healthcheck = Callbacks(registry).gauges(
             "etcd_server_healthcheck",
             "1 if the health check passed the last time it ran, else 0.",
             ["type", "name"],
-            registry=registry,
         )
-        self._healthchecks = Counter(
+        self._healthcheck.read_all_from(self._passed.copy)
+        self._healthchecks = TallyFamily(
             "etcd_server_healthchecks_total",
             "Number of times each health check has run, by result.",
             ["type", "name", "status"],
@@ -219,9 +215,9 @@ class HealthMetrics:
         )
 
     def check_passed(self, check_type: str, name: str) -> None:
-        self._healthcheck.labels(check_type, name).set(1)
-        self._healthchecks.labels(check_type, name, "success").inc()
+        self._passed[check_type, name] = 1
+        self._healthchecks.labels(check_type, name, "success").total += 1
 
     def check_failed(self, check_type: str, name: str) -> None:
-        self._healthcheck.labels(check_type, name).set(0)
-        self._healthchecks.labels(check_type, name, "error").inc()
+        self._passed[check_type, name] = 0
+        self._healthchecks.labels(check_type, name, "error").total += 1

@@ -6,8 +6,7 @@ nothing of Prometheus, and cost nothing between scrapes.
 
 from __future__ import annotations
 
-from prometheus_client import CollectorRegistry
-
+from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import (
     DISK_SECONDS,
     Callbacks,
@@ -26,7 +25,7 @@ TTL_SECONDS = exponential(1, 2, 24)
 class DiskMetrics:
     """The two SQLite files: fsyncs, commits, checkpoints and write-ahead logs."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
         self.wal_fsync_seconds = TallyHistogram(
             "etcd_disk_wal_fsync_duration_seconds",
@@ -78,7 +77,7 @@ class DiskMetrics:
 class BackupMetrics:
     """Backups by `--backup-to`. All values are 0 on a member without it."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
         self.sends = lazy.gauge(
             "kvshim_backup_sends", "1 if this member currently uploads the backups, else 0."
@@ -124,7 +123,7 @@ class BackupMetrics:
 class MvccMetrics:
     """Revisions, keys, sizes and operations of the store."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
         self.db_total_size = lazy.gauge(
             "etcd_mvcc_db_total_size_in_bytes",
@@ -194,7 +193,7 @@ class MvccMetrics:
 class CompactionMetrics:
     """Deletion of the versions that a compaction superseded."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
         self.removed = lazy.counter(
             "etcd_debugging_mvcc_db_compaction_keys_total",
@@ -221,7 +220,7 @@ class CompactionMetrics:
 class WatchMetrics:
     """Watchers and events of the event hub."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
         self.watchers = lazy.gauge("etcd_debugging_mvcc_watcher_total", "Number of watchers.")
         self.slow_watchers = lazy.gauge(
@@ -269,7 +268,7 @@ class WatchMetrics:
 class LeaseMetrics:
     """Leases and their renewals."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
         self.granted = lazy.counter(
             "etcd_debugging_lease_granted_total", "Number of leases granted."

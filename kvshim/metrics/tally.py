@@ -1,22 +1,18 @@
 """Counters and histograms for every call or batch: plain numbers that are read at each scrape.
 
-`prometheus_client.Counter` takes a lock for each increment, and its `Histogram` takes two. Each
-call increments several, and that cost shows on the event loop. Only one thread may change each of
-these.
+They take no lock: each call increments several, and locks would show on the event loop. Only one
+thread may change each of these.
 """
 
 from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from itertools import accumulate
 
-from prometheus_client import CollectorRegistry, Metric
-from prometheus_client.metrics_core import HistogramMetricFamily
-from prometheus_client.registry import Collector
-
 from kvshim.metrics.exposition import go_number
+from kvshim.metrics.families import Family, Registry, Sample
 
 
 class Tally:
@@ -28,30 +24,30 @@ class Tally:
         self.total = 0
 
 
-class TallyFamily(Collector):
+class TallyFamily:
     """The tallies of one metric, by the values of its labels."""
 
     def __init__(
-        self, name: str, text: str, labels: Sequence[str] = (), *, registry: CollectorRegistry
+        self, name: str, text: str, labels: Sequence[str] = (), *, registry: Registry
     ) -> None:
         self._name = name
         self._text = text
         self._labels = tuple(labels)
         self._tallies: dict[tuple[str, ...], Tally] = {}
-        registry.register(self)
+        registry.register(name, self)
 
     def labels(self, *values: str) -> Tally:
         """Return the tally for these label values, in label order; the same one on each call."""
         assert len(values) == len(self._labels)
         return self._tallies.setdefault(values, Tally())
 
-    def collect(self) -> Iterable[Metric]:
+    def collect(self) -> Family:
         """Called at each scrape, on any thread."""
-        family = Metric(self._name, self._text, "counter")
-        for values, tally in self._tallies.copy().items():
-            labels = dict(zip(self._labels, values, strict=True))
-            family.add_sample(self._name, labels, tally.total)
-        yield family
+        samples = [
+            Sample(self._name, dict(zip(self._labels, values, strict=True)), tally.total)
+            for values, tally in self._tallies.copy().items()
+        ]
+        return Family(self._name, self._text, "counter", samples)
 
 
 class Distribution:
@@ -69,31 +65,35 @@ class Distribution:
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
-    def cumulated(self) -> list[tuple[str, float]]:
-        """Each bound, and the number of values up to it."""
-        totals = accumulate(self.counts.copy())
-        return [(go_number(bound), total) for bound, total in zip(self.bounds, totals, strict=True)]
+    def samples(self, name: str, labels: dict[str, str]) -> list[Sample]:
+        """For each bound the number of values up to it, then their count and their sum."""
+        totals = list(accumulate(self.counts.copy()))
+        buckets = [
+            Sample(f"{name}_bucket", {**labels, "le": go_number(bound)}, total)
+            for bound, total in zip(self.bounds, totals, strict=True)
+        ]
+        count = Sample(f"{name}_count", labels, totals[-1])
+        return [*buckets, count, Sample(f"{name}_sum", labels, self.total)]
 
 
-class TallyHistogram(Collector):
+class TallyHistogram:
     """A histogram without labels."""
 
     def __init__(
-        self, name: str, text: str, buckets: Sequence[float], *, registry: CollectorRegistry
+        self, name: str, text: str, buckets: Sequence[float], *, registry: Registry
     ) -> None:
         self._name = name
         self._text = text
         self._values = Distribution(buckets)
         self.observe = self._values.observe
-        registry.register(self)
+        registry.register(name, self)
 
-    def collect(self) -> Iterable[Metric]:
+    def collect(self) -> Family:
         """Called at each scrape, on any thread. The sum may lack a concurrent value."""
-        values = self._values
-        yield HistogramMetricFamily(self._name, self._text, values.cumulated(), values.total)
+        return Family(self._name, self._text, "histogram", self._values.samples(self._name, {}))
 
 
-class TallyHistogramFamily(Collector):
+class TallyHistogramFamily:
     """The histograms of one metric, by the values of its labels."""
 
     def __init__(
@@ -103,14 +103,14 @@ class TallyHistogramFamily(Collector):
         labels: Sequence[str],
         buckets: Sequence[float],
         *,
-        registry: CollectorRegistry,
+        registry: Registry,
     ) -> None:
         self._name = name
         self._text = text
         self._labels = tuple(labels)
         self._buckets = buckets
         self._values: dict[tuple[str, ...], Distribution] = {}
-        registry.register(self)
+        registry.register(name, self)
 
     def labels(self, *values: str) -> Distribution:
         """Return the distribution for these label values; the same one on each call."""
@@ -120,9 +120,9 @@ class TallyHistogramFamily(Collector):
             found = self._values.setdefault(values, Distribution(self._buckets))
         return found
 
-    def collect(self) -> Iterable[Metric]:
+    def collect(self) -> Family:
         """Called at each scrape, on any thread."""
-        family = HistogramMetricFamily(self._name, self._text, labels=self._labels)
+        samples: list[Sample] = []
         for values, found in self._values.copy().items():
-            family.add_metric(values, found.cumulated(), found.total)
-        yield family
+            samples += found.samples(self._name, dict(zip(self._labels, values, strict=True)))
+        return Family(self._name, self._text, "histogram", samples)

@@ -86,7 +86,7 @@ class Reports:
         for seconds in timing.commit_seconds:
             self.metrics.disk.backend_commit_seconds.observe(seconds)
         if timing.seconds > self.slow_apply_seconds:
-            self.metrics.server.slow_apply.inc()
+            self.metrics.server.slow_apply.total += 1
             took = round(timing.seconds, 3)
             self.logger.warn(LogEvent.SLOW_APPLY, took_seconds=took, entries=timing.entries)
 

@@ -12,13 +12,12 @@ from pathlib import Path
 from kvshim.config import MetricsLevel
 from kvshim.errors import Code
 from kvshim.metrics.calls import CallKind, MethodMetrics
-from kvshim.metrics.exposition import typed_name
 from kvshim.metrics.instruments import CallbackFamily
 from kvshim.metrics.registry import Metrics
 
 PAGE = Path(__file__).parents[2] / "docs" / "metrics.md"
 LIBRARY = ("process_", "python_")
-"""What prometheus_client says of these may change with its version."""
+"""These rows are written by hand."""
 _ROW = re.compile(r"^\| `(\w+)` \|.*$", re.MULTILINE)
 
 
@@ -30,8 +29,8 @@ def rendered(page: str) -> str:
             continue
         found = dict.fromkeys(label for sample in family.samples for label in sample.labels)
         labels = ", ".join(label for label in found if label != "le")
-        cells = (f"`{typed_name(family)}`", family.type, labels, family.documentation)
-        rows[typed_name(family)] = f"| {' | '.join(cells)} |".replace("|  |", "| |")
+        cells = (f"`{family.name}`", family.type, labels, family.documentation)
+        rows[family.name] = f"| {' | '.join(cells)} |".replace("|  |", "| |")
     return _ROW.sub(lambda row: rows.get(row[1], row[0]), page)
 
 

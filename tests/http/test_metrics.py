@@ -7,12 +7,12 @@ import re
 import time
 
 import pytest
-from prometheus_client import CollectorRegistry
 
 from kvshim.config import MetricsLevel
 from kvshim.errors import Code
 from kvshim.metrics.calls import CLIENT_VERSIONS_MAX, CODE_LABELS, CallKind
-from kvshim.metrics.exposition import go_number, typed_name
+from kvshim.metrics.exposition import go_number
+from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import Callback, CallbackKind
 from kvshim.metrics.registry import Metrics
 from kvshim.metrics.runtime import BUSY_INTERVAL_SECONDS, SAMPLE_INTERVAL_SECONDS, Sampler
@@ -34,7 +34,7 @@ def documented() -> dict[str, tuple[str, frozenset[str]]]:
 def test_the_document_lists_every_metric_with_type_and_labels():
     shown: dict[str, tuple[str, frozenset[str]]] = {}
     for family in full_metrics().registry.collect():
-        name = typed_name(family)
+        name = family.name
         labels = {label for sample in family.samples for label in sample.labels}
         shown[name] = (family.type, frozenset(labels - {"le"}))
     assert shown == documented()
@@ -72,7 +72,7 @@ def test_a_callback_is_read_at_each_scrape():
 
 
 def test_two_callbacks_of_a_name_are_refused():
-    registry = CollectorRegistry()
+    registry = Registry()
     Callback(registry, CallbackKind.GAUGE, "twice", "")
     with pytest.raises(ValueError, match="Duplicated"):
         Callback(registry, CallbackKind.GAUGE, "twice", "")

@@ -66,7 +66,7 @@ HANDLERS = [
 @pytest.fixture
 async def node(tmp_path: Path):
     output = Lines()
-    log = make_logger(output, [lambda _, __, fields: repr(fields).encode()], 10)
+    log = make_logger(output, [lambda _, fields: repr(fields).encode()], 10)
     server = AdminServer(tmp_path / "admin.sock", HANDLERS, log)
     await server.start()
     yield tmp_path / "admin.sock", output
@@ -205,7 +205,7 @@ async def test_abstract_socket_of_another_user_is_not_taken_for_the_node(without
 
 async def test_node_without_any_admin_socket_logs_why(tmp_path):
     output = Lines()
-    log = make_logger(output, [lambda _, __, fields: repr(fields).encode()], 10)
+    log = make_logger(output, [lambda _, fields: repr(fields).encode()], 10)
     server = AdminServer(tmp_path / "gone" / "admin.sock", HANDLERS, log)
     await server.start()
     await server.stop()

@@ -19,9 +19,9 @@ class Lines:
 
     def __init__(self) -> None:
         self.queue: asyncio.Queue[dict[str, object]] = asyncio.Queue()
-        self.logger = make_logger(self, [self._keep], 10)  # type: ignore[list-item]
+        self.logger = make_logger(self, [self._keep], 10)
 
-    def _keep(self, _logger: object, _method: str, fields: dict[str, object]) -> bytes:
+    def _keep(self, _level: str, fields: dict[str, object]) -> bytes:
         self.queue.put_nowait(dict(fields))
         return b""
 

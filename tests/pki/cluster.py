@@ -127,7 +127,7 @@ class Voter:
         self.transport = LosingTransport(
             Identity(CLUSTER_ID, self.member_id), NoReceiver(), options=options
         )
-        log = make_logger(self.lines, [lambda _, __, fields: repr(fields).encode()], 10)
+        log = make_logger(self.lines, [lambda _, fields: repr(fields).encode()], 10)
         self.admission = Admission(
             self.pki,
             self,

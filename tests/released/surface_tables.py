@@ -150,7 +150,8 @@ def metrics() -> Facts:
     """The page with a sample of every metric: many have none until something happens."""
     registry = module("kvshim.metrics.registry")
     everything = registry.Metrics(registry.MetricsLevel.EXTENSIVE)
-    for collector in everything.registry._collector_to_names:
+    named = getattr(everything.registry, "collectors", None)  # up to 0.2.0: prometheus_client
+    for collector in named.values() if named else everything.registry._collector_to_names:
         if hasattr(collector, "read_from"):
             collector.read_from(lambda: 1)
         elif hasattr(collector, "read_all_from"):
