@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import glob
 import gzip
-import shutil
 import threading
 import time
 from collections.abc import Sequence
@@ -111,6 +110,7 @@ def _compress(backup: Path) -> None:
     packed = backup.with_name(backup.name + ".gz")
     partial = packed.with_name(packed.name + ".tmp")
     with backup.open("rb") as source, gzip.open(partial, "wb") as target:
-        shutil.copyfileobj(source, target)
+        while data := source.read(1 << 16):
+            target.write(data)
     rename_unsynced(partial, packed)
     backup.unlink()

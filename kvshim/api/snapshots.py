@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
-import tempfile
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import suppress
@@ -108,6 +107,8 @@ class Snapshots:
 
     def _new_file(self) -> BinaryIO:
         self._check_disk_space(self._store_bytes())
+        import tempfile  # it loads three compression libraries
+
         return tempfile.TemporaryFile(dir=self._directory)
 
     async def _write(self, file: _TemporaryFile) -> tuple[int, int]:

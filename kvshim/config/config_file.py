@@ -12,7 +12,6 @@ import os
 import re
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from decimal import Decimal
 from pathlib import Path
 
 from kvshim.config.errors import ConfigError
@@ -227,5 +226,7 @@ def _whole_number(text: str) -> int | None:
         return parse_int(digits, -(2**63), 2**64 - 1)
     if not _FLOAT.fullmatch(digits):
         return None
+    from decimal import Decimal
+
     number = Decimal(digits)
     return int(number) if abs(number) < 2**64 and number == int(number) else None

@@ -6,7 +6,6 @@ error, and an unknown `ETCD_*` variable gets a warning. Works on a mapping that 
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Mapping, Sequence
 
 from kvshim.config.arguments import parse_arguments
@@ -96,4 +95,6 @@ def nearest_variable(variable: str) -> str:
     for known in (f"{prefix}{rest}" for prefix in _PREFIXES):
         if known in _BY_VARIABLE:
             return known
+    import difflib
+
     return next(iter(difflib.get_close_matches(variable, _BY_VARIABLE, n=1, cutoff=0.85)), "")

@@ -5,7 +5,6 @@ Pure data, built at import.
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterable, Mapping
 
 from kvshim.config.etcd_other_flags import (
@@ -60,4 +59,6 @@ def nearest(name: str, more: Iterable[str] = ()) -> str | None:
 
 def nearest_of(name: str, names: Iterable[str]) -> str | None:
     """The one of `names` that a mistyped name resembles most, if any."""
+    import difflib
+
     return next(iter(difflib.get_close_matches(name, list(names), n=1, cutoff=0.6)), None)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from fractions import Fraction
 
 _TRUE = frozenset({"1", "t", "T", "TRUE", "true", "True"})
 _FALSE = frozenset({"0", "f", "F", "FALSE", "false", "False"})
@@ -68,8 +67,15 @@ def parse_size(text: str) -> int | None:
     if match is None:
         return None
     number, unit, binary = match[1], match[2], match[3]
-    size = Fraction(number) * (1024 if binary else 1000) ** (_SIZE_UNITS.index(unit.upper()) + 1)
-    return size.numerator if size.denominator == 1 else None
+    unit_bytes = (1024 if binary else 1000) ** (_SIZE_UNITS.index(unit.upper()) + 1)
+    size, rest = divmod(_scaled(number, len(number)) * unit_bytes, 10 ** len(number))
+    return None if rest else size
+
+
+def _scaled(number: str, places: int) -> int:
+    """A decimal number times 10 to the power of `places`, exactly; it has no more decimals."""
+    whole, _, decimals = number.partition(".")
+    return int(whole + decimals.ljust(places, "0"))
 
 
 def parse_duration(text: str) -> int:
@@ -77,17 +83,18 @@ def parse_duration(text: str) -> int:
     sign, rest = (-1, text[1:]) if text.startswith("-") else (1, text.removeprefix("+"))
     if rest == "0":
         return 0
-    total, position = Fraction(0), 0
+    total, position = 0, 0
     for part in _DURATION_PART.finditer(rest):
         if part.start() != position:
             break
-        total += Fraction(part[1]) * _NANOSECONDS[part[2]]
+        total += _scaled(part[1], len(rest)) * _NANOSECONDS[part[2]]
         position = part.end()
     if position == 0 or position != len(rest):
         raise ValueError("expected a duration with a unit, such as 100ms, 5s or 10m")
+    total //= int(10 ** len(rest))
     if total >= 2**63:
         raise ValueError("expected a duration below 292 years")
-    return sign * int(total)
+    return sign * total
 
 
 def parse_strings(text: str) -> tuple[str, ...]:

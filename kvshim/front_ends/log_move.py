@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
-from uuid import uuid4
 
 from kvshim.admin.calls import MOVE, AdminHandler, Empty, MoveRequest
 from kvshim.admin.status import Cause
@@ -227,6 +226,8 @@ class LogMove:
         await self._ask_all(LOG_MOVE_CHECK, self._check, address)
         if not leadership.leads:
             raise KvshimError(f"the log was not moved: {LEADER_CHANGED}")
+        from uuid import uuid4
+
         self._own = move = str(uuid4())
         try:
             await self._propose(LogMoveRequest.CLOSE, move, address)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from http.client import responses
+from http import HTTPStatus
 from typing import TypeVar
 
 import h11
@@ -18,6 +18,8 @@ WRITE_BYTES = 64 * 1024
 """Bytes of a response that are written before waiting for the client to read them."""
 
 T = TypeVar("T")
+
+_REASONS = {status.value: status.phrase for status in HTTPStatus}
 
 
 class Http1Exchange(Exchange):
@@ -66,7 +68,7 @@ class Http1Exchange(Exchange):
     async def begin(self, status: int, headers: HeaderList) -> None:
         self.has_begun = True
         everything = [*headers, *self.extra_headers]
-        reason = responses.get(status, "")
+        reason = _REASONS.get(status, "")
         response = h11.Response(status_code=status, headers=everything, reason=reason)
         self._head = self._encode(response)
         asyncio.get_running_loop().call_soon(self._write_head)

@@ -7,9 +7,9 @@ handlers are coroutines and must not block.
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from email.utils import formatdate
 from typing import TypeAlias
 from urllib.parse import parse_qs
 
@@ -105,9 +105,15 @@ async def reply(exchange: Exchange, response: HttpResponse) -> None:
     headers = [
         ("Content-Type", response.content_type),
         ("Content-Length", str(len(response.body))),
-        ("Date", formatdate(usegmt=True)),
+        ("Date", http_date(time.time())),
         *response.headers.items(),
     ]
     await exchange.begin(response.status, headers)
     if response.body and exchange.request.method != "HEAD":
         await exchange.send(response.body)
+
+
+def http_date(seconds: float) -> str:
+    """A time in the form of RFC 9110, 5.6.7. Unlike `strftime`, `asctime` ignores the locale."""
+    weekday, month, day, clock, year = time.asctime(time.gmtime(seconds)).split()
+    return f"{weekday}, {day:0>2} {month} {year} {clock} GMT"

@@ -27,19 +27,18 @@ _VALUE_TAG: Final = b"\x2a"
 _LEASE_TAG: Final = b"\x30"
 
 
-_SHORT: Final = tuple(
-    bytes([number] if number < 1 << 7 else [number & 0x7F | 0x80, number >> 7])
-    for number in range(1 << 14)
-)
+_LAST: Final = tuple(bytes([number]) for number in range(0x80))
 _CONTINUED: Final = tuple(bytes([0x80 | number]) for number in range(0x80))
 
 
 def varint(number: int) -> bytes:
     """An int64 or uint64 in protobuf's encoding. Negative numbers take ten bytes."""
-    if 0 <= number < 1 << 14:
-        return _SHORT[number]
     if number < 0:
         number &= _U64
+    elif number < 0x80:
+        return _LAST[number]
+    elif number < 1 << 14:
+        return _CONTINUED[number & 0x7F] + _LAST[number >> 7]
     return _CONTINUED[number & 0x7F] + _upper(number >> 7)
 
 

@@ -1,12 +1,14 @@
 """The ids of a new cluster and its first member, computed as etcd computes them.
 
 Identical flags give identical ids, so a node that replaces an etcd member keeps the ids that
-dashboards and scripts know (etcd `server/etcdserver/api/membership`). Pure.
+dashboards and scripts know (etcd `server/etcdserver/api/membership`). Other clusters get
+a random id.
 """
 
 from __future__ import annotations
 
 import hashlib
+import secrets
 from collections.abc import Iterable
 
 from kvshim.types import ClusterID
@@ -24,6 +26,11 @@ def cluster_id_of(member_ids: Iterable[MemberId]) -> ClusterID:
     """The id of the cluster that these members form."""
     joined = b"".join(member.to_bytes(8, "big") for member in sorted(member_ids))
     return ClusterID(_first_eight_bytes(joined))
+
+
+def new_cluster_id() -> int:
+    """A random id for a new cluster."""
+    return secrets.randbits(64) or 1
 
 
 def _first_eight_bytes(data: bytes) -> int:

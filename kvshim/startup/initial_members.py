@@ -18,8 +18,7 @@ from kvshim.config import Config
 from kvshim.config.checks import check_own_name
 from kvshim.errors import StartupError
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, Member
-from kvshim.startup.identity import cluster_id_of, member_id_of
-from kvshim.startup.recovery import new_cluster_id
+from kvshim.startup.identity import cluster_id_of, member_id_of, new_cluster_id
 from kvshim.text import shell
 from kvshim.types import ClusterID
 from raft.types import MemberId

@@ -13,7 +13,6 @@ locked.
 
 from __future__ import annotations
 
-import secrets
 import shutil
 import time
 from collections.abc import Callable, Sequence
@@ -45,6 +44,7 @@ from kvshim.mvcc.store import Store
 from kvshim.pki.certificates import key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
 from kvshim.startup.data_dir_facts import DataDirFacts
+from kvshim.startup.identity import new_cluster_id
 from kvshim.startup.log_damage import drop_damaged_entries
 from kvshim.startup.offline_member import (
     OfflineMember,
@@ -123,11 +123,6 @@ def finish(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
     """Run the steps after the commit point. Raises `KvshimError`."""
     for step in STEPS_AFTER_COMMIT:
         step(data_dir, plan, on_step)
-
-
-def new_cluster_id() -> int:
-    """A random id for a new cluster."""
-    return secrets.randbits(64) or 1
 
 
 # -- the steps, in order

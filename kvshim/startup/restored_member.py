@@ -32,13 +32,13 @@ from kvshim.pb.kvshim.member_pb2 import BackupRetention, Member
 from kvshim.pb.kvshim.token_pb2 import Token, TokenAddRequest
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
+from kvshim.startup.identity import new_cluster_id
 from kvshim.startup.import_staging import (
     DRAFT_NAME,
     commit_draft,
     drafting,
     make_complete,
 )
-from kvshim.startup.recovery import new_cluster_id
 from kvshim.startup.storage import FIRST_INDEX
 from raft.interface import LogError, Term
 from raft.storage.log_storage import LogStorage

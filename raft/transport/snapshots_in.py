@@ -13,7 +13,6 @@ import asyncio
 import errno
 import hashlib
 import os
-import shutil
 import time
 from collections.abc import Callable, Coroutine
 from functools import partial
@@ -61,7 +60,7 @@ class PartialSnapshot:
         self._unsynced = 0
         path.unlink(missing_ok=True)
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        free = shutil.disk_usage(path.parent).free
+        free = _free_bytes(path.parent)
         if free < self.size:
             self.discard()
             raise LogError(
@@ -283,3 +282,8 @@ def _send_progress(
         offset=offset, done=done, refusal=refusal, retry=retry, takes_zstd=True
     )
     connection.write(frame(FrameKind.SNAPSHOT_PROGRESS, progress.SerializeToString()))
+
+
+def _free_bytes(directory: Path) -> int:
+    disk = os.statvfs(directory)
+    return disk.f_bavail * disk.f_frsize

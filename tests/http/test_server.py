@@ -4,6 +4,7 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from email.utils import formatdate
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +14,7 @@ from kvshim.config import Scheme, Url
 from kvshim.errors import StartupError
 from kvshim.http.limits import HttpLimits
 from kvshim.http.pages import Versions, debug_routes, metrics_routes, version_routes
-from kvshim.http.routes import HttpRequest, HttpResponse, Router
+from kvshim.http.routes import HttpRequest, HttpResponse, Router, http_date
 from kvshim.http.server import HttpServer
 from kvshim.metrics.registry import Metrics
 from kvshim.transport.tls.options import TlsOptions
@@ -353,3 +354,8 @@ async def test_a_connection_serves_any_number_of_requests():
             writer.write(GET_VERSION)
             assert (await read_response(reader))[0] == 200
         writer.close()
+
+
+def test_date_header_has_the_standard_form():
+    for seconds in range(0, 2_000_000_000, 9_999_991):
+        assert http_date(seconds) == formatdate(seconds, usegmt=True)

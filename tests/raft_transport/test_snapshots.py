@@ -8,7 +8,6 @@ import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -241,8 +240,7 @@ async def test_the_sender_learns_that_the_receiver_has_no_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     source = a_file(tmp_path / "copy", 1 << 20)
-    usage = type("usage", (), {"free": 1_000})
-    monkeypatch.setattr(snapshots_in.shutil, "disk_usage", lambda _: usage)
+    monkeypatch.setattr(snapshots_in, "_free_bytes", lambda _: 1_000)
     async with hosts(await host(1, tmp_path), await host(2, tmp_path)) as (one, two):
         one.transport.set_peers({TWO: [two.url]})
         with pytest.raises(
@@ -257,10 +255,10 @@ async def test_the_rest_of_a_dead_leaders_snapshot_makes_room(
 ):
     source, disk = a_file(tmp_path / "copy", 8 << 20), tmp_path / "2"
 
-    def usage(_: Path) -> SimpleNamespace:
-        return SimpleNamespace(free=(9 << 20) - sum(f.stat().st_size for f in disk.iterdir()))
+    def free(_: Path) -> int:
+        return (9 << 20) - sum(f.stat().st_size for f in disk.iterdir())
 
-    monkeypatch.setattr(snapshots_in.shutil, "disk_usage", usage)
+    monkeypatch.setattr(snapshots_in, "_free_bytes", free)
     members = (
         await host(1, tmp_path, snapshot_bytes_per_second=8 << 20),
         await host(2, tmp_path),
