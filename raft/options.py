@@ -65,7 +65,7 @@ class NodeOptions:
     unapplied_bytes_max: int = 64 << 20
     """Committed and not yet applied: above this the log accepts nothing from clients or leader."""
     cache_bytes_max: int = 8 << 20
-    """The newest entries stay in memory for followers; older ones are read from the disk."""
+    """Memory for entries that a follower lacks; older ones are read from the disk."""
     hold_seconds: float = 5.0
     """How long a command waits for a leader that accepts it."""
     read_seconds_max: float = 5.0

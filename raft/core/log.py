@@ -4,11 +4,10 @@
     1 ........... offset-1 | offset .. stable .. handed .. last
                                          applied <= applying <= min(commit, stable)
 
-The tail holds all entries that may not be durable yet, and as many earlier ones as the cache
-allows, since followers and the state machine mostly need entries that were just appended. Entries
-up to `handed` were given to the caller to write; those up to `stable` are written. An entry is
-applied only when it is durable on this member, even if a quorum has it, so that a restarted state
-machine is never ahead of its log.
+The tail holds all entries that may not be durable or applied yet, those that a follower lacks as
+far as the cache allows, and a few more. Entries up to `handed` were given to the caller to write;
+those up to `stable` are written. An entry is applied only when it is durable on this member, even
+if a quorum has it, so that a restarted state machine is never ahead of its log.
 """
 
 from __future__ import annotations
@@ -23,6 +22,9 @@ from raft.interface import Index, Term
 
 _OBJECT_BYTES: Final = 256
 """About the memory that an entry's objects take besides its size."""
+
+SPARE_BYTES_MAX: Final = 256 << 10
+"""Memory for entries that nobody is known to need. A new leader's probes ask for the newest."""
 
 
 class LogView(Protocol):
@@ -280,15 +282,21 @@ class Log:
         if index > self.applying:
             raise InvariantBroken(f"entry {index} was applied before it was handed over")
         self.applied = index
-        self._trim()
 
-    def _trim(self) -> None:
-        """Drop the older half of a cache that is too large, as far as it is durable and applied."""
-        if self._tail_bytes + _OBJECT_BYTES * len(self._tail) <= self._cache_bytes_max:
-            return
+    def trim(self, replicated: Index) -> None:
+        """Drop old entries from memory. Every follower has the entries up to `replicated`."""
+        memory = self._tail_bytes + _OBJECT_BYTES * len(self._tail)
+        done = min(self.stable, self.applied)
+        if memory > self._cache_bytes_max:
+            self._drop(done, memory - self._cache_bytes_max // 2)
+        elif memory > SPARE_BYTES_MAX:
+            self._drop(min(done, replicated), memory - SPARE_BYTES_MAX // 2)
+
+    def _drop(self, end: int, excess_bytes: int) -> None:
+        """Drop the oldest entries before `end`, until `excess_bytes` of memory are free."""
         count, size = 0, 0
         for entry in self._tail:
-            if size * 2 > self._tail_bytes or entry.index >= min(self.stable, self.applied):
+            if size + _OBJECT_BYTES * count >= excess_bytes or entry.index >= end:
                 break
             count, size = count + 1, size + entry.size
         if count:

@@ -271,6 +271,10 @@ class Node:
         """The state machine has applied entries up to `index`; changes of members take effect."""
         r = self._replica
         r.log.applied_to(index)
+        replicated = index
+        for progress in r.progress.values():
+            replicated = min(replicated, progress.match)
+        r.log.trim(replicated)
         while self._handed_bytes and self._handed_bytes[0][0] <= index:
             _, size = self._handed_bytes.popleft()
             r.uncommitted_bytes = max(0, r.uncommitted_bytes - size)
