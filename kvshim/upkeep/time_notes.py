@@ -6,12 +6,12 @@ member that catches up notes nothing: old revisions would get the present time.
 
 from __future__ import annotations
 
-import _thread
 import asyncio
 import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from queue import SimpleQueue
 from typing import Final
 
 from kvshim.logs import LogEvent, Logger
@@ -53,15 +53,19 @@ class TimeNotes:
         self._revision, self._since_ms = (last.revision, last.time_ms) if last else (0, 0)
         """The last revision that was noted, and the last time at which it was still current."""
         self._writing = threading.Lock()
+        self._unwritten: SimpleQueue[TimeNote | None] = SimpleQueue()
 
     async def run(self) -> None:
         """Take notes until cancelled."""
         try:
+            threading.Thread(target=self._write_notes, name="times", daemon=True).start()
             while True:
                 await self._catch_up()
                 await self._note_while_in_step()
         except Exception as error:  # the node can serve without notes
             self._logger.error(LogEvent.FAULT, where="the times of revisions", exc_info=error)
+        finally:
+            self._unwritten.put(None)
         await asyncio.Event().wait()
 
     async def _catch_up(self) -> None:
@@ -114,26 +118,18 @@ class TimeNotes:
             if self._disk.is_critical or not self._writing.acquire(blocking=False):
                 return now_ms
             since = (self._since_ms, self._revision) if self._revision < revision else (0, 0)
-            self._start_writing(TimeNote(*since, now_ms, revision))
+            self._unwritten.put(TimeNote(*since, now_ms, revision))
         self._revision, self._since_ms = revision, now_ms
         return now_ms
 
-    def _start_writing(self, note: TimeNote) -> None:
-        """On a thread of its own, so that a disk that hangs holds neither an executor nor a stop.
-
-        `threading.Thread.start` would block the event loop until the thread runs.
-        """
-        try:
-            _thread.start_new_thread(self._write, (note,))
-        except RuntimeError:  # the process may start no more threads
-            self._writing.release()
-
-    def _write(self, note: TimeNote) -> None:
-        try:
-            with suppress(OSError):
-                self._file.append(note)
-        finally:
-            self._writing.release()
+    def _write_notes(self) -> None:
+        """On a thread of its own, so that a hanging disk holds neither an executor nor a stop."""
+        while (note := self._unwritten.get()) is not None:
+            try:
+                with suppress(OSError):
+                    self._file.append(note)
+            finally:
+                self._writing.release()
 
     def _now_ms(self) -> int:
         return int(self._clock() * 1000)

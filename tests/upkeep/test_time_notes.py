@@ -203,6 +203,18 @@ async def test_bug_ends_the_notes_but_not_the_node(member):
     assert member.errors.pop() == LogEvent.FAULT
 
 
+async def test_one_thread_writes_all_notes_and_ends_with_them(member, monkeypatch):
+    threads = []
+    monkeypatch.setattr(member.file, "append", lambda _: threads.append(threading.current_thread()))
+    for _ in range(3):
+        await member.tick(1)
+        await member.written()
+    assert [thread.name for thread in threads] == ["times"] * 3
+    await member.stop()
+    await async_wait_until(lambda: not threads[0].is_alive())
+    member.start()
+
+
 async def test_disk_that_hangs_gets_one_write_and_holds_no_stop(member, monkeypatch):
     writes, hang = [], threading.Event()
     monkeypatch.setattr(member.file, "append", lambda note: writes.append(note) or hang.wait(60))
