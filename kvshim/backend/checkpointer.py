@@ -37,6 +37,11 @@ URGENT_PAUSE_SECONDS: Final = 10.0
 waits longer for them, and pauses between such attempts.
 """
 
+POSTPONED_TICKS_MAX: Final = 5
+"""How often in a row a checkpoint by time is left out while commits continue. Each checkpoint
+copies nearly the same few pages and syncs three times, however little was written.
+"""
+
 PINNED_AFTER_SECONDS: Final = 2.0
 """After this long without progress or a read by this process, another process pins the WAL."""
 
@@ -85,6 +90,8 @@ class Checkpointer:
         self._frames_at_last = 0
         self._needs_checkpoint = True
         self._unfinished = False
+        self._committed_since_tick = False
+        self._ticks_postponed = 0
         self._stalled_frame = -1
         self._stalled_since = 0.0
         self._pinned_since: float | None = None
@@ -142,9 +149,11 @@ class Checkpointer:
     def committed(self, wal_frames: int) -> None:
         """Record the WAL's length after the writer's commit. Runs inside the commit."""
         self._wal_bytes = wal_frames * self._frame_bytes
-        self._needs_checkpoint = True
+        self._needs_checkpoint = self._committed_since_tick = True
+        if wal_frames < self._frames_at_last:  # The WAL has started over.
+            self._frames_at_last = 0
         grown = wal_frames - self._frames_at_last
-        if grown < 0 or grown * self._frame_bytes >= self._options.checkpoint_bytes:
+        if grown * self._frame_bytes >= self._options.checkpoint_bytes:
             self._wake.set()
 
     def pinned_seconds(self) -> float:
@@ -166,6 +175,19 @@ class Checkpointer:
                 with self._checkpoint_done:
                     self._checkpoint_done.notify_all()
             self._hooks.on_checkpoint(time.perf_counter() - began)
+
+    def tick(self, *, is_asked: bool) -> None:
+        """Run a checkpoint if one is due. The thread calls this each time that it wakes up."""
+        is_busy, self._committed_since_tick = self._committed_since_tick, False
+        may_wait = is_busy and not is_asked and not self._unfinished
+        if may_wait and self._ticks_postponed < POSTPONED_TICKS_MAX:
+            self._ticks_postponed += 1
+            return
+        self._ticks_postponed = 0
+        # A checkpoint that runs between a COMMIT and the update of `applied_index` copies
+        # everything and records too low a durable index. The next checkpoint corrects it.
+        if self._needs_checkpoint or self._writer.applied_index > self.durable_index:
+            self.run_once()
 
     def truncate(self) -> bool:
         """Copy everything and empty the WAL, at start and end.
@@ -190,15 +212,12 @@ class Checkpointer:
     def _run(self) -> None:
         while not self._stopping:
             interval = self._options.checkpoint_seconds
-            self._wake.wait(min(interval, _RETRY_SECONDS) if self._unfinished else interval)
+            woken = self._wake.wait(min(interval, _RETRY_SECONDS) if self._unfinished else interval)
             self._wake.clear()
             if self._stopping:
                 return
             try:
-                # A checkpoint that runs between a COMMIT and the update of `applied_index` copies
-                # everything and records too low a durable index. The next checkpoint corrects it.
-                if self._needs_checkpoint or self._writer.applied_index > self.durable_index:
-                    self.run_once()
+                self.tick(is_asked=woken)
             except StorageError as error:
                 self._on_failure(error)
                 return

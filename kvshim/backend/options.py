@@ -19,4 +19,6 @@ class BackendOptions:
     """A passive checkpoint runs when the WAL has grown by this much."""
 
     checkpoint_seconds: float = 5.0
-    """A passive checkpoint also runs after this much time, if there is anything to copy."""
+    """A passive checkpoint also runs after this long without a commit, and after six times as long
+    in any case, if there is anything to copy.
+    """

@@ -41,7 +41,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
 
 
 async def leave_behind(world: World) -> One:
-    """Stop a follower until the leader's log begins after all its entries."""
+    """Stop a follower until the log of each other member begins after all its entries."""
     one = await world.follower()
     await world.put(range(10))
     await world.wait_applied(11)
@@ -54,8 +54,8 @@ async def leave_behind(world: World) -> One:
         await world.put(range(number, number + 10))
         number += 10
         await world.wait_applied(number + 1)
-        leader = await world.leader()
-        return leader.node.status().first_index > one.node.status().last_index + 1
+        first = min(other.node.status().first_index for other in world.members.values())
+        return first > one.node.status().last_index + 1
 
     while not await cut():
         assert number < 5_000

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.backend.checkpointer import PINNED_AFTER_SECONDS
+from kvshim.backend.checkpointer import PINNED_AFTER_SECONDS, POSTPONED_TICKS_MAX
 from kvshim.backend.hooks import NO_HOOKS
 from kvshim.errors import StorageError
 from kvshim.types import KeyRange
@@ -96,6 +96,37 @@ def test_idle_store_is_checkpointed_by_time(tmp_path: Path) -> None:
     store = open_store(tmp_path / "kv-1.db", checkpoint_seconds=0.05)
     put(store, b"a", b"1", 5)
     wait_until(lambda: store.durable_index() == 5)
+    store.backend.close()
+
+
+def test_checkpoint_by_time_waits_for_a_pause_but_not_forever(tmp_path: Path) -> None:
+    store = open_store(tmp_path / "kv-1.db", checkpoint_seconds=3600)
+    checkpointer = store.backend.checkpointer
+    durable = []
+    for index in range(1, POSTPONED_TICKS_MAX + 3):
+        put(store, b"a", b"1", index)
+        checkpointer.tick(is_asked=False)
+        durable.append(store.durable_index())
+    assert durable == [0] * POSTPONED_TICKS_MAX + [POSTPONED_TICKS_MAX + 1] * 2
+    checkpointer.tick(is_asked=False)
+    assert store.durable_index() == store.applied_index
+    put(store, b"a", b"1", 20)
+    checkpointer.tick(is_asked=True)
+    assert store.durable_index() == 20
+    store.backend.close()
+
+
+def test_wal_that_starts_over_is_checkpointed_only_when_it_has_grown(tmp_path: Path) -> None:
+    store = open_store(tmp_path / "kv-1.db", checkpoint_bytes=MIB // 4)
+    checkpointer = store.backend.checkpointer
+    checkpointer.stop()
+    put(store, b"a", bytes(MIB))
+    checkpointer.run_once()
+    checkpointer._wake.clear()
+    put(store, b"b", b"1")
+    assert not checkpointer._wake.is_set()
+    put(store, b"c", bytes(MIB // 4))
+    assert checkpointer._wake.is_set()
     store.backend.close()
 
 
