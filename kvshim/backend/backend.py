@@ -7,7 +7,7 @@ thread uses the writing connection; any thread may call everything else.
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
@@ -209,6 +209,14 @@ class Backend:
             raise
         self._short_readers.release(session)
 
+    def borrow_writer(self) -> Session | None:
+        """The writing connection in its open transaction, if it is free for a short read."""
+        return self._writer.lend()
+
+    def return_writer(self, *, has_failed: bool) -> None:
+        """End the read for which `borrow_writer` gave a connection."""
+        self._writer.take_back(has_failed=has_failed)
+
     @property
     def writer(self) -> RedoSession:
         """The writing connection."""
@@ -261,12 +269,18 @@ class Backend:
         """True if a batch has left its transaction open."""
         return self._writer.has_pending
 
-    def commit_pending(self) -> None:
-        """Commit what batches have left open.
+    @property
+    def pending_since(self) -> float:
+        """When the first batch of the open transaction ended, by `time.monotonic`."""
+        return self._writer.pending_since
 
-        A caller that reads on the writing connection needs this.
-        """
+    def commit_pending(self) -> None:
+        """Commit what batches have left open."""
         self._writer.commit_pending()
+
+    def writer_for_reading(self) -> AbstractContextManager[Session]:
+        """The writing connection between two batches. No other thread uses it meanwhile."""
+        return self._writer.for_reading()
 
     def commit_seconds(self) -> list[float]:
         """The duration of each COMMIT since the previous call."""
@@ -288,6 +302,12 @@ class Backend:
         in_use = self._writer.bytes_in_use
         total = max(in_use, self._writer.pages * self._writer.page_size)
         return Sizes(total, in_use, total - in_use, wal_bytes)
+
+    def release_memory(self) -> None:
+        """Shrink the page caches of the connections that are not in use. Event loop."""
+        self._writer.release_pages()
+        self._readers.release_pages()
+        self._short_readers.release_pages()
 
     def needs_vacuum(self) -> bool:
         """True when more pages are free than the slack allows."""

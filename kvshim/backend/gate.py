@@ -39,6 +39,14 @@ class Gate:
                 self._changed.wait()
             self._writing = True
 
+    def try_enter_write(self) -> bool:
+        """Claim the writer if that takes no waiting; True if claimed."""
+        with self._changed:
+            if self._draining or self._writing:
+                return False
+            self._writing = True
+            return True
+
     def enter_pending_commit(self, is_open: Callable[[], bool]) -> bool:
         """Claim the writer if a transaction is open that no batch uses; True if claimed.
 

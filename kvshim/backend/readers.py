@@ -44,6 +44,12 @@ class ReaderPool:
         session.close()
         self._available.release()
 
+    def release_pages(self) -> None:
+        """Shrink the page caches of the idle connections."""
+        with self._lock:
+            for session in self._idle:
+                session.release_pages()
+
     def close(self) -> None:
         """Close the idle connections; those in use close on release."""
         with self._lock:
@@ -76,6 +82,13 @@ class ShortReaders:
         self._idle.append(session)
         if self._closed:
             self.close()
+
+    def release_pages(self) -> None:
+        """Shrink the page caches of the idle connections."""
+        sessions = [self.acquire() for _ in range(len(self._idle))]
+        for session in reversed(sessions):
+            session.release_pages()
+            self.release(session)
 
     def close(self) -> None:
         """Close the idle connections; those in use close on release."""

@@ -21,6 +21,9 @@ Row = tuple[Any, ...]
 BUSY_TIMEOUT_MS: Final = 10_000
 """How long a statement waits for a lock. Only an outside program can hold a conflicting one."""
 
+CACHE_KEPT_BYTES: Final = 256 << 10
+"""`Session.release_pages` leaves a page cache of this size alone."""
+
 READER_LENGTH_MAX: Final = 256 << 20
 """Bytes of one value or one joined chunk on a reading connection. Longer results fail."""
 
@@ -101,6 +104,11 @@ class Session:
     def changes(self) -> int:
         """Rows changed by the last statement."""
         return self._db.changes()
+
+    def release_pages(self) -> None:
+        """Free the unchanged pages of a cache that has grown. The system's cache has them too."""
+        if self._db.status(apsw.SQLITE_DBSTATUS_CACHE_USED)[0] > CACHE_KEPT_BYTES:
+            self._db.release_memory()
 
     def close(self) -> None:
         """Close the connection."""

@@ -1,12 +1,13 @@
 """The writing connection: one transaction for each batch, or for several without a read between.
 
 A batch may leave its transaction open. The next batch continues in it, so that pages which both
-change are written once and one COMMIT serves all. Readers see no difference: each reader, copy and
-checkpoint first commits the open transaction, and the log replays what a crash loses of it. A
+change are written once and one COMMIT serves all. Readers see no difference: a read on another
+connection first commits the open transaction, and the log replays what a crash loses of it. A
 batch that fails is rolled back with the transaction, and the batches before it are repeated.
 
-A transaction stays open only while it is small, and never after a batch that followed a read: where
-reads and writes alternate, a read finds everything committed.
+A transaction stays open only while it is small, and never after a batch that closely followed such
+a read: where both are frequent, a read finds everything committed. Where they are rare, a short
+read borrows this connection instead, and causes no COMMIT.
 """
 
 from __future__ import annotations
@@ -28,6 +29,12 @@ OPEN_ROWS_MAX: Final = 4_000
 
 OPEN_BYTES_MAX: Final = 1 << 20
 """Growth of the data in an open transaction."""
+
+READ_RECENT_SECONDS: Final = 0.1
+"""A batch commits if it is the first after a read on another connection, and follows this soon."""
+
+LOANS_MAX: Final = 8
+"""Reads that may borrow the connection between two batches. More are cheaper after a COMMIT."""
 
 _COMMITS_KEPT: Final = 256
 
@@ -55,11 +62,16 @@ class Writer:
         """Set when writes that reads saw were rolled back. Reads fail from then on."""
         self.has_pending = False
         """True if a batch has left its transaction open."""
+        self.pending_since = 0.0
+        """When the first batch of that transaction ended, by `time.monotonic`."""
         self._pending: list[tuple[str, Row]] = []
         """The statements of the batches that have ended in the open transaction."""
         self._state: Row | None = None
         """The state after them. Its row is written just before the COMMIT."""
-        self._read_since_batch = False
+        self._read_at: float | None = None
+        """When another connection last read, if it has since the previous batch."""
+        self._loans = 0
+        self._follows_checkpoint = False
         self._sharing_paused = False
         self._rows_before = 0
         self._commits: deque[float] = deque(maxlen=_COMMITS_KEPT)
@@ -100,10 +112,12 @@ class Writer:
                 self._pending += statements
                 self._state = state
                 self.bytes_in_use = self._bytes_measured + session.bytes_added
+                if not self.has_pending:
+                    self.pending_since = time.monotonic()
                 self.has_pending = True
             else:
                 self._commit(state)
-            self._read_since_batch = False
+            self._read_at, self._loans, self._follows_checkpoint = None, 0, False
         except BaseException:
             self._undo()
             raise
@@ -119,8 +133,40 @@ class Writer:
 
     def before_read(self) -> None:
         """Commit, so that another connection sees all batches. Raises `StorageError`."""
-        self._read_since_batch = True
+        self._read_at = time.monotonic()
         self.commit_pending()
+
+    def lend(self) -> Session | None:
+        """The connection in its open transaction, for one short read; `take_back` must follow.
+
+        None without such a transaction, or if it is in use. Raises `StorageError`.
+        """
+        if self._loans >= LOANS_MAX or not self._gate.try_enter_write():
+            return None
+        if self._state is None:
+            self._gate.leave_write()
+            return None
+        self._loans += 1
+        try:
+            self.session.run(schema.WRITE_STATE, self._state)
+        except BaseException:
+            self.take_back(has_failed=True)
+            raise
+        return self.session
+
+    def take_back(self, *, has_failed: bool) -> None:
+        """End a loan. Raises `StorageError`.
+
+        After an error SQLite may have rolled the transaction back, or may refuse to commit it. So
+        it is repeated, as after a failed batch.
+        """
+        try:
+            if has_failed or not self.session.db.in_transaction:
+                self._undo()
+        finally:
+            self._gate.leave_write()
+            if self.writes_lost is not None:
+                self._on_failure(self.writes_lost)
 
     def commit_pending(self) -> None:
         """Commit what batches have left open. Raises `StorageError`.
@@ -149,8 +195,26 @@ class Writer:
         try:
             yield
         finally:
-            self._read_since_batch = True
+            self._follows_checkpoint = True
             self._sharing_paused = False
+
+    @contextmanager
+    def for_reading(self) -> Iterator[Session]:
+        """The connection between two batches, with everything committed."""
+        self.commit_pending()
+        self._gate.enter_write()
+        try:
+            yield self.session
+        finally:
+            self._gate.leave_write()
+
+    def release_pages(self) -> None:
+        """Shrink the page cache, unless a batch is under way. Any thread."""
+        if self._gate.try_enter_write():
+            try:
+                self.session.release_pages()
+            finally:
+                self._gate.leave_write()
 
     def commit_seconds(self) -> list[float]:
         """The duration of each COMMIT since the previous call."""
@@ -166,7 +230,10 @@ class Writer:
         return (self.pages - self.free_pages) * self.page_size
 
     def _may_stay_open(self) -> bool:
-        if self._read_since_batch or self._sharing_paused:
+        read_at = self._read_at
+        if read_at is not None and time.monotonic() - read_at < READ_RECENT_SECONDS:
+            return False
+        if self._sharing_paused or self._follows_checkpoint:
             return False
         return self.session.db.total_changes() - self._rows_before <= OPEN_ROWS_MAX
 

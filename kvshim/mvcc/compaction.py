@@ -83,13 +83,13 @@ class Compaction:
         """Work for a few milliseconds. True if there is more to do right away."""
         begins = self._target <= self.finished < compact_revision
         if begins or self._hash_run is not None:
-            self._backend.commit_pending()  # Another thread could commit it while this one reads.
-            view = ReadView(self._backend.writer, revision, compact_revision, None)
-            if begins:
-                self._begin(view)
-            if self._hash_run is not None:
-                self._hash_slice(view, self._hash_run)
-                return True
+            with self._backend.writer_for_reading() as session:
+                view = ReadView(session, revision, compact_revision, None)
+                if begins:
+                    self._begin(view)
+                if self._hash_run is not None:
+                    self._hash_slice(view, self._hash_run)
+                    return True
         if self._target > self.finished and self._walk_slice(hooks):
             return True
         return self._backend.needs_vacuum() and self._return_space()

@@ -40,9 +40,12 @@ class SharedSnapshot:
         return self._end_scheduled and perf_counter() - self._began > ITERATION_SECONDS_MAX
 
     def read(self, function: Callable[[ReadView], _T]) -> _T:
-        """What `function` returns for the store's present state."""
+        """What `function` returns for the store's present state. It must not open another read."""
         view = self._view
         if view is None or self._applied_index != self._store.applied_index:
+            if self._store.has_pending:
+                with self._store.read_once() as view:
+                    return function(view)
             view = self._begin()
         try:
             return function(view)

@@ -168,6 +168,10 @@ class Store:
         """
         return ShortSnapshot(self)
 
+    def read_once(self) -> SingleRead:
+        """Like `read_short`, but may save a COMMIT. Batches and other reads wait for its end."""
+        return SingleRead(self)
+
     def write(self, *, stays_open: bool = False) -> WriteBatch:
         """A context manager for a batch. At its end all reads see the changes. Apply thread.
 
@@ -186,6 +190,14 @@ class Store:
         Any thread. Raises `StorageError`.
         """
         self.backend.commit_pending()
+
+    def release_memory(self) -> None:
+        """Shrink the caches of the database. Event loop."""
+        generation = self.enter()
+        try:
+            generation.backend.release_memory()
+        finally:
+            generation.leave()
 
     def commit_seconds(self) -> list[float]:
         """The duration of each COMMIT since the previous call. Apply thread."""
@@ -281,6 +293,37 @@ class ShortSnapshot(Snapshot):
 
     def _end(self, backend: Backend, session: Session, ticket: int) -> None:
         backend.end_short_read(session)
+
+
+class SingleRead(ShortSnapshot):
+    """A short read inside the writer's open transaction, or like any other if that is in use."""
+
+    __slots__ = ("_has_failed", "_is_borrowed")
+
+    def __init__(self, store: Store) -> None:
+        super().__init__(store)
+        self._is_borrowed = False
+        self._has_failed = False
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self._has_failed = isinstance(error, StorageError)
+        super().__exit__(kind, error, traceback)
+
+    def _begin(self, backend: Backend) -> tuple[Session, int]:
+        session = backend.borrow_writer()
+        self._is_borrowed = session is not None
+        return super()._begin(backend) if session is None else (session, 0)
+
+    def _end(self, backend: Backend, session: Session, ticket: int) -> None:
+        if self._is_borrowed:
+            backend.return_writer(has_failed=self._has_failed)
+        else:
+            super()._end(backend, session, ticket)
 
 
 class WriteBatch(BatchChanges):

@@ -1,9 +1,14 @@
-"""The process's memory: Python's garbage collector, and the C library's free memory."""
+"""The process's memory: Python's garbage collector, caches, and the C library's free memory."""
 
 from __future__ import annotations
 
 import ctypes
 import gc
+from collections.abc import Sequence
+from itertools import count
+from typing import Protocol
+
+from kvshim.periodic import next_tick
 
 GC_THRESHOLDS = (50_000, 20, 50)
 """Rarer collections than by default: requests leave few cycles, and each pause delays all."""
@@ -14,9 +19,34 @@ end of a heap. By default it raises both bounds as it frees large blocks, and th
 MiB. Lower bounds cost CPU: a large list is sent in pieces of a MiB, and each would get new
 pages."""
 
+RELEASE_SECONDS = 1.0
+"""How often caches shrink. The loop wakes at each whole second anyway."""
+
+TRIM_TICKS = 10
+"""Free memory goes back to the system at each tenth release only: a busy node reuses it at once."""
+
 _M_TRIM_THRESHOLD = -1  # malloc.h
 _M_MMAP_THRESHOLD = -3
 _M_ARENA_MAX = -8
+
+
+class Cache(Protocol):
+    """Holds data in memory that it can read from the disk again."""
+
+    def release_memory(self) -> None:
+        """Drop what is unlikely to be needed soon. Must not wait. Event loop."""
+
+
+async def release_unused_memory(caches: Sequence[Cache]) -> None:
+    """Keep the caches in proportion to the present load, until cancelled."""
+    # `free` returns only the end of the heap to the system; this returns all of its free pages.
+    malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    for tick in count():
+        await next_tick(RELEASE_SECONDS)
+        for cache in caches:
+            cache.release_memory()
+        if malloc_trim is not None and tick % TRIM_TICKS == 0:
+            malloc_trim(ctypes.c_size_t(0))
 
 
 def share_one_heap() -> None:

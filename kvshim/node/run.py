@@ -26,7 +26,7 @@ from kvshim.metrics.runtime import Sampler
 from kvshim.node.asyncio_memory import patch_asyncio
 from kvshim.node.components import Components, build
 from kvshim.node.listeners import Listeners
-from kvshim.node.memory import share_one_heap, tune_memory
+from kvshim.node.memory import release_unused_memory, share_one_heap, tune_memory
 from kvshim.node.metering import wire_metrics
 from kvshim.node.notify import STOPPING, notify
 from kvshim.node.open_files import LoopFailures, raise_limit
@@ -190,6 +190,7 @@ class _Run:
         tune_memory()
         try:
             jobs = [component.run() for component in parts.workers()]
+            jobs.append(release_unused_memory([parts.delivery.hub, parts.context.store]))
             await self._work([*jobs, edge.run(), self._become_ready(parts)])
         finally:
             sampler.stop()

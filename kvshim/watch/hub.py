@@ -175,6 +175,10 @@ class Hub:
             else:
                 stream.fail(errors.CorruptCluster())
 
+    def release_memory(self) -> None:
+        """Drop the events that were in memory at the previous call already."""
+        self._recent.drop_old()
+
     def open_stream(self, peer: str) -> WatchStream:
         """A new stream for the client at `peer`.
 

@@ -26,7 +26,7 @@ class WatchedEvent(Protocol):
 
     @property
     def size(self) -> int:
-        """Approximate memory that the event takes, in bytes."""
+        """Approximate bytes of the event, encoded with the previous pair."""
 
     def encoded(self, with_prev: bool, /) -> bytes:  # noqa: FBT001 - as `mvcc.events.Event` has it
         """The event framed as field 11 of `WatchResponse`."""

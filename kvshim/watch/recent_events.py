@@ -1,4 +1,4 @@
-"""The newest events, kept in memory up to a bound. Belongs to the event loop.
+"""The newest events, kept in memory for a second or two, up to a bound. Belongs to the event loop.
 
 Most watchers start a moment behind the head (a list, then a watch from its revision + 1), and a
 watcher that catches up under a steady load is always one batch behind its last read. Both get the
@@ -19,23 +19,28 @@ from kvshim.watch.interfaces import WatchedEvent
 
 RECENT_EVENTS_MAX: Final = 4096
 RECENT_BYTES_MAX: Final = 8 << 20
+"""Memory that the events take, with the copies that are encoded for watchers."""
+
 ANSWERS_MAX: Final = 4
+
+_OBJECT_BYTES: Final = 512
 
 
 class RecentEvents:
     """Every event above revision `floor`, in order."""
 
-    __slots__ = ("_answers", "_bytes", "_events", "floor")
+    __slots__ = ("_answers", "_bytes", "_events", "_old_through", "floor")
 
     def __init__(self, revision: Revision) -> None:
         self.floor = revision
         self._events: deque[WatchedEvent] = deque()
         self._bytes = 0
+        self._old_through = revision
         self._answers: dict[tuple[KeyRange, Revision], EventBatch | None] = {}
 
     def reset(self, revision: Revision) -> None:
         """Drop all events. The next ones are above `revision`."""
-        self.floor = revision
+        self.floor = self._old_through = revision
         self._events.clear()
         self._answers.clear()
         self._bytes = 0
@@ -45,12 +50,24 @@ class RecentEvents:
         self._answers.clear()
         self._events.extend(events)
         for event in events:
-            self._bytes += event.size
+            self._bytes += _memory_of(event)
         kept = self._events
         while kept and (len(kept) > RECENT_EVENTS_MAX or self._bytes > RECENT_BYTES_MAX):
+            self._drop_through(kept[0].revision)
+
+    def drop_old(self) -> None:
+        """Drop the events that were here at the previous call already."""
+        if self._events:
+            self._answers.clear()
+            self._drop_through(self._old_through)
+        if self._events:
+            self._old_through = self._events[-1].revision
+
+    def _drop_through(self, revision: Revision) -> None:
+        kept = self._events
+        while kept and kept[0].revision <= revision:
             self.floor = kept[0].revision
-            while kept and kept[0].revision == self.floor:
-                self._bytes -= kept.popleft().size
+            self._bytes -= _memory_of(kept.popleft())
 
     def covers(self, revision: Revision) -> bool:
         """True when no event at or above `revision` is missing."""
@@ -75,6 +92,10 @@ class RecentEvents:
         skipped = bisect_left(events, revision, key=_revision_of)
         wanted = _test_for(keys)
         return [event for event in islice(events, skipped, None) if wanted(event.key)]
+
+
+def _memory_of(event: WatchedEvent) -> int:
+    return 2 * event.size + _OBJECT_BYTES
 
 
 def _revision_of(event: WatchedEvent) -> Revision:

@@ -9,6 +9,7 @@ import pytest
 
 from kvshim.apply import machine
 from kvshim.apply.dispatch import Applier
+from kvshim.backend import writer
 from kvshim.errors import CorruptStore
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
@@ -25,6 +26,7 @@ def member(
 ) -> Iterator[Member]:
     """A member with its first entry committed, on which nothing else commits by itself."""
     monkeypatch.setattr(machine, "SHORT_SECONDS", 3600.0)
+    monkeypatch.setattr(writer, "READ_RECENT_SECONDS", 3600.0)
     if request.param == "apply thread":
         monkeypatch.setattr(machine, "FAST_SYNC_SECONDS", 0.0)
     member = Member(tmp_path)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -12,10 +13,13 @@ import pytest
 
 from kvshim.backend import schema, writer
 from kvshim.backend.hooks import NO_HOOKS
-from kvshim.errors import StorageError
+from kvshim.backend.session import CACHE_KEPT_BYTES
+from kvshim.errors import CorruptStore, StorageError
 from kvshim.mvcc import compaction
 from kvshim.mvcc.records import LeaseRecord
+from kvshim.mvcc.shared_snapshot import SharedSnapshot
 from kvshim.mvcc.store import Store, WriteBatch
+from kvshim.mvcc.view import ReadView
 from kvshim.types import KeyRange, LeaseID
 from tests.backend import support
 from tests.backend.support import open_store
@@ -28,7 +32,8 @@ WAL_BYTES_MAX = 1 << 20  # the least that --wal-bytes-max accepts
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
+def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Store]:
+    monkeypatch.setattr(writer, "READ_RECENT_SECONDS", HOUR)
     store = open_store(tmp_path / "kv-1.db", checkpoint_seconds=HOUR)
     store.commit_seconds()
     write(store, 1, stays_open=False)
@@ -250,7 +255,7 @@ def test_last_open_transaction_is_committed(tmp_path: Path) -> None:
 
 def test_commit_that_restarts_wal_belongs_to_a_batch(store: Store) -> None:
     """That commit waits for the disk, which a read on the event loop must not do."""
-    store.backend.checkpointer.stop()  # a restarted WAL wakes it at any moment
+    store.backend.checkpointer.stop()
     store.backend.checkpointer.run_once()
     write(store, 2)
     assert commits(store) == 1
@@ -382,3 +387,117 @@ def test_read_does_not_wait_for_long_batch(store: Store, monkeypatch: pytest.Mon
     with store.write() as batch:
         put(batch, 3)
         assert done.wait(WAIT_SECONDS)
+
+
+def test_batch_long_after_a_read_stays_open(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(writer, "READ_RECENT_SECONDS", 0.0)
+    count(store)
+    write(store, 2)
+    assert commits(store) == 0
+
+
+def newest(view: ReadView) -> tuple[int, bytes]:
+    return view.revision, list(view.select(KeyRange(b"", None)))[-1].key
+
+
+async def test_rare_short_reads_cause_no_commit(store: Store) -> None:
+    reads = SharedSnapshot(store)
+    for number in range(2, 30):
+        write(store, number)
+        assert reads.read(newest) == (number + 1, key(number))
+    assert (commits(store), committed_index(store.backend.path)) == (0, 1)
+
+
+async def test_frequent_short_reads_leave_the_writer_alone(store: Store) -> None:
+    reads = SharedSnapshot(store)
+    write(store, 2)
+    for _ in range(writer.LOANS_MAX + 1):
+        assert reads.read(newest) == (3, key(2))
+    write(store, 3)
+    assert commits(store) == 2
+    await asyncio.sleep(0)
+
+
+def test_single_read_sees_nothing_of_a_batch_that_fails(store: Store) -> None:
+    write(store, 2)
+    seen: list[tuple[int, bytes]] = []
+
+    def read() -> None:
+        with store.read_once() as view:
+            seen.append(newest(view))
+
+    reader = threading.Thread(target=read)
+    with pytest.raises(ZeroDivisionError), store.write(stays_open=True) as batch:  # noqa: PT012
+        put(batch, 3)
+        batch.keys.write()
+        reader.start()
+        reader.join(0.1)
+        raise ZeroDivisionError
+    reader.join(WAIT_SECONDS)
+    assert seen == [(3, key(2))]
+
+
+def test_read_that_finds_damage_leaves_the_open_transaction_usable(store: Store) -> None:
+    """SQLite refuses further writes in a transaction that has met a damaged page."""
+    with store.write() as batch:
+        batch.meta_put("name", b"value")
+    db = store.backend.writer.db
+    page = db.execute("SELECT rootpage FROM sqlite_schema WHERE name = 'meta'").get
+    assert store.backend.checkpointer.truncate()
+    with store.backend.path.open("r+b") as file:
+        file.seek((page - 1) * store.backend.options.page_size)
+        file.write(b"damage")
+    write(store, 2)
+    write(store, 3)
+    db.release_memory()
+    reported: list[CorruptStore] = []
+    store.set_hooks(replace(NO_HOOKS, on_corrupt=reported.append))
+    assert store.has_pending
+
+    with pytest.raises(CorruptStore), store.read_once() as view:
+        view.meta("name")
+
+    write(store, 4)
+    assert (len(reported), count(store)) == (1, 4)
+
+
+def test_read_that_loses_the_open_transaction_stops_the_store(store: Store) -> None:
+    failures: list[StorageError] = []
+    store.set_hooks(replace(NO_HOOKS, on_failure=failures.append))
+    write(store, 2)
+    with store.read_once():
+        store.backend.writer.run("ROLLBACK")  # as SQLite does after some errors of the disk
+    assert len(failures) == 1
+    assert_ended(store)
+
+
+def test_release_empties_grown_page_caches_and_keeps_the_open_transaction(store: Store) -> None:
+    store.backend.checkpointer.stop()
+    for number in range(2, 400):
+        write(store, number, bytes(3000), stays_open=False)
+    sessions = [store.backend.writer]
+    for snapshot in (store.read(), store.read_short()):
+        with snapshot as view:
+            newest(view)
+            sessions.append(view._session)
+
+    def cached() -> list[int]:
+        return [session.db.status(apsw.SQLITE_DBSTATUS_CACHE_USED)[0] for session in sessions]
+
+    write(store, 400)
+    write(store, 401)
+    assert store.has_pending
+    assert min(cached()) > 1 << 20
+    store.release_memory()
+    assert max(cached()) < CACHE_KEPT_BYTES
+    assert count(store) == 401
+
+
+def test_release_leaves_a_writer_alone_that_is_in_use(store: Store) -> None:
+    store.backend.checkpointer.stop()
+    for number in range(2, 400):
+        write(store, number, bytes(3000), stays_open=False)
+    for user in (store.write(), store.backend.writer_for_reading()):
+        with user:
+            store.release_memory()
+    assert store.backend.writer.db.status(apsw.SQLITE_DBSTATUS_CACHE_USED)[0] > 1 << 20

@@ -36,3 +36,38 @@ def test_memory_of_lists_is_reused_and_large_blocks_are_returned():
     faults, kept_mib = json.loads(ran.stdout)
     assert faults < 1000
     assert kept_mib < 8
+
+
+RELEASE_PROGRAM = """
+import asyncio, resource
+from kvshim.node import memory
+
+def resident_mib():
+    with open("/proc/self/statm") as file:
+        return int(file.read().split()[1]) * resource.getpagesize() / (1 << 20)
+
+class Cache:
+    releases = 0
+    blocks = [b"x" * (64 << 10 | number) for number in range(512)]
+
+    def release_memory(self):
+        self.releases += 1
+        self.blocks[:] = self.blocks[-1:]  # the last one keeps the heap from shrinking at its end
+
+async def main():
+    memory.RELEASE_SECONDS = 0.001
+    cache, before = Cache(), resident_mib()
+    task = asyncio.create_task(memory.release_unused_memory([cache]))
+    while cache.releases <= memory.TRIM_TICKS:
+        await asyncio.sleep(0.001)
+    task.cancel()
+    print(before - resident_mib())
+
+asyncio.run(main())
+"""
+
+
+def test_memory_that_caches_release_goes_back_to_the_system():
+    command = [sys.executable, "-c", RELEASE_PROGRAM]
+    ran = subprocess.run(command, capture_output=True, check=True, text=True)
+    assert float(ran.stdout) > 24

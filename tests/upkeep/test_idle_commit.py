@@ -50,6 +50,28 @@ async def test_idle_commit_is_not_postponed_by_writes(tmp_path: Path) -> None:
     store.close()
 
 
+async def test_idle_commit_gives_each_transaction_the_whole_delay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(idle_commit, "COMMIT_DELAY_SECONDS", 3600.0)
+    store = open_store(tmp_path / "kv-1.db")
+    store.backend.checkpointer.stop()
+    idle = IdleCommit(asyncio.get_running_loop(), store)
+    for index in (1, 2):
+        write(store, idle, index)
+    store.backend._writer.pending_since -= 3600
+    store.commit_pending()
+    write(store, idle, 3)
+    idle._on_timer()
+    assert store.has_pending
+    assert idle._timer is not None
+    store.backend._writer.pending_since -= 3600
+    write(store, idle, 4)
+    idle._on_timer()
+    assert not store.has_pending
+    store.close()
+
+
 async def test_idle_commit_ignores_a_failed_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,13 +1,15 @@
 """Watchers that start at past revisions: fed from memory or the history, or refused."""
 
 import asyncio
+import tracemalloc
 
 import pytest
 
 from kvshim.errors import StorageError
 from kvshim.mvcc import view
+from kvshim.mvcc.events import Event
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.types import KeyRange, Revision
+from kvshim.types import EventKind, KeyRange, Revision
 from kvshim.watch import catchup, recent_events
 from tests.watch.conftest import Client, Node
 
@@ -296,3 +298,37 @@ async def test_replaced_store_sends_watchers_to_history(node: Node) -> None:
     responses: list[rpc_pb2.WatchResponse] = [await client.next() for _ in range(2)]
     assert {(r.watch_id, r.events[0].kv.value) for r in responses} == {(0, b"5"), (1, b"5")}
     await client.silent()
+
+
+async def test_recent_events_are_dropped_at_the_second_release(node: Node) -> None:
+    kept = node.hub._recent
+    node.put(b"a")
+    node.hub.release_memory()
+    node.put(b"a")
+    assert kept.covers(Revision(2))
+    node.hub.release_memory()
+    assert (kept.covers(Revision(2)), kept.covers(Revision(3))) == (False, True)
+    node.hub.release_memory()
+    assert (len(kept._events), kept._bytes) == (0, 0)
+    client = node.client()
+    await client.created(b"a", start_revision=2)
+    assert await revisions(client, 2) == [2, 3]
+
+
+@pytest.mark.parametrize("value_bytes", [10, 3000])
+def test_recent_events_count_their_objects_and_encoded_copies(
+    value_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(recent_events, "RECENT_BYTES_MAX", 200_000)
+    kept = recent_events.RecentEvents(Revision(1))
+    tracemalloc.start()
+    try:
+        for revision in map(Revision, range(1000, 2000)):
+            pair, prev = ((bytes(30), bytes(value_bytes), b"") for _ in range(2))
+            event = Event(EventKind.PUT, revision, 0, bytes(20), pair, prev, create=False)
+            event.encoded(True)
+            kept.append([event])
+        held, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert 150_000 < held < 220_000
