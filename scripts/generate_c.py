@@ -9,10 +9,30 @@ mypyc offers `mypyc_build` and `TargetPython` to build systems; `mypycify` knows
 
 import importlib.machinery
 import json
+import re
 import shutil
 import sys
 from pathlib import Path
 from unittest.mock import patch
+
+RARE_CODE = """
+#define CPy_RARE(function) __attribute__((cold)) __typeof__(function) function;
+CPy_RARE(CPy_AddTraceback) CPy_RARE(CPy_TypeErrorTraceback) CPy_RARE(CPy_AttributeError)
+CPy_RARE(CPy_TypeError) CPy_RARE(CPyError_OutOfMemory)
+#ifdef __ELF__
+#define CPy_ONCE __attribute__((cold, section(".text.startup")))
+#else
+#define CPy_ONCE __attribute__((cold))
+#endif
+"""
+"""The compiler then moves error paths to pages of their own, which a node seldom has to load."""
+
+RUNS_ONCE = re.compile(
+    r"^(?=char CPyDef_\w+__top_level__\(void\) \{$"
+    r"|(static int|int|PyObject \*) ?CPy(Exec|Init|InitOnly)_\w+\(.*\)$)",
+    re.MULTILINE,
+)
+"""The definitions of the functions that import a module. They are optimised for size."""
 
 
 def main(python: str, suffix: str, folder: str, *modules: str) -> None:
@@ -27,7 +47,11 @@ def main(python: str, suffix: str, folder: str, *modules: str) -> None:
     arguments = ["--config-file=", "--cache-dir=/dev/null", "--ignore-missing-imports", *modules]
     ((sources, group),), ((generated, _),), optional = build.mypyc_build(arguments, options)
 
-    shutil.copytree(build.include_dir(), Path(folder, "runtime"))
+    shutil.copytree(build.include_dir(), Path(folder, "runtime"), copy_function=shutil.copyfile)
+    with Path(folder, "runtime/CPy.h").open("a") as header:
+        header.write(RARE_CODE)
+    for file in map(Path, generated):
+        file.write_bytes(RUNS_ONCE.sub("CPy_ONCE ", file.read_bytes().decode()).encode())
     runtime = [*RUNTIME_C_FILES, *(each.path for each in optional if each.path.endswith(".c"))]
     extensions = {shared_lib_name(group): [*generated, *(f"{folder}/runtime/{c}" for c in runtime)]}
     for module in (source.module for source in sources):

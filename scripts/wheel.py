@@ -44,6 +44,9 @@ LINK: Final = (
     ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared",)
 )
 
+LINK_SHIM: Final = ("-Wl,-z,noseparate-code,-z,norelro",) if sys.platform == "linux" else ()
+"""A module's own extension only calls the shared one, once. So it takes two pages, not five."""
+
 GLIBC_MINOR_MIN: Final = 17
 """The first glibc for arm64, and the oldest for which the libraries have wheels."""
 
@@ -123,7 +126,8 @@ def add_extensions(tree: Path, target: Target, command: Sequence[str], jobs: int
     def link(module: str) -> None:
         extension = module.replace(".", "/") + target.extension_suffix
         inputs = [objects[source] for source in extensions[module]]
-        run(*compiler(target), *LINK, *inputs, "-o", extension, folder=tree)
+        flags = LINK if module.endswith("__mypyc") else (*LINK, *LINK_SHIM)
+        run(*compiler(target), *flags, *inputs, "-o", extension, folder=tree)
 
     # `make -j` may build this target for two folders at once.
     with kept.with_name(f"{target}.lock").open("w") as lock, ThreadPoolExecutor(jobs) as pool:

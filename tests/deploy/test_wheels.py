@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import targets
+from scripts import targets, wheel
 from scripts.targets import Target
 from scripts.wheel import platform_tag
 from tests.deploy import built
@@ -53,6 +53,36 @@ def test_platform_tag_follows_the_symbols_in_use(call, library, platform, tmp_pa
     build = ["cc", "-shared", "-fPIC", "-fno-builtin", "-xc", "-", f"-l{library}"]
     succeed(*build, "-o", extension, input=source)
     assert platform_tag(target, [extension]) == f"{platform}_{target.machine}"
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux" or not shutil.which("cc"), reason="needs cc on Linux")
+def test_code_that_seldom_runs_is_kept_apart_and_works(monkeypatch, tmp_path):
+    tree, target = tmp_path / "tree", Target.running()
+    (tree / "sums").mkdir(parents=True)
+    (tree / "sums/__init__.py").touch()
+    modules = [tree / "sums/one.py", tree / "sums/two.py"]
+    for module in modules:
+        module.write_text("def first(numbers: list[int]) -> int:\n    return numbers[0] + 1\n")
+    monkeypatch.setattr(wheel, "compiled_modules", lambda _: modules)
+    monkeypatch.setattr(wheel, "OBJECTS", tmp_path / "objects")
+    command = [*targets.compiler(target), f"-I{targets.headers(target)}", *wheel.FLAGS]
+    wheel.add_extensions(tree, target, command, jobs=1)
+
+    objects = (tmp_path / "objects").rglob("*.o")
+    symbols = succeed("objdump", "--syms", *objects)
+    assert re.search(r"\.text\.startup.*one_____top_level__", symbols)
+    assert re.search(r"\.text\.startup.*CPyInit_sums___one", symbols)
+    if target.machine == "x86_64":  # for arm64, gcc does not split functions
+        assert re.search(r"\.text\.unlikely.*CPyDef_one___first\.cold", symbols)
+    shim = tree / f"sums/one{target.extension_suffix}"
+    assert succeed("readelf", "--segments", shim).count(" LOAD ") == 2
+    program = (
+        "from sums import one\n"
+        "try: one.first([])\n"
+        "except IndexError: print(one.first([1]), one.__file__[-3:])"
+    )
+    assert succeed(sys.executable, "-c", program, cwd=tree).split() == ["2", ".so"]
 
 
 def test_missing_build_tools_are_named(monkeypatch, tmp_path):
