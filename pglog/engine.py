@@ -277,9 +277,9 @@ class PostgresEngine:
 
     def _serve(self) -> None:
         while True:
-            first = self.mailbox.wait(self._sleep_seconds())
+            self.mailbox.wait(self._sleep_seconds())
             self._cycle_began = time.monotonic()
-            self._proposals.receive_input(first)
+            self._proposals.receive_input()
             closing = self.mailbox.closed
             if closing or not self._backoff.pause_left(self._cycle_began):
                 self._try_cycle()

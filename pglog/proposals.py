@@ -14,7 +14,7 @@ from pglog.batch import EntryBatch
 from pglog.entries import EntryMissing, EntryPosition, read
 from pglog.options import PostgresOptions
 from pglog.session import PostgresSession
-from raft.mailbox import Input, Mailbox
+from raft.mailbox import Mailbox
 from raft.options import NodeOptions
 
 _MEBIBYTE: Final = 1 << 20
@@ -50,9 +50,9 @@ class ProposalQueue:
     def __len__(self) -> int:
         return len(self._queue)
 
-    def receive_input(self, first: Input | None) -> None:
+    def receive_input(self) -> None:
         """Run the mailbox's actions, and queue its commands."""
-        self._queue.extend(self.mailbox.take(first))
+        self._queue.extend(self.mailbox.take())
 
     def next_batch(self, first_index: int, epoch: int) -> EntryBatch | None:
         """Return the first commands as a batch for one row; None if there are none.

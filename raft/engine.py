@@ -3,10 +3,10 @@
 The thread sleeps until its mailbox has input. It takes all of the input, sends the messages that
 need no disk write, makes the rest durable with one fsync and hands over the committed entries. The
 state machine applies them on its own thread while the next batch is written, or applies a short
-batch at once on this thread. While the thread sleeps, the event loop uses the core itself for
-ticks, reads and heartbeats, which seldom need the disk (`run_now_or_queue`). While the thread waits
-for the disk, the event loop keeps the peers informed for a limited time (`raft.stalls`); a member
-whose disk hangs stops responding, and another member takes over.
+batch at once on this thread. While the thread sleeps, the event loop uses the core itself,
+and wakes the thread only for what needs the disk (`_run_if_idle`): once for each write. While the thread
+waits for the disk, the event loop keeps the peers informed for a limited time (`raft.stalls`); a
+member whose disk hangs stops responding, and another member takes over.
 """
 
 from __future__ import annotations
@@ -20,10 +20,9 @@ from functools import partial
 from typing import Final
 
 from raft.core.messages import AppendRequest, Message
-from raft.core.ready import Ready
 from raft.interface import Index, LogError, SnapshotMeta, StateMachine, UnexpectedLogError
 from raft.loop_caller import LoopCaller
-from raft.mailbox import Input, Mailbox
+from raft.mailbox import Mailbox
 from raft.member import Member
 from raft.options import NodeHooks, NodeOptions
 from raft.proposal_retries import ProposalRetries
@@ -86,7 +85,6 @@ class RaftEngine:
         self._stall_timer: asyncio.TimerHandle | None = None
         # The user of the core holds this lock: the raft thread unless it sleeps, or the event loop.
         self._core_lock = threading.Lock()
-        self._unfinished: Ready | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._retry_at = 0.0
         self._wal_checkpointer = WalCheckpointer(
@@ -136,23 +134,34 @@ class RaftEngine:
             if answers := self.stalls.answers(messages, time.monotonic()):
                 self.member.send(answers)
 
+    def propose_gathered(self) -> None:
+        """The same for the commands that the mailbox has gathered."""
+        if self._retries.waits or not self._run_if_idle(self._propose_gathered):
+            self.mailbox.hand_over()
+
+    def _propose_gathered(self) -> None:
+        if commands := self.mailbox.take_gathered():
+            now = time.monotonic()
+            self._ticks.count_elapsed(now)
+            self._retries.propose(commands, now + self._options.hold_seconds)
+            self.mailbox.mark_done(commands)
+            if self._retries.waits:
+                self.mailbox.wake()
+
     def _run_if_idle(self, action: Callable[[], None]) -> bool:
         """Run an action on the core if the raft thread sleeps; else return False.
 
-        A linearizable read uses the core five times, on two or three members. Waking a thread each
-        time, with a wait for the interpreter lock each way, would cost more than the rest of the
-        read. If the action leads to a write or to entries to apply, the raft thread does that
-        before anything else.
+        A lone write uses the core nine times on three members, and only three of them need the
+        disk. Waking a thread each time, with a wait for the interpreter lock each way, would cost
+        more than the work itself.
         """
         free = self.running and self.mailbox.empty
-        if not free or not self._core_lock.acquire(blocking=False):
+        if not free or not self._core_lock.acquire(False):  # noqa: FBT003
             return False
         try:
-            if self._unfinished is not None:
-                return False
+            self._note_applied()
             action()
-            self._unfinished = self.member.work_without_disk()
-            if self._unfinished is not None:
+            if not self.member.work_without_disk():
                 self.mailbox.wake()
             self._schedule_timer()
         except Exception as error:
@@ -203,6 +212,11 @@ class RaftEngine:
         if self._retries.waits:
             self.mailbox.wake()
 
+    def _note_applied(self) -> None:
+        core, applied = self.member.core, self._machine.applied_index()
+        if applied > core.applied_index:
+            core.applied(applied)
+
     # -- the raft thread
 
     def _run(self, begun: asyncio.Future[None]) -> None:
@@ -239,11 +253,11 @@ class RaftEngine:
         seconds = SLEEP_SECONDS_MAX
         if self._retries.waits or self.adoption is not None:
             seconds = max(0.0, self._retry_at - time.monotonic())
-        first = self.mailbox.wait(seconds)
+        self.mailbox.wait(seconds)
         with self._core_lock:
             try:
                 self.stalls.begin(time.monotonic())
-                self._work(first)
+                self._work()
                 self.stalls.end(time.monotonic())
                 self._schedule_timer()
             except Exception:
@@ -251,15 +265,10 @@ class RaftEngine:
                 self.stalls.end(time.monotonic())  # or it would count as a slow write
                 raise
 
-    def _work(self, first: Input | None) -> None:
+    def _work(self) -> None:
         member = self.member
-        if self._unfinished is not None:
-            unfinished, self._unfinished = self._unfinished, None
-            member.do(unfinished)
-        commands = self.mailbox.take(first)
-        applied = self._machine.applied_index()
-        if applied > member.core.applied_index:
-            member.core.applied(applied)
+        self._note_applied()
+        commands = self.mailbox.take()
         now = time.monotonic()
         self._ticks.advance(now)
         retries = self._retries
@@ -328,10 +337,13 @@ class RaftEngine:
     def _on_timer(self) -> None:
         """Tick the core; if the raft thread is using it, that thread ticks and sets the timer."""
         self._timer = None
-        if not self._run_if_idle(lambda: self._ticks.advance(time.monotonic())):
+        if not self._run_if_idle(self._tick):
             self.mailbox.wake()
             if self._stall_timer is None:
                 self._set_stall_timer()
+
+    def _tick(self) -> None:
+        self._ticks.advance(time.monotonic())
 
     def _set_stall_timer(self) -> None:
         loop = self.on_loop.loop

@@ -2,8 +2,8 @@
 
 `raft` never imports `kvshim`; the log's user provides a `StateMachine`. The methods of
 `ReplicatedLog` belong to the event loop unless they say otherwise. The log calls those of
-`StateMachine` on its own thread: `apply` strictly in index order, with entries that are durable in
-the local log.
+`StateMachine` on one thread at a time: `apply` strictly in index order, with entries that are
+durable in the local log.
 """
 
 from __future__ import annotations
@@ -112,6 +112,9 @@ class StateMachine(Protocol):
         `ReplicatedLog.applied` when the effects are committed. An entry of kind CONF_CHANGE holds a
         `ConfChange`, for the state machine's own list of members.
         """
+
+    def is_quick(self) -> bool:
+        """Would `apply` return without a sync? Then the log may call it on the event loop."""
 
     def applied_index(self) -> Index:
         """Return the last index whose effects are committed in the state machine's store."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, TypeVar
 
 from raft.types import NoLeader
@@ -25,8 +24,10 @@ class LoopCaller:
         if threading.get_ident() == self._ident:
             function(*args)
             return
-        with suppress(RuntimeError):  # the loop is closed
+        try:
             self.loop.call_soon_threadsafe(function, *args)
+        except RuntimeError:
+            return  # the loop is closed
 
     def resolve(self, future: asyncio.Future[_T], result: _T) -> None:
         """Set the future's result, unless it is done."""

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import threading
+from collections import deque
 from collections.abc import Callable
-from queue import Empty, SimpleQueue
 from typing import TypeAlias
 
 from raft.interface import TooManyProposals
@@ -18,9 +19,11 @@ class Mailbox:
 
     def __init__(self, options: NodeOptions) -> None:
         self._options = options
-        self._queue: SimpleQueue[Input] = SimpleQueue()
+        self._queue: deque[Input] = deque()
+        self._asleep = threading.Lock()  # released to wake the thread
+        self._asleep.acquire()
         self._gathered: list[bytes] = []
-        # Each counter has one writer: the event loop of `_proposed`, the raft thread of `_done`.
+        # Each counter has one writer: the event loop of `_proposed`, the core's user of `_done`.
         self._proposed = self._proposed_bytes = 0
         self._done = self._done_bytes = 0
         self.closed = False
@@ -28,8 +31,8 @@ class Mailbox:
 
     @property
     def empty(self) -> bool:
-        """Is there no input?"""
-        return self._queue.empty()
+        """Has `take` got all input? A thread that has only woken up has got none yet."""
+        return not self._queue
 
     def propose(self, command: bytes) -> None:
         """Queue a command at once. Raises `TooManyProposals`."""
@@ -54,51 +57,61 @@ class Mailbox:
 
     def hand_over(self) -> None:
         """Queue the gathered commands."""
-        gathered, self._gathered = self._gathered, []
-        put = self._queue.put
-        for command in gathered:
-            put(command)
+        if self._gathered:
+            self._queue.extend(self._gathered)
+            self._gathered = []
+            self.wake()
+
+    def take_gathered(self) -> list[bytes]:
+        """Return the gathered commands if they are within one batch; else hand them over."""
+        gathered, limits = self._gathered, self._options
+        if len(gathered) > limits.batch_entries_max or _size(gathered) > limits.batch_bytes_max:
+            self.hand_over()
+            return []
+        self._gathered = []
+        return gathered
 
     def put(self, action: Callable[[], None]) -> None:
         """Queue an action for the raft thread."""
-        self._queue.put(action)
+        self._queue.append(action)
+        self.wake()
 
     def wake(self) -> None:
-        """Wake the raft thread without an action."""
-        self._queue.put(_nothing)
+        """End the raft thread's `wait`, or its next one."""
+        if self._asleep.locked():
+            try:
+                self._asleep.release()
+            except RuntimeError:
+                return  # another thread has just woken it
 
-    def wait(self, seconds: float) -> Input | None:
-        """Sleep until there is input and return the first item, for `take`; None on a timeout."""
-        try:
-            return self._queue.get(timeout=seconds)
-        except Empty:
-            return None
+    def wait(self, seconds: float) -> None:
+        """Sleep until there is input or a `wake`, for at most `seconds`."""
+        self._asleep.acquire(True, 0.0 if self._queue else max(0.0, seconds))  # noqa: FBT003
 
-    def take(self, first: Input | None) -> list[bytes]:
-        """Run the waiting actions, `first` among them, and return a bounded batch of commands."""
-        limits, item = self._options, first
+    def take(self) -> list[bytes]:
+        """Run the waiting actions, and return a bounded batch of commands."""
+        limits, queue = self._options, self._queue
         commands: list[bytes] = []
         size = 0
-        while True:
+        while queue and not self.closed:
+            item = queue.popleft()
             if isinstance(item, bytes):
                 commands.append(item)
                 size += len(item)
                 if size >= limits.batch_bytes_max or len(commands) >= limits.batch_entries_max:
                     break
-            elif item is not None:
+            else:
                 item()
-                if self.closed:
-                    break
-            if self._queue.empty():
-                break
-            item = self._queue.get_nowait()
         return commands
 
     def mark_done(self, commands: list[bytes]) -> None:
         """Count these commands as written, so that as many new ones may be queued."""
         self._done += len(commands)
-        self._done_bytes += sum(map(len, commands))
+        self._done_bytes += _size(commands)
 
 
-def _nothing() -> None:
-    """The action of `wake`."""
+def _size(commands: list[bytes]) -> int:
+    size = 0
+    for command in commands:
+        size += len(command)
+    return size

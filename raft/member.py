@@ -32,6 +32,9 @@ from raft.storage.log_storage import LogStorage
 CATCH_UP_BYTES_FACTOR: Final = 4
 """While a member catches up from a snapshot, the log may grow by this many times `bytes_kept`."""
 
+QUICK_ENTRIES_MAX: Final = 8
+"""Entries that `work_without_disk` applies. For more of them, waking a thread is worth its cost."""
+
 
 @dataclass(frozen=True, slots=True)
 class RetentionOptions:
@@ -179,17 +182,16 @@ class Member:
         while self.core.has_ready():
             self.do(self.core.ready())
 
-    def work_without_disk(self) -> Ready | None:
-        """Process Readies like `work`, but stop at one that writes, applies or copies.
-
-        Returns that one. The caller must pass it to `do` before it uses this member again.
-        """
-        while self.core.has_ready():
-            ready = self.core.ready()
-            if ready.writes or ready.committed or ready.snapshot_orders:
-                return ready
-            self.do(ready)
-        return None
+    def work_without_disk(self) -> bool:
+        """Do the part of `work` that cannot wait for a disk; False if `work` has to follow."""
+        core = self.core
+        while core.has_ready():
+            if core.needs_storage(QUICK_ENTRIES_MAX if self._machine.is_quick() else 0):
+                if messages := core.early_messages():
+                    self._callbacks.send(messages)
+                return False
+            self.do(core.ready())
+        return True
 
     def do(self, ready: Ready) -> None:
         """Process one Ready. Each must be processed once, in order."""

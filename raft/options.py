@@ -24,7 +24,7 @@ def _ignore(*_: object) -> None:
 
 @dataclass(frozen=True, slots=True)
 class NodeHooks:
-    """Callbacks on the raft thread. They must be quick and must not raise."""
+    """Callbacks on the raft thread or the event loop. They must be quick and must not raise."""
 
     on_fsync: Callable[[float], None] = _ignore
     """Gets the seconds of every write to the log."""

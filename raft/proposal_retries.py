@@ -2,7 +2,7 @@
 
 A command is proposed again only when it is certain that no leader accepted it: there was no leader,
 or the leader refused it, or it was never sent. Otherwise it could be applied twice. A forward is
-forgotten after a while, and is never proposed again then. Raft thread.
+forgotten after a while, and is never proposed again then. For the user of the core.
 
 The log's user may queue commands too while `ReplicatedLog.propose` raises `NoLeader`, as kvshim's
 `Proposer` does: it can withdraw a request whose client has gone. This queue is for refusals that

@@ -14,6 +14,7 @@ from typing import Final
 
 from raft.core import CoreOptions, CoreStatus, ReadState, TooManyReads
 from raft.core.messages import (
+    AppendResponse,
     Forward,
     Heartbeat,
     HeartbeatResponse,
@@ -52,9 +53,6 @@ CHANGE_ANSWER_SECONDS: Final = 1.0
 """How long a forwarded change of members waits for the leader's refusal."""
 
 CHANGE_POLL_SECONDS: Final = 0.02
-
-_QUICK: Final = (Heartbeat, HeartbeatResponse, ReadIndexRequest, ReadIndexResponse)
-"""Messages that seldom lead to a write or to entries to apply."""
 
 
 class RaftLog:
@@ -181,7 +179,7 @@ class RaftLog:
         if engine.waiting_bytes >= self._options.queue_bytes_max:
             raise TooManyProposals("too many proposals are waiting for the leader")
         if engine.mailbox.gather(command):
-            engine.on_loop.loop.call_soon(engine.mailbox.hand_over)
+            engine.on_loop.loop.call_soon(engine.propose_gathered)
 
     async def propose_change(self, change: ConfChange) -> None:
         """Propose a change of members; see `ReplicatedLog.propose_change`."""
@@ -331,10 +329,12 @@ class RaftLog:
 
     def received(self, messages: Sequence[Message]) -> None:
         """Messages have arrived from a peer."""
-        if all(isinstance(message, _QUICK) for message in messages):
-            self._engine.receive_now_or_queue(messages)
-        else:
-            self._engine.mailbox.put(partial(self._engine.step, messages))
+        engine = self._engine
+        for message in messages:
+            if not _is_quick(message):
+                engine.mailbox.put(partial(engine.step, messages))
+                return
+        engine.receive_now_or_queue(messages)
 
     def unreachable(self, member: MemberId) -> None:
         """Messages to `member` were lost."""
@@ -383,7 +383,7 @@ class RaftLog:
         self._hooks.on_snapshot_sent(order.to, index, reason)
         self._engine.mailbox.put(report)
 
-    # -- MemberCallbacks: called by the member, on the raft thread
+    # -- MemberCallbacks: called by the member, on the thread that uses the core
 
     def send(self, messages: Sequence[Message]) -> None:
         """Hand messages to the transport."""
@@ -471,6 +471,21 @@ class RaftLog:
         for message in transport.send(messages):
             if isinstance(message, Forward):
                 self._engine.mailbox.put(partial(self.forwards_refused, [message.sequence]))
+
+
+def _is_quick(message: Message) -> bool:
+    """Is this a frequent message that can be answered or passed on before any write?"""
+    return isinstance(
+        message,
+        (
+            AppendResponse,
+            Heartbeat,
+            Forward,
+            ReadIndexRequest,
+            ReadIndexResponse,
+            HeartbeatResponse,
+        ),
+    )
 
 
 def _shows(membership: Membership, change: ConfChange) -> bool:

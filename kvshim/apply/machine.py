@@ -6,9 +6,10 @@ event loop. Short batches may share a transaction (`kvshim.backend.writer`). Bet
 store gets a slice of time for compaction and checkpoints. An installed snapshot replaces the store
 between two batches.
 
-While the apply thread is idle, the log's own thread applies short batches: waking another thread
-costs a tenth of a write's CPU (ADR 0009). Where syncing takes longer than applying, both run side
-by side on their two threads. Other modules say "apply thread" for whichever thread applies.
+While the apply thread is idle, the log's caller applies short batches, be it the log's own thread
+or the event loop: waking another thread costs a tenth of a write's CPU (ADR 0009). Where syncing
+takes longer than applying, both run side by side on their two threads. Other modules say "apply
+thread" for whichever thread applies.
 
 A store that is damaged, or differs from the others', is replaced too. Applying is held, new entries
 wait, and the leader's store replaces this one (`kvshim.integrity.resync`).
@@ -178,6 +179,10 @@ class ApplyMachine:
             self._queue.extend(entries)
             self._pending_bytes += data_bytes(entries)
             self._changed.notify_all()
+
+    def is_quick(self) -> bool:
+        """True if a short batch would be applied without a sync."""
+        return not self._store.backend.may_sync
 
     def _claim_short_batch(self, entries: Sequence[Entry]) -> list[Command | None] | None:
         """The commands, if this thread may apply the entries right away, else None."""

@@ -227,6 +227,11 @@ class Backend:
         """True while no checkpoint needs the writer to wait."""
         return self.checkpointer.wal_has_space() and not self.gate.closed
 
+    @property
+    def may_sync(self) -> bool:
+        """True if a batch may have to restart the WAL, which waits for the disk."""
+        return self._writer.may_sync
+
     def begin_write(self, *, stays_open: bool = False) -> Session:
         """The writing connection in a transaction. Waits for a checkpoint that needs a pause.
 

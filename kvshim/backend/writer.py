@@ -73,6 +73,8 @@ class Writer:
         self._loans = 0
         self._follows_checkpoint = False
         self._sharing_paused = False
+        self._checkpoints = self._checkpoints_at_begin = 0
+        self._checkpoints_at_commit = -1
         self._rows_before = 0
         self._commits: deque[float] = deque(maxlen=_COMMITS_KEPT)
         self.page_size: int = session.db.pragma("page_size")
@@ -94,6 +96,7 @@ class Writer:
                 self._commit()
                 self._gate.committed()
             if not self.has_pending:
+                self._checkpoints_at_begin = self._checkpoints
                 self.session.run("BEGIN IMMEDIATE")
                 self._rows_before = self.session.db.total_changes()
             self.session.bytes_added = self.bytes_in_use - self._bytes_measured
@@ -195,6 +198,7 @@ class Writer:
         try:
             yield
         finally:
+            self._checkpoints += 1
             self._follows_checkpoint = True
             self._sharing_paused = False
 
@@ -215,6 +219,11 @@ class Writer:
                 self.session.release_pages()
             finally:
                 self._gate.leave_write()
+
+    @property
+    def may_sync(self) -> bool:
+        """True from the start of a checkpoint until a batch that began after it is committed."""
+        return self._sharing_paused or self._checkpoints_at_commit != self._checkpoints
 
     def commit_seconds(self) -> list[float]:
         """The duration of each COMMIT since the previous call."""
@@ -247,6 +256,7 @@ class Writer:
         self.session.run("COMMIT")
         if state is not None:
             self.applied_index = state[2]
+            self._checkpoints_at_commit = self._checkpoints_at_begin
         self.marks_committed = self.marks
         self._pending, self._state = [], None
         self.has_pending = False  # Other threads may read as soon as they see this.

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from threading import get_ident
 
 from kvshim.apply.outcome import AlarmChanged, BatchOutcome, Outcome, StoreReplaced
 from kvshim.leases.lessor import Lessor
@@ -45,10 +46,14 @@ class OutcomeDispatcher:
     idle_commit: IdleCommit
     reports: Reports
     on_fatal: Callable[[BaseException], None]
+    loop_ident: int = field(default_factory=get_ident)
 
     def post(self, outcome: Outcome) -> None:
         """Hand over a batch, or a replaced store; any thread."""
-        self.loop.call_soon_threadsafe(self._dispatch, outcome)
+        if get_ident() == self.loop_ident:  # the loop need not be woken
+            self.loop.call_soon(self._dispatch, outcome)
+        else:
+            self.loop.call_soon_threadsafe(self._dispatch, outcome)
 
     def post_compacted(self, revision: Revision) -> None:
         """A compaction has removed its last row; apply thread."""

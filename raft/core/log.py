@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 from zlib import crc32
 
-from raft.core.types import Compacted, Entry, InvariantBroken, SnapshotMeta
+from raft.core.types import Compacted, Entry, EntryKind, InvariantBroken, SnapshotMeta
 from raft.interface import Index, Term
 
 _OBJECT_BYTES: Final = 256
@@ -101,6 +101,10 @@ class Log:
     def installing(self) -> bool:
         """Does a snapshot replace the log that is not durable yet?"""
         return self._snapshot is not None
+
+    def is_in_memory(self, first: int) -> bool:
+        """Can the entries from `first` on be read without the storage?"""
+        return first >= self._offset
 
     def term_at(self, index: Index) -> Term:
         """Return the term at `index`. Raises `Compacted`; `InvariantBroken` beyond the end."""
@@ -265,6 +269,16 @@ class Log:
     def has_applicable(self) -> bool:
         """Are there entries to apply that the caller was not yet given?"""
         return self._snapshot is None and self.applying < min(self.commit, self.stable)
+
+    def applies_few_commands(self, count_max: int) -> bool:
+        """Are the entries to apply at most this many, all in memory, and no change of members?"""
+        first, last = self.applying + 1, min(self.commit, self.stable)
+        if last - first >= count_max or not self.is_in_memory(first):
+            return False
+        for index in range(first, last + 1):
+            if self._tail[index - self._offset].kind is not EntryKind.NORMAL:
+                return False
+        return True
 
     def next_committed(self, bytes_max: int) -> tuple[Entry, ...]:
         """Return the next entries to apply: committed, and durable on this member."""

@@ -217,12 +217,10 @@ class Node:
     def ready(self) -> Ready:
         """Return what the caller must do; see `raft.core.ready` for the order."""
         r = self._replica
-        read_index.flush(r)
-        if r.role is Role.LEADER and r.flush_due:
-            replication.flush(r)
+        self._flush()
         self._number += 1
         hard_state = r.hard_state if r.differs_from(self._last_hard_state) else None
-        votes = r.term != self._last_hard_state.term or r.vote != self._last_hard_state.vote
+        votes = self._votes()
         if votes and r.role is Role.CANDIDATE:
             self._own_votes.append(_OwnVote(self._number, r.term))
         if hard_state is not None:
@@ -255,6 +253,29 @@ class Node:
             refused=tuple(out.refused),
             conflicts=tuple(out.conflicts),
         )
+
+    def needs_storage(self, applied_max: int) -> bool:
+        """May the next Ready wait for the storage, or hold more than `applied_max` to apply?
+
+        A change of members to apply counts as a write, since the commit index is saved before it.
+        """
+        r = self._replica
+        if r.log.has_unwritten() or self._votes() or r.out.snapshot_orders:
+            return True
+        if r.log.has_applicable() and not r.log.applies_few_commands(applied_max):
+            return True
+        return replication.flush_reads_storage(r)
+
+    def early_messages(self) -> list[msg.Message]:
+        """Take `messages` out of the next Ready, as far as they can be made without the storage.
+
+        So they are on their way while the thread that writes is still waking up.
+        """
+        r = self._replica
+        if not replication.flush_reads_storage(r):
+            self._flush()
+        messages, r.out.messages = r.out.messages, []
+        return messages
 
     def persisted(self, number: int) -> None:
         """The writes of all Readies up to `number` are durable."""
@@ -343,6 +364,17 @@ class Node:
                 for member, p in r.progress.items()
             },
         )
+
+    def _flush(self) -> None:
+        r = self._replica
+        read_index.flush(r)
+        if r.role is Role.LEADER and r.flush_due:
+            replication.flush(r)
+
+    def _votes(self) -> bool:
+        """Has the term or the vote changed since the last Ready?"""
+        r, last = self._replica, self._last_hard_state
+        return r.term != last.term or r.vote != last.vote
 
     def _tick_leader(self) -> None:
         r = self._replica

@@ -35,6 +35,24 @@ def flush(r: Replica) -> None:
             _send_commit(r, member, progress)
 
 
+def flush_reads_storage(r: Replica) -> bool:
+    """May `flush` have to read entries from the storage, or to order a snapshot?"""
+    if not r.flush_due:
+        return False
+    for _, progress in r.followers:
+        if progress.flow is Flow.PROBE:
+            if not progress.paused and _may_get_entries(r, progress):
+                return True  # a probe has the checksum of the entry before it
+        elif progress.flow is Flow.REPLICATE and not r.log.is_in_memory(progress.next):
+            return True
+    return False
+
+
+def _may_get_entries(r: Replica, progress: Progress) -> bool:
+    """False for a silent follower whose entries are compacted, which gets nothing."""
+    return progress.recent_active or progress.next >= r.log.first_index
+
+
 def _send_commit(r: Replica, to: MemberId, progress: Progress) -> None:
     """Let a follower apply the entries that it has confirmed.
 

@@ -49,7 +49,6 @@ class Channel:
         self._bytes_max = options.urgent_bytes_max if urgent else options.bulk_bytes_max
         self._queue: deque[tuple[bytes, bytes]] = deque()
         self._bytes = 0
-        self._flush_due = False
         self._is_reported = False
         self._connection: FrameConnection | None = None
         self._urls: tuple[str, ...] = ()
@@ -75,7 +74,7 @@ class Channel:
             self._connection.close("the member's address has changed")
 
     def send(self, message: Message) -> bool:
-        """Queue a message. False if it was dropped, which is reported as an unreachable member."""
+        """Queue a message for `flush`. False if it was dropped: the member is unreachable then."""
         if self._connection is None:
             self._drop()
             return False
@@ -87,9 +86,6 @@ class Channel:
             return False
         self._queue.append((head, body))
         self._bytes += size
-        if not self._flush_due:
-            self._flush_due = True
-            asyncio.get_running_loop().call_soon(self._flush)
         return True
 
     async def run(self) -> None:
@@ -111,7 +107,7 @@ class Channel:
                 await self._pause(ceiling * (0.5 + random() / 2))
         finally:
             if self._connection is not None:
-                self._flush()
+                self.flush()
                 self._connection.close("this member is stopping")
                 self._connection = None
 
@@ -131,7 +127,7 @@ class Channel:
         self._is_reported = False
         if self._url not in self._urls:  # the addresses changed while this one was dialled
             connection.close("the member's address has changed")
-        connection.deliver_to(_expect_nothing, on_writable=self._flush)
+        connection.deliver_to(_expect_nothing, on_writable=self.flush)
         self._hooks.connected(self._member, self._purpose, self._url)
         self.connected_at = asyncio.get_running_loop().time()
         self.connected.set()
@@ -149,11 +145,10 @@ class Channel:
         with suppress(TimeoutError):
             await asyncio.wait_for(self._moved.wait(), seconds)
 
-    def _flush(self) -> None:
-        """Write the messages that were queued in this loop iteration, as far as possible."""
-        self._flush_due = False
+    def flush(self) -> None:
+        """Write the queued messages, as far as the connection takes them."""
         connection, queue = self._connection, self._queue
-        if connection is None:
+        if connection is None or not queue:
             return
         while queue and connection.writable:
             pieces: list[bytes] = []
@@ -202,6 +197,11 @@ class PeerChannels:
     def send(self, message: Message) -> bool:
         """Queue a message on its channel. Returns False if it was dropped."""
         return (self.bulk if isinstance(message, _BULK) else self.urgent).send(message)
+
+    def flush(self) -> None:
+        """Write the queued messages."""
+        self.bulk.flush()
+        self.urgent.flush()
 
     @property
     def connected_since(self) -> float | None:

@@ -172,7 +172,7 @@ class PeerTransport:
         self._known = {member: tuple(urls) for member, urls in members.items()}
 
     def send(self, messages: Sequence[Message]) -> Sequence[Message]:
-        """Queue messages to the members that they name; never waits.
+        """Send messages to the members that they name, with one write a connection; never waits.
 
         Returns the messages that were dropped, because they could not be queued: they never left.
         Raises TypeError for an `InstallSnapshot`, which needs `send_snapshot`.
@@ -182,6 +182,8 @@ class PeerTransport:
             channels = self._peers.get(message.to)
             if channels is None or not channels.send(message):
                 dropped.append(message)
+        for channels in self._peers.values():
+            channels.flush()
         return dropped
 
     async def send_snapshot(

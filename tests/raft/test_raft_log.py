@@ -63,6 +63,9 @@ class Machine:
             self.changed.notify_all()
         self.tell(self.applied)
 
+    def is_quick(self) -> bool:
+        return self.gate.is_set()
+
     def applied_index(self) -> Index:
         return self.applied
 
