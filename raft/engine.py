@@ -25,6 +25,7 @@ from raft.loop_caller import LoopCaller
 from raft.mailbox import Mailbox
 from raft.member import Member
 from raft.options import NodeHooks, NodeOptions
+from raft.pending_reads import PendingReads
 from raft.proposal_retries import ProposalRetries
 from raft.stalls import Stalls
 from raft.storage.log_storage import LogStorage
@@ -66,6 +67,7 @@ class RaftEngine:
         self.member = member
         self.on_loop = on_loop
         self.mailbox = Mailbox(options)
+        self.reads = PendingReads(on_loop.loop, options.read_seconds_max)
         self.running = False
         self.adoption: Adoption | None = None
         self.stopped: asyncio.Future[None] = on_loop.loop.create_future()

@@ -8,7 +8,7 @@ durable in the local log.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -178,10 +178,10 @@ class ReplicatedLog(Protocol):
         Raises `ProposalDropped`, TimeoutError.
         """
 
-    async def read_index(self) -> Index:
-        """Return the index that the state machine must have applied for a linearizable read.
+    def read_index(self) -> Awaitable[Index]:
+        """Request the index that the state machine must have applied for a linearizable read.
 
-        Raises `NoLeader` when no leader confirms it in time.
+        Awaiting it raises `NoLeader` when no leader confirms it in time.
         """
 
     def read_index_now(self) -> Index | None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from raft.interface import MemberId, ProposalDropped, Term
 from raft.member import Member
@@ -27,12 +27,13 @@ OFFERED_BYTES_MAX: Final = 4 << 20
 """What the same leader is offered again in one tick: it is overloaded, or hands over."""
 
 
-class _Retry(NamedTuple):
+class _Retry:
     """Commands proposed together; dropped at `deadline`, by the monotonic clock."""
 
-    deadline: float
-    commands: Sequence[bytes]
-    size: int
+    def __init__(self, deadline: float, commands: Sequence[bytes]) -> None:
+        self.deadline = deadline
+        self.commands = commands
+        self.size = sum(len(command) for command in commands)
 
 
 class ProposalRetries:
@@ -58,7 +59,7 @@ class ProposalRetries:
 
     def propose(self, commands: Sequence[bytes], deadline: float) -> None:
         """Propose commands together, or keep them until a leader accepts them."""
-        self._propose(_Retry(deadline, commands, sum(map(len, commands))))
+        self._propose(_Retry(deadline, commands))
 
     def refused(self, sequence: int) -> bool:
         """Queue a forward that was refused or never sent; True if it can be offered at once.

@@ -79,8 +79,6 @@ class RaftLog:
         self.awaits_refill = storage.awaits_refill
         """See `LogStorage.awaits_refill`. Any thread."""
         self._changes: dict[int, asyncio.Future[None]] = {}
-        self._reads: dict[int, asyncio.Future[Index]] = {}
-        self._read_number = 0
         self._leader_changed = Notifier()
         self._transport: Messenger | None = None
         self._snapshots: SnapshotSender | None = None
@@ -227,24 +225,18 @@ class RaftLog:
                     break
         raise TimeoutError
 
-    async def read_index(self) -> Index:
-        """See `ReplicatedLog.read_index`. Raises `NoLeader`."""
-        if not self._runs:
-            raise NoLeader("the log is not running")
-        if (index := self.read_index_now()) is not None:
-            return index
-        loop = asyncio.get_running_loop()
-        self._read_number += 1
-        context = self._read_number
+    def read_index(self) -> asyncio.Future[Index]:
+        """See `ReplicatedLog.read_index`. The future raises `NoLeader`."""
+        engine = self._engine_or_none
+        loop = asyncio.get_running_loop() if engine is None else engine.on_loop.loop
         future: asyncio.Future[Index] = loop.create_future()
-        self._reads[context] = future
-        self._engine.run_now_or_queue(partial(self._read, context))
-        try:
-            return await asyncio.wait_for(future, self._options.read_seconds_max)
-        except TimeoutError:
-            raise NoLeader("no leader confirmed the read") from None
-        finally:
-            self._reads.pop(context, None)
+        if engine is None or not engine.running:
+            future.set_exception(NoLeader("the log is not running"))
+        elif (index := self.read_index_now()) is not None:
+            future.set_result(index)
+        else:
+            engine.run_now_or_queue(partial(self._read, engine.reads.add(future)))
+        return future
 
     def read_index_now(self) -> Index | None:
         """See `ReplicatedLog.read_index_now`."""
@@ -397,11 +389,11 @@ class RaftLog:
 
     def reads_ready(self, reads: Sequence[ReadState]) -> None:
         """Give the waiting reads their index."""
-        self._on_loop.call(self._resolve_reads, [(read.context, read.index) for read in reads])
+        self._on_loop.call(self._engine.reads.confirmed, reads)
 
     def reads_lost(self, contexts: Sequence[int]) -> None:
         """Fail the waiting reads: the leader was lost."""
-        self._on_loop.call(self._resolve_reads, [(context, None) for context in contexts])
+        self._on_loop.call(self._engine.reads.lost, contexts)
 
     def forwards_refused(self, sequences: Sequence[int]) -> None:
         """Propose commands again that the leader refused or that were never sent."""
@@ -456,16 +448,6 @@ class RaftLog:
         self._engine.mailbox.hand_over()  # what was proposed before goes first
         self._engine.mailbox.put(act)
         await result_before(self._engine.stopped, done)
-
-    def _resolve_reads(self, reads: Sequence[tuple[int, Index | None]]) -> None:
-        for context, index in reads:
-            future = self._reads.get(context)
-            if future is None or future.done():
-                continue
-            if index is None:
-                future.set_exception(NoLeader("the leader was lost"))
-            else:
-                future.set_result(index)
 
     def _send_messages(self, transport: Messenger, messages: Sequence[Message]) -> None:
         for message in transport.send(messages):

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Executor
 from typing import Final, Generic, TypeVar
+
+from kvshim.mvcc.sliced_ranges import SlicePlan
 
 PIECES_AHEAD: Final = 2
 """How many pieces may wait for the client, including the one that is being read."""
@@ -73,3 +75,15 @@ class ReadAhead(Generic[_T]):
     def _wake(self) -> None:
         if self._wakeup is not None and not self._wakeup.done():
             self._wakeup.set_result(None)
+
+
+async def slices_of(executor: Executor, plan: SlicePlan, header: bytes) -> AsyncIterator[bytes]:
+    """Yield the response of a plan, and close the plan."""
+    ahead = ReadAhead(executor, plan.next_slice)
+    try:
+        yield plan.opening(header)
+        while piece := await ahead.next():
+            yield piece
+        yield plan.closing()
+    finally:
+        plan.close()

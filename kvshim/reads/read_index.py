@@ -11,23 +11,23 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable
+from typing import Final
 
 from kvshim.proposals.leadership import Leadership
 from raft import interface as raft
 
-REPEAT_SECONDS = 0.5
+REPEAT_SECONDS: Final = 0.5
 """After this time without an answer the request is repeated, while the first one stays pending."""
 
-RETRY_SECONDS = 0.05
+RETRY_SECONDS: Final = 0.05
 """The pause after a refusal by a known leader that cannot answer yet."""
 
 
 class ReadIndexBatcher:
     """Shares the calls of a log's `read_index`. A request is retried until it is answered."""
 
-    # Each read has its own future and no timer. A shared future, which must survive its waiters,
-    # and a timer for each read would each take a quarter of a follower's time for a read.
+    # Each read has its own future, and neither a task nor a timer. Most of Kubernetes' reads come
+    # alone, and each of these would cost a quarter of a follower's time for one.
 
     def __init__(
         self, log: raft.ReplicatedLog, leadership: Leadership, timeout_seconds: float
@@ -35,98 +35,113 @@ class ReadIndexBatcher:
         self._log = log
         self._leadership = leadership
         self._timeout_seconds = timeout_seconds
+        self._loop = asyncio.get_running_loop()
         self.slow_total = 0
         """Requests that were repeated, since no answer came in time."""
         self._requested: list[asyncio.Future[raft.Index]] = []
         self._next: list[asyncio.Future[raft.Index]] = []
-        self._task: asyncio.Task[None] | None = None
+        self._requests: list[asyncio.Future[raft.Index]] = []
+        """The log's pending answers, each of which serves all of `_requested`."""
+        self._repeat_timer: asyncio.TimerHandle | None = None
+        self._retry_timer: asyncio.TimerHandle | None = None
         # All reads have the same timeout, so their deadlines are in the order of arrival.
         self._deadlines: deque[tuple[float, asyncio.Future[raft.Index]]] = deque()
-        self._timer: asyncio.TimerHandle | None = None
+        self._expiry_timer: asyncio.TimerHandle | None = None
+        leadership.on_change(self._retry)
 
-    async def newest(self) -> raft.Index:
-        """Return an index that was requested after this call.
+    def newest(self) -> asyncio.Future[raft.Index]:
+        """Return the future of an index that is requested after this call.
 
-        Raises `raft.NoLeader` after `fail_waiting`, TimeoutError after the timeout.
+        It raises `raft.NoLeader` after `fail_waiting`, TimeoutError after the timeout.
         """
-        loop = asyncio.get_running_loop()
+        loop, deadlines = self._loop, self._deadlines
         future: asyncio.Future[raft.Index] = loop.create_future()
+        if not self._next and not self._requested:
+            loop.call_soon(self._begin)  # for all reads of this loop iteration
         self._next.append(future)
-        if self._task is None:
-            self._task = loop.create_task(self._run())
-        while self._deadlines and self._deadlines[0][1].done():
-            self._deadlines.popleft()
-        self._deadlines.append((loop.time() + self._timeout_seconds, future))
-        if self._timer is None:
-            self._timer = loop.call_later(self._timeout_seconds, self._expire)
-        return await future
+        while deadlines and deadlines[0][1].done():
+            deadlines.popleft()
+        deadlines.append((loop.time() + self._timeout_seconds, future))
+        if self._expiry_timer is None:
+            self._expiry_timer = loop.call_later(self._timeout_seconds, self._expire)
+        return future
 
     def fail_waiting(self) -> None:
         """Fail all waiting reads with `raft.NoLeader`."""
-        waiting, self._requested, self._next = [*self._requested, *self._next], [], []
-        _fail(waiting, raft.NoLeader("no leader is known"))
-        if self._task is not None:
-            self._task.cancel()
-            self._task = None
+        waiting, self._next = self._next, []
+        _fail(self._end() + waiting, raft.NoLeader("no leader is known"))
 
-    async def _run(self) -> None:
-        task = self._task
-        try:
-            while self._next:
-                requested = self._requested = self._next
-                self._next = []
-                try:
-                    index = await self._request_index()
-                except Exception as error:
-                    _fail(requested, error)
-                    continue
-                for future in requested:
-                    if not future.done():
-                        future.set_result(index)
-        finally:
-            if self._task is task:
-                self._task = None
+    def _begin(self) -> None:
+        if self._next and not self._requested:
+            self._requested, self._next = self._next, []
+            self._request()
+            self._repeat_timer = self._loop.call_later(REPEAT_SECONDS, self._repeat)
+
+    def _end(self) -> list[asyncio.Future[raft.Index]]:
+        """Give up the pending requests, and return the reads that they were made for."""
+        if self._repeat_timer is not None:
+            self._repeat_timer.cancel()
+        if self._retry_timer is not None:
+            self._retry_timer.cancel()
+        self._repeat_timer = self._retry_timer = None
+        while self._requests:
+            self._requests.pop().cancel()
+        requested, self._requested = self._requested, []
+        return requested
+
+    def _request(self) -> None:
+        if self._leadership.has_leader:
+            request = asyncio.ensure_future(self._log.read_index())
+            self._requests.append(request)
+            request.add_done_callback(self._on_answer)
+
+    def _on_answer(self, request: asyncio.Future[raft.Index]) -> None:
+        error = raft.NoLeader("the log has stopped") if request.cancelled() else request.exception()
+        if request not in self._requests:
+            return  # its reads have ended, and later ones may not use it
+        self._requests.remove(request)
+        if isinstance(error, raft.NoLeader):
+            if self._retry_timer is None:
+                self._retry_timer = self._loop.call_later(RETRY_SECONDS, self._on_retry_timer)
+            return
+        if error is not None:
+            _fail(self._end(), error)
+        else:
+            index = request.result()
+            for future in self._end():
+                if not future.done():
+                    future.set_result(index)
+        self._begin()
+
+    def _on_retry_timer(self) -> None:
+        self._retry_timer = None
+        self._retry()
+
+    def _retry(self) -> None:
+        if self._requested:
+            self._request()
+
+    def _repeat(self) -> None:
+        if all(future.done() for future in self._requested):
+            self._end()
+            self._begin()
+            return
+        self.slow_total += 1
+        self._request()
+        self._repeat_timer = self._loop.call_later(REPEAT_SECONDS, self._repeat)
 
     def _expire(self) -> None:
-        loop = asyncio.get_running_loop()
-        self._timer = None
+        self._expiry_timer = None
         while self._deadlines:
             deadline, future = self._deadlines[0]
-            if not future.done() and deadline > loop.time():
-                self._timer = loop.call_at(deadline, self._expire)
+            if not future.done() and deadline > self._loop.time():
+                self._expiry_timer = self._loop.call_at(deadline, self._expire)
                 return
             self._deadlines.popleft()
             _fail([future], TimeoutError())
 
-    async def _request_index(self) -> raft.Index:
-        requests: set[asyncio.Task[raft.Index]] = set()
-        try:
-            while True:
-                requests.add(asyncio.create_task(self._request_once()))
-                done, requests = await asyncio.wait(
-                    requests,
-                    timeout=REPEAT_SECONDS,
-                    return_when=asyncio.FIRST_COMPLETED,
-                )
-                for request in done:
-                    return request.result()
-                if all(future.done() for future in self._requested):
-                    raise raft.NoLeader("all reads waiting for the read index have ended")
-                self.slow_total += 1
-        finally:
-            for request in requests:
-                request.cancel()
 
-    async def _request_once(self) -> raft.Index:
-        while True:
-            await self._leadership.wait_for_leader()
-            try:
-                return await self._log.read_index()
-            except raft.NoLeader:
-                await asyncio.sleep(RETRY_SECONDS)
-
-
-def _fail(waiting: Iterable[asyncio.Future[raft.Index]], error: Exception) -> None:
+def _fail(waiting: list[asyncio.Future[raft.Index]], error: BaseException) -> None:
     for future in waiting:
         if not future.done():
             future.set_exception(error)

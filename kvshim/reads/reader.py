@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Executor
-from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -29,7 +28,7 @@ from kvshim.mvcc.store import Store
 from kvshim.mvcc.view import ReadView
 from kvshim.proposals.leadership import Leadership
 from kvshim.reads.page_prefetch import PagePrefetcher
-from kvshim.reads.read_ahead import ReadAhead
+from kvshim.reads.read_ahead import ReadAhead, slices_of
 from kvshim.reads.read_index import ReadIndexBatcher
 from kvshim.requests import Range
 from raft import interface as raft
@@ -75,6 +74,7 @@ class Reader:
         self._announced = store.applied_index
         """The index of the last `advance`: the event loop learns of an entry only after it was
         applied."""
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._stopped = False
         self.failed_total = 0
         self.log_has_moved: Callable[[], bool] = _never
@@ -152,19 +152,24 @@ class Reader:
                 if has_applied(index):
                     return  # nearly always; a timer would cost more than the read
         leader = self._leader_and_term()
-        deadline = asyncio.get_running_loop().time() + self._timeout_seconds
+        deadline = self._now() + self._timeout_seconds
         try:
             if index is None:
                 index = await self._read_index(accepts_stale, deadline)
             if not has_applied(index):
-                async with asyncio.timeout_at(deadline):
-                    await self._waiters.wait(index)
+                await _before(deadline, self._waiters.wait(index))
         except TimeoutError:
             self.failed_total += 1
             now = self._leader_and_term()
             if leader[0] and now[0] and leader != now:
                 raise LeaderChanged from None
             raise RequestTimedOut from None
+
+    def _now(self) -> float:
+        loop = self._loop
+        if loop is None:  # asked for once: each time takes a system call
+            loop = self._loop = asyncio.get_running_loop()
+        return loop.time()
 
     def _is_sole_voter(self) -> bool:
         """The log of a sole voter answers at once, so sharing its answers would only cost time."""
@@ -178,17 +183,19 @@ class Reader:
     async def _read_index(self, accepts_stale: Callable[[], bool], deadline: float) -> raft.Index:
         """Return a shared read index, or 0 for a stale read. Raises TimeoutError."""
         assert self._indices is not None
-        with suppress(raft.NoLeader):
-            return await self._indices.newest()
-        # `fail_waiting` has ended the request: the member stops, or stale reads may be answered.
-        async with asyncio.timeout_at(deadline):
-            while True:
-                if self._stopped:
-                    raise ServerStopped
-                if accepts_stale():
-                    return raft.Index(0)
-                with suppress(raft.NoLeader):
-                    return await self._indices.newest()
+        index = self._indices.newest()
+        is_first = True
+        while True:
+            try:
+                return await (index if is_first else _before(deadline, index))
+            except raft.NoLeader:
+                is_first = False
+            # `fail_waiting` has ended the request: the member stops, or stale reads may be served.
+            if self._stopped:
+                raise ServerStopped
+            if accepts_stale():
+                return raft.Index(0)
+            index = self._indices.newest()
 
     def _accepts_stale(self) -> bool:
         """Should reads be answered from the local store? Logs when this begins."""
@@ -267,19 +274,12 @@ class Reader:
             self._page_prefetcher.prefetch_after(request, opened)
         return opened
 
-    async def slices(self, plan: SlicePlan, header: bytes) -> AsyncIterator[bytes]:
+    def slices(self, plan: SlicePlan, header: bytes) -> AsyncIterator[bytes]:
         """Yield the response of a plan in slices, each read while earlier ones are sent.
 
         Raises `RevisionCompacted`.
         """
-        ahead = ReadAhead(self._executor, plan.next_slice)
-        try:
-            yield plan.opening(header)
-            while piece := await ahead.next():
-                yield piece
-            yield plan.closing()
-        finally:
-            plan.close()
+        return slices_of(self._executor, plan, header)
 
     def read_ahead(self, function: Callable[[ReadView], _T]) -> ReadAhead[_T]:
         """Repeat a read on reader threads, each time on a new snapshot."""
@@ -297,6 +297,20 @@ class Reader:
     def _read(self, function: Callable[[ReadView], _T]) -> _T:
         with self._store.read() as view:
             return function(view)
+
+
+async def _before(deadline: float, future: asyncio.Future[_T]) -> _T:
+    """Wait for a future that has no other waiter. Raises TimeoutError at `deadline`."""
+    timer = future.get_loop().call_at(deadline, _time_out, future)
+    try:
+        return await future
+    finally:
+        timer.cancel()
+
+
+def _time_out(future: asyncio.Future[_T]) -> None:
+    if not future.done():
+        future.set_exception(TimeoutError())
 
 
 def _retrieve_error(done: asyncio.Future[_T]) -> None:

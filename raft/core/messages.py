@@ -111,7 +111,7 @@ class AppendRejected(Envelope):
     hint_term: Term
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, init=False)
 class Heartbeat(Envelope):
     """The sender leads `term`. `round` is the newest round of reads that wait for confirmation.
 
@@ -120,10 +120,26 @@ class Heartbeat(Envelope):
 
     commit: Index
     round: int
-    quiet: bool = False
+    quiet: bool
+
+    def __init__(  # noqa: PLR0917
+        self,
+        sender: MemberId,
+        to: MemberId,
+        term: Term,
+        commit: Index,
+        round: int,
+        quiet: bool = False,  # noqa: FBT001, FBT002
+    ) -> None:
+        self.sender = sender
+        self.to = to
+        self.term = term
+        self.commit = commit
+        self.round = round
+        self.quiet = quiet
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, init=False)
 class HeartbeatResponse(Envelope):
     """The sender knew of no newer leader after `round` had begun.
 
@@ -131,7 +147,21 @@ class HeartbeatResponse(Envelope):
     """
 
     round: int
-    stalled: bool = False
+    stalled: bool
+
+    def __init__(
+        self,
+        sender: MemberId,
+        to: MemberId,
+        term: Term,
+        round: int,
+        stalled: bool = False,  # noqa: FBT001, FBT002
+    ) -> None:
+        self.sender = sender
+        self.to = to
+        self.term = term
+        self.round = round
+        self.stalled = stalled
 
 
 @dataclass(slots=True)
@@ -184,21 +214,46 @@ class ForwardRefused(Envelope):
     sequence: int
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, init=False)
 class ReadIndexRequest(Envelope):
     """Asks the leader to confirm all reads of this session up to `sequence` (thesis 6.4)."""
 
     session: int
     sequence: int
 
+    def __init__(
+        self, sender: MemberId, to: MemberId, term: Term, session: int, sequence: int
+    ) -> None:
+        self.sender = sender
+        self.to = to
+        self.term = term
+        self.session = session
+        self.sequence = sequence
 
-@dataclass(slots=True)
+
+@dataclass(slots=True, init=False)
 class ReadIndexResponse(Envelope):
     """All reads of this session up to `sequence` may be served once `index` is applied."""
 
     session: int
     sequence: int
     index: Index
+
+    def __init__(  # noqa: PLR0917
+        self,
+        sender: MemberId,
+        to: MemberId,
+        term: Term,
+        session: int,
+        sequence: int,
+        index: Index,
+    ) -> None:
+        self.sender = sender
+        self.to = to
+        self.term = term
+        self.session = session
+        self.sequence = sequence
+        self.index = index
 
 
 Message = (

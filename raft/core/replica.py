@@ -64,14 +64,16 @@ class Reads:
     """Contexts in `incoming`, `asked` and `rounds` together."""
 
 
-@dataclass(slots=True)
 class Round:
     """Reads that one round of heartbeats confirms, all at `index`."""
 
-    number: int
-    index: Index
-    local: list[int]
-    remote: dict[tuple[MemberId, int], int]
+    def __init__(
+        self, number: int, index: Index, local: list[int], remote: dict[tuple[MemberId, int], int]
+    ) -> None:
+        self.number = number
+        self.index = index
+        self.local = local
+        self.remote = remote
 
 
 class ReadyBuilder:

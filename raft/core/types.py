@@ -1,6 +1,6 @@
 """The core's values: entries, durable state, membership, options, errors.
 
-Classes that are made for each entry or Ready have their own `__init__` or are tuples, because the
+Classes that are made for each entry or Ready have their own `__init__`, because the
 generated `__init__` of a dataclass stays interpreted when the module is compiled. "Paper" in this
 package is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (extended
 version); "thesis" is Ongaro, "Consensus: Bridging Theory and Practice".
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final, NamedTuple
+from typing import Final
 
 from raft.types import (
     ENTRY_OVERHEAD_BYTES,
@@ -87,12 +87,23 @@ class Proposal:
         self.kind = kind
 
 
-class HardState(NamedTuple):
-    """The state that must survive a crash (paper, figure 2), and the known commit index."""
+@dataclass(slots=True, init=False)
+class HardState:
+    """The state that must survive a crash (paper, figure 2), and the known commit index.
 
-    term: Term = NO_TERM
-    vote: MemberId = NOBODY
-    commit: Index = NO_INDEX
+    Treat as frozen.
+    """
+
+    term: Term
+    vote: MemberId
+    commit: Index
+
+    def __init__(
+        self, term: Term = NO_TERM, vote: MemberId = NOBODY, commit: Index = NO_INDEX
+    ) -> None:
+        self.term = term
+        self.vote = vote
+        self.commit = commit
 
 
 class Role(Enum):
