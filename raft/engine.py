@@ -3,10 +3,10 @@
 The thread sleeps until its mailbox has input. It takes all of the input, sends the messages that
 need no disk write, makes the rest durable with one fsync and hands over the committed entries. The
 state machine applies them on its own thread while the next batch is written, or applies a short
-batch at once on this thread. While the thread sleeps, the event loop uses the core itself,
-and wakes the thread only for what needs the disk (`_run_if_idle`): once for each write. While the thread
-waits for the disk, the event loop keeps the peers informed for a limited time (`raft.stalls`); a
-member whose disk hangs stops responding, and another member takes over.
+batch at once on this thread. While the thread sleeps, the event loop uses the core itself, and
+wakes the thread only for what needs the disk: once for each write (`_run_if_idle`). While the
+thread waits for the disk, the event loop keeps the peers informed for a limited time
+(`raft.stalls`); a member whose disk hangs stops responding, and another member takes over.
 """
 
 from __future__ import annotations

@@ -216,6 +216,7 @@ def check_quorum(r: Replica) -> None:
         return
     for _, progress in r.followers:
         progress.recent_active = progress.recent_stall = False
+    r.reads.quickest.clear()
 
 
 def check_transfer(r: Replica) -> None:

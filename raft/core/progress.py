@@ -71,6 +71,8 @@ class Progress:
     paused: bool = False
     recent_active: bool = False
     sent_commit: Index = NO_INDEX
+    asked_round: int = 0
+    """The newest round of reads that it was asked to confirm."""
     pending_snapshot: Index = NO_INDEX
     contradicts: bool = False
     """Has the follower confirmed entries beyond the end of the leader's log?"""

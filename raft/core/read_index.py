@@ -10,6 +10,10 @@ that still led after the read arrived:
 3. When a majority of voters, including the leader, has answered this round or a later one, all
    reads of this round and of earlier ones may be served.
 
+A round goes only to as many voters as make that majority, if enough of them are idle: a follower
+that is writing answers late. Otherwise it goes to all, and so does the next periodic heartbeat if
+the round is still unconfirmed. This choice affects only how long a read waits, not rule 3.
+
 In a cluster where the leader and one more voter are a majority, a voter's request confirms the
 leader by itself: the voter had given no vote in a later term when its reads arrived, and the leader
 had given none when the request arrived. So a follower's reads cost one message each way and no
@@ -28,7 +32,7 @@ from raft.core.messages import (
     ReadIndexResponse,
 )
 from raft.core.replica import Replica, Round
-from raft.core.replication import send_heartbeats
+from raft.core.replication import is_idle, send_heartbeat, send_heartbeats
 from raft.core.types import NOBODY, MemberId, ReadState, Role, TooManyReads
 from raft.interface import Index, NoLeader
 
@@ -127,6 +131,8 @@ def on_heartbeat_response(r: Replica, m: HeartbeatResponse) -> None:
     """Note that one more member has confirmed the leader."""
     if r.role is Role.LEADER and m.sender in r.progress:
         r.reads.acks[m.sender] = max(m.round, r.reads.acks.get(m.sender, 0))
+        if m.sender not in r.reads.quickest:
+            r.reads.quickest.append(m.sender)
         serve_confirmed(r)
 
 
@@ -156,8 +162,20 @@ def _begin_round(r: Replica) -> None:
     remote: dict[tuple[MemberId, int], int] = reads.remote
     reads.rounds.append(Round(reads.round, r.log.commit, reads.incoming, remote))
     reads.incoming, reads.remote = [], {}
-    send_heartbeats(r)
+    needed = r.membership.majority - 1
+    idle = _idle_voters(r)
+    if len(idle) < needed:
+        send_heartbeats(r)
+    else:
+        for member in idle[:needed]:
+            send_heartbeat(r, member, r.progress[member], quiet=False)
     serve_confirmed(r)
+
+
+def _idle_voters(r: Replica) -> list[MemberId]:
+    """Return the followers that can confirm a round at once, the quickest first."""
+    voters = r.membership.voters
+    return [m for m in r.reads.quickest if m in voters and is_idle(r, m, r.progress[m])]
 
 
 def _request(r: Replica) -> None:

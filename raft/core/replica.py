@@ -60,6 +60,8 @@ class Reads:
     round: int = 0
     rounds: deque[Round] = field(default_factory=deque)
     acks: dict[MemberId, int] = field(default_factory=dict)
+    quickest: list[MemberId] = field(default_factory=list)
+    """The followers that have answered a heartbeat since `check_quorum`, the first one first."""
     count: int = 0
     """Contexts in `incoming`, `asked` and `rounds` together."""
 

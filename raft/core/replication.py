@@ -25,14 +25,23 @@ from raft.interface import Index, Term
 
 
 def flush(r: Replica) -> None:
-    """Send every follower the entries that it lacks, within its limits."""
+    """Send every follower the entries that it lacks, within its limits.
+
+    New entries replace the next heartbeat if all followers get them and owe no answer: nothing was
+    lost then that a heartbeat would have to repair.
+    """
     r.flush_due = False
+    replaces_heartbeat = not r.reads.rounds
     for member, progress in r.followers:
+        owes_answer = progress.flow is not Flow.REPLICATE or progress.match + 1 < progress.next
         sent = False
         while progress.next <= r.log.last_index and send_append(r, member, progress, empty=False):
             sent = True
         if not sent and progress.lacks_commit(r.log.commit):
             _send_commit(r, member, progress)
+        replaces_heartbeat = replaces_heartbeat and sent and not owes_answer
+    if replaces_heartbeat:
+        r.heartbeat_elapsed = 0
 
 
 def flush_reads_storage(r: Replica) -> bool:
@@ -64,10 +73,8 @@ def _send_commit(r: Replica, to: MemberId, progress: Progress) -> None:
     if progress.flow is not Flow.REPLICATE or to == r.leaving:
         send_append(r, to, progress, empty=True)
         return
-    commit = min(progress.match, r.log.commit)
-    if commit > progress.sent_commit:
-        r.send(Heartbeat(r.id, to, r.term, commit, r.reads.round, quiet=True))
-        progress.sent_commit = commit
+    if min(progress.match, r.log.commit) > progress.sent_commit:
+        send_heartbeat(r, to, progress, quiet=True)
 
 
 def send_append(r: Replica, to: MemberId, progress: Progress, *, empty: bool) -> bool:
@@ -111,25 +118,36 @@ def _order_snapshot(r: Replica, to: MemberId, progress: Progress) -> bool:
 
 
 def send_heartbeats(r: Replica) -> None:
-    """Send heartbeats, with no commit index beyond the follower's known match."""
+    """Send every follower a heartbeat."""
     for member, progress in r.followers:
-        commit = min(progress.match, r.log.commit)
-        quiet = _needs_no_answer(r, member, progress)
-        r.send(Heartbeat(r.id, member, r.term, commit, r.reads.round, quiet))
-        progress.sent_commit = max(progress.sent_commit, commit)
+        send_heartbeat(r, member, progress, quiet=_needs_no_answer(r, member, progress))
+
+
+def send_heartbeat(r: Replica, to: MemberId, progress: Progress, *, quiet: bool) -> None:
+    """Send a heartbeat, with no commit index beyond the follower's known match."""
+    commit = min(progress.match, r.log.commit)
+    r.send(Heartbeat(r.id, to, r.term, commit, r.reads.round, quiet))
+    progress.sent_commit = max(progress.sent_commit, commit)
+    if not quiet:
+        progress.asked_round = r.reads.round
 
 
 def _needs_no_answer(r: Replica, member: MemberId, progress: Progress) -> bool:
     """Would an answer carry nothing new? Each answer wakes the leader.
 
-    That is so when the member has answered since the last `check_quorum`, has the whole log and has
-    confirmed the newest round of reads.
+    That is so when the member has answered since the last `check_quorum` and is idle, and no read
+    waits for its confirmation.
     """
+    is_awaited = bool(r.reads.rounds) and r.reads.acks.get(member, 0) < r.reads.round
+    return progress.recent_active and is_idle(r, member, progress) and not is_awaited
+
+
+def is_idle(r: Replica, member: MemberId, progress: Progress) -> bool:
+    """Does this follower have the whole log, and has it answered all rounds that it was sent?"""
     return (
-        progress.recent_active
-        and progress.flow is Flow.REPLICATE
+        progress.flow is Flow.REPLICATE
         and progress.match == r.log.last_index
-        and r.reads.acks.get(member, 0) == r.reads.round
+        and r.reads.acks.get(member, 0) >= progress.asked_round
     )
 
 

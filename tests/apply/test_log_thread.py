@@ -297,3 +297,13 @@ def test_gap_in_entries_ends_applying(member: Member):
         wording("apply.entry_out_of_order", index=3, applied=1)
     ]
     assert member.store.applied_index == 1
+
+
+def test_event_loop_may_not_apply_the_batch_that_restarts_the_wal(member: Member):
+    """The first commit after a checkpoint syncs the WAL's header."""
+    checkpointer = member.store.backend.checkpointer
+    checkpointer.stop()
+    checkpointer.run_once()
+    assert not member.machine.is_quick()
+    member.apply(put(2))
+    assert member.machine.is_quick()

@@ -6,16 +6,18 @@ Threads, logs on disk and core are the production ones; the network is a functio
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
-from raft.core.messages import Message
+from raft.core.messages import AppendResponse, Message
 from raft.interface import (
     ConfChange,
     ConfChangeRefused,
@@ -248,3 +250,49 @@ async def test_conf_changes_are_accepted_one_at_a_time(cluster: Cluster) -> None
     await async_wait_until(lambda: leader.status().membership == Membership.of((1, 2, 3)))
     kinds = [e.kind for batch in durable.batches for e in batch if e.kind]
     assert kinds == [EntryKind.CONF_CHANGE] * 2
+
+
+async def test_lone_write_needs_the_raft_threads_only_to_write(tmp_path: Path) -> None:
+    """Forwarding, appending, sending, committing and applying happen on the event loop."""
+    cluster = Cluster(tmp_path, (1, 2, 3))
+    for number in cluster.ids:
+        await cluster.start(number)
+    senders: list[threading.Thread] = []
+    appliers: list[threading.Thread] = []
+
+    def sent(node: RaftLog, messages: Sequence[Message]) -> None:
+        if not all(isinstance(message, AppendResponse) for message in messages):
+            senders.append(threading.current_thread())
+        node._on_loop.call(node._on_loop.loop.call_later, 0.005, cluster.net.send, messages)
+
+    for number, node in cluster.net.nodes.items():
+        node.send = partial(sent, node)
+        cluster.machines[number].tell = lambda _: appliers.append(threading.current_thread())
+
+    async def writes_on_the_loop() -> bool:
+        """Repeated, since a busy machine may keep a thread awake until the next message."""
+        follower = cluster.others(await cluster.leader())[0]
+        await follower.leader_known()
+        senders.clear()
+        appliers.clear()
+        follower.propose(b"x")
+        await async_wait_until(lambda: len(appliers) >= 3)
+        return {*senders, *appliers} == {threading.current_thread()}
+
+    try:
+        await async_wait_until(writes_on_the_loop, ignoring=NoLeader)
+    finally:
+        await cluster.stop()
+
+
+async def test_unconfirmed_read_fails_after_its_time(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, (1, 2, 3), replace(QUICK, read_seconds_max=0.0))
+    for number in cluster.ids:
+        await cluster.start(number)
+    try:
+        leader = await cluster.leader()
+        cluster.net.cut = {leader.status().member_id}
+        with pytest.raises(NoLeader, match="no leader confirmed"):
+            await leader.read_index()
+    finally:
+        await cluster.stop()

@@ -81,6 +81,33 @@ async def test_waiting_reads_share_a_read_index_request():
     assert world.log.questions == 2
 
 
+async def test_read_of_a_log_with_futures_needs_no_task():
+    world = World()
+    world.log.lead(OTHER)
+    answer = asyncio.get_running_loop().create_future()
+    world.log.read_index = lambda: answer
+    read = await world.reading()
+    assert asyncio.all_tasks() == {read, asyncio.current_task()}
+    answer.set_result(5)
+    await read
+
+
+async def test_read_does_not_use_the_answer_to_a_request_that_was_given_up():
+    log = Log()
+    log.lead(OTHER)
+    old, new = (asyncio.get_running_loop().create_future() for _ in range(2))
+    log.read_index = iter((old, new)).__next__
+    batcher = read_index.ReadIndexBatcher(log, log.leadership, 5.0)
+    batcher.newest().cancel()
+    await settle()
+    batcher.fail_waiting()
+    later = batcher.newest()
+    await settle()
+    assert old.cancelled()
+    new.set_result(6)
+    assert await later == 6
+
+
 async def test_single_member_reads_without_suspending():
     world = World(voters=(ME,))
     world.log.lead(ME)

@@ -22,7 +22,8 @@ from kvshim.watch.watcher import INVALID_WATCH_ID, Watcher
 from raft.core import Entry, HardState, Proposal, election, forwarding, read_index, replication
 from raft.core import membership as membership_rules
 from raft.core.log import Log
-from raft.core.messages import AppendRequest, Heartbeat, Message, VoteRequest
+from raft.core.messages import AppendRequest, AppendResponse, Heartbeat, Message, VoteRequest
+from raft.core.node import Node
 from raft.core.progress import quorum_index
 from raft.core.replica import Replica
 from raft.core.types import NOBODY, ConfChange
@@ -101,6 +102,17 @@ def acknowledge_before_persisting() -> list[Patch]:
         r.send(message)
 
     return [(Replica, "send_after_persist", send_after_persist)]
+
+
+def acknowledge_with_the_early_messages() -> list[Patch]:
+    right = Node.early_messages
+
+    def early_messages(node: Node) -> list[Message]:
+        out = node._replica.out
+        acks = [m for m in out.after_persist if isinstance(m, AppendResponse)]
+        return right(node) + acks
+
+    return [(Node, "early_messages", early_messages)]
 
 
 def request_votes_before_persisting() -> list[Patch]:
@@ -323,6 +335,12 @@ BUGS = (
         "thesis 3.8",
         acknowledge_before_persisting,
         "InvariantBroken: entry .* is committed",
+    ),
+    Bug(
+        "acknowledge entries before the thread that writes has woken",
+        "thesis 3.8",
+        acknowledge_with_the_early_messages,
+        "InvariantBroken: entry .* is committed|leader completeness",
     ),
     Bug(
         "request votes before the term is persisted",

@@ -277,6 +277,8 @@ class FullStackMember:
         inbox, self._inbox = self._inbox, []
         for action in inbox:
             action(member.core)
+            if self.random.random() < 0.5:
+                member.work_without_disk()  # as the event loop does
             self.safety.stepped(self.id, self.life, self.replica)
         member.work()
         self.safety.stepped(self.id, self.life, self.replica)

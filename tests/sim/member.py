@@ -7,13 +7,17 @@ committed entries. Each step may be slow, and the process may be paused, killed 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from random import Random
+from types import SimpleNamespace
 
 from raft.core import CoreOptions, Entry, Node, Ready, SnapshotMeta, SnapshotOrder, StartState
 from raft.core.messages import InstallSnapshot, Message
 from raft.core.replica import Replica
+from raft.member import QUICK_ENTRIES_MAX
+from raft.types import EntryKind
 from tests.raft_core import render
 from tests.sim.disk import Disk, DiskFull
 from tests.sim.machine import Registers
@@ -22,6 +26,31 @@ from tests.sim.safety import Safety
 from tests.sim.world import World
 
 TICK_US = 100_000
+WAKE_US = (10, 1_000)
+
+
+@contextmanager
+def without_storage(node: Node) -> Iterator[None]:
+    """Check that the core reads no entry from its storage."""
+    log = node._replica.log
+    storage = log._storage
+    log._storage = SimpleNamespace(first_index=storage.first_index, term_at=storage.term_at)
+    try:
+        yield
+    finally:
+        log._storage = storage
+
+
+def next_ready(node: Node) -> Ready:
+    """Return the next Ready, and check that one which is said to need no storage needs none."""
+    if node.needs_storage(QUICK_ENTRIES_MAX):
+        return node.ready()
+    with without_storage(node):
+        ready = node.ready()
+    assert not ready.must_sync
+    assert not ready.snapshot_orders
+    assert all(entry.kind is EntryKind.NORMAL for entry in ready.committed)
+    return ready
 
 
 def tick(node: Node) -> None:
@@ -128,7 +157,18 @@ class Member:
         if self.node is not None:
             action(self.node)
             self.safety.stepped(self.id, self.life, self.replica)
-            self._pump()
+            if self.node.needs_storage(QUICK_ENTRIES_MAX) and self.world.chance(0.5):
+                self._wake_thread(self.node)
+            else:
+                self._pump()
+
+    def _wake_thread(self, node: Node) -> None:
+        """As the event loop does: send what can be sent, and leave the Ready for later."""
+        with without_storage(node):
+            messages = node.early_messages()
+        for message in messages:
+            self.network.send(message)
+        self._later(self.world.between(*WAKE_US), self._pump)
 
     def receive(self, message: Message, data: object) -> None:
         """A message has arrived; a paused process takes it later."""
@@ -172,7 +212,7 @@ class Member:
         self._pumping = True
         try:
             while self.node is not None and self.node.has_ready():
-                self._handle(self.node.ready())
+                self._handle(next_ready(self.node))
         finally:
             self._pumping = False
 
