@@ -74,6 +74,12 @@ FAST_SYNC_SECONDS: Final = 0.002
 one.
 """
 
+FEW_ENTRIES: Final = 4
+FEW_SYNC_FACTOR: Final = 10
+"""Applying this few entries costs about as much as waking a thread. They go to the apply thread
+only if syncs take this many times as long: on such a disk, any write may block.
+"""
+
 SHORT_SECONDS: Final = 0.02
 """If batches take longer, the log's thread does not apply them: its heartbeats would be late."""
 
@@ -103,7 +109,8 @@ class ApplyMachine:
         self._queue: deque[Entry] = deque()
         self._pending_bytes = 0
         self._installation: _Installation | None = None
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()  # entered directly, since a condition's methods are slow
+        self._changed = threading.Condition(self._lock)
         self._stopping = False
         self._stop_at = 0.0
         self._woken = False
@@ -130,7 +137,7 @@ class ApplyMachine:
 
         What has not started after `STOP_SECONDS_MAX` stays in the log, which hands it over again.
         """
-        with self._changed:
+        with self._lock:
             self._stopping = True
             self._stop_at = time.monotonic() + STOP_SECONDS_MAX
             self._changed.notify_all()
@@ -139,7 +146,7 @@ class ApplyMachine:
 
     def wake(self) -> None:
         """Give the store time for upkeep, such as a checkpoint that needs an idle moment."""
-        with self._changed:
+        with self._lock:
             self._woken = True
             self._changed.notify_all()
 
@@ -148,7 +155,7 @@ class ApplyMachine:
 
         Returns the last applied index.
         """
-        with self._changed:
+        with self._lock:
             self._held = True
             self._changed.notify_all()
             if not self._changed.wait_for(
@@ -160,13 +167,13 @@ class ApplyMachine:
 
     def release(self) -> None:
         """Resume applying."""
-        with self._changed:
+        with self._lock:
             self._held = False
             self._changed.notify_all()
 
     def wait_installed(self) -> None:
         """Block until no `install` is pending, or applying has ended."""
-        with self._changed:
+        with self._lock:
             while self._installing and self._worker.is_alive():
                 self._changed.wait(INSTALLED_POLL_SECONDS)
 
@@ -175,7 +182,7 @@ class ApplyMachine:
         if (commands := self._claim_short_batch(entries)) is not None:
             self._apply_on_log_thread(entries, commands)
             return
-        with self._changed:
+        with self._lock:
             self._queue.extend(entries)
             self._pending_bytes += data_bytes(entries)
             self._changed.notify_all()
@@ -186,14 +193,16 @@ class ApplyMachine:
 
     def _claim_short_batch(self, entries: Sequence[Entry]) -> list[Command | None] | None:
         """The commands, if this thread may apply the entries right away, else None."""
-        sync_seconds = self._hooks.sync_seconds()
-        fast = sync_seconds < FAST_SYNC_SECONDS and self._batch_seconds < SHORT_SECONDS
+        sync_max = FAST_SYNC_SECONDS
+        if len(entries) <= FEW_ENTRIES and self.is_quick():
+            sync_max *= FEW_SYNC_FACTOR
+        fast = self._hooks.sync_seconds() < sync_max and self._batch_seconds < SHORT_SECONDS
         if not self._idle or not fast or not self._store.may_write_now:
             return None
         commands = short_commands(entries)
         if commands is None:
             return None
-        with self._changed:
+        with self._lock:
             if not self._idle or self._has_work:
                 return None
             self._lent_to_log_thread = True
@@ -208,7 +217,7 @@ class ApplyMachine:
         except BaseException as error:
             failed = True
             self._hooks.on_fatal(error)
-        with self._changed:
+        with self._lock:
             self._lent_to_log_thread = False
             self._failed = failed
             if self._has_work:  # The apply thread, woken meanwhile, waits for this.
@@ -221,7 +230,7 @@ class ApplyMachine:
 
     @property
     def _has_work(self) -> bool:
-        """True if the apply thread should not sleep. Under `_changed`."""
+        """True if the apply thread should not sleep. Under `_lock`."""
         waits = bool(self._queue) or self._woken or self._installation is not None
         return waits or self._held or self._stopping or self._failed
 
@@ -305,7 +314,7 @@ class ApplyMachine:
             raise StorageError(
                 f"{error}; there is no other member to repair it from: restore a backup"
             ) from error
-        with self._changed:
+        with self._lock:
             self._held = True
             self._queue.extendleft(reversed(unapplied))
             self._pending_bytes += data_bytes(unapplied)
@@ -332,7 +341,7 @@ class ApplyMachine:
 
     def install(self, generation: int, snapshot: SnapshotMeta) -> None:
         """Continue from an accepted generation. It contains the queued entries up to its index."""
-        with self._changed:
+        with self._lock:
             while self._queue and self._queue[0].index <= snapshot.index:
                 self._pending_bytes -= len(self._queue.popleft().data)
             self._installation = _Installation(generation, snapshot)
@@ -351,7 +360,7 @@ class ApplyMachine:
         entries_max: int = BATCH_ENTRIES_MAX,
     ) -> list[Entry] | _Installation | None:
         """The next work: entries, none of them to continue upkeep, or None to end."""
-        with self._changed:
+        with self._lock:
             if not more_upkeep and not self._has_work:
                 self._idle = True
                 self._changed.wait()
@@ -403,7 +412,7 @@ class ApplyMachine:
         self._hooks.on_log_move()
         self.rolling.begin(snapshot.index)
         self._hooks.on_applied(snapshot.index)
-        with self._changed:
+        with self._lock:
             self._installing = self._installation is not None
             self._changed.notify_all()
         compacted = store.physically_compacted

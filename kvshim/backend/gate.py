@@ -18,7 +18,10 @@ class Gate:
     """Counts transactions, and closes for a checkpoint."""
 
     def __init__(self) -> None:
-        self._changed = threading.Condition()
+        # A condition's methods are interpreted, so they are called only if a thread has to wait.
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
+        self._waiting = 0
         self._closed = False
         self._draining = False
         """A checkpoint waits for the writer. Reads continue meanwhile."""
@@ -34,9 +37,9 @@ class Gate:
 
     def enter_write(self) -> None:
         """Wait until the writer may begin a transaction."""
-        with self._changed:
+        with self._lock:
             while self._draining or self._writing:
-                self._changed.wait()
+                self._wait()
             self._writing = True
 
     def try_enter_write(self) -> bool:
@@ -54,55 +57,55 @@ class Gate:
         committed it first may take seconds. Does not wait for a checkpoint, since the checkpoint
         waits for this commit.
         """
-        with self._changed:
+        with self._lock:
             while self._writing and is_open():
-                self._changed.wait()
+                self._wait()
             claimed = not self._writing and is_open()
             self._writing = self._writing or claimed
             return claimed
 
     def committed(self) -> None:
         """The batch under way has committed the transaction that others left open."""
-        with self._changed:
-            self._changed.notify_all()
+        with self._lock:
+            self._notify()
 
     def leave_write(self) -> None:
         """The writer's transaction has ended."""
-        with self._changed:
+        with self._lock:
             self._writing = False
-            self._changed.notify_all()
+            self._notify()
 
     def enter_read(self) -> int:
         """Wait until a read transaction may begin; returns its ticket."""
-        with self._changed:
+        with self._lock:
             while self._closed:
-                self._changed.wait()
+                self._wait()
             self._next_read += 1
             self._reads[self._next_read] = time.monotonic()
             return self._next_read
 
     def leave_read(self, ticket: int) -> None:
         """The read transaction has ended."""
-        with self._changed:
+        with self._lock:
             del self._reads[ticket]
             if self._closed:
-                self._changed.notify_all()
+                self._notify()
 
     def enter_copy(self) -> int:
         """Wait until a read transaction of more than a second may begin; returns its ticket.
 
         While it lasts, nobody waits for it, and no checkpoint asks for a moment without readers.
         """
-        with self._changed:
+        with self._lock:
             while self._closed:
-                self._changed.wait()
+                self._wait()
             self._next_read += 1
             self._copies[self._next_read] = time.monotonic()
             return self._next_read
 
     def leave_copy(self, ticket: int) -> None:
         """The long read has ended."""
-        with self._changed:
+        with self._lock:
             del self._copies[ticket]
 
     @property
@@ -112,13 +115,13 @@ class Gate:
 
     def oldest_read_seconds(self) -> float:
         """Age of our oldest read transaction; 0 without one."""
-        with self._changed:
+        with self._lock:
             began = min([*self._reads.values(), *self._copies.values()], default=None)
             return 0.0 if began is None else time.monotonic() - began
 
     def reads(self) -> int:
         """Number of our read transactions under way."""
-        with self._changed:
+        with self._lock:
             return len(self._reads)
 
     @contextmanager
@@ -128,18 +131,29 @@ class Gate:
         Waits for the writer for as long as its transaction takes, and for readers up to
         `readers_seconds`.
         """
-        with self._changed:
+        with self._lock:
             self._draining = True
             while self._writing:
-                self._changed.wait()
+                self._wait()
             self._closed = True
             deadline = time.monotonic() + readers_seconds
             while self._reads and (left := deadline - time.monotonic()) > 0:
-                self._changed.wait(left)
+                self._wait(left)
             alone = not (self._reads or self._copies)
         try:
             yield alone
         finally:
-            with self._changed:
+            with self._lock:
                 self._closed = self._draining = False
-                self._changed.notify_all()
+                self._notify()
+
+    def _wait(self, seconds: float | None = None) -> None:
+        self._waiting += 1
+        try:
+            self._changed.wait(seconds)
+        finally:
+            self._waiting -= 1
+
+    def _notify(self) -> None:
+        if self._waiting:
+            self._changed.notify_all()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
 import threading
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -184,13 +186,17 @@ def test_short_command_does_not_overtake_queued_entries(member: Member, reported
 
 
 def test_slow_log_leaves_short_commands_to_apply_thread(member: Member, reported: Reported):
-    set_hooks(member.machine, sync_seconds=lambda: 0.005)
+    member.store.backend.checkpointer.stop()
     member.apply(put(2))
-    member.wait_applied()
-    set_hooks(member.machine, sync_seconds=lambda: 0.0005)
-    rest(member)
-    member.apply(put(3))
-    assert reported.here == [False, True]
+    member.store.commit_pending()
+    numbers = itertools.count(3)
+    more = machine.FEW_ENTRIES + 1
+    for seconds, count in ((0.005, more), (0.0005, more), (0.05, 1), (0.005, 1)):
+        set_hooks(member.machine, sync_seconds=partial(float, seconds))
+        member.wait_applied()
+        rest(member)
+        member.apply(*(put(next(numbers)) for _ in range(count)))
+    assert reported.here == [True, False, True, False, True]
 
 
 def test_slow_batch_keeps_log_thread_free_for_heartbeats(member: Member, reported: Reported):
