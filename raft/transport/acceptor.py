@@ -236,7 +236,8 @@ class Acceptor:
         """Wait until the connection ends. The other side sends pings: silence means it is gone."""
         idle = self._options.idle_seconds
         clock = asyncio.get_running_loop().time
-        while not await closed_within(connection, idle / 4):
+        # All connections are checked at the same moments, so that an idle member wakes up once.
+        while not await closed_within(connection, idle / 4 - clock() % (idle / 4)):
             if clock() - connection.heard_at > idle:
                 connection.abort(f"no data received for {idle:g} s")
 

@@ -142,23 +142,35 @@ async def ping_until_closed(connection: FrameConnection, options: TransportOptio
     TCP notices after minutes that a connection was interrupted; this notices it within
     `dead_seconds`. All connections ping at the same moments, so that an idle member wakes up once.
     """
-    clock = asyncio.get_running_loop().time
-    pinged_at = due_at = 0.0
-    while not connection.reason:
-        now = clock()
-        if now - due_at > options.ping_seconds:
-            pinged_at = 0.0  # this process was suspended: what came in meanwhile is not read yet
-        waiting = pinged_at > connection.heard_at
-        if waiting and now - pinged_at > options.dead_seconds:
-            connection.abort(f"no data received for {options.dead_seconds:g} s")
-            break
-        if not waiting:
-            connection.ping()
-            pinged_at = now
-        seconds = options.ping_seconds - now % options.ping_seconds
-        due_at = now + seconds
-        await closed_within(connection, seconds)
+    pinger = _Pinger(connection, options)
+    try:
+        await connection.closed.wait()
+    finally:
+        pinger.timer.cancel()
     return connection.reason
+
+
+class _Pinger:
+    """Pings from a timer, which costs an idle member a fraction of a task with a timeout."""
+
+    def __init__(self, connection: FrameConnection, options: TransportOptions) -> None:
+        self._connection = connection
+        self._options = options
+        self._loop = asyncio.get_running_loop()
+        self._pinged_at = self._due_at = 0.0
+        self._check()
+
+    def _check(self) -> None:
+        connection, options, now = self._connection, self._options, self._loop.time()
+        if now - self._due_at > options.ping_seconds:
+            self._pinged_at = 0.0  # this process was suspended: what came in is not read yet
+        if self._pinged_at <= connection.heard_at:
+            connection.ping()
+            self._pinged_at = now
+        elif now - self._pinged_at > options.dead_seconds:
+            connection.abort(f"no data received for {options.dead_seconds:g} s")
+        self._due_at = now + options.ping_seconds - now % options.ping_seconds
+        self.timer = self._loop.call_at(self._due_at, self._check)
 
 
 async def closed_within(connection: FrameConnection, seconds: float) -> bool:
