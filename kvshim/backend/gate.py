@@ -44,7 +44,7 @@ class Gate:
 
     def try_enter_write(self) -> bool:
         """Claim the writer if that takes no waiting; True if claimed."""
-        with self._changed:
+        with self._lock:
             if self._draining or self._writing:
                 return False
             self._writing = True
