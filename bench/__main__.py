@@ -11,6 +11,7 @@ import argparse
 import datetime
 import os
 import platform
+import signal
 import subprocess
 import sys
 import time
@@ -22,12 +23,14 @@ import psutil
 from rich.console import Console
 
 from bench import figures, load, report, versions
+from bench.goals import FOOTPRINT
 from bench.load import ROOT, LoadError
 from bench.measure import MEASUREMENTS
 from bench.runner import Plan, Results, measure
 from bench.scale import Scale
-from bench.trial import Measurement
+from bench.trial import PURE, Measurement
 from conformance import build
+from conformance.real_cluster.base_disk import KUBERNETES
 from tests.support.datastore import Kind
 
 SUMMARY = "Puts the same load on etcd and kvshim in turns and prints how they compare."
@@ -109,7 +112,9 @@ def run_of(plan: Plan, what: str, kvshim_version: str, results: Results) -> dict
             Kind.ETCD.value: versions.etcd(),
             Kind.KVSHIM.value: kvshim_version,
             Kind.KINE.value: versions.kine(),
+            PURE: "",
         },
+        "kubernetes": KUBERNETES,
         "machine": {
             "cores": os.cpu_count(),
             "memory_mib": psutil.virtual_memory().total // (1 << 20),
@@ -124,7 +129,7 @@ def run_of(plan: Plan, what: str, kvshim_version: str, results: Results) -> dict
 
 def main(arguments: Sequence[str]) -> int:
     """Build the programs, run the measurements, and print and save the results."""
-    options, console = parse(arguments), Console(width=110)
+    options, console = parse(arguments), Console(width=120)
     if options.list:
         for one in MEASUREMENTS:
             console.print(f"{one.name:7} {one.title}" + ("" if one.usual else " (only if named)"))
@@ -134,6 +139,8 @@ def main(arguments: Sequence[str]) -> int:
         for kind in (Kind.ETCD, Kind.KINE):
             if any(kind in one.takes(plan.servers) for one in plan.measurements):
                 build.build(build.TARGETS[kind.value])
+        if any(one.name in FOOTPRINT for one in plan.measurements):
+            build.build(build.TARGETS["etcdctl"])
         load.build()
         program = versions.Program.now()
         program.compile()
@@ -153,4 +160,5 @@ def main(arguments: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop servers, unmount volumes
     sys.exit(main(sys.argv[1:]))

@@ -19,10 +19,10 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from conformance.kubernetes import controllers
 from conformance.kubernetes.apiserver import ApiServer
 from conformance.kubernetes.client import ApiClient, Object
-from conformance.kubernetes.controllers import controllers, simulated_node
-from conformance.real_cluster import base_disk, host
+from conformance.real_cluster import base_disk
 from tests.support.datastore import Datastore, Kind
 from tests.support.process import ServerError, http_get, inherited_environment
 from tests.support.program import KVSHIM
@@ -157,8 +157,7 @@ def undo_the_deletion(terminal: Terminal, api: ApiClient, datastore: Datastore) 
 
 
 def demonstrate(directory: Path) -> None:
-    programs = host.cached(f"kubernetes-{base_disk.KUBERNETES}", base_disk._install_kubernetes)
-    programs /= "env/bin"
+    programs = controllers.programs()
     encryption, backups = directory / "encryption.json", directory / "backups"
     write_encryption_config(encryption)
     backups.mkdir()
@@ -179,8 +178,8 @@ def demonstrate(directory: Path) -> None:
         try:
             apiserver.start(SECONDS_MAX)
             with (
-                controllers(apiserver, programs),
-                simulated_node(apiserver),
+                controllers.controllers(apiserver, controllers.WITHOUT_HEARTBEATS),
+                controllers.simulated_node(apiserver),
                 apiserver.client() as api,
             ):
                 open_shop(terminal, api)

@@ -96,7 +96,24 @@ def _low(
     return Figure(measurement, name, label, Better.LOWER, digits, goal)
 
 
+FOOTPRINT = ("kube3", "kube1")
+"""The measurements under a real control plane, which have a table of their own in the manual."""
+
 FIGURES: Sequence[Figure] = (
+    _low("kube3", "kube3_rss_peak_mib", "three members: peak RSS of one, MiB", 0, _ratio(0.65)),
+    _low("kube3", "kube3_anonymous_mib", "anonymous memory when the pods run, MiB", 0),
+    _low("kube3", "kube3_later_rss_mib", "RSS after the rest, MiB", 0),
+    _low("kube3", "kube3_later_anonymous_mib", "anonymous memory after the rest, MiB", 0),
+    _low("kube3", "kube3_load_cpu_seconds", "CPU of all while pods are made, s", 1, _ratio(0.8)),
+    _low("kube3", "kube3_load_seconds", "time until all pods run, s", 0),
+    _low("kube3", "kube3_rest_cpu_percent", "CPU of all at rest, % of a core", 1, _ratio(0.5)),
+    _low("kube1", "kube1_rss_mib", "one member, idle Kubernetes: RSS, MiB", 0, _ratio(1.3)),
+    _low("kube1", "kube1_anonymous_mib", "anonymous memory, MiB", 0),
+    _low("kube1", "kube1_cpu_percent", "CPU, % of a core", 2, _ratio(1.0)),
+    _low("kube1", "kube1_disk_gb", "written to the disk, GB a day", 2, _ratio(1.0)),
+    _of_kine(_low("kube1", "kube1_disk_gb_beside_kine", "the same, ratio to kine", 2, _ratio(1.0))),
+    _low("kube1", "kube1_alone_rss_mib", "one member without clients: RSS, MiB", 0, _value(50)),
+    _low("kube1", "kube1_alone_anonymous_mib", "anonymous memory, MiB", 0),
     _rate("load", "create_per_second", "create/s", _ratio(1.3)),
     _rate("load", "update_per_second", "update/s", _ratio(1.3)),
     _rate("load", "delete_per_second", "delete/s", _ratio(1.3)),
@@ -146,7 +163,7 @@ FIGURES: Sequence[Figure] = (
     _low("lag", "lag_max_ms", "loop lag under a storm, bucket of the longest, ms", 0),
     _low("start", "start_seconds", "large: start to ready s", 2, _value(1)),
     _low("start", "killed_start_seconds", "large: start after SIGKILL s", 2, _value(5)),
-    _low("idle", "idle_rss_mib", "idle: RSS MiB", 0, _value(60)),
+    _low("idle", "idle_rss_mib", "idle: RSS MiB", 0, _value(50)),
     _low("idle", "idle_cpu_percent", "idle: CPU %", 2, _value(1)),
     _low("idle", "idle_wakeups", "idle: wake-ups /s", 0, _value(30)),
     _low("calm", "three_idle_cpu_percent", "three nodes idle: CPU of a member %", 2, _value(1)),

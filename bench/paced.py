@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import json
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -19,10 +20,10 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from bench import load
-from bench.footprint.stores import Contender, Store, running
+from bench.footprint.stores import Store, running
 from bench.load import LOADGEN, ROOT, LoadError
 from bench.runner import FAILURES
-from bench.trial import Figures
+from bench.trial import Contender, Figures
 from conformance import build
 from tests.support.datastore import Kind
 from tests.support.program import KVSHIM
@@ -116,4 +117,5 @@ def main(arguments: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers
     sys.exit(main(sys.argv[1:]))

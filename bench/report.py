@@ -10,6 +10,7 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.figures import Line, lines
+from bench.goals import FOOTPRINT
 from bench.load import ROOT
 
 DIRECTORY = ROOT / "build" / "bench"
@@ -45,6 +46,11 @@ def save(run: dict[str, Any], directory: Path = DIRECTORY) -> Path:
 def title(run: dict[str, Any]) -> str:
     """Return a one-line title with the run's name, date and size."""
     scale = run["scale"]
+    if set(run["measurements"]) <= set(FOOTPRINT):
+        return (
+            f"Kubernetes {run['kubernetes']}, {run['date'][:10]}: three members with "
+            f"{scale['kube_nodes']:,} nodes and {scale['kube_pods']:,} pods; one with one node"
+        )
     return (
         f"{run['what']}, {run['date'][:10]}: {scale['objects']:,} objects, large "
         f"{scale['large_objects']:,}, of {scale['value_bytes']:,} bytes"
@@ -76,6 +82,7 @@ def sentences(run: dict[str, Any]) -> list[str]:
             f"Other programs used {sum(shares) / len(shares):.2f} cores on average, at most "
             f"{max(shares):.2f} in a trial."
         )
+    found += sorted({record["details"].get("note", "") for record in run["records"]} - {""})
     return found + [f"Failed: {what}: {why}" for what, why in sorted(run["failures"].items())]
 
 
@@ -83,7 +90,7 @@ def markdown(run: dict[str, Any]) -> str:
     """Format the table and its notes for the manual, without goals."""
     header, *rows = [row[:-2] for row in cells(run)]
     versions = run["versions"]
-    header = [f"{cell} {versions[cell]}" if cell in versions else cell for cell in header]
+    header = [f"{cell} {versions.get(cell, '')}".strip() for cell in header]
     ruler = ["---", *["---:"] * (len(header) - 1)]
     table = "\n".join(f"| {' | '.join(row)} |" for row in [header, ruler, *rows])
     facts = "\n".join(f"- {sentence.splitlines()[0]}" for sentence in sentences(run))

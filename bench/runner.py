@@ -1,6 +1,7 @@
 """Runs the measurements, alternating between freshly started servers, and collects the results.
 
-Only one server runs at a time. Blocking; owns each trial's directory, which is kept on failure.
+Only one server runs at a time, unless a measurement is `SideBySide`. Blocking; owns each trial's
+directory, which is kept on failure.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from bench import usage
 from bench.figures import Record
 from bench.load import ROOT, LoadError
 from bench.scale import Scale
-from bench.trial import Measurement, Outcome, Trial
+from bench.trial import PURE, PURE_PROGRAM, Contender, Measurement, Outcome, SideBySide, Trial
 from tests.support.datastore import Kind
 from tests.support.process import ServerError
 
@@ -48,12 +49,12 @@ def measure(plan: Plan, report: Callable[[str], None]) -> Results:
     """Run the plan. A measurement that fails on a server is reported and abandoned there only."""
     results = Results([], {})
     for measurement, number in schedule(plan):
-        for kind in turns(measurement, number, plan):
-            what = f"{measurement.name} on {kind.value}"
+        for kinds in turns(measurement, number, plan):
+            what = f"{measurement.name} on {', '.join(kinds)}"
             if what in results.failures:
                 continue
             try:
-                results.records.append(_once(measurement, kind, number, plan, report))
+                results.records.extend(_once(measurement, kinds, number, plan, report))
             except FAILURES as failure:
                 # Results may be committed, so keep the error to one sentence without local paths.
                 results.failures[what] = str(failure).splitlines()[0].replace(f"{ROOT}/", "")
@@ -77,40 +78,67 @@ def schedule(plan: Plan) -> list[tuple[Measurement, int]]:
     return [(measurement, number) for _, measurement, number in placed]
 
 
-def turns(measurement: Measurement, number: int, plan: Plan) -> list[Kind]:
-    """Return the order of the servers in a round.
+def turns(measurement: Measurement, number: int, plan: Plan) -> list[list[Kind]]:
+    """Return the servers of each trial in a round, in order.
 
     Every second round is reversed, so that a machine that slows down over time affects both
     equally.
     """
     servers = measurement.takes(plan.servers)
-    return servers if number % 2 else servers[::-1]
+    if isinstance(measurement.run, SideBySide):
+        return [servers]
+    return [[kind] for kind in (servers if number % 2 else servers[::-1])]
 
 
 def _once(
-    measurement: Measurement, kind: Kind, number: int, plan: Plan, report: Callable[[str], None]
-) -> Record:
+    measurement: Measurement,
+    kinds: Sequence[Kind],
+    number: int,
+    plan: Plan,
+    report: Callable[[str], None],
+) -> list[Record]:
     # Use build/, because the system's temporary directory may be in memory. An fsync is free there,
     # which would remove half of what we measure.
     (ROOT / "build").mkdir(exist_ok=True)
-    prefix = f"bench-{measurement.name}-{kind.value}-"
+    prefix = f"bench-{measurement.name}-{'-'.join(kinds)}-"
     directory = Path(tempfile.mkdtemp(prefix=prefix, dir=ROOT / "build"))
     busy, own = usage.machine_busy_seconds(), usage.own_seconds()
     began = time.monotonic()
-    outcome = measurement.run(Trial(kind, plan.scale, directory, plan.flags.get(kind, ())))
+    outcomes = _run(measurement, kinds, plan, directory)
     took = time.monotonic() - began
     others = usage.machine_busy_seconds() - busy - (usage.own_seconds() - own)
     shutil.rmtree(directory)
-    report(f"{measurement.name}, round {number}, {kind.value}: {took:.0f} s, {_brief(outcome)}")
-    return {
-        "measurement": measurement.name,
-        "server": kind.value,
-        "round": number,
-        "seconds": took,
-        "other_cpu_share": max(0.0, others / took),
-        "figures": outcome.figures,
-        "details": outcome.details,
-    }
+    for server, outcome in outcomes.items():
+        report(f"{measurement.name}, round {number}, {server}: {took:.0f} s, {_brief(outcome)}")
+    return [
+        {
+            "measurement": measurement.name,
+            "server": server,
+            "round": number,
+            "seconds": took,
+            "other_cpu_share": max(0.0, others / took),
+            "figures": outcome.figures,
+            "details": outcome.details,
+        }
+        for server, outcome in outcomes.items()
+    ]
+
+
+def _run(
+    measurement: Measurement, kinds: Sequence[Kind], plan: Plan, directory: Path
+) -> dict[str, Outcome]:
+    run = measurement.run
+    if not isinstance(run, SideBySide):
+        (kind,) = kinds
+        return {kind.value: run(Trial(kind, plan.scale, directory, plan.flags.get(kind, ())))}
+    contenders = [
+        Contender(kind.value, kind, kind.binary, plan.flags.get(kind, ())) for kind in kinds
+    ]
+    if run.with_pure:
+        flags = plan.flags.get(Kind.KVSHIM, ())
+        contenders.append(Contender(PURE, Kind.KVSHIM, PURE_PROGRAM, flags))
+    outcomes = run.run(plan.scale, contenders, directory)
+    return {each.name: outcome for each, outcome in zip(contenders, outcomes, strict=True)}
 
 
 def _brief(outcome: Outcome) -> str:

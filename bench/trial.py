@@ -21,6 +21,10 @@ from tests.support.datastore import Datastore, Kind
 
 Figures = dict[str, float]
 
+PURE = "not compiled"
+"""The column of the uncompiled kvshim."""
+PURE_PROGRAM = Path(sys.prefix) / "bin" / "kvshim"
+
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
@@ -50,7 +54,7 @@ class Trial:
         """Like `server`, but run kvshim uncompiled, from the checkout."""
         directory = self.directory / ("pure-secure" if secure else "pure")
         certs = write_certs(self.directory / "certs") if secure else None
-        program = [str(Path(sys.prefix) / "bin" / "kvshim")] if self.kind is Kind.KVSHIM else []
+        program = [str(PURE_PROGRAM)] if self.kind is Kind.KVSHIM else []
         with Datastore(self.kind, directory, self.flags, tls=certs, program=program) as datastore:
             yield datastore
 
@@ -85,6 +89,25 @@ class Trial:
         return usage.read(server.pid, server.data_dir)
 
 
+@dataclass(frozen=True, slots=True)
+class Contender:
+    """A program under the name of its column."""
+
+    name: str
+    kind: Kind
+    program: Path
+    flags: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class SideBySide:
+    """A round in which all servers of a measurement run at once, in the given directory."""
+
+    run: Callable[[Scale, Sequence[Contender], Path], Sequence[Outcome]]
+    with_pure: bool = False
+    """Whether the uncompiled kvshim takes part too."""
+
+
 SHORT_ROUNDS = 9
 """Rounds for a measurement that takes only seconds, since single rounds vary by a fifth."""
 
@@ -95,7 +118,7 @@ class Measurement:
 
     name: str
     title: str
-    run: Callable[[Trial], Outcome]
+    run: Callable[[Trial], Outcome] | SideBySide
     rounds: int = 3
     rounds_full: int = 3
     """Rounds with `--full`, if this is more than `rounds`."""
@@ -107,4 +130,6 @@ class Measurement:
 
     def takes(self, chosen: Sequence[Kind]) -> list[Kind]:
         """Return the chosen servers that this measurement supports, in its own order."""
+        if isinstance(self.run, SideBySide):  # its figures mean nothing without the others
+            return list(self.servers)
         return [kind for kind in self.servers if kind in chosen]

@@ -1,33 +1,39 @@
 """Starts a datastore of one or three members, with TLS for clients and peers, and reads its usage.
 
-Each program is set up as its manual recommends: kvshim with `add-node` and `join`, etcd with the
-flags that kubeadm gives it. Blocking. A `Store` owns its processes.
+Each program is set up as its manual recommends: kvshim with `add-node` and `join`, etcd with a list
+of members and their certificates. Blocking. A `Store` owns its processes.
 """
 
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from prometheus_client.parser import text_string_to_metric_families
+
 from bench import usage
 from bench.nodes import NAMES, READY_SECONDS_MAX, kvshim
+from bench.trial import Contender
 from tests.support.certs import CertFiles, write_certs
 from tests.support.datastore import Datastore, Kind, start_together
 from tests.support.logs import require_no_traceback
 from tests.support.waiting import wait_until
 
+KINE_DEFAULTS = (
+    "_journal_mode=WAL&_busy_timeout=30000&_synchronous=NORMAL&_txlock=immediate"
+    "&_stmt_cache_size=20&cache=shared"
+)
+"""The settings of SQLite when kine is given no endpoint, as in K3s."""
 
-@dataclass(frozen=True, slots=True)
-class Contender:
-    """A program under the name of its column."""
-
-    name: str
-    kind: Kind
-    program: Path
-    flags: Sequence[str] = ()
+COUNTERS = {
+    "etcd_network_client_grpc_received_bytes_total": "request bytes",
+    "etcd_debugging_mvcc_events_total": "events",
+    "etcd_disk_wal_fsync_duration_seconds_count": "syncs",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +66,13 @@ class Reading:
 class _Member(Datastore):
     """A member whose peers use TLS."""
 
+    disk: Path | None = None
+    """Where its data directory is, if not beside its log."""
+
+    @property
+    def data_dir(self) -> Path:
+        return self.disk / self.name if self.disk else super().data_dir
+
     @property
     def peer_url(self) -> str:
         return f"https://127.0.0.1:{self.peer_port}"
@@ -76,6 +89,10 @@ class _Member(Datastore):
             flags["peer-trusted-ca-file"] = self.tls.ca_cert
             flags["peer-client-cert-auth"] = "true"
         return flags
+
+    def _kine_flags(self) -> dict[str, object]:
+        endpoint = f"sqlite://{self.data_dir}/state.db?{KINE_DEFAULTS}"
+        return super()._kine_flags() | {"endpoint": endpoint}
 
 
 @dataclass(slots=True)
@@ -98,14 +115,28 @@ class Store:
         cpu_seconds = [usage.cpu_seconds(pid) for pid in pids]
         return Reading(time.monotonic(), cpu_seconds, [usage.memory(pid) for pid in pids])
 
+    def requests(self) -> Counter[str]:
+        """Count the messages that clients have sent, by method, and `COUNTERS`, on all members."""
+        found: Counter[str] = Counter()
+        for member in self.members:
+            for family in text_string_to_metric_families(member.metrics()):
+                for sample in family.samples:
+                    if sample.name == "grpc_server_msg_received_total":
+                        found[sample.labels["grpc_method"]] += int(sample.value)
+                    elif sample.name in COUNTERS:
+                        found[COUNTERS[sample.name]] += int(sample.value)
+        return found
+
 
 @contextmanager
-def running(contender: Contender, size: int, directory: Path) -> Iterator[Store]:
+def running(
+    contender: Contender, size: int, directory: Path, disk: Path | None = None
+) -> Iterator[Store]:
     """Run an empty datastore with this many voters until the block ends."""
     store = Store(contender, write_certs(directory / "certs"))
     for name in NAMES[:size]:
         member = _Member(contender.kind, directory / name, contender.flags, name, store.tls)
-        member.program = [str(contender.program)]
+        member.program, member.disk = [str(contender.program)], disk
         store.members.append(member)
     try:
         if contender.kind is Kind.ETCD:

@@ -1,34 +1,51 @@
 """Kubernetes' controllers and scheduler beside an `ApiServer`, and a node that only pretends."""
 
+import shutil
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from conformance.kubernetes.apiserver import ApiServer
 from conformance.kubernetes.client import ApiClient, ApiError, Object
-from tests.support.process import serving
+from conformance.real_cluster import base_disk, host
+from tests.support.process import Server, StartError, serving
 
 NODE = "simulated"
+WITHOUT_HEARTBEATS = ("--controllers=*,-node-lifecycle-controller",)
+"""The manager's flags for `simulated_node`, which renews no lease."""
 _MERGE = "application/merge-patch+json"
 
 
+def programs() -> Path:
+    """The folder with Kubernetes' programs from conda-forge, which the first call installs."""
+
+    def install(into: Path) -> None:
+        if not shutil.which("micromamba"):
+            raise StartError(f"micromamba is not in PATH: {host.PROGRAMS['micromamba']}")
+        base_disk.install_kubernetes(into)
+
+    return host.cached(f"kubernetes-{base_disk.KUBERNETES}", install) / "env/bin"
+
+
 @contextmanager
-def controllers(apiserver: ApiServer, programs: Path) -> Iterator[None]:
-    """Run kube-controller-manager and kube-scheduler from `programs`. They listen on no port."""
-    common = [f"--kubeconfig={apiserver.kubeconfig}", "--leader-elect=false", "--secure-port=0"]
+def controllers(apiserver: ApiServer, manager_flags: Sequence[str]) -> Iterator[Sequence[Server]]:
+    """Run kube-controller-manager and kube-scheduler. They listen on no port."""
+    common = [f"--kubeconfig={apiserver.kubeconfig}", "--secure-port=0"]
+    # They renew their leases at the usual rate, but do not exit when a busy machine delays them.
+    common += ["--leader-elect-lease-duration=120s", "--leader-elect-renew-deadline=100s"]
     manager = [
         f"--service-account-private-key-file={apiserver.certs.service_account_key}",
         f"--root-ca-file={apiserver.certs.ca_cert}",
         f"--flex-volume-plugin-dir={apiserver.directory / 'volume-plugins'}",
-        "--controllers=*,-node-lifecycle-controller",  # the simulated node sends no heartbeats
+        *manager_flags,
     ]
-    logs = apiserver.directory
+    folder, logs = programs(), apiserver.directory
     with (
-        serving([programs / "kube-controller-manager", *common, *manager], logs / "manager.log"),
-        serving([programs / "kube-scheduler", *common], logs / "scheduler.log"),
+        serving([folder / "kube-controller-manager", *common, *manager], logs / "manager.log") as a,
+        serving([folder / "kube-scheduler", *common], logs / "scheduler.log") as b,
     ):
-        yield
+        yield a, b
 
 
 @contextmanager

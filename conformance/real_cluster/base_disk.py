@@ -37,7 +37,7 @@ def base_disk() -> Path:
 
 
 def _build(into: Path) -> None:
-    kubernetes = host.cached(f"kubernetes-{KUBERNETES}", _install_kubernetes) / "env/bin"
+    kubernetes = host.cached(f"kubernetes-{KUBERNETES}", install_kubernetes) / "env/bin"
     debian = host.cached(f"debian-{_digest(str(PACKAGES).encode())}", _install_debian)
     with tempfile.TemporaryDirectory(dir=into) as name:
         draft, root = Path(name), Path(name, "root")
@@ -57,7 +57,7 @@ def _build(into: Path) -> None:
             node.disk.rename(into / "disk")
 
 
-def _install_kubernetes(into: Path) -> None:
+def install_kubernetes(into: Path) -> None:
     packages = [f"kubernetes-{part}={KUBERNETES}" for part in ("server", "node", "client")]
     channel = ["--override-channels", "--channel", "conda-forge"]
     host.run("micromamba", "create", "--yes", "--prefix", into / "env", *channel, *packages)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import importlib.util
 import json
 import math
-from collections.abc import Iterator
+import os
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -17,10 +18,12 @@ from bench import figures, histogram, publish, report, runner, usage, versions
 from bench.goals import FIGURES, Better, Figure, Goal, Of
 from bench.load import LoadError
 from bench.measure import MEASUREMENTS
+from bench.measure.kubernetes import KUBE3
 from bench.measure.long_load import growth
 from bench.runner import Plan
 from bench.scale import Scale
-from bench.trial import Measurement, Outcome, Trial
+from bench.trial import Contender, Measurement, Outcome, SideBySide, Trial
+from conformance.real_cluster import host
 from tests.support.datastore import Kind
 
 FASTER = Figure("load", "create_per_second", "create/s", Better.HIGHER, 0, Goal(Of.RATIO, 1.3))
@@ -69,6 +72,14 @@ def test_bench_goals_table_is_complete():
     assert {figure.measurement for figure in FIGURES} == {one.name for one in MEASUREMENTS}
     goals = {figure.name: figure.goal_text() for figure in FIGURES if figure.goal}
     assert goals == {
+        "kube3_rss_peak_mib": "<= 0.65x",
+        "kube3_load_cpu_seconds": "<= 0.8x",
+        "kube3_rest_cpu_percent": "<= 0.5x",
+        "kube1_rss_mib": "<= 1.3x",
+        "kube1_cpu_percent": "<= 1x",
+        "kube1_disk_gb": "<= 1x",
+        "kube1_disk_gb_beside_kine": "<= 1x kine",
+        "kube1_alone_rss_mib": "<= 50",
         "create_per_second": ">= 1.3x",
         "update_per_second": ">= 1.3x",
         "delete_per_second": ">= 1.3x",
@@ -95,7 +106,7 @@ def test_bench_goals_table_is_complete():
         "old_get_ms": "<= 1",
         "lag_p999_ms": "<= 20",
         "large_rss_peak_mib": "<= 0.12x",
-        "idle_rss_mib": "<= 60",
+        "idle_rss_mib": "<= 50",
         "start_seconds": "<= 1",
         "killed_start_seconds": "<= 5",
         "idle_cpu_percent": "<= 1",
@@ -222,6 +233,29 @@ def test_bench_alternates_the_order_of_servers(root: Path):
     assert order == [(1, "etcd"), (1, "kvshim"), (2, "kvshim"), (2, "etcd")]
     assert results.failures == {}
     assert list((root / "build").iterdir()) == [], "directories of trials that went well stay"
+
+
+def test_bench_runs_all_servers_of_a_measurement_side_by_side(root: Path):
+    def together(_: Scale, contenders: Sequence[Contender], __: Path) -> list[Outcome]:
+        return [Outcome({"name_length": len(each.name)}) for each in contenders]
+
+    servers = (Kind.ETCD, Kind.KVSHIM, Kind.KINE)
+    measurement = Measurement("kube1", "", SideBySide(together, with_pure=True), servers=servers)
+
+    results = runner.measure(planned([measurement], rounds=1), lambda _: None)
+
+    lengths = {"etcd": 4, "kvshim": 6, "kine": 4, "not compiled": 12}
+    assert figures.medians(results.records) == {"name_length": lengths}
+
+
+def test_bench_names_micromamba_when_it_is_missing(root: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(host, "CACHE", root / "cache")
+    monkeypatch.setenv("PATH", str(root))
+
+    results = runner.measure(planned([KUBE3], rounds=1), lambda _: None)
+
+    assert results.records == []
+    assert results.failures["kube3 on etcd, kvshim"].startswith("micromamba is not in PATH")
 
 
 def test_bench_spreads_the_rounds_of_a_measurement_over_the_run():
@@ -367,6 +401,26 @@ def test_bench_reads_wake_ups_and_cpu_of_a_process():
     assert never.rss_mib > 1
 
 
+def test_bench_counts_cpu_of_ended_threads_and_children():
+    spin = "import time\nwhile time.thread_time() < 0.1: pass"
+    code = f"""
+import subprocess, sys, threading, time
+thread = threading.Thread(target=exec, args=[{spin!r}])
+thread.start(), thread.join(), subprocess.run([sys.executable, "-c", {spin!r}])
+print(flush=True), time.sleep(60)
+"""
+    with child(code) as pid:
+        assert usage.cpu_seconds(pid) >= 0.18  # a child's time is rounded down to ticks
+
+
+def test_bench_tells_peak_and_anonymous_memory_from_rss():
+    code = "import time; kept = b'x' * 2**25; b'x' * len(kept); print(flush=True); time.sleep(60)"
+    with child(code) as pid:
+        found = usage.memory(pid)
+
+    assert 32 < found.anonymous_mib < found.rss_mib < 64 < found.rss_peak_mib
+
+
 def test_bench_growth_compares_end_with_second_fifth():
     rss = [500, 500, 100, 100, 1, 2, 3, 4, 120, 120]
     samples = [{"rss_mib": one, "wal_mib": 8.0, "file_mib": 0.0} for one in rss]
@@ -412,6 +466,44 @@ def test_bench_publish_replaces_only_the_table_of_its_kind(tmp_path: Path):
     assert "goal" not in text.lower()
     assert "old" not in text
     assert text.endswith("between\n<!-- figures: front -->\nkept\n<!-- end -->\nbehind\n")
+
+
+def under_kubernetes(rss_mib: float) -> dict:
+    """A whole run, which has the figures of `both` too."""
+    run = both()
+    records = [
+        record("etcd", "kube3", kube3_rss_peak_mib=100),
+        record("kvshim", "kube3", kube3_rss_peak_mib=rss_mib),
+    ]
+    return run_of("all", run["date"], run["records"] + records) | {
+        "measurements": [*run["measurements"], "kube3"],
+        "rounds": run["rounds"] | {"kube3": 1},
+        "scale": run["scale"] | {"kube_nodes": 60, "kube_pods": 1200},
+        "kubernetes": "1.34.3",
+    }
+
+
+def test_bench_publish_gives_kubernetes_its_own_table_from_all_runs(tmp_path: Path):
+    page = tmp_path / "performance.md"
+    page.write_text(
+        "<!-- figures: footprint -->\n<!-- end -->\n<!-- figures: all -->\n<!-- end -->"
+    )
+
+    publish.publish([under_kubernetes(60), under_kubernetes(64)], page)
+
+    head, rest = page.read_text().split("<!-- figures: all -->")
+    assert "60 nodes and 1,200 pods" in head
+    assert "| 100 | 62 | 0.62 |" in head
+    assert "Rounds: kube3 2." in head
+    assert "create/s" not in head
+    assert "create/s" in rest
+    assert "RSS" not in rest
+
+
+def test_bench_publish_refuses_to_mix_versions():
+    other = under_kubernetes(64) | {"versions": {"etcd": "3.7.3", "kvshim": "0.2.0"}}
+    with pytest.raises(ValueError, match="differ in their versions or sizes"):
+        publish.publish([under_kubernetes(60), other], Path(os.devnull))
 
 
 def test_bench_publish_leaves_goals_and_rates_out_of_the_failover_table(tmp_path: Path):

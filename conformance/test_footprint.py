@@ -1,0 +1,54 @@
+"""The measurements under Kubernetes work, at a small size. No test here judges a figure."""
+
+from pathlib import Path
+
+import pytest
+
+from bench import load, paced
+from bench.footprint.stores import running
+from bench.goals import shown
+from bench.load import LoadError
+from bench.measure import kubernetes
+from bench.scale import Scale
+from bench.trial import Contender
+from tests.support.datastore import Kind
+
+SMALL = Scale(
+    settle_seconds=0,
+    compact_seconds=3,
+    kube_nodes=2,
+    kube_pods=15,
+    kube_rest_seconds=2,
+    kube_idle_seconds=6,
+)
+
+
+@pytest.fixture
+def contender(datastore_kind: Kind) -> Contender:
+    return Contender(datastore_kind.value, datastore_kind, datastore_kind.binary)
+
+
+@pytest.mark.timeout(300)
+def test_paced_client_loads_three_members_and_checks_responses(
+    contender: Contender, tmp_path: Path
+) -> None:
+    load.build()
+    with running(contender, 3, tmp_path) as store:
+        figures = paced.serve(store, 2, 1)
+        served = store.requests()
+        with pytest.raises(LoadError, match=r"guard on revision 0 of \S+ failed"):
+            paced.serve(store, 2, 1)
+
+    assert all(value > 0 for value in figures.values())
+    assert served["Txn"] > served["events"] > 100
+
+
+@pytest.mark.nightly(part="conformance")
+@pytest.mark.timeout(900)
+def test_control_plane_gives_every_figure(contender: Contender, tmp_path: Path) -> None:
+    (three,) = kubernetes.three(SMALL, [contender], tmp_path / "three")
+    (one,) = kubernetes.one(SMALL, [contender], tmp_path / "one")
+
+    figures = three.figures | one.figures
+    assert list(figures) == [figure.name for figure in shown(["kube3", "kube1"])]
+    assert all(value > 0 for value in figures.values())
