@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -81,6 +82,7 @@ class RaftLog:
         self._changes: dict[int, asyncio.Future[None]] = {}
         self._leader_changed = Notifier()
         self._transport: Messenger | None = None
+        self._outbox: deque[Sequence[Message]] = deque()
         self._snapshots: SnapshotSender | None = None
         self._offered: set[MemberId] = set()
         self._engine_or_none: RaftEngine | None = None
@@ -378,9 +380,13 @@ class RaftLog:
     # -- MemberCallbacks: called by the member, on the thread that uses the core
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Hand messages to the transport."""
+        """Hand messages to the transport, after all that another thread has left for the loop.
+
+        A leader drops a forward that a later one has overtaken, and a follower rejects an append.
+        """
         if self._transport is not None:
-            self._on_loop.call(self._send_messages, self._transport, messages)
+            self._outbox.append(messages)
+            self._on_loop.call(self._send_outbox, self._transport)
 
     def send_snapshot(self, order: SnapshotOrder) -> None:
         """Start to copy and send the store."""
@@ -449,7 +455,12 @@ class RaftLog:
         self._engine.mailbox.put(act)
         await result_before(self._engine.stopped, done)
 
-    def _send_messages(self, transport: Messenger, messages: Sequence[Message]) -> None:
+    def _send_outbox(self, transport: Messenger) -> None:
+        messages: list[Message] = []
+        while self._outbox:
+            messages.extend(self._outbox.popleft())
+        if not messages:
+            return
         for message in transport.send(messages):
             if isinstance(message, Forward):
                 self._engine.mailbox.put(partial(self.forwards_refused, [message.sequence]))

@@ -17,7 +17,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from raft.core.messages import AppendResponse, Message
+from raft.core.messages import AppendResponse, Forward, Message
 from raft.interface import (
     ConfChange,
     ConfChangeRefused,
@@ -296,3 +296,17 @@ async def test_unconfirmed_read_fails_after_its_time(tmp_path: Path) -> None:
             await leader.read_index()
     finally:
         await cluster.stop()
+
+
+async def test_messages_of_the_loop_do_not_overtake_those_of_the_thread(cluster: Cluster) -> None:
+    """A leader drops a forward that arrives after a later one, and its write would time out."""
+    node = await cluster.leader()
+    sent: list[Message] = []
+    cluster.net.send = lambda messages: sent.extend(messages) or ()
+    first, second = (Forward(1, 2, 1, 1, sequence, ()) for sequence in (1, 2))
+    thread = threading.Thread(target=node.send, args=([first],))
+    thread.start()
+    thread.join()
+    node.send([second])
+    await async_wait_until(lambda: first in sent)
+    assert [message for message in sent if isinstance(message, Forward)] == [first, second]
