@@ -32,9 +32,10 @@ class Scale:
     sample_seconds: float = 5.0
     kube_nodes: int = 60
     kube_pods: int = 1_200
-    kube_pod_rate: float = 12.0
+    kube_pod_rate: float = 8.0
+    """Pods a second. At 12, the control plane saturates two cores, and writes form batches."""
     kube_rest_seconds: float = 50.0
-    kube_idle_seconds: float = 240.0
+    kube_idle_seconds: float = 180.0
     """A multiple of `compact_seconds`, so that it holds a whole number of compactions."""
     timeout_seconds: float = 3600.0
     """The timeout for one run of the load generator."""

@@ -26,7 +26,7 @@ SECONDS_MAX = 240.0
 REPLICAS = 10
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 CONTROLLERS_RATE = ("--kube-api-qps=100", "--kube-api-burst=200")
-"""The default of 20 requests a second makes only about 7 pods a second."""
+"""The default of 20 requests a second would hold back the pods, their Events and status updates."""
 
 
 @dataclass(frozen=True, slots=True)

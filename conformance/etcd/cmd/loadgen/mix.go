@@ -12,9 +12,9 @@ import (
 // The resources that get most requests. Events are not watched.
 const (
 	podsResource = iota
-	replicaSetsResource
 	leasesResource
-	eventsResource = pacedClients - 1
+	workloadsResource // the first of four: Deployments, ReplicaSets, Endpoints and EndpointSlices
+	eventsResource    = pacedClients - 1
 )
 
 // flow is one kind of request at one rate.
@@ -28,24 +28,27 @@ type flow struct {
 	bytes     int // of a value
 }
 
-// mixes are the requests of kube-apiserver 1.34 with 60 nodes: while pods are made, and at rest.
+// mixes are the requests of kube-apiserver 1.34 with 60 nodes: while 8 pods a second are made, and at
+// rest. The runs of `python -m bench --only kube3` save the rates that the members have counted.
 var mixes = map[string][]flow{
 	"load": {
-		{"Txn", (*paced).create, 15, 1, podsResource, 1, 3000},
-		{"Txn", (*paced).update, 30, 2, podsResource, 1, 4000},
-		{"Txn", (*paced).update, 14, 2, replicaSetsResource, 1, 3000},
-		{"Txn", (*paced).update, 7, 1, leasesResource, 1, 500},
-		{"Txn", (*paced).create, 34, 2, eventsResource, 1, 700},
-		{"Range", (*paced).get, 25, 1, podsResource, 3, 0},
-		{"Range", (*paced).readRevision, 14, 1, 0, pacedClients, 0},
-		{"LeaseGrant", (*paced).grant, 1, 1, eventsResource, 1, 0},
-		{"Progress", (*paced).progress, 16, 1, 0, pacedWatches, 0},
+		{"Txn", (*paced).create, 8, 1, podsResource, 1, 2500},
+		{"Txn", (*paced).update, 32, 1, podsResource, 1, 3700},
+		{"Txn", (*paced).update, 42, 2, workloadsResource, 4, 2200},
+		{"Txn", (*paced).update, 7, 1, leasesResource, 1, 550},
+		{"Txn", (*paced).create, 41, 1, eventsResource, 1, 600},
+		{"Range", (*paced).get, 24, 1, podsResource, 1, 0},
+		{"Range", (*paced).get, 4, 1, workloadsResource, 2, 0},
+		{"Range", (*paced).readRevision, 1.5, 1, 0, pacedClients, 0},
+		{"LeaseGrant", (*paced).grant, 0.15, 1, eventsResource, 1, 0},
+		{"Progress", (*paced).progress, 0.9, 1, 0, pacedWatches, 0},
 	},
 	"rest": {
-		{"Txn", (*paced).update, 7, 1, leasesResource, 1, 500},
-		{"Range", (*paced).get, 1, 1, leasesResource, 1, 0},
-		{"Range", (*paced).readRevision, 2, 1, 0, pacedClients, 0},
-		{"Progress", (*paced).progress, 1, 1, 0, pacedWatches, 0},
+		{"Txn", (*paced).update, 7.4, 1, leasesResource, 1, 600},
+		{"Range", (*paced).get, 0.3, 1, leasesResource, 1, 0},
+		{"Range", (*paced).readRevision, 1.5, 1, 0, pacedClients, 0},
+		{"LeaseGrant", (*paced).grant, 0.1, 1, eventsResource, 1, 0},
+		{"Progress", (*paced).progress, 0.9, 1, 0, pacedWatches, 0},
 	},
 }
 
