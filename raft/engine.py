@@ -157,10 +157,11 @@ class RaftEngine:
         disk. Waking a thread each time, with a wait for the interpreter lock each way, would cost
         more than the work itself.
         """
-        free = self.running and self.mailbox.empty
-        if not free or not self._core_lock.acquire(False):  # noqa: FBT003
+        if not self.mailbox.empty or not self._core_lock.acquire(False):  # noqa: FBT003
             return False
         try:
+            if not self.running:  # read under the lock: a write may have just failed
+                return False
             self._note_applied()
             action()
             if not self.member.work_without_disk():

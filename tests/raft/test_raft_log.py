@@ -8,7 +8,9 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -505,3 +507,35 @@ async def test_log_that_never_started_can_stop(path: Path) -> None:
     with pytest.raises(NoLeader):
         node.propose(b"x")
     await node.stop()
+
+
+async def test_event_loop_does_not_use_the_core_after_a_failed_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    """Its next Ready would count the failed write as durable, and acknowledge the command."""
+    failed = threading.Event()
+    node = node_on(tmp_path / "raft.db", hooks=NodeHooks(on_fatal=lambda _: failed.set()))
+    machine = Machine()
+    await node.start(machine)
+    await machine.wait_for(1)
+    engine = node._engine
+    monkeypatch.setattr(node._storage, "write", Mock(side_effect=[OSError("I/O error"), None]))
+    lock = engine._core_lock
+
+    class LateLock:
+        """The thread fails a write just before the loop asks for the lock."""
+
+        def acquire(self, blocking: bool) -> bool:
+            engine._core_lock = lock
+            engine.mailbox.propose(b"lost")
+            assert failed.wait(10)
+            return lock.acquire(blocking)
+
+        __enter__, __exit__ = lock.__enter__, lock.__exit__
+
+    await async_wait_until(lambda: engine.mailbox.empty and not lock.locked())
+    engine._core_lock = LateLock()
+    engine.run_now_or_queue(partial(engine.member.core.read_index, 1))
+
+    await node.stop()
+    assert machine.commands == []
