@@ -217,6 +217,7 @@ def check_quorum(r: Replica) -> None:
     for _, progress in r.followers:
         progress.recent_active = progress.recent_stall = False
     r.reads.quickest.clear()
+    r.reads.ranking_round = r.reads.round + 1
 
 
 def check_transfer(r: Replica) -> None:

@@ -12,7 +12,8 @@ that still led after the read arrived:
 
 A round goes only to as many voters as make that majority, if enough of them are idle: a follower
 that is writing answers late. Otherwise it goes to all, and so does the next periodic heartbeat if
-the round is still unconfirmed. This choice affects only how long a read waits, not rule 3.
+the round is still unconfirmed. The first round in each election timeout goes to all too, to find
+the quickest voters. This choice affects only how long a read waits, not rule 3.
 
 In a cluster where the leader and one more voter are a majority, a voter's request confirms the
 leader by itself: the voter had given no vote in a later term when its reads arrived, and the leader
@@ -131,7 +132,7 @@ def on_heartbeat_response(r: Replica, m: HeartbeatResponse) -> None:
     """Note that one more member has confirmed the leader."""
     if r.role is Role.LEADER and m.sender in r.progress:
         r.reads.acks[m.sender] = max(m.round, r.reads.acks.get(m.sender, 0))
-        if m.sender not in r.reads.quickest:
+        if m.round >= r.reads.ranking_round and m.sender not in r.reads.quickest:
             r.reads.quickest.append(m.sender)
         serve_confirmed(r)
 

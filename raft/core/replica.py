@@ -61,7 +61,10 @@ class Reads:
     rounds: deque[Round] = field(default_factory=deque)
     acks: dict[MemberId, int] = field(default_factory=dict)
     quickest: list[MemberId] = field(default_factory=list)
-    """The followers that have answered a heartbeat since `check_quorum`, the first one first."""
+    """The followers that have answered `ranking_round` or a later one, the first one first."""
+    ranking_round: int = 1
+    """The first round since `check_quorum`. It goes to all followers at once, so it is a fair race.
+    """
     count: int = 0
     """Contexts in `incoming`, `asked` and `rounds` together."""
 
