@@ -130,11 +130,17 @@ class RaftEngine:
 
     def receive_now_or_queue(self, messages: Sequence[Message]) -> None:
         """The same for a peer's messages; heartbeats are answered even if the thread is stalled."""
-        step = partial(self.step, messages)
-        if not self._run_if_idle(step):
-            self.mailbox.put(step)
+        if not self._run_if_idle(partial(self._step_without_disk, messages)):
+            self.mailbox.put(partial(self.step, messages))
             if answers := self.stalls.answers(messages, time.monotonic()):
                 self.member.send(answers)
+
+    def _step_without_disk(self, messages: Sequence[Message]) -> None:
+        for message in messages:
+            if self.member.core.step_reads_storage(message):
+                self.mailbox.put(partial(self.step, messages))
+                return
+        self.step(messages)
 
     def propose_gathered(self) -> None:
         """The same for the commands that the mailbox has gathered."""

@@ -266,6 +266,12 @@ class Node:
             return True
         return replication.flush_reads_storage(r)
 
+    def step_reads_storage(self, message: msg.Message) -> bool:
+        """Is this the answer of a follower that `step` may send entries from the storage?"""
+        if not isinstance(message, msg.HeartbeatResponse):
+            return False
+        return replication.response_reads_storage(self._replica, message)
+
     def early_messages(self) -> list[msg.Message]:
         """Take `messages` out of the next Ready, as far as they can be made without the storage.
 

@@ -57,6 +57,14 @@ def flush_reads_storage(r: Replica) -> bool:
     return False
 
 
+def response_reads_storage(r: Replica, m: HeartbeatResponse) -> bool:
+    """May `on_heartbeat_response` have to read entries from the storage?"""
+    progress = r.progress.get(m.sender)
+    if progress is None or m.stalled:
+        return False
+    return progress.flow is not Flow.REPLICATE or not r.log.is_in_memory(progress.next)
+
+
 def _may_get_entries(r: Replica, progress: Progress) -> bool:
     """False for a silent follower whose entries are compacted, which gets nothing."""
     return progress.recent_active or progress.next >= r.log.first_index

@@ -21,6 +21,7 @@ from raft.core.messages import AppendResponse, Forward, Message
 from raft.interface import (
     ConfChange,
     ConfChangeRefused,
+    Entry,
     EntryKind,
     Index,
     MemberId,
@@ -310,3 +311,41 @@ async def test_messages_of_the_loop_do_not_overtake_those_of_the_thread(cluster:
     node.send([second])
     await async_wait_until(lambda: first in sent)
     assert [message for message in sent if isinstance(message, Forward)] == [first, second]
+
+
+async def test_entries_for_a_lagging_follower_are_not_read_on_the_event_loop(
+    tmp_path: Path,
+) -> None:
+    """A slow disk would stop the loop, and with it the heartbeats that bridge a stall."""
+    cluster = Cluster(tmp_path, (1, 2, 3), replace(QUICK, cache_bytes_max=0, election_ticks=25))
+    for number in cluster.ids:
+        await cluster.start(number)
+    try:
+        leader = await cluster.leader()
+        lagging = cluster.others(leader)[0].status().member_id
+        cluster.net.cut = {lagging}
+        leader.unreachable(lagging)
+        own = cluster.machines[leader.status().member_id]
+        for count in range(1, 5):
+            leader.propose(b"x")
+            await async_wait_until(lambda count=count: len(own.commands) == count)
+        readers: set[threading.Thread] = set()
+        entries = leader._storage.entries
+
+        def read(first: Index, last: Index, bytes_max: int) -> list[Entry]:
+            readers.add(threading.current_thread())
+            return entries(first, last, bytes_max)
+
+        leader._storage.entries = read
+        cluster.net.cut = set()
+        cluster.net.send = partial(_deliver_soon, cluster.net)
+        await async_wait_until(lambda: len(cluster.machines[lagging].commands) == 4)
+        assert threading.current_thread() not in readers
+    finally:
+        await cluster.stop()
+
+
+def _deliver_soon(net: Net, messages: Sequence[Message]) -> Sequence[Message]:
+    """As on a real network, an answer arrives when the sender no longer uses its core."""
+    asyncio.get_running_loop().call_soon(Net.send, net, messages)
+    return ()
