@@ -10,14 +10,21 @@ from pathlib import Path
 
 def python_command(module: str) -> list[str]:
     """The command that runs a module of kvshim's. It imports nothing from the working directory."""
-    return [sys.executable, "-P", "-m", module]
+    return [sys.executable, "-sP" if sys.flags.no_user_site else "-P", "-m", module]
 
 
 def with_own_pythonpath(environment: Mapping[str, str]) -> dict[str, str]:
     """The same environment, with the running kvshim's folder on PYTHONPATH.
 
-    A package may have installed it outside Python's default search path.
+    A package may have installed it outside Python's default search path. Its command ignores
+    Python's variables (`python -I`), and then so does the child.
     """
+    if sys.flags.ignore_environment:
+        environment = {name: text for name, text in environment.items() if not _is_ignored(name)}
     own = str(Path(__file__).parents[1])
     paths = [own, *filter(None, [environment.get("PYTHONPATH")])]
     return {**environment, "PYTHONPATH": os.pathsep.join(paths)}
+
+
+def _is_ignored(variable: str) -> bool:
+    return variable.startswith("PYTHON") and variable != "PYTHONUTF8"  # `cli.main` sets that one

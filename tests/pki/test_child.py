@@ -1,8 +1,11 @@
 """The child process for certificates: its answers, its failures, and how many there are."""
 
 import asyncio
+import os
+import subprocess
 import sys
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -56,6 +59,17 @@ def test_python_that_is_gone_is_one_sentence(monkeypatch, tmp_path):
     monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
     with pytest.raises(PkiError, match=pattern(wording("certificate.child_failed"))):
         run_child("new_request", ())
+
+
+@pytest.mark.parametrize("variable", ["PYTHONHOME", "PYTHONPATH"])
+def test_child_ignores_the_variables_that_the_packaged_command_ignores(tmp_path, variable):
+    (tmp_path / "ast.py").write_text("raise SystemExit('another module')")
+    launcher = (
+        f"import sys; sys.path.insert(0, {str(Path(child.__file__).parents[2])!r});"
+        " from kvshim.pki.child import run_child; run_child('new_request', ())"
+    )
+    environment = {**os.environ, variable: str(tmp_path)}
+    subprocess.run([sys.executable, "-I", "-c", launcher], env=environment, check=True)
 
 
 async def test_cancelled_caller_does_not_make_way_for_a_second_child(monkeypatch):
