@@ -13,6 +13,7 @@ from kvshim.config.errors import ConfigError
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.normalize import normalize_names, normalize_variable
 from kvshim.config.settings import (
+    SECRET_FLAGS,
     NoticeKind,
     Settings,
     SettingSource,
@@ -63,14 +64,15 @@ def apply_environment(settings: Settings, environ: Mapping[str, str]) -> list[Se
 def as_flags(argv: Sequence[str], environ: Mapping[str, str]) -> list[str]:
     """All given settings as flags, for a process without this environment.
 
-    A config file replaces everything else. Raises `UsageError` or `ConfigError`.
+    A config file replaces everything else. Secrets without an effect are left out, since other
+    users can read arguments. Raises `UsageError` or `ConfigError`.
     """
     settings = parse_arguments(argv).settings
     file = settings.text("config-file") or normalize_variable(environ.get(CONFIG_FILE_VARIABLE, ""))
     if file:
         return [f"--config-file={file}"]
     apply_environment(settings, normalize_names(environ))
-    return [f"--{name}={text}" for name, text in settings.texts.items()]
+    return [f"--{name}={text}" for name, text in settings.texts.items() if name not in SECRET_FLAGS]
 
 
 def _unrecognized(variable: str) -> SettingWarning:

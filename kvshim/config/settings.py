@@ -18,7 +18,9 @@ from kvshim.config.normalize import check_utf8, normalize_value, normalize_varia
 from kvshim.config.url import Url, parse_urls
 from kvshim.config.values import parse_bool, parse_duration, parse_gates, parse_strings
 
-_SECRETS = frozenset({"discovery-password", "discovery-user"})
+SECRET_FLAGS = frozenset({"discovery-password", "discovery-user"})
+"""They have no effect, and their values are never shown."""
+
 _DATABASE = "datastore-endpoint"
 
 
@@ -89,7 +91,7 @@ class Settings:
         return {
             name: without_secrets(self.text(name)) if name == _DATABASE else self._json_value(name)
             for name in self.texts
-            if BY_NAME[name].section is not Section.RETIRED and name not in _SECRETS
+            if BY_NAME[name].section is not Section.RETIRED and name not in SECRET_FLAGS
         }
 
     def meaning(self, name: str) -> object:
@@ -154,6 +156,6 @@ def ignored_value(flag: Flag, spelled: str, reason: ValueError) -> SettingWarnin
 
 
 def value_error(flag: Flag, spelled: str, text: str, reason: ValueError) -> ConfigError:
-    if flag.name in (_DATABASE, *_SECRETS):
+    if flag.name in (_DATABASE, *SECRET_FLAGS):
         return ConfigError(f"invalid value for {spelled}: {reason}")
     return ConfigError(f'invalid value "{text}" for {spelled}: {reason}')

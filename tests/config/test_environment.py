@@ -8,6 +8,7 @@ import pytest
 
 from kvshim.cli import certs
 from kvshim.config import NoticeKind, SettingWarning
+from kvshim.config.environment import as_flags
 from kvshim.config.flag_tables import ETCD_FLAGS, env_name
 from kvshim.errors import KvshimError
 from tests.config.helpers import config_of, loaded, notices_of, refusal
@@ -19,6 +20,12 @@ def test_variable_sets_its_flag():
     assert outcome.config.name == "a"
     assert outcome.config.quota_backend_bytes == 1000
     assert outcome.notices == ()
+
+
+def test_secret_in_a_variable_does_not_become_an_argument():
+    """`join` and `restore --start` run the node with these flags, which other users can read."""
+    environ = {"ETCD_NAME": "a", "ETCD_DISCOVERY_USER": "root", "ETCD_DISCOVERY_PASSWORD": "secret"}
+    assert as_flags([], environ) == ["--name=a"]
 
 
 def test_variable_exists_for_every_etcd_flag():
