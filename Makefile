@@ -50,7 +50,7 @@ endif
 LOWEST_PYTHON ?= $(PYTHON)
 NEWEST_PYTHON ?= $(PYTHON)
 # The packages that use libraries, and the whole server.
-VERSIONS_TESTS := $(addprefix tests/,api backend config http pki raft_transport transport transport_http2)
+VERSIONS_TESTS := $(addprefix tests/,api backend config http pki raft_aio raft_transport transport transport_http2)
 PORT ?= 2379
 # Tests wait more than half of the time, so it takes five workers to keep two cores busy.
 WORKERS := -n $(or $(JOBS),5) --dist loadgroup -q

@@ -8,33 +8,41 @@ installation's Python can run it.
 import asyncio
 import sys
 import time
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from kvshim.cli.main import main
+from raft.aio.loop import EventLoop
 
 
 def time_loops(path: str) -> None:
-    """Patch asyncio."""
-    loop_class: Any = asyncio.BaseEventLoop
-    handle_class: Any = asyncio.Handle
-    run_once, run_handle = loop_class._run_once, handle_class._run
-    ran: list[Any] = []
+    """Patch the node's event loop."""
+    loop_class: Any = EventLoop
+    init = loop_class.__init__
 
-    def noted_handle(handle: asyncio.Handle) -> None:
-        ran.append(getattr(handle, "_callback", None))
-        run_handle(handle)
+    def timed_init(loop: Any) -> None:  # noqa: ANN401
+        init(loop)
+        run_once, call_soon = loop._run_once, loop.call_soon
+        ran: list[Any] = []
 
-    def timed_iteration(loop: asyncio.BaseEventLoop) -> None:
-        began = time.thread_time()
-        run_once(loop)
-        if (took_ms := (time.thread_time() - began) * 1000) > 1:
-            tasks = (getattr(callback, "__self__", None) for callback in ran)
-            names = {_waits_in(task) for task in tasks if isinstance(task, asyncio.Task)}
-            with open(path, "a") as file:
-                file.write(f"{time.monotonic()} {took_ms:.1f} {','.join(sorted(names))}\n")
-        ran.clear()
+        def noted(callback: Callable[..., object], *args: object) -> None:
+            ran.append(callback)
+            callback(*args)
 
-    loop_class._run_once, handle_class._run = timed_iteration, noted_handle
+        def timed_iteration() -> None:
+            began = time.thread_time()
+            run_once()
+            if (took_ms := (time.thread_time() - began) * 1000) > 1:
+                tasks = (getattr(callback, "__self__", None) for callback in ran)
+                names = {_waits_in(task) for task in tasks if isinstance(task, asyncio.Task)}
+                with open(path, "a") as file:
+                    file.write(f"{time.monotonic()} {took_ms:.1f} {','.join(sorted(names))}\n")
+            ran.clear()
+
+        loop._run_once, loop.call_soon = timed_iteration, partial(call_soon, noted)
+
+    loop_class.__init__ = timed_init
 
 
 def _waits_in(task: "asyncio.Task[Any]") -> str:

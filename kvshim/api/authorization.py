@@ -45,7 +45,7 @@ from kvshim.rpc import (
     reply_of,
 )
 from kvshim.types import KeyRange, LeaseID
-from raft.transport.tracebacks import drop_tracebacks
+from raft.aio.tracebacks import drop_tracebacks
 
 ADMINS_ONLY = (
     "/etcdserverpb.KV/Compact",

@@ -22,7 +22,7 @@ from kvshim.watch.hub import Hub
 from kvshim.watch.sender import send_all
 from kvshim.watch.stream import WatchStream
 from kvshim.watch.watcher import WatchSpec
-from raft.transport.tracebacks import drop_tracebacks
+from raft.aio.tracebacks import drop_tracebacks
 
 _EXCLUDED_BY_FILTER = {
     rpc_pb2.WatchCreateRequest.NOPUT: EventKind.PUT,

@@ -37,7 +37,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import LogMoveRequest
 from kvshim.requests import DeleteRange, Put, Request, Txn
 from kvshim.rpc import Answer, EncodedResponse
-from raft.transport.tracebacks import drop_tracebacks
+from raft.aio.tracebacks import drop_tracebacks
 
 
 class Applier:

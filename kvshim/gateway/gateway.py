@@ -53,7 +53,7 @@ from kvshim.transport.http2.request import parse_timeout
 from kvshim.transport.http2.streaming import close
 from kvshim.transport.http_exchange import ClientGone, Exchange, HeaderList
 from kvshim.transport.inflight import InFlight
-from raft.transport.tracebacks import drop_tracebacks
+from raft.aio.tracebacks import drop_tracebacks
 
 T = TypeVar("T")
 

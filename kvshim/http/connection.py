@@ -19,7 +19,7 @@ from kvshim.limits import Limit, LimitHits
 from kvshim.transport.http2.protocol import peer_name
 from kvshim.transport.http_exchange import Application, ClientGone, RequestLine
 from kvshim.transport.tls.client_certs import connection_name
-from raft.transport.tracebacks import drop_tracebacks
+from raft.aio.tracebacks import drop_tracebacks
 
 UNWANTED_BYTES_MAX = 256 * 1024
 UNWANTED_SECONDS_MAX = 1.0

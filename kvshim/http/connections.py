@@ -16,8 +16,8 @@ from kvshim.transport.tls.client_certs import (
     ClientCertificatePolicy,
     peer_certificate,
 )
-from raft.transport.sockets import close_once, disable_nagle, set_keepalive, tcp_socket
-from raft.transport.tracebacks import drop_tracebacks
+from raft.aio.tracebacks import drop_tracebacks
+from raft.transport.sockets import set_keepalive, tcp_socket
 
 CLOSE_SECONDS_MAX = 1.0
 
@@ -143,13 +143,12 @@ KEEPALIVE_SECONDS = 15
 
 def _set_socket_options(transport: asyncio.Transport) -> None:
     if (sock := tcp_socket(transport)) is not None:
-        disable_nagle(sock)
         set_keepalive(sock, KEEPALIVE_SECONDS, KEEPALIVE_SECONDS)
 
 
 async def _close(writer: asyncio.StreamWriter) -> None:
     """Close after the output is written; a client that does not read it loses it."""
-    close_once(writer.transport)
+    writer.transport.close()
     try:
         async with asyncio.timeout(CLOSE_SECONDS_MAX):
             await writer.wait_closed()

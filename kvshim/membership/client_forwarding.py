@@ -10,8 +10,8 @@ from kvshim.membership.member_calls import CLUSTER_INFO, MemberCalls
 from kvshim.pb.kvshim.member_pb2 import ClusterInfoRequest
 from kvshim.periodic import run_periodically
 from kvshim.proposals.leadership import Leadership
+from raft.aio.tracebacks import drop_tracebacks
 from raft.transport import CallRefused, ForwardedClient, PeerTransport
-from raft.transport.tracebacks import drop_tracebacks
 from raft.types import LogError, MemberId
 
 RETRY_SECONDS: Final = 0.2

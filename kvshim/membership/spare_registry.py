@@ -19,7 +19,7 @@ from kvshim.membership.members import MemberRegistry
 from kvshim.mvcc.store import Store
 from kvshim.pb.kvshim.member_pb2 import FollowAnswer, FollowRequest, MemberAttributesRequest
 from kvshim.proposals.leadership import Leadership
-from raft.transport.connection import describe
+from raft.transport.failures import describe
 from raft.transport.options import CallPeer, CallRefused
 from raft.types import LogError
 from raft.waiters import Notifier

@@ -23,7 +23,6 @@ from kvshim.logs import LogEvent, Logger, NodeLog
 from kvshim.membership.duplicate_member import refuse_copy
 from kvshim.membership.removal import refuse_removed
 from kvshim.metrics.runtime import Sampler
-from kvshim.node.asyncio_memory import patch_asyncio
 from kvshim.node.components import Components, build
 from kvshim.node.listeners import Listeners
 from kvshim.node.memory import release_unused_memory, share_one_heap, tune_memory
@@ -33,6 +32,7 @@ from kvshim.node.open_files import LoopFailures, raise_limit
 from kvshim.node.shutdown import Shutdown
 from kvshim.node.start_progress import StartProgress
 from kvshim.startup.moved_log import follow_moved_log
+from raft.aio.loop import new_event_loop
 from raft.interface import LogError, UnexpectedLogError
 
 DRAIN_SECONDS = 2.0
@@ -55,7 +55,6 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
     """
     share_one_heap()
     raise_limit()
-    patch_asyncio()
     data_dir = DataDir.open(config.data_dir, config.log.outputs)
     try:
         _warn_of_foreign_files(data_dir, log.logger)
@@ -63,7 +62,8 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
         refuse_copy(data_dir.path)
         shutdown, continues = Shutdown(log), True
         while continues:
-            continues = asyncio.run(_Run(config, data_dir, log, on_ready, shutdown).run())
+            with asyncio.Runner(loop_factory=new_event_loop) as runner:
+                continues = runner.run(_Run(config, data_dir, log, on_ready, shutdown).run())
             gc.unfreeze()
         return 0
     except Exception as error:

@@ -12,7 +12,7 @@ import contextlib
 import re
 import socket
 from collections.abc import Callable
-from typing import Final
+from typing import Final, cast
 from weakref import WeakKeyDictionary, WeakSet
 
 from kvshim.limits import Limit, LimitHits
@@ -119,7 +119,7 @@ class ProbeFilter(asyncio.Protocol):
         self._data = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+        transport = cast("asyncio.Transport", transport)
         self._transport = transport
         self._timer = asyncio.get_running_loop().call_later(PROBE_SECONDS_MAX, transport.abort)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import cast
 
 from kvshim.transport.http2.wire import PREFACE
 
@@ -35,7 +36,7 @@ class ProtocolDetector(asyncio.Protocol):
         self._data = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+        transport = cast("asyncio.Transport", transport)
         self._transport = transport
         self._detecting.add(self)
         secured = transport.get_extra_info("ssl_object")

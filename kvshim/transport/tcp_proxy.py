@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Protocol
+from typing import Protocol, cast
 
 from raft.transport import ForwardedClient
-from raft.transport.sockets import close_once, plain_host, set_keepalive, tcp_socket
+from raft.transport.sockets import plain_host, set_keepalive, tcp_socket
 
 Forward = Callable[[ForwardedClient], Awaitable[asyncio.Transport]]
 """Finds a member that serves this client. Raises `OSError` when there is none."""
@@ -100,7 +100,7 @@ class _ClientConnection(asyncio.Protocol):
         """Number of reads, in both directions."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+        transport = cast("asyncio.Transport", transport)
         client = self._front.admit(self, transport)
         self._downstream = transport
         self._connecting = asyncio.create_task(self._connect(transport, client))
@@ -110,7 +110,6 @@ class _ClientConnection(asyncio.Protocol):
         if self._upstream is not None:
             self._upstream.write(data)
         elif self._downstream is not None:
-            # Not in `connection_made`: asyncio of Python 3.11.2 would resume reading after it.
             self._downstream.pause_reading()
             self._received_early += data
 
@@ -127,13 +126,13 @@ class _ClientConnection(asyncio.Protocol):
         if self._connecting is not None:
             self._connecting.cancel()
         if self._upstream is not None:
-            close_once(self._upstream)
+            self._upstream.close()
         self._downstream = self._upstream = self._connecting = None
 
     def close(self) -> None:
         """Close the connection; the client connects again."""
         if self._downstream is not None:
-            close_once(self._downstream)
+            self._downstream.close()
 
     def close_when_quiet(self) -> None:
         """Close the connection when nothing passes, at the latest after `QUIET_SECONDS_MAX`."""
@@ -184,7 +183,7 @@ class _UpstreamConnection(asyncio.Protocol):
         self._downstream.resume_reading()
 
     def connection_lost(self, _error: Exception | None) -> None:
-        close_once(self._downstream)
+        self._downstream.close()
 
 
 def _detect_dead_peer(transport: asyncio.Transport) -> None:
@@ -240,7 +239,7 @@ class ForwardedTransport(asyncio.Transport):
         return self._real.is_closing()
 
     def close(self) -> None:
-        close_once(self._real)
+        self._real.close()
 
     def abort(self) -> None:
         self._real.abort()

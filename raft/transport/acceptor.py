@@ -13,11 +13,14 @@ from collections.abc import Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from raft.aio.connecting import start_protocol
+from raft.aio.tracebacks import drop_tracebacks
 from raft.transport.calls import CallServer
 from raft.transport.client_forwarding import ClientOfferHandler
 from raft.transport.codec import decode
-from raft.transport.connection import FrameConnection, describe
+from raft.transport.connection import FrameConnection
 from raft.transport.dialler import closed_within
+from raft.transport.failures import describe
 from raft.transport.frames import Frame, ProtocolError
 from raft.transport.handshake import accept_handshake
 from raft.transport.options import (
@@ -32,7 +35,6 @@ from raft.transport.options import (
 from raft.transport.rate_limit import RateLimiter
 from raft.transport.runs import Runs
 from raft.transport.sockets import accept, listen_tcp, plain_host
-from raft.transport.tracebacks import drop_tracebacks
 from raft.transport.traffic import TrafficByMember
 from raft.types import LogError, MemberId
 
@@ -170,9 +172,8 @@ class Acceptor:
         options = self._options
         try:
             async with asyncio.timeout(options.handshake_seconds):
-                _, connection = await asyncio.get_running_loop().connect_accepted_socket(
-                    FrameConnection, sock, ssl=options.server_tls if listener.tls else None
-                )
+                context = options.server_tls if listener.tls else None
+                connection = await start_protocol(FrameConnection, sock, context)
                 hello = await accept_handshake(connection, self._me, options, self._runs, address)
             if hello.member_id != NON_MEMBER:
                 self._unidentified.pop(key, None)
@@ -191,7 +192,7 @@ class Acceptor:
         finally:
             self._open -= 1
             self._unidentified.pop(key, None)
-            if connection is not None:  # before that asyncio closes the socket
+            if connection is not None:  # before that `start_protocol` closes the socket
                 connection.close("this member is stopping")
 
     async def _dispatch(self, connection: FrameConnection, hello: Hello, address: str) -> None:

@@ -12,9 +12,11 @@ import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
+from raft.aio.tracebacks import drop_tracebacks
 from raft.pb import peer_pb2 as pb
-from raft.transport.connection import ConnectionEnded, FrameConnection
+from raft.transport.connection import FrameConnection
 from raft.transport.dialler import Dialler, ping_until_closed
+from raft.transport.failures import ConnectionEnded
 from raft.transport.frames import Frame, FrameKind, ProtocolError, frame, parsed
 from raft.transport.handshake import HandshakeRefused
 from raft.transport.options import (
@@ -26,7 +28,6 @@ from raft.transport.options import (
     TransportOptions,
 )
 from raft.transport.rate_limit import Rate, RateLimiter
-from raft.transport.tracebacks import drop_tracebacks
 from raft.types import LogError, MemberId
 
 

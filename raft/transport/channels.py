@@ -17,8 +17,9 @@ from typing import Final
 
 from raft.core.messages import AppendRequest, Forward, Message
 from raft.transport.codec import encode
-from raft.transport.connection import FrameConnection, describe
+from raft.transport.connection import FrameConnection
 from raft.transport.dialler import Dialler, ping_until_closed
+from raft.transport.failures import describe
 from raft.transport.handshake import Recovered
 from raft.transport.options import Purpose, Receiver, TransportHooks
 from raft.types import LogError, MemberId

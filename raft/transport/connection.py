@@ -7,16 +7,14 @@ After `deliver_to`, a callback gets all frames of one read at once. Until then t
 from __future__ import annotations
 
 import asyncio
-import os
 import ssl
 from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import suppress
-from typing import Final, cast
+from typing import Final
 
+from raft.transport.failures import ConnectionEnded, describe
 from raft.transport.frames import Frame, FrameKind, FrameReader, ProtocolError, frame
 from raft.transport.options import PeerCertificate
-from raft.transport.sockets import close_once, disable_nagle, tcp_socket
 from raft.transport.traffic import Traffic
 
 HELLO_BYTES_MAX: Final = 4_096
@@ -25,23 +23,21 @@ HELLO_BYTES_MAX: Final = 4_096
 _INBOX_BYTES_MAX: Final = 2 << 20
 _WRITE_BUFFER_BYTES: Final = 1 << 20
 
+_PING_KIND: Final[int] = FrameKind.PING.value
+_PONG_KIND: Final[int] = FrameKind.PONG.value
 _PING: Final = frame(FrameKind.PING)
 _PONG: Final = frame(FrameKind.PONG)
 _PONG_AFTER_BYTES: Final = 256 << 10
 
-CLOSE_SECONDS_MAX: float = 1.0
+CLOSE_SECONDS_MAX: Final = 1.0
 """How long the other side may take to read what was written before the close."""
 
 
-class ConnectionEnded(OSError):
-    """The connection has ended; the message is the reason."""
+class FrameConnection:
+    """Frames in, frames out. It ends once, with a `reason`, and then sets `closed`.
 
-    def __str__(self) -> str:
-        return str(self.args[0])
-
-
-class FrameConnection(asyncio.Protocol):
-    """Frames in, frames out. It ends once, with a `reason`, and then sets `closed`."""
+    It has the methods of `asyncio.Protocol`, and mypyc compiles it better without that base.
+    """
 
     def __init__(self, on_round_trip: Callable[[float], None] | None = None) -> None:
         """`on_round_trip` gets the seconds from each `ping` to its answer."""
@@ -69,12 +65,9 @@ class FrameConnection(asyncio.Protocol):
 
     # Callbacks of asyncio
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
+    def connection_made(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
         self._transport.set_write_buffer_limits(high=_WRITE_BUFFER_BYTES)
-        if (sock := tcp_socket(transport)) is not None:
-            with suppress(OSError):  # the other side may have gone already
-                disable_nagle(sock)
         self.heard_at = self._loop.time()
         if self.reason:
             self._transport.abort()
@@ -84,8 +77,7 @@ class FrameConnection(asyncio.Protocol):
         if self.traffic is not None:
             self.traffic.received_bytes += len(data)
         try:
-            frames = self._reader.feed(data)
-            self._answer_pings(len(data), frames)
+            frames = self._answer_pings(len(data), self._reader.feed(data))
             if self._on_frames is not None:
                 if frames:
                     self._on_frames(frames)
@@ -102,6 +94,9 @@ class FrameConnection(asyncio.Protocol):
         self._writable.set()
         if self._on_writable is not None:
             self._on_writable()
+
+    def eof_received(self) -> None:
+        """The transport closes the connection, and calls `connection_lost`."""
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._ended(describe(exc) if exc else "the other side closed the connection")
@@ -197,7 +192,7 @@ class FrameConnection(asyncio.Protocol):
     def close(self, reason: str) -> None:
         """Close the connection after sending what was written; abort it if the other side hangs."""
         if self._transport is not None and not self.reason:
-            close_once(self._transport)
+            self._transport.close()
             self._loop.call_later(CLOSE_SECONDS_MAX, self._transport.abort)
         self._ended(reason)
 
@@ -219,10 +214,9 @@ class FrameConnection(asyncio.Protocol):
         self._on_frames = _ignore
         self._inbox.clear()
         self._resume_reading()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(CLOSE_SECONDS_MAX):
-                await self.closed.wait()
-        self.abort(reason)
+        timer = self._loop.call_later(CLOSE_SECONDS_MAX, self.abort, reason)
+        await self.closed.wait()
+        timer.cancel()
 
     def _ended(self, reason: str) -> None:
         if self.reason:
@@ -241,22 +235,25 @@ class FrameConnection(asyncio.Protocol):
         if self._on_frames is not None:
             self._on_frames = _ignore
 
-    def _answer_pings(self, size: int, frames: list[Frame]) -> None:
-        """Answer pings. A long transfer gets answers too: a ping after it could arrive too late."""
+    def _answer_pings(self, size: int, frames: list[Frame]) -> list[Frame]:
+        """Answer pings, and return the other frames.
+
+        A long transfer gets answers too: a ping after it could arrive too late.
+        """
         self._unanswered_bytes += size
         pinged = self._unanswered_bytes >= _PONG_AFTER_BYTES
-        for kind, _ in frames:
-            if kind in (FrameKind.PING, FrameKind.PONG):
-                pinged = pinged or any(kind == FrameKind.PING for kind, _ in frames)
-                if any(kind == FrameKind.PONG for kind, _ in frames):
-                    self._measure_round_trip()
-                frames[:] = [
-                    item for item in frames if item[0] not in (FrameKind.PING, FrameKind.PONG)
-                ]
-                break
+        others: list[Frame] = []
+        for each in frames:
+            if each[0] == _PING_KIND:
+                pinged = True
+            elif each[0] == _PONG_KIND:
+                self._measure_round_trip()
+            else:
+                others.append(each)
         if pinged:
             self._unanswered_bytes = 0
             self.write(_PONG)
+        return others
 
     def _measure_round_trip(self) -> None:
         pinged_at, self._pinged_at = self._pinged_at, 0.0
@@ -278,18 +275,3 @@ class FrameConnection(asyncio.Protocol):
 
 def _ignore(frames: list[Frame]) -> None:
     """Frames that come after the last message are of no use."""
-
-
-def describe(error: BaseException) -> str:
-    """Why a connection failed, as a phrase."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        return f"cannot verify the peer's certificate: {error.verify_message}"
-    if isinstance(error, ssl.SSLError):
-        return f"TLS failed: {error.reason or error}"
-    if isinstance(error, TimeoutError):
-        return str(error) or "no answer in time"
-    if isinstance(error, OSError) and error.errno and "Connect call failed" in str(error):
-        return os.strerror(error.errno)  # asyncio's text has the address instead of the reason
-    if isinstance(error, OSError) and error.strerror:
-        return error.strerror
-    return str(error) or type(error).__name__

@@ -11,6 +11,8 @@ from functools import partial
 from typing import Final, Self
 from urllib.parse import urlsplit
 
+from raft.aio.connecting import start_protocol
+from raft.aio.tracebacks import drop_tracebacks
 from raft.transport.connection import FrameConnection
 from raft.transport.handshake import HandshakeRefused, Removed, SecondRun, dial_handshake
 from raft.transport.options import (
@@ -23,7 +25,6 @@ from raft.transport.options import (
 )
 from raft.transport.resolver import Resolver, connect
 from raft.transport.runs import Runs
-from raft.transport.tracebacks import drop_tracebacks
 from raft.transport.traffic import Timed, TrafficByMember
 from raft.types import LogError, MemberId
 
@@ -99,11 +100,11 @@ class Dialler:
                 sock = await connect(self.resolver, address.host, address.port, seconds)
             except ValueError as error:  # an invalid host name, such as "a..b"
                 raise LogError(f"invalid peer URL {url}: {error}") from None
-            _, connection = await asyncio.get_running_loop().create_connection(
+            connection = await start_protocol(
                 partial(FrameConnection, None if target == NON_MEMBER else timed),
-                sock=sock,
-                ssl=context if address.tls else None,
-                server_hostname=address.host.rstrip(".") if address.tls else None,
+                sock,
+                context if address.tls else None,
+                address.host.rstrip("."),
             )
         try:
             async with _answered_within(options.handshake_seconds):

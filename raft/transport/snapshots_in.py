@@ -26,7 +26,8 @@ from raft.fsync import sync_data, sync_file, sync_path
 from raft.pb import peer_pb2 as pb
 from raft.snapshot_names import INCOMING
 from raft.transport.compression import unpacked
-from raft.transport.connection import FrameConnection, describe
+from raft.transport.connection import FrameConnection
+from raft.transport.failures import describe
 from raft.transport.frames import FrameKind, frame, parsed
 from raft.transport.options import Identity, Receiver, TransportHooks, TransportOptions
 from raft.transport.traffic import Timed, TrafficByMember

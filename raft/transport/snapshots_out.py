@@ -18,8 +18,9 @@ from google_crc32c import value as crc32c
 
 from raft.pb import peer_pb2 as pb
 from raft.transport.compression import packed
-from raft.transport.connection import ConnectionEnded, FrameConnection, describe
+from raft.transport.connection import FrameConnection
 from raft.transport.dialler import Dialler
+from raft.transport.failures import ConnectionEnded, describe
 from raft.transport.frames import FrameKind, ProtocolError, frame, parsed
 from raft.transport.options import Purpose
 from raft.transport.traffic import Timed

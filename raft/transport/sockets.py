@@ -13,7 +13,6 @@ import ipaddress
 import os
 import socket
 import stat
-from asyncio.trsock import TransportSocket
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any, Final
@@ -127,33 +126,16 @@ async def wait_readable(sock: socket.socket) -> None:
         loop.remove_reader(sock)
 
 
-def tcp_socket(transport: asyncio.BaseTransport) -> TransportSocket | None:
+def tcp_socket(transport: asyncio.BaseTransport) -> socket.socket | None:
     """The socket of a transport if the options of TCP apply to it."""
-    sock: TransportSocket | None = transport.get_extra_info("socket")
+    sock: socket.socket | None = transport.get_extra_info("socket")
     if sock is None or sock.family not in (socket.AF_INET, socket.AF_INET6):
         return None
     return sock
 
 
-def close_once(transport: asyncio.BaseTransport) -> None:
-    """Close a transport unless it is closing or lost. Never call its `close` directly.
-
-    In Python 3.11.2, such a second close makes every method of a TLS transport raise.
-    """
-    if not transport.is_closing():
-        transport.close()
-
-
-def disable_nagle(sock: TransportSocket) -> None:
-    """Send small writes at once: Nagle's algorithm makes them wait 40 ms for an acknowledgement.
-
-    asyncio does so for sockets that name their protocol, which accepted ones do not.
-    """
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-
-
 def set_keepalive(
-    sock: socket.socket | TransportSocket,
+    sock: socket.socket,
     idle_seconds: int,
     interval_seconds: int,
     probes: int | None = None,

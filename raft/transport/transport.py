@@ -20,8 +20,9 @@ from raft.transport.client_forwarding import (
     ForwardedClientServer,
     offer_client,
 )
-from raft.transport.connection import ConnectionEnded, FrameConnection
+from raft.transport.connection import FrameConnection
 from raft.transport.dialler import Dialler
+from raft.transport.failures import ConnectionEnded
 from raft.transport.frames import ProtocolError
 from raft.transport.handshake import HandshakeRefused
 from raft.transport.options import (

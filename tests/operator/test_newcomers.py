@@ -8,7 +8,7 @@ from kvshim.operator.cluster_facts import ClusterFacts, MemberFacts
 from kvshim.operator.diagnosis import diagnose
 from kvshim.operator.newcomers import START_SECONDS_MAX, Newcomers
 from kvshim.pb.kvshim.member_pb2 import Member
-from raft.transport.connection import describe
+from raft.transport.failures import describe
 
 FIRST, JOINED = Member(id=1, name="a"), Member(id=2, name="b", managed=True, learner=True)
 

@@ -28,7 +28,7 @@ from kvshim.pki.files import Pki
 from kvshim.pki.peer_identity import authorize
 from kvshim.pki.tls_contexts import joining_context
 from kvshim.pki.tokens import JoinToken
-from raft.transport.connection import ConnectionEnded
+from raft.transport.failures import ConnectionEnded
 from raft.transport.options import CallPeer, CallRefused
 from tests.pki.cluster import CLUSTER_ID, Calls, Voter, cluster_of_one, second_voter
 from tests.support.messages import pattern, says, wording

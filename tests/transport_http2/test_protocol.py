@@ -16,11 +16,11 @@ from kvshim.metrics.registry import Metrics
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.rpc import Bidi, BidiCall, Call, SlicedBody, Unary
 from kvshim.transport.http2 import frames
-from kvshim.transport.http2 import protocol as protocol_module
 from kvshim.transport.http2 import server as server_module
 from kvshim.transport.http2.connection import DRAIN_PING
 from kvshim.transport.http2.limits import Http2Limits
 from kvshim.transport.http2.protocol import Http2Protocol
+from kvshim.transport.http2.sender import GO_PROBE, PROBE_BYTES
 from kvshim.transport.http2.server import Http2Server
 from kvshim.transport.options import ServerOptions
 from tests.support.messages import says, wording
@@ -615,20 +615,41 @@ PING = raw_frame(p.PING, 0, 0, b"12345678")
 PING_ACK = raw_frame(p.PING, 1, 0, b"12345678")
 
 
-async def test_ping_is_answered_in_one_write_with_an_open_call(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(protocol_module, "ACK_DELAY_SECONDS", 3600)
-    async with served(Big(1)) as (server, port, _), connected(port) as (reader, writer):
+async def test_the_probe_of_a_go_client_is_answered_once_enough_data_was_sent():
+    def answer_of(size: int) -> bytes:
+        return raw_frame(p.DATA, 0, 1, message(RANGE(limit=size).SerializeToString()))
+
+    probe, probe_ack = (raw_frame(p.PING, flags, 0, GO_PROBE) for flags in (0, 1))
+    async with served(Big(1)) as (_, port, _), connected(port) as (reader, writer):
         writer.write(GREETING + ask(b"take all", SERVICE + "Bidi", flags=0))
-        await reader.readuntil(frames.SETTINGS_ACK)
-        (protocol,) = server._serving.protocols
-        writer.write(PING)
-        await async_wait_until(lambda: protocol.connection.sender.has_only_acks, 5)
+        async with asyncio.timeout(10):
+            writer.write(probe + answer_of(100))
+            assert probe_ack not in await reader.readuntil(SLICE[:100])
+            writer.write(PING)
+            assert probe_ack not in await reader.readuntil(PING_ACK)
+            writer.write(answer_of(PROBE_BYTES))
+            await reader.readuntil(probe_ack)
+            # Only one probe waits.
+            writer.write(probe + probe)
+            await reader.readuntil(probe_ack)
 
-        writer.write(raw_frame(p.DATA, 0, 1, message(RANGE(limit=5).SerializeToString())))
 
-        written = await reader.read(1 << 16)
-        assert written.startswith(PING_ACK)
-        assert written.endswith(SLICE[:5])
+async def test_a_call_that_has_ended_leaves_no_timer_for_its_deadline(monkeypatch):
+    loop, timers = asyncio.get_running_loop(), []
+    call_at = loop.call_at
+
+    def noted(when, *args, **kwargs):
+        timers.append(call_at(when, *args, **kwargs))
+        return timers[-1]
+
+    monkeypatch.setattr(loop, "call_at", noted)
+    async with served(Big()) as (_, port, _), connected(port) as (reader, writer):
+        block = Peer().encoder.encode(p.request_headers(UNARY, grpc_timeout="1H"))
+        writer.write(GREETING + raw_frame(p.HEADERS, p.END_HEADERS, 1, block))
+        writer.write(raw_frame(p.DATA, 1, 1, message(RANGE(key=b"small").SerializeToString())))
+        await asyncio.wait_for(reader.readuntil(b"small"), 10)
+        distant = [each for each in timers if 3000 < each.when() - loop.time() <= 3600]
+        assert [each.cancelled() for each in distant] == [True]
 
 
 @pytest.mark.parametrize("has_call", [False, True])

@@ -102,7 +102,9 @@ def test_the_log_and_its_storage_are_compiled():
         if path.parent.name not in ("pb", "transport") and path.name != "__init__.py"
     }
     assert ROOT / "raft/storage/log_storage.py" in modules
-    assert modules - set(compiled_modules(ROOT)) == {ROOT / "raft/snapshots.py"}
+    assert modules - set(compiled_modules(ROOT)) == {
+        ROOT / "raft" / name for name in ("aio/connecting.py", "aio/loop.py", "snapshots.py")
+    }
 
 
 def test_constants_of_compiled_modules_are_final():

@@ -80,9 +80,9 @@ class Http2Call(AnswerListener):
         "is_reset",
         "loop",
         "pending",
-        "slot",
         "stream",
         "task",
+        "timer",
         "work",
         "writable",
     )
@@ -101,8 +101,8 @@ class Http2Call(AnswerListener):
         self.deadline: float | None = None
         if timeout_seconds is not None:
             self.deadline = self.began + timeout_seconds
-        self.slot = 0
-        """The slot of `Deadlines` that the call is in."""
+        self.timer: asyncio.TimerHandle | None = None
+        """Ends the call at its deadline."""
         self.task: asyncio.Task[Any] | None = None
         self.pending: PendingReply | None = None
         """The outstanding answer of a call without a task."""

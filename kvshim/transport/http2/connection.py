@@ -55,7 +55,7 @@ from kvshim.transport.http2.wire import (
     Http2StreamError,
     Setting,
 )
-from raft.transport.tracebacks import drop_tracebacks
+from raft.aio.tracebacks import drop_tracebacks
 
 REFUSED_BYTES_MAX: Final = 64 * 1024
 """A refused HTTP request with a longer body is answered before the body has ended."""

@@ -24,7 +24,7 @@ from kvshim.transport.http_exchange import (
     RequestLine,
 )
 from kvshim.transport.tls.client_certs import CertificateRefused
-from raft.transport.tracebacks import drop_tracebacks
+from raft.aio.tracebacks import drop_tracebacks
 
 PART_BYTES_MAX: Final = 64 * 1024
 """Bytes of a body that are sent before waiting for the client to read them."""

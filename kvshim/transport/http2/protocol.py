@@ -41,15 +41,11 @@ from kvshim.transport.tls.client_certs import (
     common_name_of,
     peer_certificate,
 )
-from raft.transport.sockets import close_once, disable_nagle, plain_host, tcp_socket
+from raft.transport.sockets import plain_host
 
 LINGER_SECONDS: Final = 1.0
 """After GOAWAY for an error, input is read and dropped: closing at once could discard the GOAWAY.
 """
-
-ACK_DELAY_SECONDS: Final = 0.01
-"""How long the answer to a ping waits for that of an open call. Go's clients ping after each answer
-that they get, to size their windows: answered at once, that doubles the writes to the socket."""
 
 STALL_CHECKS: Final = 4
 """Number of checks for stalled streams within the time that a stall may last."""
@@ -109,8 +105,7 @@ class Http2Protocol(Driver):
 
     # --- Callbacks of asyncio
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+    def connection_made(self, transport: asyncio.Transport) -> None:
         self._transport = transport
         self._serving.protocols.add(self)
         self.peer = peer_name(transport.get_extra_info("peername"))
@@ -118,8 +113,6 @@ class Http2Protocol(Driver):
         if secured is not None:
             self.is_secure = True
             self._certificate = _certificate(secured)
-        if (sock := tcp_socket(transport)) is not None:
-            disable_nagle(sock)
         transport.set_write_buffer_limits(high=self._limits.write_buffer_bytes)
         self.received_at = self._loop.time()
         self._after("preface", self._limits.preface_seconds_max, self._preface_timed_out)
@@ -141,14 +134,7 @@ class Http2Protocol(Driver):
             self._handle(event)
         if connection.is_established and "preface" in self._timers:
             self._cancel_timer("preface")
-        if is_flush_due:
-            return
-        if connection.streams.open and connection.sender.has_only_acks:
-            self._is_flush_due = False
-            self._report_usage()
-            if "ack" not in self._timers:
-                self._after("ack", ACK_DELAY_SECONDS, self._flush_acks)
-        else:
+        if not is_flush_due:
             self.flush()
 
     def pause_writing(self) -> None:
@@ -264,7 +250,7 @@ class Http2Protocol(Driver):
         """Write the pending output, then close."""
         self.flush()
         if self._transport is not None:
-            close_once(self._transport)
+            self._transport.close()
 
     def close_when_sent(self) -> None:
         """Close once all answers are written, also those that wait for the client's windows."""
@@ -391,11 +377,6 @@ class Http2Protocol(Driver):
         timer = self._timers.pop(name, None)
         if timer is not None:
             timer.cancel()
-
-    def _flush_acks(self) -> None:
-        del self._timers["ack"]
-        if self.connection.sender.output and not self._is_flush_due:
-            self.flush()
 
     def _preface_timed_out(self) -> None:
         self._serving.reject("no HTTP/2 preface received in time")

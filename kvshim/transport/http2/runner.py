@@ -43,11 +43,10 @@ from kvshim.transport.codec import (
     kind_of,
 )
 from kvshim.transport.http2.call import Driver, Http2BidiCall, Http2Call
-from kvshim.transport.http2.deadlines import Deadlines
 from kvshim.transport.http2.stream import State, Stream
 from kvshim.transport.http2.streaming import WHOLE_BYTES_MAX, parts_of, send_all, send_slices
 from kvshim.transport.inflight import InFlight, Tracked
-from raft.transport.tracebacks import drop_tracebacks
+from raft.aio.tracebacks import drop_tracebacks
 
 CLIENT_TIMER_SECONDS: Final = 0.05
 """A reset so shortly before the deadline comes from the client's own timer, which began earlier."""
@@ -66,12 +65,8 @@ class RunnerOptions:
     message_bytes_max: int
     log_failure: LogFailure
     hits: LimitHits
-    deadlines: Deadlines = field(init=False)
     inflight: InFlight = field(default_factory=InFlight)
     tasks: set[asyncio.Task[None]] = field(default_factory=set)
-
-    def __post_init__(self) -> None:
-        self.deadlines = Deadlines(self.loop)
 
 
 class MethodRunner(ABC):
@@ -91,7 +86,7 @@ class MethodRunner(ABC):
         call = self._new_call(driver, stream, timeout_seconds)
         self._metrics.call_started(stream.head.metadata.get(CLIENT_API_VERSION))
         if call.deadline is not None:
-            self._options.deadlines.add(call, call.deadline, self._expire)
+            call.timer = self.loop.call_at(call.deadline, self._expire, call)
         return call
 
     @abstractmethod
@@ -205,8 +200,8 @@ class MethodRunner(ABC):
             pending, call.pending = call.pending, None
             pending.cancel()
             self._options.inflight.end(call)
-        if call.slot:
-            self._options.deadlines.forget(call)
+        if call.timer is not None:
+            call.timer.cancel()
         self._metrics.call_ended(code, self.loop.time() - call.began)
         driver = call.driver
         driver.forget(call)

@@ -32,6 +32,14 @@ FRAME_BYTES_SENT_MAX: Final = 64 * 1024
 
 BACKLOG_SLACK: Final = 64
 
+GO_PROBE: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))
+"""The ping by which grpc-go sizes its windows. It sends one whenever it gets data, unless the last
+one is unanswered, and nothing waits for the answer."""
+
+PROBE_BYTES: Final = 32 * 1024
+"""The probe is answered in the first write that completes this much data since the last answer.
+Until then the client's window is large enough, and its calls cost no extra read and write."""
+
 MESSAGE: Final = Struct(">LBLBL")
 """A DATA frame's header and a message's prefix."""
 REPLY: Final = Struct(f">LBL{len(RESPONSE)}sLBLBL")
@@ -54,8 +62,8 @@ class FrameSender:
         self.output: list[bytes | memoryview] = []
         self.output_bytes = 0
         """Bytes of DATA in `output`, roughly; limits how much one loop iteration writes."""
-        self._acks = 0
-        """Answers to pings in `output`."""
+        self._holds_probe = False
+        self._bytes_since_probe = 0
         self.window = WINDOW_DEFAULT
         self.initial_window = WINDOW_DEFAULT
         self.frame_bytes_max = FRAME_BYTES_DEFAULT
@@ -70,14 +78,11 @@ class FrameSender:
         self.output.append(frame)
 
     def ping_ack(self, payload: bytes) -> None:
-        """Answer a ping."""
-        self.output.append(frames.ping_ack(payload))
-        self._acks += 1
-
-    @property
-    def has_only_acks(self) -> bool:
-        """Whether there is something to send, and all of it answers pings."""
-        return 0 < self._acks == len(self.output) and not self.has_backlog
+        """Answer a ping; grpc-go's probe in a later write."""
+        if payload == GO_PROBE and not self._holds_probe:
+            self._holds_probe = True
+        else:
+            self.output.append(frames.ping_ack(payload))
 
     def reply(self, stream: Stream, message: bytes) -> None:
         """Send a unary call's answer: headers, the message and an OK."""
@@ -223,7 +228,11 @@ class FrameSender:
         """The bytes to write, which belong to the caller."""
         output = self.output
         self.output = []
-        self.output_bytes = self._acks = 0
+        self._bytes_since_probe += self.output_bytes
+        self.output_bytes = 0
+        if self._holds_probe and self._bytes_since_probe >= PROBE_BYTES:
+            self._holds_probe, self._bytes_since_probe = False, 0
+            output.insert(0, frames.ping_ack(GO_PROBE))
         return output
 
     # --- Settings and window updates of the client

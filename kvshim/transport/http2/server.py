@@ -161,8 +161,9 @@ class Http2Server:
     def serve(self, client: ForwardedClient, transport: asyncio.Transport) -> None:
         """Serve a client that another member forwards. It is silent until its first bytes come."""
         protocol: asyncio.Protocol
+        forwarded = ForwardedTransport(transport, client)
         if self._connections.has_space(client.host):
-            self._connections.add_forwarded(transport)
+            self._connections.add_forwarded(forwarded)
             protocol = self._detector()
         elif self._http is not None:
             protocol = ProbeFilter(self._to_http1)
@@ -170,7 +171,7 @@ class Http2Server:
             transport.abort()
             return
         transport.set_protocol(protocol)
-        protocol.connection_made(ForwardedTransport(transport, client))
+        protocol.connection_made(forwarded)
 
     def disconnect_clients(self) -> None:
         """Close all connections, so that clients reconnect and are forwarded to another member."""

@@ -17,15 +17,17 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from typing import cast
 
 from kvshim.operator.client_expiry import ClientExpiry
 from kvshim.transport.connection_limit import ConnectionLimit
 from kvshim.transport.rejections import handshake_reason, host_of
 from kvshim.transport.tls.client_certs import ClientCertificatePolicy, certificate_refusal
 from kvshim.transport.tls.presented_certs import report_handshake
+from raft.aio.connecting import start_protocol
+from raft.aio.tracebacks import drop_tracebacks
 from raft.transport.rate_limit import RateLimiter
 from raft.transport.sockets import accept
-from raft.transport.tracebacks import drop_tracebacks
 
 ACCEPT_RETRY_SECONDS = 1.0
 """After a failure of `accept`, caused by a lack of descriptors or memory."""
@@ -109,22 +111,16 @@ class ClientListener:
         task.add_done_callback(self._handshakes.discard)
 
     async def _shake_hands(self, connection: socket.socket, address: str, service: Service) -> None:
-        """Do the handshake and start the connection's protocol. asyncio closes it on failure.
+        """Do the handshake and start the connection's protocol, or close it.
 
         A client that disconnects or stays silent is not logged: probes of the port do that.
         """
+        protocol, context = service.protocol, service.context
+        if context is not None and (self._policy or context.verify_mode != ssl.CERT_NONE):
+            protocol = partial(_CertificateCheck, self, connection, address, service)
         try:
-            if service.context is None:
-                await self._loop.connect_accepted_socket(service.protocol, connection)
-                return
-            checked = partial(_CertificateCheck, self, connection, address, service)
-            has_certificate = service.context.verify_mode != ssl.CERT_NONE
-            await self._loop.connect_accepted_socket(
-                checked if self._policy or has_certificate else service.protocol,
-                connection,
-                ssl=service.context,
-                ssl_handshake_timeout=service.handshake_seconds_max,
-            )
+            async with asyncio.timeout(service.handshake_seconds_max):
+                await start_protocol(protocol, connection, context)
         except OSError as error:
             drop_tracebacks(error)
             if isinstance(error, ssl.SSLError) and (reason := handshake_reason(error)):
@@ -163,5 +159,5 @@ class _CertificateCheck(asyncio.Protocol):
         self._address = address
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+        transport = cast("asyncio.Transport", transport)
         self._listener.handshake_done(transport, self._connection, self._address, self._service)
