@@ -200,6 +200,8 @@ class SocketTransport:
         self._loop.remove_reader(self._descriptor)
         try:
             if self._tls is not None:
+                if not self._is_input_ended:  # the other side may be closing with a full buffer too
+                    self._loop.add_reader(self._descriptor, self._on_readable)
                 self._send(self._tls.close_notify())
             self._finish_closing()
         except OSError:
@@ -217,7 +219,6 @@ class SocketTransport:
             self._lose(None)
         else:
             self._sock.shutdown(socket.SHUT_WR)
-            self._loop.add_reader(self._descriptor, self._on_readable)
 
     def _fail(self, error: Exception) -> None:
         if not isinstance(error, OSError):

@@ -67,7 +67,8 @@ class TlsSession:
         return b"".join(records)
 
     def close_notify(self) -> bytes:
-        """The record that ends this side's data."""
+        """The record that ends this side's data. Unread records are dropped."""
+        self._incoming.read()
         try:  # noqa: SIM105 - mypyc compiles this better
             self.ssl_object.unwrap()
         except ssl.SSLWantReadError:

@@ -219,3 +219,24 @@ async def test_a_cancelled_handshake_closes_the_socket(tls):
     with far, pytest.raises(TimeoutError):
         await asyncio.wait_for(start_protocol(Recorder, near, tls[0]), 0.02)
     assert near.fileno() == -1
+
+
+async def test_two_sides_that_close_with_full_buffers_do_not_wait_for_each_other(tls):
+    near, far = tcp_pair()
+    sides = await asyncio.gather(
+        start_protocol(Recorder, near, tls[0]), start_protocol(Recorder, far, tls[1], "localhost")
+    )
+    for side in sides:
+        side.transport.write(bytes(12_000_000))
+        side.transport.close()
+    async with asyncio.timeout(socket_transport.CLOSE_SECONDS_MAX / 2):
+        assert [await side.lost for side in sides] == [None, None]
+
+
+def test_close_ignores_records_that_came_with_the_handshake(tls):
+    server, client = TlsSession(tls[0], None), TlsSession(tls[1], "localhost")
+    while not client.shake_hands(server.take_output()):
+        server.shake_hands(client.take_output())
+    assert server.shake_hands(client.take_output() + client.encrypt(b"early"))
+    client.decrypt(server.close_notify())
+    assert client.is_ended
