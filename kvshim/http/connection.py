@@ -44,9 +44,8 @@ class HttpConnection:
         self._application = application
         self._limits = limits
         self._peer = peer_name(writer.get_extra_info("peername"))
-        secured = writer.get_extra_info("ssl_object")
-        self._is_secure = secured is not None
-        self._common_name = connection_name(secured) or ""
+        self._secured = writer.get_extra_info("ssl_object")
+        self._is_secure = self._secured is not None
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=limits.header_bytes_max)
 
     async def serve(self) -> None:
@@ -120,7 +119,7 @@ class HttpConnection:
             headers,
             self._peer,
             self._is_secure,
-            self._common_name,
+            connection_name(self._secured) or "",
         )
 
     async def _discard_rest(self, exchange: Http1Exchange) -> None:

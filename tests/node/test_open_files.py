@@ -8,16 +8,21 @@ import os
 import resource
 import socket
 import urllib.request
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import grpc
+import pytest
 
 from kvshim.logs import LogEvent
 from kvshim.node.open_files import LoopFailures
+from tests.api.test_auth_certificate import TlsClient, TlsDatastore
+from tests.api.users import add_root, auth
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
+from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
+from tests.transport.certs import Authority
 
 FILES = 128
 
@@ -94,3 +99,25 @@ async def test_connections_that_cannot_be_accepted_log_one_line_a_minute() -> No
         error = OSError(errno.EMFILE, os.strerror(errno.EMFILE))
         loop.call_exception_handler({"message": "socket.accept()", "exception": error})
     assert told == [(LogEvent.ACCEPT_FAILED, {"reason": "Too many open files"})]
+
+
+def test_certificate_names_its_user_again_once_descriptors_are_free(tmp_path):
+    """Reading a certificate takes a pipe. The name is read at a connection's first need of it."""
+    (port,) = free_ports(1)
+    store = TlsDatastore(
+        Kind.KVSHIM, tmp_path / "server", authority=Authority(tmp_path), secure_port=port
+    )
+    with (
+        store,
+        closing(EtcdClient(store.target)) as plain,
+        closing(TlsClient(store, "root")) as root,
+    ):
+        add_root(plain)
+        root.put(b"a", b"1")
+        auth(plain, "Enable")
+        limits = resource.prlimit(store.process.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(store.process.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
+        with pytest.raises(grpc.RpcError):
+            root.put(b"a", b"2")
+        resource.prlimit(store.process.pid, resource.RLIMIT_NOFILE, limits)
+        root.put(b"a", b"3")

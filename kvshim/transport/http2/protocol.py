@@ -90,7 +90,6 @@ class Http2Protocol(Driver):
         self._transport: asyncio.Transport | None = None
         self._certificate: bytes | None = None
         self._common_name: str | None = None
-        self._is_name_read = False
         self._calls: dict[int, tuple[Http2Call, MethodRunner | HttpRunner]] = {}
         self._is_paused = False
         self._unread = b""
@@ -170,9 +169,9 @@ class Http2Protocol(Driver):
 
     @property
     def common_name(self) -> str | None:
-        if self._certificate is not None and not self._is_name_read:
+        """None is not remembered: the process may only have been out of descriptors."""
+        if self._certificate is not None and self._common_name is None:
             self._common_name = common_name_of(self._certificate)
-            self._is_name_read = True
         return self._common_name
 
     @property
