@@ -103,6 +103,8 @@ async def test_log_is_truncated_again_after_lagging_member_catches_up(world: Wor
         await world.put(range(world.next, world.next + KEPT))
         world.next += KEPT
         await world.wait_applied(world.next + 1)
+        # The log is truncated only up to a checkpoint, and that waits for a pause in the writes.
+        await async_wait_until(lambda: leader.store.durable_index() >= leader.store.applied_index)
         status = leader.node.status()
         return status.last_index - status.first_index < 3 * KEPT
 

@@ -23,9 +23,14 @@ from tests.support.waiting import async_wait_until
 
 async def test_sender_makes_a_copy_before_changes_take_long_to_apply(pair, monkeypatch):
     monkeypatch.setattr(full_backups, "REPLAY_ENTRIES_MAX", 100)
+
+    def has_no_copy_due():
+        return pair.source.index - pair.member.sender.progress.position.full_backup_index < 100
+
     await pair.write()
     for _ in range(12):
         await pair.write(25)
+        await async_wait_until(has_no_copy_due, 30)
     (timeline,) = await pair.timelines()
     copies = [copy.index for copy in timeline.full_backups]
     assert len(copies) >= 3

@@ -293,7 +293,7 @@ async def test_unconfirmed_read_fails_after_its_time(tmp_path: Path) -> None:
     try:
         leader = await cluster.leader()
         cluster.net.cut = {leader.status().member_id}
-        with pytest.raises(NoLeader, match="no leader confirmed"):
+        with pytest.raises(NoLeader, match=pattern(wording("raft_log.read_unconfirmed"))):
             await leader.read_index()
     finally:
         await cluster.stop()
