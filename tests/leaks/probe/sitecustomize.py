@@ -71,7 +71,9 @@ def shrink_caches() -> None:
     BackendOptions.__init__ = partialmethod(BackendOptions.__init__, page_cache_bytes=CACHE_BYTES)
 
 
-if port := os.environ.pop("GARBAGE_PROBE", ""):
+# Not in the node's children, but again when `kvshim join` replaces itself by the node.
+pid = str(os.getpid())
+if (port := os.environ.get("GARBAGE_PROBE")) and os.environ.setdefault("PROBED_PID", pid) == pid:
     shrink_caches()
     listener = socket.create_server(("127.0.0.1", int(port)))
     threading.Thread(target=serve, args=(listener,), name="probe", daemon=True).start()
