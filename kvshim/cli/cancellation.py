@@ -27,21 +27,30 @@ class CommandStopped(KvshimError):
 
 
 def run_cancellable(work: Coroutine[Any, Any, _T]) -> _T:
-    """Run `work` in a new event loop. Raises `CommandStopped` after its cleanup."""
+    """Run `work` in a new event loop. Raises `CommandStopped` after its cleanup.
+
+    A signal that comes too late to cancel the work goes to the handler that it had before.
+    """
     if threading.current_thread() is not threading.main_thread():
         return asyncio.run(work)
     before = {number: signal.getsignal(number) for number in _SIGNALS}
+    received: list[int] = []
     try:
-        return asyncio.run(_cancel_on_signals(work))
+        result = asyncio.run(_cancel_on_signals(work, received))
     finally:
         for number, handler in before.items():
             signal.signal(number, handler)
+    if received:
+        signal.raise_signal(received[0])
+    return result
 
 
-async def _cancel_on_signals(work: Coroutine[Any, Any, _T]) -> _T:
+async def _cancel_on_signals(work: Coroutine[Any, Any, _T], received: list[int]) -> _T:
     loop, task = asyncio.get_running_loop(), asyncio.ensure_future(work)
     for number in _SIGNALS:
         loop.add_signal_handler(number, task.cancel)
+        # The loop still learns of the signal, from its wake-up descriptor, but only if it runs on.
+        signal.signal(number, lambda number, _frame: received.append(number))
     try:
         return await task
     except asyncio.CancelledError:

@@ -76,9 +76,7 @@ def _has_busy_threads() -> bool:
 
 
 def _starts_node(arguments: Sequence[str]) -> bool:
-    """True if the command then runs a node."""
-    if arguments[:1] == ["join"]:
-        return not {"--no-start", "--install-service"}.intersection(arguments)
+    """True if these are a node's flags. `join` runs the program again with such flags."""
     return not arguments or arguments[0][:1] in ("", "-")
 
 

@@ -36,3 +36,20 @@ def test_run_cancellable_returns_the_result() -> None:
         return 7
 
     assert run_cancellable(work()) == 7
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_signal_in_the_last_step_goes_to_the_former_handler(number: signal.Signals) -> None:
+    """Or else `kvshim join` would start a node that was told to stop."""
+    received: list[int] = []
+
+    async def work() -> int:
+        signal.raise_signal(number)
+        return 7
+
+    before = signal.signal(number, lambda number, _frame: received.append(number))
+    try:
+        assert run_cancellable(work()) == 7
+    finally:
+        signal.signal(number, before)
+    assert received == [number]

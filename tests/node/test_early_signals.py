@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import signal
 import socket
@@ -11,6 +12,7 @@ import time
 
 import pytest
 
+from kvshim.cli.main import STOPPED_CODE
 from tests.support.process import inherited_environment
 from tests.support.program import KVSHIM
 
@@ -100,3 +102,13 @@ def test_signal_during_another_command_is_a_failure(tmp_path):
         finally:
             process.kill()
     assert (process.returncode, output) == (130, b"")
+
+
+def test_join_that_is_stopped_before_it_has_joined_fails(tmp_path):
+    token_file = tmp_path / "token"
+    os.mkfifo(token_file)
+    command = [KVSHIM, "join", "127.0.0.1:1", f"--token-file={token_file}"]
+    with subprocess.Popen(command, cwd=tmp_path, env=inherited_environment()) as join:
+        with token_file.open("w"):
+            join.terminate()
+        assert join.wait(60) == STOPPED_CODE
