@@ -214,6 +214,11 @@ class NodeLog:
         """Queue human-readable lines for stderr, wherever the log goes."""
         self._queues["stderr"].write("".join(f"{printable(line)}\n" for line in lines).encode())
 
+    def say_last(self, line: str) -> None:
+        """The same for the reason of an exit. What other threads log afterwards is dropped."""
+        self._outputs = []
+        self.say(line)
+
     def finish(self) -> None:
         """Wait at most `FINISH_SECONDS_MAX` for the queued lines, before the process ends.
 

@@ -62,7 +62,7 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
         refuse_copy(data_dir.path)
         shutdown, continues = Shutdown(log), True
         while continues:
-            with asyncio.Runner(loop_factory=new_event_loop) as runner:
+            with asyncio.Runner(loop_factory=partial(new_event_loop, shutdown.abort)) as runner:
                 continues = runner.run(_Run(config, data_dir, log, on_ready, shutdown).run())
             gc.unfreeze()
         return 0

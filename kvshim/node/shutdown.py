@@ -12,7 +12,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NoReturn
 
 from kvshim.logs import LogEvent, NodeLog
 
@@ -53,12 +53,24 @@ class Shutdown:
             assert self._thread.ident is not None
             signal.pthread_kill(self._thread.ident, signal.SIGTERM)
 
+    def abort(self, error: Exception) -> NoReturn:
+        """Exit at once after the event loop has failed: an orderly stop needs it. Any thread."""
+        try:
+            self._log.logger.error(LogEvent.FAULT, where="the event loop", exc_info=error)
+        finally:
+            self._exit(f"the node stopped after an unexpected error: {error!r}")
+
     def _run(self) -> None:
         signal.sigwait(_SIGNALS)
         self._begun = True
         self._stop()
         time.sleep(STOP_SECONDS_MAX)
         self._log.logger.error(LogEvent.STOP_FORCED, after_seconds=STOP_SECONDS_MAX)
-        self._log.say(f"kvshim: {LogEvent.STOP_FORCED}")
-        self._log.finish()
-        os._exit(1)
+        self._exit(LogEvent.STOP_FORCED)
+
+    def _exit(self, reason: str) -> NoReturn:
+        try:
+            self._log.say_last(f"kvshim: {reason}")
+            self._log.finish()
+        finally:
+            os._exit(1)

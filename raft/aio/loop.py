@@ -6,6 +6,7 @@ import asyncio
 import select
 import selectors
 import time
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -25,19 +26,24 @@ _REPLACED: Final = {
 """The loop's methods, and the scheduler's that take their place without a call in between."""
 
 
-def new_event_loop() -> asyncio.AbstractEventLoop:
-    """An `EventLoop`; asyncio's own without epoll, or if asyncio has renamed a private method."""
+def new_event_loop(
+    on_fatal: Callable[[Exception], None] | None = None,
+) -> asyncio.AbstractEventLoop:
+    """An `EventLoop`; asyncio's own without epoll, or if asyncio has renamed a private method.
+
+    See `Scheduler` for `on_fatal`.
+    """
     names = (*_REPLACED, "_add_callback")
     if hasattr(select, "epoll") and all(hasattr(asyncio.SelectorEventLoop, name) for name in names):
-        return EventLoop()
+        return EventLoop(on_fatal)
     return asyncio.new_event_loop()
 
 
 class EventLoop(asyncio.SelectorEventLoop):
     """The event loop of a node. It has no debug mode."""
 
-    def __init__(self) -> None:
-        self._scheduler = Scheduler(self.call_exception_handler)
+    def __init__(self, on_fatal: Callable[[Exception], None] | None = None) -> None:
+        self._scheduler = Scheduler(self.call_exception_handler, on_fatal)
         methods = {name: getattr(self._scheduler, ours) for name, ours in _REPLACED.items()}
         # Each future calls the last two.
         methods |= {"time": time.monotonic, "create_future": partial(asyncio.Future, loop=self)}

@@ -40,9 +40,18 @@ class Scheduler:
     scheduled without a context runs in the loop's, and not in a copy of its caller's.
     """
 
-    def __init__(self, on_error: Callable[[dict[str, Any]], None]) -> None:
-        """`on_error` is the loop's `call_exception_handler`."""
+    def __init__(
+        self,
+        on_error: Callable[[dict[str, Any]], None],
+        on_fatal: Callable[[Exception], None] | None,
+    ) -> None:
+        """`on_error` is the loop's `call_exception_handler`, for the errors of callbacks.
+
+        `on_fatal` gets the scheduler's own errors, such as `MemoryError`, on any thread, before
+        they are raised. A callback may then be lost, and its task can never run or be cancelled.
+        """
         self._on_error = on_error
+        self._on_fatal = on_fatal
         self._ready: deque[Handle] = deque()
         self._timers = Timers()
         self._readers: dict[int, Handle] = {}
@@ -61,21 +70,26 @@ class Scheduler:
         self, callback: Callable[..., object], *args: object, context: Context | None = None
     ) -> Handle:
         """Run a callback after those that are already scheduled."""
-        handle = self._handle(callback, args, context)
-        self._ready.append(handle)
+        try:
+            handle = self._handle(callback, args, context)
+            self._ready.append(handle)
+        except Exception as error:
+            self._report_fatal(error)
+            raise
         return handle
 
     def call_soon_threadsafe(
         self, callback: Callable[..., object], *args: object, context: Context | None = None
     ) -> Handle:
         """The same from any thread. Only the first call to a sleeping loop makes a system call."""
-        handle = self._handle(callback, args, context)
-        self._ready.append(handle)
-        if self._is_asleep:
-            self._is_asleep = False
-            with self._wakeup_lock:
-                if not self._is_closed:
-                    _OS.eventfd_write(self._wakeup, 1)
+        try:
+            handle = self._handle(callback, args, context)
+            self._ready.append(handle)
+            if self._is_asleep:
+                self._wake()
+        except Exception as error:
+            self._report_fatal(error)
+            raise
         return handle
 
     def call_at(
@@ -120,6 +134,13 @@ class Scheduler:
 
     def run_once(self) -> None:
         """Sleep until there is something to do, and do it."""
+        try:
+            self._poll_and_run()
+        except Exception as error:
+            self._report_fatal(error)
+            raise
+
+    def _poll_and_run(self) -> None:
         ready, timers = self._ready, self._timers
         # Set before the queue is looked at: a thread that appends later then wakes the loop.
         self._is_asleep = True
@@ -154,6 +175,16 @@ class Scheduler:
         self._timers.clear()
         self._readers.clear()
         self._writers.clear()
+
+    def _wake(self) -> None:
+        self._is_asleep = False
+        with self._wakeup_lock:
+            if not self._is_closed:
+                _OS.eventfd_write(self._wakeup, 1)
+
+    def _report_fatal(self, error: Exception) -> None:
+        if self._on_fatal is not None and not self._is_closed:
+            self._on_fatal(error)
 
     def _handle(
         self, callback: Callable[..., object], args: tuple[object, ...], context: Context | None

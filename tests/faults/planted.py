@@ -29,6 +29,9 @@ OURS = (str(ROOT / "kvshim"), str(ROOT / "raft"))
 BEFORE_A_NODE = ("/cli/", "/config/", "/pb/", "kvshim/errors.py")
 """Code that runs before a node begins. `tests/config` covers its errors."""
 
+GUARDS = ("Scheduler.call_soon", "Scheduler.call_soon_threadsafe", "Scheduler.run_once")
+"""Their whole body is one `try`, and a profile hook raises before it, where they have no code. They
+fail by the functions that they call."""
 
 RESUMED = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 
@@ -114,7 +117,7 @@ def plant_in_calls(steps: Steps) -> None:
         file = frame.f_code.co_filename
         if event != "call" or not file.startswith(OURS) or not begins(frame):
             return
-        if frame.f_code.co_name != "<module>":
+        if frame.f_code.co_name != "<module>" and frame.f_code.co_qualname not in GUARDS:
             name = f"{file.removeprefix(str(ROOT))}:{frame.f_code.co_name}"
             if not any(part in name for part in BEFORE_A_NODE):
                 steps.step(name, lambda: ValueError("planted"))

@@ -1,4 +1,4 @@
-"""The node ends on a signal though its event loop is blocked, and when one of its threads fails."""
+"""The node ends on a signal though its event loop is blocked, and when it or a thread fails."""
 
 from __future__ import annotations
 
@@ -101,3 +101,36 @@ def test_node_that_fails_beside_its_work_ends_with_the_reason(
     said = ended.stderr.splitlines()
     assert said[-1] == "kvshim: " + wording("command.node_failed", error="ValueError('planted')")
     assert "Traceback (most recent call last):" not in said
+
+
+LOSING = """
+import itertools, sys
+from kvshim.cli.main import main
+from raft.aio.scheduler import Scheduler
+
+caller, method, number = sys.argv.pop(1).split(":")
+real, calls = getattr(Scheduler, method), itertools.count(1)
+def fail_once(*arguments):
+    if sys._getframe(1).f_code.co_name == caller and next(calls) == int(number):
+        raise MemoryError
+    return real(*arguments)
+setattr(Scheduler, method, fail_once)
+sys.argv = ["kvshim", *sys.argv[1:]]
+sys.exit(main())
+"""
+
+
+@pytest.mark.parametrize(
+    "step", ["call_soon:_handle:5", "call_soon_threadsafe:_handle:1", "_poll_and_run:_run:1"]
+)
+def test_node_whose_event_loop_loses_a_callback_ends_with_the_reason(tmp_path, step):
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    command = [sys.executable, "-c", LOSING, step, f"--data-dir={tmp_path}/data"]
+    command += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
+
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False)
+
+    assert ended.returncode == 1
+    said = ended.stderr.splitlines()
+    assert said[-1] == "kvshim: " + wording("command.node_failed", error="MemoryError()")
+    assert '"where":"the event loop"' in ended.stderr

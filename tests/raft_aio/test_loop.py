@@ -104,7 +104,7 @@ def test_a_task_that_never_sleeps_starves_neither_sockets_nor_timers(loop):
 @pytest.mark.skipif(sys.platform != "linux", reason="needs epoll")
 def test_a_short_chain_of_callbacks_needs_one_poll(monkeypatch):
     monkeypatch.setattr(scheduler, "POLL_AFTER_SECONDS", 3600)
-    one, ran = scheduler.Scheduler(print), []
+    one, ran = scheduler.Scheduler(print, None), []
     one.call_soon(one.call_soon, one.call_soon, ran.append, "third")
     one.run_once()
     one.close()
