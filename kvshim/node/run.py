@@ -11,7 +11,7 @@ import gc
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 
@@ -44,6 +44,9 @@ PUBLISH_SECONDS_MAX = 1.0
 SWITCH_SECONDS = 0.0005
 """How long another thread may hold the interpreter while the event loop waits. Python's default of
 5 ms delays the loop noticeably while watchers catch up."""
+
+CALLBACK_FAILED = "Exception in callback"
+"""How an event loop's report of a failed callback begins."""
 
 
 def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
@@ -109,7 +112,8 @@ class _Run:
     async def run(self) -> bool:
         """Run the node; returns whether it continues as a front end."""
         self._loop = asyncio.get_running_loop()
-        self._loop.set_exception_handler(LoopFailures(self._logger))
+        self._log_loop_failure = LoopFailures(self._logger)
+        self._loop.set_exception_handler(self._loop_failed_while_starting)
         threading.excepthook = self._thread_failed
         self._shutdown.start(self._request_stop)
         progress = asyncio.create_task(self._progress.run())
@@ -221,6 +225,7 @@ class _Run:
             parts.context.leadership.wait_for_leader(), parts.membership.dataless.found()
         )
         await parts.membership.publish_attributes()
+        self._loop.set_exception_handler(self._log_loop_failure)
         self._logger.info(LogEvent.READY, revision=parts.context.store.revision)
         self._progress.ready()
         self._on_ready()
@@ -253,6 +258,15 @@ class _Run:
             elif not isinstance(error, MemberRetired):
                 self._logger.error(LogEvent.STORAGE_FAILED, error=str(error))
         self._shutdown.begin()
+
+    def _loop_failed_while_starting(
+        self, loop: asyncio.AbstractEventLoop, context: Mapping[str, object]
+    ) -> None:
+        """Exit if a callback fails: unlike a request, the start waits for it without a timeout."""
+        error = context.get("exception")
+        if isinstance(error, Exception) and str(context["message"]).startswith(CALLBACK_FAILED):
+            self._shutdown.abort(error)
+        self._log_loop_failure(loop, context)
 
     def _thread_failed(self, failure: threading.ExceptHookArgs) -> None:
         """Stop the node when one of its threads ends with an error: another cannot do its work."""

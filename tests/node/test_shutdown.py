@@ -63,13 +63,13 @@ def test_node_with_a_hanging_event_loop_ends_on_a_signal(
 
 FAILING = """
 import sys
-from importlib import import_module
+from pkgutil import resolve_name
 from kvshim.cli.main import main
 
 module, owner, method = sys.argv.pop(1).split(":")
-def fail(_):
+def fail(*_):
     raise ValueError("planted")
-setattr(getattr(import_module(module), owner), method, fail)
+setattr(resolve_name(f"{module}.{owner}"), method, fail)
 sys.argv = ["kvshim", *sys.argv[1:]]
 sys.exit(main())
 """
@@ -83,6 +83,7 @@ sys.exit(main())
         ("kvshim.node.shutdown:Shutdown:_run", False),
         ("kvshim.node.shutdown:Shutdown:_run", True),
         ("kvshim.front_ends.log_move:LogMove:confirm", False),  # a node that waits has no log yet
+        ("raft:loop_caller:_resolve", False),  # a callback for which the start waits
     ],
 )
 def test_node_that_fails_beside_its_work_ends_with_the_reason(
