@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, TypeAlias
@@ -79,6 +80,10 @@ from raft.transport import Formats
 _AS_SERVICE: Final = ("--install-service",)
 """Part of the join command if this node runs as a service."""
 
+RESIGN_SECONDS_MAX: Final = 4.0
+"""How long a stopping leader waits for its successor, which may be stopping too. The later steps
+need the rest of `shutdown.STOP_SECONDS_MAX`."""
+
 Stop: TypeAlias = Callable[[], Awaitable[None] | None]
 
 
@@ -124,7 +129,7 @@ class Components:
         """The shutdown steps, in order. `stop_listening` lets running calls finish."""
         context = self.context
         return (
-            context.log.resign,  # first, so that another member leads while this one still answers
+            self._resign,  # first, so that another member leads while this one still answers
             self.leases.stop,
             self.expiry_log.stop,
             self.integrity.stop,
@@ -141,6 +146,11 @@ class Components:
             partial(self.readers.shutdown, wait=True, cancel_futures=True),
             context.store.close,  # last: all readers and writers have ended
         )
+
+    async def _resign(self) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(RESIGN_SECONDS_MAX):
+                await self.context.log.resign()
 
     def admin_socket(self) -> AdminServer:
         """The admin socket with the calls of all components; it does not listen yet."""

@@ -36,7 +36,7 @@ from raft.aio.loop import new_event_loop
 from raft.interface import LogError, UnexpectedLogError
 
 DRAIN_SECONDS = 2.0
-"""How long running calls may take to finish at shutdown. The whole shutdown takes 5 s."""
+"""How long running calls may take to finish at shutdown."""
 
 PUBLISH_SECONDS_MAX = 1.0
 """How long a starting member waits for the others to learn its name before it serves clients."""

@@ -17,7 +17,7 @@ from typing import Final, NoReturn
 from kvshim.logs import LogEvent, NodeLog
 
 STOP_SECONDS_MAX: Final = 10.0
-"""A shutdown takes at most 5 s, even if clients use all of their grace period."""
+"""More than the limits of a shutdown's steps together: resigning, draining and the last backup."""
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 

@@ -135,3 +135,28 @@ def test_node_whose_event_loop_loses_a_callback_ends_with_the_reason(tmp_path, s
     said = ended.stderr.splitlines()
     assert said[-1] == "kvshim: " + wording("command.node_failed", error="MemoryError()")
     assert '"where":"the event loop"' in ended.stderr
+
+
+NO_SUCCESSOR = """
+import asyncio, os, signal, sys
+from kvshim.cli.main import main
+from kvshim.node import run
+from raft.raft_log import RaftLog
+
+RaftLog.resign = lambda _: asyncio.sleep(3600)
+run.tune_memory = lambda: os.kill(os.getpid(), signal.SIGTERM)
+sys.argv = ["kvshim", *sys.argv[1:]]
+sys.exit(main())
+"""
+
+
+def test_leader_stops_cleanly_if_no_successor_takes_over(tmp_path):
+    """When all members stop together, the successor may start its election and then exit."""
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    command = [sys.executable, "-c", NO_SUCCESSOR, f"--data-dir={tmp_path}/data"]
+    command += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
+
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=40, check=False)
+
+    assert ended.returncode == 0, ended.stderr
+    assert f'"msg":"{LogEvent.STOPPED}"' in ended.stderr
