@@ -8,6 +8,7 @@ import os
 import socket
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
 
 from raft.aio.socket_transport import SocketTransport
@@ -47,7 +48,12 @@ async def _shake_hands(sock: socket.socket, tls: TlsSession) -> None:
     loop = asyncio.get_running_loop()
     received = b""
     while True:
-        is_complete = tls.shake_hands(received)
+        try:
+            is_complete = tls.shake_hands(received)
+        except ssl.SSLError:
+            with suppress(OSError):
+                sock.send(tls.take_output())  # the alert, which tells the other side the reason
+            raise
         if tls.has_output:
             await loop.sock_sendall(sock, tls.take_output())
         if is_complete:

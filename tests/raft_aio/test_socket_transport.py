@@ -240,3 +240,22 @@ def test_close_ignores_records_that_came_with_the_handshake(tls):
     assert server.shake_hands(client.take_output() + client.encrypt(b"early"))
     client.decrypt(server.close_notify())
     assert client.is_ended
+
+
+async def test_client_learns_by_an_alert_why_its_handshake_is_refused():
+    server, client = (
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
+    )
+    server.minimum_version = ssl.TLSVersion.TLSv1_3
+    client.maximum_version = ssl.TLSVersion.TLSv1_2
+    near, far = tcp_pair()
+
+    _, refusal = await asyncio.gather(
+        start_protocol(Recorder, near, server),
+        asyncio.open_connection(sock=far, ssl=client, server_hostname="localhost"),
+        return_exceptions=True,
+    )
+
+    assert isinstance(refusal, ssl.SSLError)
+    assert refusal.reason == "TLSV1_ALERT_PROTOCOL_VERSION"
