@@ -25,7 +25,6 @@ from kvshim.cli.commands import Option, Syntax
 from kvshim.cli.output import say
 from kvshim.config import ClusterState, Config, LoadedConfig, load
 from kvshim.config.arguments import parse_arguments
-from kvshim.config.backup_url import absolute_destination
 from kvshim.config.decoding import decoded
 from kvshim.config.environment import as_flags, given_variables
 from kvshim.config.joiner_flags import advertised
@@ -240,9 +239,7 @@ def _start_flags(given: Sequence[str], config: Config, joined: Joined) -> list[s
     if not all(url.tls for url in config.listen_peer_urls):
         own["listen-peer-urls"] = ",".join(map(str, map(_listen_url, parse_urls(urls))))
     texts = {**parse_arguments(given).settings.texts, **own}
-    if "backup-to" in texts:
-        texts["backup-to"] = absolute_destination(texts["backup-to"])
-    return [f"--{name}={text}" for name, text in texts.items()]
+    return [f"--{name}={service.absolute(name, text)}" for name, text in texts.items()]
 
 
 def _listen_url(url: Url) -> Url:

@@ -104,6 +104,14 @@ async def test_node_whose_config_file_begins_no_cluster_can_join(first, tmp_path
     assert Pki.of(tmp_path / "second").exists()
 
 
+async def test_printed_start_command_works_in_any_directory(first, tmp_path, capsys, monkeypatch):
+    (tmp_path / "config.yaml").write_text(f"data-dir: {tmp_path}/second\n")
+    monkeypatch.chdir(tmp_path)
+    where = await add_node(tmp_path, capsys)
+    flags = await service_flags(capsys, where, "--config-file=config.yaml")
+    assert f"--config-file={tmp_path}/config.yaml" in flags
+
+
 async def test_add_node_moves_the_address_of_a_node_that_is_alone(first, tmp_path, capsys):
     own = first.shared.members[0]
 
