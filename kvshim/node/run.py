@@ -25,7 +25,7 @@ from kvshim.membership.removal import refuse_removed
 from kvshim.metrics.runtime import Sampler
 from kvshim.node.components import Components, build
 from kvshim.node.listeners import Listeners
-from kvshim.node.memory import release_unused_memory, share_one_heap, tune_memory
+from kvshim.node.memory import release_unused_memory, tune_memory
 from kvshim.node.metering import wire_metrics
 from kvshim.node.notify import STOPPING, notify
 from kvshim.node.open_files import LoopFailures, raise_limit
@@ -56,7 +56,6 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
 
     Raises `KvshimError` with a message for the operator when it cannot start or continue.
     """
-    share_one_heap()
     raise_limit()
     data_dir = DataDir.open(config.data_dir, config.log.outputs)
     try:

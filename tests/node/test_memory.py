@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 import json
+import platform
+import re
 import subprocess
 import sys
+
+import pytest
+
+from tests.support.ports import free_ports
 
 PROGRAM = """
 import json, resource
@@ -71,3 +77,26 @@ def test_memory_that_caches_release_goes_back_to_the_system():
     command = [sys.executable, "-c", RELEASE_PROGRAM]
     ran = subprocess.run(command, capture_output=True, check=True, text=True)
     assert float(ran.stdout) > 24
+
+
+HEAPS_PROGRAM = """
+import ctypes, os, signal, sys
+from kvshim.cli import start
+from kvshim.cli.main import main
+
+def ready(*_):
+    ctypes.CDLL(None).malloc_stats()
+    os.kill(os.getpid(), signal.SIGTERM)
+
+start.print_banner = ready
+sys.exit(main())
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+def test_all_threads_of_a_node_share_one_heap(tmp_path):
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    command = [sys.executable, "-c", HEAPS_PROGRAM, f"--data-dir={tmp_path}/data"]
+    command += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
+    ran = subprocess.run(command, capture_output=True, check=True, text=True, timeout=60)
+    assert re.findall(r"Arena \d+", ran.stderr) == ["Arena 0"]
