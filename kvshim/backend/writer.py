@@ -160,8 +160,8 @@ class Writer:
     def take_back(self, *, has_failed: bool) -> None:
         """End a loan. Raises `StorageError`.
 
-        After an error SQLite may have rolled the transaction back, or may refuse to commit it. So
-        it is repeated, as after a failed batch.
+        After an error SQLite may refuse to commit the transaction, so it is repeated, as after a
+        failed batch. If SQLite has rolled it back, the store fails.
         """
         try:
             if has_failed or not self.session.db.in_transaction:
