@@ -364,7 +364,7 @@ release: $(call compiled,$(RELEASE_PYTHONS),$(RELEASE_ARCHITECTURES)) ## build a
 	$(MAKE) --no-print-directory deb image PURE= PYTHONS='$(RELEASE_PYTHONS)' ARCHITECTURES='$(RELEASE_ARCHITECTURES)'
 	cd build/release && sha256sum * > SHA256SUMS
 
-bench: $(SETUP) $(TESTED) ## benchmark against etcd, and print each figure with its goal (30 minutes; needs micromamba)
+bench: $(SETUP) $(TESTED) ## benchmark against etcd, and print each figure with its goal (40 minutes; needs micromamba)
 	$(AS_TESTED) $(BIN)/python -m bench $(BENCH)
 
 bench-hour: $(SETUP) $(TESTED) ## run 300 writes/s and a compaction a minute for an hour; check that memory and files do not grow

@@ -20,6 +20,7 @@ from bench.goals import FOOTPRINT
 from bench.load import ROOT
 
 PAGE = ROOT / "docs" / "performance.md"
+DISK = "disk"
 
 
 def publish(runs: Sequence[dict[str, Any]], page: Path = PAGE) -> None:
@@ -36,15 +37,18 @@ def publish(runs: Sequence[dict[str, Any]], page: Path = PAGE) -> None:
 
 
 def _by_section(runs: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Move the measurements under Kubernetes out of the runs, into one of their own."""
+    """Move the measurements under Kubernetes, and that of disk writes, into runs of their own."""
     others, footprints = [], []
     for run in runs:
         names = set(run.get("measurements", ()))
-        if names.isdisjoint(FOOTPRINT):
+        if names.isdisjoint((*FOOTPRINT, DISK)):
             others.append(run)
             continue
-        footprints.append(_only(run, FOOTPRINT))
-        if rest := names.difference(FOOTPRINT):
+        if not names.isdisjoint(FOOTPRINT):
+            footprints.append(_only(run, FOOTPRINT))
+        if DISK in names:
+            others.append(_only(run, [DISK]) | {"what": DISK})
+        if rest := names.difference(FOOTPRINT, [DISK]):
             others.append(_only(run, rest))
     return [*others, _merged(footprints)] if footprints else others
 

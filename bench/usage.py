@@ -23,7 +23,6 @@ class Usage:
     cpu_seconds: float
     rss_mib: float
     rss_peak_mib: float
-    written_mib: float  # sent to the disk, as counted by the kernel
     data_dir_mib: float  # allocated blocks, so etcd's preallocated log counts
 
 
@@ -36,7 +35,6 @@ def read(pid: int, data_dir: Path) -> Usage:
         cpu_seconds=sum(time.user + time.system for time in times),
         rss_mib=sum(process.memory_info().rss for process in family) / MIB,
         rss_peak_mib=sum(_rss_peak_kib(process.pid) for process in family) / 1024,
-        written_mib=sum(process.io_counters().write_bytes for process in family) / MIB,
         data_dir_mib=_allocated_bytes(data_dir) / MIB,
     )
 

@@ -1,7 +1,8 @@
 """Counts the bytes that a datastore writes to its disk, whatever other programs do.
 
 As root, the datastore gets an ext4 file system of its own on a loop device, whose counter includes
-the journal and the metadata. Otherwise the count is that of `/proc/PID/io`, which lacks both.
+the journal and the metadata. Otherwise the count is that of `/proc/PID/io`, which lacks both. It is
+also far too high where a file is cached in large folios: a write of one block counts a whole folio.
 """
 
 from __future__ import annotations

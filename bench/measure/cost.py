@@ -3,24 +3,34 @@
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 
+from bench.footprint.volume import volume
 from bench.load import cpu_us, together_per_second
 from bench.trial import SHORT_ROUNDS, Measurement, Outcome, Trial
-from tests.support.datastore import Datastore
 
-QUIET_SECONDS = 6.0  # longer than either server delays its buffered writes
-LOOKS_MAX = 10
+QUIET_SECONDS = 12.0  # longer than either server delays its buffered writes
 
 
 def disk(trial: Trial) -> Outcome:
-    """Measure the bytes written, as counted by the kernel, until the server has flushed all."""
-    with trial.server() as server:
-        before = trial.usage(server).written_mib
-        objects = 2 * trial.scale.objects
-        phases = trial.load(server, objects, "create", "update")
-        written_mib = _settled(trial, server) - before
-    puts = sum(phases[name]["operations"] for name in ("create", "update"))
-    return Outcome({"disk_kib_per_put": 1024 * written_mib / puts}, {"phases": phases})
+    """Measure the bytes that reach the disk, with 64 requests in flight and then with one."""
+    puts = ("create", "update")
+    loads = {
+        "disk_kib_per_put": (2 * trial.scale.objects, 64),
+        "lone_disk_kib": (trial.scale.lone_objects, 1),
+    }
+    figures = {}
+    with (
+        volume(trial.directory / "disk") as device,
+        replace(trial, directory=device.path).server() as server,
+    ):
+        for figure, (objects, workers) in loads.items():
+            before = device.written_bytes(server.pid)
+            phases = trial.load(server, objects, *puts, workers=workers, prefix=f"/{workers}/")
+            time.sleep(QUIET_SECONDS)
+            written_kib = (device.written_bytes(server.pid) - before) / 1024
+            figures[figure] = written_kib / sum(phases[name]["operations"] for name in puts)
+    return Outcome(figures, {"note": f"Disk writes were counted {device.method}."})
 
 
 def few(trial: Trial) -> Outcome:
@@ -28,13 +38,10 @@ def few(trial: Trial) -> Outcome:
     puts = ("create", "update")
     with trial.server() as server:
         eight = trial.load(server, trial.scale.objects, *puts, workers=8, prefix="/eight/")
-        before = _settled(trial, server)
         lone = trial.load(server, trial.scale.lone_objects, *puts, workers=1, prefix="/lone/")
-        written_mib = _settled(trial, server) - before
     figures = {
         "few_put_cpu_us": cpu_us(eight, *puts),
         "lone_put_cpu_us": cpu_us(lone, *puts),
-        "lone_disk_kib": 1024 * written_mib / sum(lone[name]["operations"] for name in puts),
     }
     return Outcome(figures, {"eight": eight, "lone": lone})
 
@@ -52,17 +59,6 @@ def pure(trial: Trial) -> Outcome:
         "pure_tls_writes_per_second": together_per_second(secure, *puts),
     }
     return Outcome(figures, {"plain": plain, "secure": secure})
-
-
-def _settled(trial: Trial, server: Datastore) -> float:
-    seen = trial.usage(server).written_mib
-    for _ in range(LOOKS_MAX):
-        time.sleep(QUIET_SECONDS)
-        now = trial.usage(server).written_mib
-        if now - seen < 0.01 * now:
-            return now
-        seen = now
-    return seen
 
 
 DISK = Measurement("disk", "bytes written per put", disk, rounds=1)
