@@ -54,6 +54,8 @@ def test_readme_headline_figures_are_those_of_the_performance_page() -> None:
     for column, label in ((1, "etcd 3.7"), (2, "kvshim, compiled")):
         failover = int(killed[column].split()[0].replace(",", "")) / 1000
         assert cells(README, label)[1:] == [
+            cells(page, "three members: peak RSS of one, MiB")[column] + " MiB",
+            cells(page, "CPU of all while pods are made, s")[column] + " s",
             cells(page, "three nodes: writes/s")[column],
             cells(page, "three nodes: gets/s")[column],
             f"{failover:.1f} s",
