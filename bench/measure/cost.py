@@ -38,6 +38,7 @@ def few(trial: Trial) -> Outcome:
     puts = ("create", "update")
     with trial.server() as server:
         eight = trial.load(server, trial.scale.objects, *puts, workers=8, prefix="/eight/")
+        time.sleep(QUIET_SECONDS)  # or the next load would pay for this one's checkpoint
         lone = trial.load(server, trial.scale.lone_objects, *puts, workers=1, prefix="/lone/")
     figures = {
         "few_put_cpu_us": cpu_us(eight, *puts),
