@@ -72,6 +72,8 @@ def maintenance(random: Random) -> Step:
             alarm = random.choice(("NONE", "NOSPACE", "CORRUPT"))
             member = random.choice((0, 1, {"$member": 0}))
             action = random.choice(("GET", "ACTIVATE", "DEACTIVATE", "DEACTIVATE"))
+            if (action, alarm, member) == ("ACTIVATE", "NOSPACE", {"$member": 0}):
+                member = 1  # kvshim clears its own alarm after a second; see docs/differences.md.
             return _call("Maintenance/Alarm", action=action, memberID=member, alarm=alarm)
         case _:
             return kv.hash_kv(random)
