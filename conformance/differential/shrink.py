@@ -78,5 +78,7 @@ def _without_one_part(steps: Sequence) -> Iterator[Sequence]:
 
 def _is_needed(container: dict[str, object], key: str) -> bool:
     """Is this a reference, or the part that determines the kind of the step?"""
+    if key == "isLearner":  # A voter that never starts would make all later requests time out.
+        return True
     kinds = ("call", "watch", "later", "join", "abandon", "observe", "keepalive", "queued")
     return key in kinds or key.startswith("$") or (key == "request" and "call" in container)

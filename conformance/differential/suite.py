@@ -25,7 +25,8 @@ from tests.support.datastore import Kind
 FOUND = Path(__file__).parent / "found"
 WORKERS = 3
 TRIES_MAX = 80
-"""Limit for shortening one sequence."""
+SHORTEN_SECONDS_MAX = 180
+"""Limits for shortening one sequence."""
 SHRUNK_MAX = 2
 """Number of sequences that one process shortens. It only reports further differences."""
 DIFFERENCES_MAX = 20
@@ -100,21 +101,22 @@ def _run_seed(pair: Pair, share: Share, seed: str, report: Report) -> None:
         if result.difference is not None:
             known = {found.signature for found in report.found}
             found = Found(name, str(result.difference), result.difference.signature, [])
+            print(f"{found.seed}: {found.difference}", file=sys.stderr, flush=True)
             pair.restart()
             if found.signature not in known and len(known) < SHRUNK_MAX:
                 found = _shorten(pair, found, made, share.tries_max)
             report.found.append(found)
-            print(f"{found.seed}: {found.difference}", file=sys.stderr, flush=True)
 
 
 def _shorten(pair: Pair, found: Found, made: steps.Sequence, tries_max: int) -> Found:
     """The shortest sequence with a difference on new servers; none if it depends on earlier
-    sequences
-    or on time. The pair is new afterwards."""
-    last = found
+    sequences or on time. The pair is new afterwards."""
+    last, deadline = found, time.monotonic() + SHORTEN_SECONDS_MAX
 
     def fails(candidate: steps.Sequence) -> bool:
         nonlocal last
+        if time.monotonic() > deadline:
+            return False
         difference = _run_once(pair, candidate).difference
         if difference is None:
             return False

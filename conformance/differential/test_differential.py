@@ -8,16 +8,20 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import pytest
 
 from conformance.build import TARGETS, build
 from conformance.differential import suite
 from conformance.differential.client import Client
-from conformance.differential.compare import first_difference
+from conformance.differential.compare import Difference, first_difference
 from conformance.differential.differences import FREE, RULES
 from conformance.differential.generate import sequence
-from conformance.differential.pair import Pair
+from conformance.differential.others import maintenance
+from conformance.differential.pair import Pair, Result
 from conformance.differential.run import Transcript
 from conformance.differential.shrink import shrink
 from conformance.differential.steps import Sequence, load
@@ -123,6 +127,37 @@ def test_differential_accepts_a_leftover_key_only_in_etcd(
     assert pair.run([]).difference is None
     stays = {Kind.ETCD: 0, Kind.KVSHIM: 1}
     assert pair.run([]).difference is not None
+
+
+def test_differential_sequences_raise_no_alarm_that_clears_by_itself():
+    own = {"action": "ACTIVATE", "memberID": {"$member": 0}, "alarm": "NOSPACE"}
+    random = Random(1)
+    requests = [maintenance(random)["request"] for _ in range(5000)]
+    assert own | {"memberID": 1} in requests
+    assert own not in requests
+
+
+def test_differential_shortening_never_adds_a_voter():
+    """It would not start, and each later request would wait for its timeout."""
+    add = {"call": "Cluster/MemberAdd", "request": {"isLearner": True}}
+    assert shrink([add], bool, 100) == [add]
+
+
+def test_differential_reports_a_difference_that_is_slow_to_shorten(monkeypatch: pytest.MonkeyPatch):
+    runs = []
+
+    def run_for_a_minute(_: Pair, made: Sequence) -> Result:
+        runs.append(made)
+        return Result(Difference("0", "", "differs") if made == runs[0] else None, len(made))
+
+    monkeypatch.setattr(suite, "Pair", MagicMock())
+    monkeypatch.setattr(suite, "_run_once", run_for_a_minute)
+    monkeypatch.setattr(suite, "time", SimpleNamespace(monotonic=lambda: 60 * len(runs)))
+
+    (found,) = suite.run_share(suite.Share(Kind.KVSHIM, ("one",), 0, 1, 1)).found
+
+    assert found.shortest == sequence("one/0")
+    assert len(runs) < 6
 
 
 def test_differential_sequences_depend_only_on_the_seed():
