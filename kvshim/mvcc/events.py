@@ -80,6 +80,10 @@ class Event:
             self._plain = self._encode(b"")
         return self._plain
 
+    def drop_encoded(self) -> None:
+        """Free the wire forms. No other thread may be encoding the event."""
+        self._plain = self._with_prev = None
+
     def _encode(self, prev: bytes) -> bytes:
         kind = _DELETE if self.kind is EventKind.DELETE else b""
         return frame(_EVENTS_TAG, kind, *self._pair, prev)

@@ -176,7 +176,7 @@ class Hub:
                 stream.fail(errors.CorruptCluster())
 
     def release_memory(self) -> None:
-        """Drop the events that were in memory at the previous call already."""
+        """Drop old events from memory. Call it once a second."""
         self._recent.drop_old()
 
     def open_stream(self, peer: str) -> WatchStream:

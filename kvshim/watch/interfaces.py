@@ -31,6 +31,9 @@ class WatchedEvent(Protocol):
     def encoded(self, with_prev: bool, /) -> bytes:  # noqa: FBT001 - as `mvcc.events.Event` has it
         """The event framed as field 11 of `WatchResponse`."""
 
+    def drop_encoded(self) -> None:
+        """Free what `encoded` has cached."""
+
 
 class HistoryView(Protocol):
     """One snapshot of the store."""

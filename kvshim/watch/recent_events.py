@@ -1,4 +1,4 @@
-"""The newest events, kept in memory for a second or two, up to a bound. Belongs to the event loop.
+"""The newest events, kept in memory for ten seconds, up to a bound. Belongs to the event loop.
 
 Most watchers start a moment behind the head (a list, then a watch from its revision + 1), and a
 watcher that catches up under a steady load is always one batch behind its last read. Both get the
@@ -18,8 +18,13 @@ from kvshim.watch.batch import EventBatch
 from kvshim.watch.interfaces import WatchedEvent
 
 RECENT_EVENTS_MAX: Final = 4096
-RECENT_BYTES_MAX: Final = 8 << 20
+RECENT_BYTES_MAX: Final = 18 << 20
 """Memory that the events take, with the copies that are encoded for watchers."""
+
+RECENT_SECONDS: Final = 10
+"""Long enough for a watcher that resumes after a failover, or follows a large list. kubeadm's
+watchers of quiet resources resume from their last progress notification, up to 5 s before that.
+"""
 
 ANSWERS_MAX: Final = 4
 
@@ -29,18 +34,20 @@ _OBJECT_BYTES: Final = 512
 class RecentEvents:
     """Every event above revision `floor`, in order."""
 
-    __slots__ = ("_answers", "_bytes", "_events", "_old_through", "floor")
+    __slots__ = ("_answers", "_bytes", "_events", "_heads", "floor")
 
     def __init__(self, revision: Revision) -> None:
         self.floor = revision
         self._events: deque[WatchedEvent] = deque()
         self._bytes = 0
-        self._old_through = revision
+        self._heads: deque[Revision] = deque()
+        """The newest revision at each of the last calls of `drop_old`."""
         self._answers: dict[tuple[KeyRange, Revision], EventBatch | None] = {}
 
     def reset(self, revision: Revision) -> None:
         """Drop all events. The next ones are above `revision`."""
-        self.floor = self._old_through = revision
+        self.floor = revision
+        self._heads.clear()
         self._events.clear()
         self._answers.clear()
         self._bytes = 0
@@ -56,12 +63,19 @@ class RecentEvents:
             self._drop_through(kept[0].revision)
 
     def drop_old(self) -> None:
-        """Drop the events that were here at the previous call already."""
-        if self._events:
-            self._answers.clear()
-            self._drop_through(self._old_through)
-        if self._events:
-            self._old_through = self._events[-1].revision
+        """Drop the events that are older than `RECENT_SECONDS`. Call it once a second.
+
+        The last second's events lose their encoded copies, which synced watchers have got by now.
+        """
+        self._answers.clear()
+        previous = self._heads[-1] if self._heads else self.floor
+        for event in reversed(self._events):
+            if event.revision <= previous:
+                break
+            event.drop_encoded()
+        self._heads.append(self._events[-1].revision if self._events else self.floor)
+        if len(self._heads) > RECENT_SECONDS:
+            self._drop_through(self._heads.popleft())
 
     def _drop_through(self, revision: Revision) -> None:
         kept = self._events

@@ -58,6 +58,9 @@ class FakeEvent:
         body = self.message(with_prev).SerializeToString()
         return b"\x5a" + varint(len(body)) + body
 
+    def drop_encoded(self) -> None:
+        """It caches nothing."""
+
 
 @dataclass(frozen=True)
 class FakeView:

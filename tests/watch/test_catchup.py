@@ -300,11 +300,14 @@ async def test_replaced_store_sends_watchers_to_history(node: Node) -> None:
     await client.silent()
 
 
-async def test_recent_events_are_dropped_at_the_second_release(node: Node) -> None:
+async def test_recent_events_stay_for_ten_seconds(node: Node) -> None:
+    """That covers a failover. The node releases memory once a second."""
     kept = node.hub._recent
     node.put(b"a")
     node.hub.release_memory()
     node.put(b"a")
+    for _ in range(9):
+        node.hub.release_memory()
     assert kept.covers(Revision(2))
     node.hub.release_memory()
     assert (kept.covers(Revision(2)), kept.covers(Revision(3))) == (False, True)
@@ -313,6 +316,28 @@ async def test_recent_events_are_dropped_at_the_second_release(node: Node) -> No
     client = node.client()
     await client.created(b"a", start_revision=2)
     assert await revisions(client, 2) == [2, 3]
+
+
+def test_recent_events_do_not_inherit_the_age_of_revisions_that_were_lost() -> None:
+    kept = recent_events.RecentEvents(Revision(50))
+    for _ in range(10):
+        kept.drop_old()
+    kept.reset(Revision(1))
+    kept.append([Event(EventKind.PUT, Revision(2), 0, b"a", (b"",), None, create=True)])
+    kept.drop_old()
+    assert kept.covers(Revision(2))
+
+
+def test_recent_events_keep_their_encoded_copies_only_until_the_next_release() -> None:
+    kept = recent_events.RecentEvents(Revision(1))
+    for revision in map(Revision, (2, 3)):
+        event = Event(EventKind.PUT, revision, 0, b"a", (b"new",), (b"old",), create=False)
+        kept.append([event])
+        sent = {with_prev: event.encoded(with_prev) for with_prev in (False, True)}
+        kept.drop_old()
+        for with_prev, copy in sent.items():
+            assert event.encoded(with_prev) == copy
+            assert event.encoded(with_prev) is not copy
 
 
 @pytest.mark.parametrize("value_bytes", [10, 3000])
