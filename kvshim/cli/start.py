@@ -24,7 +24,6 @@ from kvshim.config import (
 from kvshim.errors import KvshimError, MemberRemoved, StorageError
 from kvshim.lazy import collector_paused
 from kvshim.logs import LogEvent, NodeLog
-from kvshim.node.memory import share_one_heap
 from kvshim.node.python_output import python_output_logged
 from kvshim.transport.grpcio_environment import prepare as prepare_grpc
 from kvshim.version import KVSHIM_VERSION
@@ -60,6 +59,8 @@ def run(arguments: Sequence[str]) -> int:
 
             return version.run(())
         case LoadedConfig(config, notices, given):
+            from kvshim.node.memory import share_one_heap  # loads asyncio
+
             share_one_heap()  # the log starts the first threads
             log = NodeLog(config.log)
             try:

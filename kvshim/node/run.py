@@ -29,10 +29,11 @@ from kvshim.node.memory import release_unused_memory, tune_memory
 from kvshim.node.metering import wire_metrics
 from kvshim.node.notify import STOPPING, notify
 from kvshim.node.open_files import LoopFailures, raise_limit
-from kvshim.node.shutdown import Shutdown
+from kvshim.node.shutdown import Shutdown, unexpected_stop
 from kvshim.node.start_progress import StartProgress
 from kvshim.startup.moved_log import follow_moved_log
 from raft.aio.loop import new_event_loop
+from raft.aio.scheduler import CALLBACK_FAILED
 from raft.interface import LogError, UnexpectedLogError
 
 DRAIN_SECONDS = 2.0
@@ -44,9 +45,6 @@ PUBLISH_SECONDS_MAX = 1.0
 SWITCH_SECONDS = 0.0005
 """How long another thread may hold the interpreter while the event loop waits. Python's default of
 5 ms delays the loop noticeably while watchers catch up."""
-
-CALLBACK_FAILED = "Exception in callback"
-"""How an event loop's report of a failed callback begins."""
 
 
 def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
@@ -299,4 +297,4 @@ def _as_operator_error(error: BaseException) -> KvshimError:
         return error
     if isinstance(error, LogError | OSError):
         return StorageError(str(error))
-    return StorageError(f"the node stopped after an unexpected error: {error!r}")
+    return StorageError(unexpected_stop(error))

@@ -22,6 +22,11 @@ STOP_SECONDS_MAX: Final = 10.0
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
 
+def unexpected_stop(error: BaseException) -> str:
+    """The message for an error that has none of its own for the operator."""
+    return f"the node stopped after an unexpected error: {error!r}"
+
+
 class Shutdown:
     """Calls `stop`, on its own thread, when the node has to end."""
 
@@ -58,7 +63,7 @@ class Shutdown:
         try:
             self._log.logger.error(LogEvent.FAULT, where="the event loop", exc_info=error)
         finally:
-            self._exit(f"the node stopped after an unexpected error: {error!r}")
+            self._exit(unexpected_stop(error))
 
     def _run(self) -> None:
         signal.sigwait(_SIGNALS)

@@ -18,6 +18,9 @@ from typing import Any, Final
 
 from raft.aio.timers import Handle, Timers
 
+CALLBACK_FAILED: Final = "Exception in callback"
+"""How the report of a failed callback begins, here as in asyncio's own loop."""
+
 POLL_AFTER_SECONDS: Final = 0.0002
 """How long an iteration may have run and still continue with the callbacks that it scheduled."""
 
@@ -208,7 +211,7 @@ class Scheduler:
             raise
         except BaseException as error:
             name = getattr(callback, "__qualname__", type(callback).__name__)
-            self._on_error({"message": f"Exception in callback {name}", "exception": error})
+            self._on_error({"message": f"{CALLBACK_FAILED} {name}", "exception": error})
 
     def _watch(self, handles: dict[int, Handle], descriptor: int, handle: Handle) -> Handle:
         direction = _IN if handles is self._readers else _OUT
