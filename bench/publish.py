@@ -21,6 +21,8 @@ from bench.load import ROOT
 
 PAGE = ROOT / "docs" / "performance.md"
 DISK = "disk"
+INSPECT = "inspect"
+"""Left out of a whole run: the page has its figures for two sizes, from `--only tenfold`."""
 
 
 def publish(runs: Sequence[dict[str, Any]], page: Path = PAGE) -> None:
@@ -48,7 +50,7 @@ def _by_section(runs: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
             footprints.append(_only(run, FOOTPRINT))
         if DISK in names:
             others.append(_only(run, [DISK]) | {"what": DISK})
-        if rest := names.difference(FOOTPRINT, [DISK]):
+        if rest := names.difference(FOOTPRINT, [DISK, INSPECT]):
             others.append(_only(run, rest))
     return [*others, _merged(footprints)] if footprints else others
 

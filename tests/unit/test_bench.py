@@ -15,7 +15,7 @@ from rich.console import Console
 
 from bench import __main__ as command
 from bench import figures, histogram, publish, report, runner, usage, versions
-from bench.goals import FIGURES, Better, Figure, Goal, Of
+from bench.goals import FIGURES, Better, Figure, Goal, Of, shown
 from bench.load import LoadError
 from bench.measure import MEASUREMENTS
 from bench.measure.kubernetes import KUBE3
@@ -498,6 +498,24 @@ def test_bench_publish_gives_kubernetes_its_own_table_from_all_runs(tmp_path: Pa
     assert "create/s" not in head
     assert "create/s" in rest
     assert "RSS" not in rest
+
+
+def test_bench_publish_keeps_disk_writes_and_inspection_out_of_the_main_table(tmp_path: Path):
+    page = tmp_path / "performance.md"
+    page.write_text("<!-- figures: disk -->\n<!-- end -->\n<!-- figures: all -->\n<!-- end -->")
+    run = both()
+    written, inspected = (shown([name])[0] for name in ("disk", "inspect"))
+    run["records"].append(record("kvshim", "disk", **{written.name: 5}))
+    run["records"].append(record("kvshim", "inspect", **{inspected.name: 5}))
+    run["measurements"] += ["disk", "inspect"]
+
+    publish.publish([run], page)
+
+    disk, rest = page.read_text().split("<!-- figures: all -->")
+    assert written.label in disk
+    assert "create/s" in rest
+    assert written.label not in rest
+    assert inspected.label not in disk + rest
 
 
 def test_bench_publish_refuses_to_mix_versions():
