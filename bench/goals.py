@@ -147,6 +147,8 @@ FIGURES: Sequence[Figure] = (
     _low("watch", "put_p50_ms", "put under watches p50 ms"),
     _low("watch", "put_p99_ms", "put under watches p99 ms"),
     _low("watch", "put_p999_ms", "put under watches p99.9 ms"),
+    _low("late", "late_watch_ms", "watcher 3 s late catches up ms"),
+    _low("late", "later_watch_ms", "watcher 13 s late catches up ms"),
     _rate("large", "large_create_per_second", "large: create/s"),
     _rate("large", "large_update_per_second", "large: update/s"),
     _rate("large", "large_get_per_second", "large: get/s"),

@@ -52,16 +52,20 @@ def run(
 
     Flags have the load generator's names, and durations use Go's syntax ("5s").
     """
-    command = [str(LOADGEN), f"--endpoints={client_urls}", f"--server-pid={server_pid}"]
-    command += [f"--phases={','.join(phases)}"]
-    command += [f"--{name}={value}" for name, value in flags.items()]
+    arguments = command(phases, flags, client_urls, server_pid)
     if tls is not None:
-        command += tls_flags(tls)
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+        arguments += tls_flags(tls)
+    done = subprocess.run(arguments, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise LoadError(done.stderr.strip() or f"loadgen exited with code {done.returncode}")
     found: dict[str, Phase] = json.loads(done.stdout)["phases"]
     return found
+
+
+def command(phases: Sequence[str], flags: Flags, client_urls: str, server_pid: int) -> list[str]:
+    """Return the load generator's command line."""
+    named = {"endpoints": client_urls, "server-pid": server_pid, "phases": ",".join(phases)}
+    return [str(LOADGEN), *(f"--{name}={value}" for name, value in {**named, **flags}.items())]
 
 
 def tls_flags(tls: CertFiles) -> list[str]:

@@ -91,7 +91,10 @@ def table(results: Mapping[str, Figures]) -> str:
     first = next(iter(results.values()))
     lines = [f"{'':30}" + "".join(f"{name:>17}" for name in results)]
     for label, base in first.items():
-        cells = [f"{each[label]:.2f} ({each[label] / base:.2f}x)" for each in results.values()]
+        cells = [
+            f"{each[label]:.2f}" + (f" ({each[label] / base:.2f}x)" if base else "")
+            for each in results.values()
+        ]
         lines.append(f"{label:30}" + "".join(f"{cell:>17}" for cell in cells))
     return "\n".join(lines)
 

@@ -25,6 +25,7 @@ MEASUREMENTS: tuple[Measurement, ...] = (
     small.GET,
     three.THREE,
     small.WATCH,
+    small.LATE,
     large.LARGE,
     far_back.OLD,
     lag.LAG,

@@ -67,8 +67,22 @@ def watch(trial: Trial) -> Outcome:
     return Outcome(figures, {"phases": phases})
 
 
+def late(trial: Trial) -> Outcome:
+    """Time watchers that start 500 to 1,000 events back, 3 s after the writes and 10 s later.
+
+    By then kvshim no longer has the events in memory.
+    """
+    objects = trial.scale.objects
+    with trial.server() as server:
+        soon = trial.load(server, objects, "fill", "update", "late", watchers=25)["late"]
+        later = trial.load(server, objects, "late", watchers=25, late_pause="10s")["late"]
+    figures = {"late_watch_ms": soon["p50_ms"], "later_watch_ms": later["p50_ms"]}
+    return Outcome(figures, {"phases": {"soon": soon, "later": later}})
+
+
 EVERY = (Kind.ETCD, Kind.KVSHIM, Kind.KINE)
 LOAD = Measurement("load", "create, update, list, delete", load, rounds=SHORT_ROUNDS, servers=EVERY)
 TLS = Measurement("tls", "the same with TLS and client certificates", tls, rounds=SHORT_ROUNDS)
 GET = Measurement("get", "gets of single keys", get, rounds=SHORT_ROUNDS, servers=EVERY)
 WATCH = Measurement("watch", "watches and puts at a fixed rate", watch, servers=EVERY)
+LATE = Measurement("late", "watchers that start in the past", late)

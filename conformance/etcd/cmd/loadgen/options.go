@@ -34,6 +34,8 @@ type options struct {
 	pageLimit   int
 	watchers    int
 	watchRate   int
+	lateEvents  int
+	latePause   time.Duration
 	watchTime   time.Duration
 	drainTime   time.Duration
 	stormTime   time.Duration
@@ -56,7 +58,7 @@ func parseOptions(arguments []string) (options, error) {
 	flags.IntVar(&o.valueBytes, "value-bytes", 1024, "size of each value")
 	flags.IntVar(&o.workers, "workers", 64, "requests in flight")
 	flags.IntVar(&o.connections, "connections", 4, "connections that the workers share")
-	flags.StringVar(&phaseNames, "phases", defaultPhases, "what to run, by comma; also: fill, stream, listwatch, old, storm")
+	flags.StringVar(&phaseNames, "phases", defaultPhases, "what to run, by comma; also: fill, stream, listwatch, late, old, storm")
 	flags.IntVar(&o.getPasses, "get-passes", 1, "how often get reads each object")
 	flags.IntVar(&o.changes, "changes", 300000, "updates between the revision that old reads and its head")
 	flags.IntVar(&o.listRepeats, "list-repeats", 3, "lists of each kind; the median counts")
@@ -64,6 +66,8 @@ func parseOptions(arguments []string) (options, error) {
 	flags.IntVar(&o.pageLimit, "page-limit", 500, "objects in a page")
 	flags.IntVar(&o.watchers, "watchers", 100, "watchers of the whole prefix")
 	flags.IntVar(&o.watchRate, "watch-rate", 200, "updates a second while watching")
+	flags.IntVar(&o.lateEvents, "late-events", 1000, "how many updates back a late watcher starts, at most")
+	flags.DurationVar(&o.latePause, "late-pause", 3*time.Second, "how long late waits before its first watcher")
 	flags.DurationVar(&o.watchTime, "watch-duration", 5*time.Second, "how long to update while watching")
 	flags.DurationVar(&o.drainTime, "watch-drain", 60*time.Second, "how long to wait for the last events")
 	flags.DurationVar(&o.stormTime, "storm-duration", 20*time.Second, "how long storm keeps listing")
@@ -99,8 +103,8 @@ func (o *options) validate() error {
 	for name, number := range map[string]int{
 		"n": o.objects, "workers": o.workers, "connections": o.connections, "watchers": o.watchers,
 		"watch-rate": o.watchRate, "list-repeats": o.listRepeats, "page-limit": o.pageLimit,
-		"paged-repeats": o.pageRepeats,
-		"get-passes":    o.getPasses, "changes": o.changes, "logins": o.logins,
+		"paged-repeats": o.pageRepeats, "late-events": o.lateEvents,
+		"get-passes": o.getPasses, "changes": o.changes, "logins": o.logins,
 	} {
 		if number < 1 {
 			return fmt.Errorf("--%s must be at least 1", name)

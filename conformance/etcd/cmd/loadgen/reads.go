@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -108,6 +107,7 @@ func (l *load) pages(ctx context.Context) (listing, time.Duration, error) {
 // repeat lists some times and takes the median; every list is checked.
 func (l *load) repeat(ctx context.Context, repeats int, list lister) (*measurement, error) {
 	var times []time.Duration
+	var total time.Duration
 	for range repeats {
 		all, took, err := list(ctx)
 		if err != nil {
@@ -117,11 +117,7 @@ func (l *load) repeat(ctx context.Context, repeats int, list lister) (*measureme
 			return nil, err
 		}
 		times = append(times, took)
+		total += took
 	}
-	slices.Sort(times)
-	return &measurement{
-		Operations: len(times),
-		P50:        milliseconds(quantile(times, 0.5)),
-		Max:        milliseconds(times[len(times)-1]),
-	}, nil
+	return rate(times, total), nil
 }
