@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -42,9 +41,12 @@ class Pair:
         self._client = subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True)
         self._signal(signal.SIGSTOP)
 
-    @property
     def is_done(self) -> bool:
-        return self._client.poll() is not None
+        """True once the load has ended. Raises `LoadError` if it has failed."""
+        if self._client.poll():
+            reason = self._client.communicate()[1].strip().rpartition("\n")[2]
+            raise LoadError(f"kvshim {self._server.directory.name}: {reason}")
+        return self._client.returncode == 0
 
     def take_turn(self) -> None:
         """Run for one turn. A pair that is done takes its turns too, so that no other gets more."""
@@ -53,10 +55,8 @@ class Pair:
         self._signal(signal.SIGSTOP)
 
     def figures(self, pairs: int) -> Figures:
-        """The time of each phase, without the turns of the other pairs. Raises `LoadError`."""
-        output, errors = self._client.communicate()
-        if self._client.returncode:
-            raise LoadError(f"{self._server.program[-1]}: {errors.strip()}")
+        """The time of each phase, without the turns of the other pairs."""
+        output, _ = self._client.communicate()
         figures = {}
         for name, phase in json.loads(output)["phases"].items():
             figures[f"{name}, s"] = phase["seconds"] / pairs
@@ -86,7 +86,7 @@ def compare(
             server = Datastore(Kind.KVSHIM, directory / str(number), program=command)
             pair = pairs[f"kvshim {number}"] = Pair(stack.enter_context(server), phases, flags)
             stack.callback(pair.close)
-        while not all(pair.is_done for pair in pairs.values()):
+        while sum(pair.is_done() for pair in pairs.values()) < len(pairs):
             for pair in pairs.values():
                 pair.take_turn()
         return {name: pair.figures(len(pairs)) for name, pair in pairs.items()}
@@ -96,7 +96,12 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     """Parse the command line."""
     parser = argparse.ArgumentParser(prog="python -m bench.compare", description=__doc__)
     parser.add_argument("programs", nargs="+", type=Path, metavar="PROGRAM")
-    parser.add_argument("--phases", default=PHASES, metavar=PHASES)
+    parser.add_argument(
+        "--phases",
+        default=PHASES,
+        metavar=PHASES,
+        help="leave out any but create; late needs update",
+    )
     parser.add_argument("--objects", type=int, default=50_000, metavar="50000")
     parser.add_argument("--repeats", type=int, default=5, metavar="5", help="of each read")
     parser.add_argument("--late-events", type=int, default=1000, metavar="1000")
@@ -105,7 +110,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run in a directory under `build/`, which is kept on failure."""
+    """Run in a temporary directory under `build/`."""
     options = parse(arguments)
     flags = {
         "n": options.objects,
@@ -118,12 +123,11 @@ def main(arguments: Sequence[str]) -> int:
     programs = [program.absolute() for program in options.programs]
     try:
         load.build()
-        directory = Path(tempfile.mkdtemp(prefix="bench-compare-", dir=ROOT / "build"))
-        print(table(compare(programs, options.phases.split(","), flags, directory)))
-    except FAILURES as failure:
-        print(f"bench.compare: {failure}", file=sys.stderr)
+        with tempfile.TemporaryDirectory(prefix="bench-compare-", dir=ROOT / "build") as directory:
+            print(table(compare(programs, options.phases.split(","), flags, Path(directory))))
+    except (*FAILURES, KeyboardInterrupt) as failure:
+        print(f"bench.compare: {str(failure) or 'interrupted'}", file=sys.stderr)
         return 1
-    shutil.rmtree(directory)
     return 0
 
 

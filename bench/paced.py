@@ -112,8 +112,8 @@ def main(arguments: Sequence[str]) -> int:
         load.build()
         directory = Path(tempfile.mkdtemp(prefix="bench-paced-", dir=ROOT / "build"))
         print(table(compare(contenders, options, directory)))
-    except FAILURES as failure:
-        print(f"bench.paced: {failure}", file=sys.stderr)
+    except (*FAILURES, KeyboardInterrupt) as failure:
+        print(f"bench.paced: {str(failure) or 'interrupted'}", file=sys.stderr)
         return 1
     shutil.rmtree(directory)
     return 0
