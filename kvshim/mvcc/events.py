@@ -1,7 +1,8 @@
 """Watch events: one change of one key, encoded once for all watchers.
 
 The apply thread creates an event, or a read of the history does. It does not change afterwards. Its
-wire form is encoded on first use and kept; two threads that encode it at once get the same bytes.
+wire form is encoded on first use and cached. Two threads that encode it at once get the same bytes,
+but only a thread that has the event to itself may drop them.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ class Event:
         return self._plain
 
     def drop_encoded(self) -> None:
-        """Free the wire forms. No other thread may be encoding the event."""
+        """Free the wire forms."""
         self._plain = self._with_prev = None
 
     def _encode(self, prev: bytes) -> bytes:

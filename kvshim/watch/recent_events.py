@@ -19,7 +19,7 @@ from kvshim.watch.interfaces import WatchedEvent
 
 RECENT_EVENTS_MAX: Final = 4096
 RECENT_BYTES_MAX: Final = 18 << 20
-"""Memory that the events take, with the copies that are encoded for watchers."""
+"""Memory that the events take, each with one copy that is encoded for watchers."""
 
 RECENT_SECONDS: Final = 10
 """Long enough for a watcher that resumes after a failover, or follows a large list. kubeadm's
@@ -65,13 +65,10 @@ class RecentEvents:
     def drop_old(self) -> None:
         """Drop the events that are older than `RECENT_SECONDS`. Call it once a second.
 
-        The last second's events lose their encoded copies, which synced watchers have got by now.
+        The others lose their encoded copies, which synced watchers have got by now.
         """
         self._answers.clear()
-        previous = self._heads[-1] if self._heads else self.floor
-        for event in reversed(self._events):
-            if event.revision <= previous:
-                break
+        for event in self._events:
             event.drop_encoded()
         self._heads.append(self._events[-1].revision if self._events else self.floor)
         if len(self._heads) > RECENT_SECONDS:

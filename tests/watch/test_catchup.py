@@ -330,9 +330,9 @@ def test_recent_events_do_not_inherit_the_age_of_revisions_that_were_lost() -> N
 
 def test_recent_events_keep_their_encoded_copies_only_until_the_next_release() -> None:
     kept = recent_events.RecentEvents(Revision(1))
-    for revision in map(Revision, (2, 3)):
-        event = Event(EventKind.PUT, revision, 0, b"a", (b"new",), (b"old",), create=False)
-        kept.append([event])
+    event = Event(EventKind.PUT, Revision(2), 0, b"a", (b"new",), (b"old",), create=False)
+    kept.append([event])
+    for _ in ("for synced watchers", "for a late one"):
         sent = {with_prev: event.encoded(with_prev) for with_prev in (False, True)}
         kept.drop_old()
         for with_prev, copy in sent.items():
