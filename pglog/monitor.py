@@ -184,6 +184,7 @@ class Monitor:
                     hides_start_time=not server.started,
                     missing_rights=self._rights.for_upkeep,
                     refusals=self._database.servers.refusals,
+                    lockout=self._database.servers.lockout,
                 )
             )
         if rights := self._rights.for_requests:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Protocol
 
 from pglog.identity import Timeline
+from raft.former_names import former_fields
 from raft.interface import MemberId
 
 
@@ -29,6 +30,8 @@ class DatabaseNotes:
     missing_rights: tuple[str, ...] = ()
     refusals: tuple[str, ...] = ()
     """The errors of servers that refuse connections."""
+    lockout: str = ""
+    """Why no new connection to the primary can be opened, although the open ones work."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +67,7 @@ def _ignore(*_: object) -> None:
     """The default of a hook."""
 
 
+@former_fields(on_no_room="on_no_space")
 @dataclass(frozen=True, slots=True)
 class PostgresHooks:
     """Callbacks on the event loop, except where another thread is named. They must not raise."""

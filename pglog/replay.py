@@ -16,8 +16,9 @@ from pglog import snapshots
 from pglog.batch import EntryBatch, joined
 from pglog.entries import EntryPosition, read
 from pglog.options import PostgresHooks, Replacement
-from pglog.session import PostgresSession
+from pglog.session import DatabaseError, PostgresSession
 from raft.interface import Entry, Index, LogError, SnapshotMeta, StateMachine, Term
+from raft.shortage import cannot_open_now
 
 SLICE_BYTES: Final = 8 << 20
 
@@ -101,7 +102,8 @@ class EntryReplay:
             self._hooks.before_replacing(Replacement(self._file, meta.index, was_ahead))
             generation = self._machine.accept(self._file, meta)
         except OSError as error:
-            raise LogError(f"cannot write {self._file}: {error.strerror or error}") from error
+            failure = DatabaseError if cannot_open_now(error) else LogError  # the first is retried
+            raise failure(f"cannot write {self._file}: {error.strerror or error}") from error
         finally:
             self._file.unlink(missing_ok=True)
         self._on_snapshot()  # not earlier: the snapshot may hold what was sent to the writer since

@@ -42,6 +42,9 @@ class Servers:
         self._sessions: WeakKeyDictionary[PostgresSession, Server] = WeakKeyDictionary()
         self.refusals: tuple[str, ...] = ()
         """The errors of servers that run but refuse a connection, at the last `probe_all`."""
+        self.lockout = ""
+        """Why the last two `probe_all` reached no primary; empty once a connection is opened."""
+        self._probe_failure = ""
         self._chosen: Server | None = None
         self._shortcut: Address | None = None
         """The address of the chosen server, until a connection to it fails."""
@@ -72,6 +75,8 @@ class Servers:
         """Ask all addresses, and close the connections to a server that must not be used."""
         answers, errors = Survey(self._parameters, self._schema, PROBE_SECONDS).run(lambda _: False)
         self.refusals = tuple(error for error in errors if _REFUSAL.search(error))
+        failure = "" if any(answer.is_writable for answer in answers) else "; ".join(errors)
+        self.lockout, self._probe_failure = self._probe_failure and failure, failure
         try:
             self._choose(answers, errors)
         except TwoPrimaries:
@@ -168,6 +173,7 @@ class Servers:
             if answer.server != self._chosen or not self._is_usable(answer):
                 return False
             self._sessions[answer.session] = answer.server
+            self.lockout = self._probe_failure = ""
             return True
 
     def _leave_superseded(self, _: Timeline) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -58,8 +59,10 @@ class Snapshotter:
         if time.monotonic() < self._next_at:
             return
         if self._thread is None or not self._thread.is_alive():
-            self._thread = threading.Thread(target=self._run, name="pglog-snapshot", daemon=True)
-            self._thread.start()
+            thread = threading.Thread(target=self._run, name="pglog-snapshot", daemon=True)
+            with suppress(RuntimeError):  # the system has no more threads; the next call retries
+                thread.start()
+                self._thread = thread
 
     def stop(self) -> None:
         """Cancel the snapshot in progress; blocks."""

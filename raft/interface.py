@@ -22,6 +22,7 @@ from raft.types import (
     Index,
     LogDamaged,
     LogError,
+    LogFault,
     MemberId,
     Membership,
     NoLeader,
@@ -43,6 +44,7 @@ __all__ = [
     "Index",
     "LogDamaged",
     "LogError",
+    "LogFault",
     "LogStatus",
     "MemberId",
     "Membership",
@@ -75,6 +77,11 @@ class LogStatus:
     commit_index: Index
     membership: Membership
     matches: tuple[tuple[MemberId, Index], ...]
+    refusal: str
+    """Why this member refuses a leader that has lost committed entries; empty once it accepts a
+    leader's log again, or leads."""
+    awaits_refill: bool
+    """Has the log lost entries, so that this member does not vote until a leader refills it?"""
 
     def __init__(  # noqa: PLR0917
         self,
@@ -86,6 +93,8 @@ class LogStatus:
         commit_index: Index,
         membership: Membership,
         matches: tuple[tuple[MemberId, Index], ...] = (),
+        refusal: str = "",
+        awaits_refill: bool = False,  # noqa: FBT001, FBT002
     ) -> None:
         self.member_id = member_id
         self.leader_id = leader_id
@@ -95,6 +104,8 @@ class LogStatus:
         self.commit_index = commit_index
         self.membership = membership
         self.matches = matches
+        self.refusal = refusal
+        self.awaits_refill = awaits_refill
 
     @property
     def leads(self) -> bool:
@@ -114,7 +125,11 @@ class StateMachine(Protocol):
         """
 
     def is_quick(self) -> bool:
-        """Would `apply` return without a sync? Then the log may call it on the event loop."""
+        """Would `apply` return without a sync? Then the log may call it on the event loop.
+
+        A state machine may omit this method, which means no.
+        """
+        return False
 
     def applied_index(self) -> Index:
         """Return the last index whose effects are committed in the state machine's store."""
@@ -169,7 +184,8 @@ class ReplicatedLog(Protocol):
         """Propose a change of members; `StateMachine.apply` shows whether it was committed.
 
         Returns when it was appended or forwarded. Raises `ProposalDropped`, among them
-        `ConfChangeRefused` with the rule that the change breaks.
+        `ConfChangeRefused` with the rule that the change breaks. A Raft leader that is removed or
+        demoted transfers leadership first.
         """
 
     async def transfer_leadership(self, to: MemberId) -> None:

@@ -7,7 +7,7 @@ write, writes, sends the messages that waited for the write, and hands over comm
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Final, Protocol
@@ -23,6 +23,7 @@ from raft.core import (
     SnapshotOrder,
     StartState,
 )
+from raft.core.links import LinkView
 from raft.core.messages import Message
 from raft.core.progress import Flow
 from raft.core.ready import Ready
@@ -83,10 +84,12 @@ class Member:
         retention: RetentionOptions | None = None,
         *,
         random: Random | None = None,
+        links: LinkView | None = None,
     ) -> None:
         """Raises `LogError` when log and state machine do not fit together. Changes nothing."""
         self._storage = storage
         self._machine = machine
+        self._is_quick: Callable[[], bool] = getattr(machine, "is_quick", bool)
         self._retention = retention or RetentionOptions()
         self._callbacks = callbacks
         applied = machine.applied_index()
@@ -99,7 +102,7 @@ class Member:
         """By member, the bytes of entries above which the log is truncated anyway."""
         self._generations: dict[SnapshotMeta, int] = {}
         start = StartState(storage.hard_state, machine.membership(), applied, storage.refill_term)
-        self.core = Node(options, storage, start, random or Random())
+        self.core = Node(options, storage, start, random or Random(), links)
 
     @property
     def alone(self) -> bool:
@@ -122,7 +125,7 @@ class Member:
         The log does not hold the first membership, so a new member must get it with a snapshot. A
         log that still begins at its first entry is therefore truncated first.
         """
-        if self._storage.first_index == 1 and self.core.status().role.name == "LEADER":
+        if self._storage.first_index == 1 and self.core.leads and not change.leaving:
             durable = self._machine.durable_index()
             if durable < 1:
                 raise ConfChangeRefused(
@@ -186,7 +189,7 @@ class Member:
         """Do the part of `work` that cannot wait for a disk; False if `work` has to follow."""
         core = self.core
         while core.has_ready():
-            if core.needs_storage(QUICK_ENTRIES_MAX if self._machine.is_quick() else 0):
+            if core.needs_storage(QUICK_ENTRIES_MAX if self._is_quick() else 0):
                 if messages := core.early_messages():
                     self._callbacks.send(messages)
                 return False
@@ -204,6 +207,8 @@ class Member:
             callbacks.send_snapshot(order)
         if ready.writes:
             self._write(ready)
+        if ready.saves_commit:
+            self._storage.save_commit()
         callbacks.status_changed(ready)
         if ready.after_persist:
             callbacks.send(ready.after_persist)

@@ -12,7 +12,10 @@ from raft.member import RetentionOptions
 
 
 class Messenger(Protocol):
-    """The part of a transport that sends messages. Event loop."""
+    """The part of a transport that sends messages. Event loop.
+
+    If it has `link_times` (`raft.core.links.LinkTimes`), timeouts allow for slow links.
+    """
 
     def send(self, messages: Sequence[Message]) -> Sequence[Message]:
         """Send or lose each message, without waiting. Return those that were certainly not sent."""
@@ -47,6 +50,11 @@ class NodeHooks:
     """Gets a message that names a leader which has lost committed entries."""
     on_refilled: Callable[[], None] = _ignore
     """A leader has refilled the damaged log, and the member votes again."""
+    on_gave_way: Callable[[], None] = _ignore
+    """This member has stepped down, because its entries did not reach a majority."""
+    on_rollback: Callable[[str], LogError | None] = _ignore
+    """Gets how the member learned that it has lost entries, once it has recorded that it may not
+    vote. The log fails with the error that this returns; without one, it is refilled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +79,8 @@ class NodeOptions:
     read_seconds_max: float = 5.0
     slow_fsync_seconds: float = 1.0
     retention: RetentionOptions = field(default_factory=RetentionOptions)
+    stuck_seconds: float = 10.0
+    """A leader gives way after its entries have made no progress for this long."""
 
     @property
     def election_seconds(self) -> float:

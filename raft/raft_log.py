@@ -11,9 +11,12 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
+from raft.aio.coroutine_future import CoroutineFuture
+from raft.aio.futures import shielded
 from raft.core import CoreOptions, CoreStatus, ReadState, TooManyReads
+from raft.core.links import LinkView
 from raft.core.messages import (
     AppendResponse,
     Forward,
@@ -26,6 +29,7 @@ from raft.core.messages import (
 )
 from raft.core.ready import Ready, SnapshotOrder
 from raft.engine import Adoption, RaftEngine
+from raft.former_names import either_name
 from raft.interface import (
     ConfChange,
     ConfChangeRefused,
@@ -37,6 +41,7 @@ from raft.interface import (
     NoLeader,
     NotLeader,
     ProposalDropped,
+    SnapshotMeta,
     StateMachine,
     Term,
     TooManyProposals,
@@ -44,6 +49,7 @@ from raft.interface import (
 from raft.loop_caller import LoopCaller, result_before
 from raft.member import Member
 from raft.options import Messenger, NodeHooks, NodeOptions
+from raft.shortage import RETRY_SECONDS, cannot_open_now
 from raft.snapshots import SnapshotSender
 from raft.storage.format import FORMAT_VERSION
 from raft.storage.log_storage import LogStorage
@@ -115,10 +121,13 @@ class RaftLog:
             heartbeat_ticks=limits.heartbeat_ticks,
             election_stretch_max=limits.election_stretch_max,
             cache_bytes_max=limits.cache_bytes_max,
+            stuck_ticks=round(limits.stuck_seconds / limits.tick_seconds),
+            repairs_rollback=True,
         )
+        links = LinkView(getattr(self._transport, "link_times", None), limits.tick_seconds)
         try:
             self._engine_or_none = RaftEngine(
-                Member(self._storage, machine, self, core_options, limits.retention),
+                Member(self._storage, machine, self, core_options, limits.retention, links=links),
                 self._storage,
                 machine,
                 LoopCaller(),
@@ -165,7 +174,7 @@ class RaftLog:
         """
         self._format_wanted = version
         if self._engine_or_none is not None:
-            self._engine.mailbox.put(partial(self._storage.upgrade, version))
+            self._engine.mailbox.put(partial(self._upgrade, version))
 
     def propose(self, command: bytes) -> None:
         """See `ReplicatedLog.propose`. Raises `TooManyProposals`, `NoLeader`."""
@@ -182,7 +191,19 @@ class RaftLog:
             engine.on_loop.loop.call_soon(engine.propose_gathered)
 
     async def propose_change(self, change: ConfChange) -> None:
-        """Propose a change of members; see `ReplicatedLog.propose_change`."""
+        """Propose a change of members; see `ReplicatedLog.propose_change`.
+
+        A leader refuses its own removal or demotion and hands over; its successor is asked then.
+        """
+        if change.leaving and change.leaving == self._status.leader_id and not self._alone:
+            until = time.monotonic() + self._options.hold_seconds
+            while time.monotonic() < until:
+                with suppress(ProposalDropped):
+                    return await self._propose_change(change)
+                await asyncio.sleep(CHANGE_POLL_SECONDS)
+        return await self._propose_change(change)
+
+    async def _propose_change(self, change: ConfChange) -> None:
         sequence = 0
         refusal: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -228,10 +249,13 @@ class RaftLog:
         raise TimeoutError
 
     def read_index(self) -> asyncio.Future[Index]:
-        """See `ReplicatedLog.read_index`. The future raises `NoLeader`."""
+        """See `ReplicatedLog.read_index`. The future raises `NoLeader`, and is a coroutine too."""
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:  # the argument of `run_coroutine_threadsafe` or `run_until_complete`
+            return cast("asyncio.Future[Index]", self._read_index_on_loop())
         engine = self._engine_or_none
-        loop = asyncio.get_running_loop() if engine is None else engine.on_loop.loop
-        future: asyncio.Future[Index] = loop.create_future()
+        future: asyncio.Future[Index] = CoroutineFuture(loop=loop)
         if engine is None or not engine.running:
             future.set_exception(NoLeader("the log is not running"))
         elif (index := self.read_index_now()) is not None:
@@ -240,31 +264,45 @@ class RaftLog:
             engine.run_now_or_queue(partial(self._read, engine.reads.add(future)))
         return future
 
+    async def _read_index_on_loop(self) -> Index:
+        return await self.read_index()
+
     def read_index_now(self) -> Index | None:
         """See `ReplicatedLog.read_index_now`."""
         # No other member can lead without the sole voter's vote, and that vote leaves only after
         # `_alone` and the leader in `_status` have changed.
         return self._status.commit_index if self._alone else None
 
-    def offer_store(self, to: MemberId, index_min: Index) -> None:
+    def offer_store(
+        self, to: MemberId, index_min: Index | None = None, *, least: Index | None = None
+    ) -> None:
         """As leader, send a member a snapshot of `index_min` or later, even if its log is complete.
 
         Does nothing while one is on its way to that member. Raises `NotLeader`.
         """
+        index_min = either_name("index_min", index_min, least)  # its name in 0.1.0
         if not self._status.leads or self._snapshots is None:
             raise NotLeader("this member is not the leader")
         if to not in self._offered:
             self._offered.add(to)
             self._snapshots.send(SnapshotOrder(to, self._status.term, index_min))
 
-    async def adopt_store(self, index_min: Index) -> None:
+    async def adopt_store(
+        self,
+        index_min: Index | None = None,
+        *,
+        least: Index | None = None,
+        accepted: tuple[SnapshotMeta, int] | None = None,
+    ) -> None:
         """Wait for a snapshot of `index_min` or later, and replace this member's store by it.
 
         The state machine must have applied exactly `index_min`, and must apply nothing meanwhile.
         Returns when the log names the new store, from which the state machine continues.
+        `accepted` is such a snapshot with its generation, if the caller has obtained it itself.
         """
+        index_min = either_name("index_min", index_min, least)  # its name in 0.1.0
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        engine, adoption = self._engine, Adoption(index_min, done)
+        engine, adoption = self._engine, Adoption(index_min, done, accepted)
 
         def begin() -> None:
             engine.adoption = adoption
@@ -281,7 +319,7 @@ class RaftLog:
         if failure is not None:
             # The caller may let the state machine continue now, so no store may be installed later.
             with suppress(NoLeader):
-                await asyncio.shield(self._ask(give_up))
+                await shielded(self._ask(give_up))
             raise failure
 
     def applied(self, index: Index) -> None:
@@ -339,7 +377,10 @@ class RaftLog:
 
         def step() -> None:
             engine.member.accept(message.snapshot, generation)
-            engine.member.core.step(message)
+            status = self._status
+            # A follower that shares its store for an adoption does not claim to lead.
+            if message.term != status.term or status.leader_id in (0, message.sender):
+                engine.member.core.step(message)
             adoption = engine.adoption
             if adoption is not None and message.snapshot.index >= adoption.index_min:
                 adoption.received = message.snapshot, generation
@@ -412,6 +453,10 @@ class RaftLog:
         """Publish the member's status before votes and acknowledgements leave."""
         for message in ready.conflicts:
             self._hooks.on_conflict(message)
+        if ready.rollback:
+            self.awaits_refill = True
+            if (error := self._hooks.on_rollback(ready.rollback)) is not None:
+                raise error
         if self.awaits_refill and not self._storage.awaits_refill:
             self.awaits_refill = False
             self._hooks.on_refilled()
@@ -420,11 +465,22 @@ class RaftLog:
         self._status = now
         self._alone = core.confirmed and now.membership.voters == {self._member_id}
         if before.leader_id != now.leader_id or before.term != now.term:
+            if before.leads and core.gave_way:
+                self._hooks.on_gave_way()
             self._hooks.on_leader(now.leader_id, now.term)
             self._engine.leader_changed()
             self._on_loop.call(self._leader_changed.notify)
 
     # -- actions on the core
+
+    def _upgrade(self, version: int) -> None:
+        try:
+            self._storage.upgrade(version)
+        except LogError as error:
+            if not cannot_open_now(error.__cause__):
+                raise
+            again = partial(self.upgrade_storage, version)
+            self._on_loop.call(partial(self._on_loop.loop.call_later, RETRY_SECONDS, again))
 
     def _forget_change(self, sequence: int) -> None:
         self._changes.pop(sequence, None)

@@ -26,6 +26,9 @@ APPLY_POLL_SECONDS: Final = 0.02
 REFUSED_SECONDS: Final = 10.0
 """The pause after a member has refused a snapshot: each copies the whole store."""
 
+_FAILURES: Final = (OSError, LogError, RuntimeError)
+"""`TimeoutError` is an `OSError`. `asyncio.to_thread` raises `RuntimeError` without a thread."""
+
 
 class SnapshotCarrier(Protocol):
     """The part of a transport that sends files."""
@@ -90,8 +93,8 @@ class SnapshotSender:
         """
         try:
             generation = await asyncio.to_thread(self._machine.accept, path, message.snapshot)
-        except (OSError, LogError) as error:
-            await asyncio.to_thread(path.unlink, missing_ok=True)
+        except _FAILURES as error:
+            await _remove(path)
             self._user.snapshot_refused(str(error))
             raise LogError(str(error)) from error
         self._user.snapshot_ready(message, generation)
@@ -117,13 +120,12 @@ class SnapshotSender:
                 index = snapshot.index
                 await self._carrier.send_snapshot(order.to, order.term, snapshot, path)
             reason = ""
-        except (OSError, LogError) as error:  # TimeoutError is an OSError
+        except _FAILURES as error:
             reason = str(error) or type(error).__name__
             if isinstance(error, LogError):  # retrying at once would fail too
                 self._refused[order.to] = asyncio.get_running_loop().time()
         finally:
-            with suppress(OSError):
-                await asyncio.to_thread(path.unlink, missing_ok=True)
+            await _remove(path)
             self._user.snapshot_sent(order, index, reason)
 
     async def _pause_after_refusal(self, member: MemberId) -> None:
@@ -141,3 +143,8 @@ class SnapshotSender:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+
+async def _remove(path: Path) -> None:
+    with suppress(*_FAILURES):
+        await asyncio.to_thread(path.unlink, missing_ok=True)

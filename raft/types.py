@@ -53,6 +53,10 @@ class UnexpectedLogError(LogError):
         return error if isinstance(error, LogError) else cls(what, error)
 
 
+LogFault = UnexpectedLogError
+"""Its name in 0.2.0."""
+
+
 class ProposalDropped(Exception):
     """The proposal was not accepted and never will be: it is safe to propose it again."""
 
@@ -135,6 +139,11 @@ class ConfChange:
     kind: ChangeKind
     member: MemberId
     context: bytes = b""
+
+    @property
+    def leaving(self) -> MemberId:
+        """The member that this change removes or demotes, or `NOBODY`."""
+        return self.member if self.kind in (ChangeKind.REMOVE, ChangeKind.DEMOTE) else NOBODY
 
     def encode(self) -> bytes:
         """Return the change as an entry's data."""

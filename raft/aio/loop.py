@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from raft.aio.python_version import TESTED_PYTHON
 from raft.aio.scheduler import Scheduler
 
 _REPLACED: Final = {
@@ -29,12 +30,13 @@ _REPLACED: Final = {
 def new_event_loop(
     on_fatal: Callable[[Exception], None] | None = None,
 ) -> asyncio.AbstractEventLoop:
-    """An `EventLoop`; asyncio's own without epoll, or if asyncio has renamed a private method.
+    """An `EventLoop`; asyncio's own without epoll, or if its private methods may have changed.
 
     See `Scheduler` for `on_fatal`.
     """
     names = (*_REPLACED, "_add_callback")
-    if hasattr(select, "epoll") and all(hasattr(asyncio.SelectorEventLoop, name) for name in names):
+    fits = TESTED_PYTHON and all(hasattr(asyncio.SelectorEventLoop, name) for name in names)
+    if fits and hasattr(select, "epoll"):
         return EventLoop(on_fatal)
     return asyncio.new_event_loop()
 

@@ -26,7 +26,7 @@ POLL_AFTER_SECONDS: Final = 0.0002
 
 SLEEP_SECONDS_MAX: Final = 86_400.0
 EVENTS_MAX: Final = 256
-"""For one poll. The kernel reports the other sockets first the next time."""
+"""For the usual poll, which allocates this many. If it is full, a second one asks for all."""
 
 _IN: Final = 0x1  # sys/epoll.h
 _OUT: Final = 0x4
@@ -119,13 +119,25 @@ class Scheduler:
         self._timers.add(handle, monotonic() + delay)
         return handle
 
-    def add_reader(self, file: object, callback: Callable[..., object], *args: object) -> Handle:
+    def add_reader(
+        self,
+        file: object,
+        callback: Callable[..., object],
+        *args: object,
+        context: Context | None = None,
+    ) -> Handle:
         """Run a callback whenever a descriptor, or a file or socket, is readable."""
-        return self._watch(self._readers, _descriptor(file), self._handle(callback, args, None))
+        return self._watch(self._readers, _descriptor(file), self._handle(callback, args, context))
 
-    def add_writer(self, file: object, callback: Callable[..., object], *args: object) -> Handle:
+    def add_writer(
+        self,
+        file: object,
+        callback: Callable[..., object],
+        *args: object,
+        context: Context | None = None,
+    ) -> Handle:
         """Run a callback whenever it is writable."""
-        return self._watch(self._writers, _descriptor(file), self._handle(callback, args, None))
+        return self._watch(self._writers, _descriptor(file), self._handle(callback, args, context))
 
     def remove_reader(self, file: object) -> bool:
         """Undo `add_reader`; whether there was a reader."""
@@ -152,6 +164,9 @@ class Scheduler:
             seconds = min(max(timers.next_due_at() - monotonic(), 0.0), SLEEP_SECONDS_MAX)
         events = self._poll(seconds, EVENTS_MAX)
         self._is_asleep = False
+        if len(events) == EVENTS_MAX:
+            # No timeout may overtake the socket that it waits for. These are reported again.
+            events = self._poll(0.0, len(self._readers) + len(self._writers) + 1)
         for descriptor, mask in events:  # an error or a hang-up is reported to both directions
             if mask & ~_OUT and (reader := self._readers.get(descriptor)) is not None:
                 ready.append(reader)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Iterable
+import ssl
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from raft.aio.tls_session import TlsSession
@@ -44,6 +45,8 @@ class SocketTransport:
         self._is_closing = False
         self._is_lost = False
         self._close_timer: asyncio.TimerHandle | None = None
+        self.on_partial_record: Callable[[], None] | None = None
+        """Called for bytes that complete no TLS record. On a thin link, one takes a second."""
 
     def start(self) -> None:
         """Tell the protocol of the connection, and begin to read."""
@@ -80,7 +83,10 @@ class SocketTransport:
                 self._begin_reading()
 
     def _begin_reading(self) -> None:
-        self._loop.add_reader(self._descriptor, self._on_readable)
+        try:
+            self._loop.add_reader(self._descriptor, self._on_readable)
+        except OSError as error:  # the kernel lacks memory or epoll watches
+            self._fail(error)
         if self._tls is not None and self._tls.has_input:
             self._loop.call_soon(self._read_early_records)
 
@@ -108,21 +114,34 @@ class SocketTransport:
         if tls is None:
             self._protocol.data_received(data)
             return
-        data = tls.decrypt(data)
+        try:
+            data = tls.decrypt(data)
+        except ssl.SSLError:
+            self._send_alert(tls)
+            raise
         if tls.has_output:
             self._send(tls.take_output())
         if data and not self._is_lost:
             self._protocol.data_received(data)
+        elif self.on_partial_record is not None:
+            self.on_partial_record()
         if tls.is_ended and not self._is_lost:
             self._end_input()
 
+    def _send_alert(self, tls: TlsSession) -> None:
+        """Tell the other side why the connection ends, if the socket takes it at once."""
+        try:  # noqa: SIM105 - mypyc compiles this better
+            self._sock.send(bytes(self._unsent) + tls.take_output())
+        except OSError:
+            pass
+
     def _end_input(self) -> None:
-        """The protocol may keep writing, but not with TLS, as in asyncio."""
+        """The protocol may keep writing; unlike in asyncio, also with TLS (RFC 8446, 6.1)."""
         self._is_input_ended = True
         self._loop.remove_reader(self._descriptor)
         if self._is_closing:
             self._finish_closing()
-        elif not self._protocol.eof_received() or self._tls is not None:
+        elif not self._protocol.eof_received():
             self.close()
 
     # Writing
@@ -249,7 +268,8 @@ class SocketTransport:
 def _extra_info(sock: socket.socket, tls: TlsSession | None) -> dict[str, object]:
     extra: dict[str, object] = {"socket": sock}
     if tls is not None:
-        extra["ssl_object"], extra["sslcontext"] = tls.ssl_object, tls.context
+        # No "sslcontext": asyncio's streams would conclude that they cannot be half closed.
+        extra["ssl_object"] = tls.ssl_object
     try:
         extra["sockname"] = sock.getsockname()
         extra["peername"] = sock.getpeername()

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
+
+from raft.aio.python_version import TESTED_PYTHON
 
 RECORD_BYTES: Final = 16 * 1024
 """The most data in one record, so a read of this size leaves nothing behind in OpenSSL."""
@@ -23,11 +25,12 @@ class TlsSession:
         """Without a host name, this is the server's side."""
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
-        self.context = context
         self.ssl_object = context.wrap_bio(
             self._incoming, self._outgoing, server_hostname is None, server_hostname
         )
-        native = getattr(self.ssl_object, "_sslobj", self.ssl_object)  # the same, without a frame
+        native: Any = self.ssl_object
+        if TESTED_PYTHON:
+            native = getattr(native, "_sslobj", native)  # the same, without a frame
         self._read: Callable[[int], bytes] = native.read
         self._write: Callable[[bytes | memoryview], int] = native.write
         self.is_ended = False
@@ -99,3 +102,5 @@ class TlsSession:
                     self.is_ended = True
         except ssl.SSLWantReadError:
             pass  # OpenSSL keeps the beginning of the next record
+        except ssl.SSLZeroReturnError:
+            self.is_ended = True  # after this side's own close_notify

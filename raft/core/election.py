@@ -14,6 +14,9 @@ older            append, heartbeat, snapshot             answered with NewerTerm
 
 from __future__ import annotations
 
+from typing import Final
+
+from raft.core import rollback
 from raft.core.forwarding import on_forward_refused, refuse_late
 from raft.core.messages import (
     AppendRequest,
@@ -29,10 +32,14 @@ from raft.core.messages import (
     VoteRequest,
     VoteResponse,
 )
+from raft.core.progress import Flow
 from raft.core.replica import Replica
 from raft.core.replication import advance_commit
 from raft.core.types import NOBODY, Entry, MemberId, Role
 from raft.interface import Index, Term
+
+GIVE_WAY_TIMEOUTS: Final = 5
+"""A leader that gave way leaves the others this many election timeouts to elect one of them."""
 
 
 def check_term(r: Replica, m: Message) -> bool:
@@ -44,7 +51,9 @@ def check_term(r: Replica, m: Message) -> bool:
 
 def _check_newer_term(r: Replica, m: Message) -> bool:
     match m:
-        case VoteRequest(transfer=False) | PreVoteRequest() if has_lease(r):
+        case VoteRequest(transfer=False) | PreVoteRequest() if m.sender != r.leader and has_lease(
+            r
+        ):
             return False
         case PreVoteRequest() | PreVoteResponse(granted=True):
             return True
@@ -64,6 +73,8 @@ def _answer_older_term(r: Replica, m: Message) -> bool:
     match m:
         case AppendRequest() | Heartbeat() | InstallSnapshot():
             r.send(NewerTerm(r.id, m.sender, r.term))
+        case PreVoteRequest() if m.nonce:
+            rollback.on_question(r, m)
         case PreVoteRequest():
             r.send(PreVoteResponse(r.id, m.sender, r.term, granted=False))
         case VoteRequest():
@@ -79,12 +90,16 @@ def _answer_older_term(r: Replica, m: Message) -> bool:
 
 
 def has_lease(r: Replica) -> bool:
-    """Has this member heard from a leader within the shortest election timeout?
+    """Has this member heard from a leader within the shortest election timeout, or its link's?
 
     An election would only disturb the leader then (thesis 4.2.3). A leader keeps its own lease by
-    `check_quorum`.
+    `check_quorum`, and ends it by campaigning.
     """
-    return r.leader != NOBODY and r.election_elapsed < r.options.election_ticks
+    if r.leader == NOBODY:
+        return False
+    return r.election_elapsed < max(
+        float(r.options.election_ticks), r.links.patience_with(r.leader)
+    )
 
 
 def timeout_ticks(r: Replica) -> int:
@@ -92,8 +107,10 @@ def timeout_ticks(r: Replica) -> int:
 
     The result of an election waits for the voters' disks. So during one a member waits longer
     if its own disk is slow, and twice as long after each election that failed (ADR 0029). The wait
-    for a silent leader never grows, nor does that between pre-votes, which write nothing.
+    for a silent leader does not grow by that, nor does that between pre-votes, which write nothing.
     """
+    if r.gave_way and r.elections == 0 and r.role is Role.FOLLOWER:
+        return r.election_timeout * GIVE_WAY_TIMEOUTS
     if r.elections == 0 or r.role is Role.PRE_CANDIDATE:
         return r.election_timeout
     limit = r.options.election_stretch_max
@@ -107,6 +124,9 @@ def on_tick(r: Replica) -> None:
     r.campaign_ticks = max(0, r.campaign_ticks - 1)
     r.election_elapsed += 1
     if r.election_elapsed < timeout_ticks(r):
+        return
+    jitter = r.election_timeout - r.options.election_ticks
+    if r.leader != NOBODY and r.election_elapsed < r.links.patience_with(r.leader) + jitter:
         return
     if r.promotable:
         campaign(r)
@@ -209,15 +229,44 @@ def on_vote_response(r: Replica, m: VoteResponse) -> None:
 
 
 def check_quorum(r: Replica) -> None:
-    """Step down if no majority has answered for an election timeout (thesis 6.2)."""
+    """Step down if no majority has answered for an election timeout (thesis 6.2).
+
+    On slow links the answers get as long as they may take there.
+    """
     active = sum(r.progress[member].recent_active for member in r.membership.voters)
     if active < r.membership.majority:
-        r.become_follower(r.term, NOBODY)
+        r.unanswered_ticks += r.options.election_ticks
+        if r.unanswered_ticks >= r.links.patience():
+            r.become_follower(r.term, NOBODY)
         return
+    r.unanswered_ticks = 0
     for _, progress in r.followers:
+        progress.snapshot_failed = progress.snapshot_failed and progress.recent_active
         progress.recent_active = progress.recent_stall = False
     r.reads.quickest.clear()
     r.reads.ranking_round = r.reads.round + 1
+
+
+def check_progress(r: Replica) -> None:
+    """Give way if heartbeats reach a majority, but uncommitted entries do not (ADR 0040).
+
+    There is no transfer, which would need those entries. Of two voters, the other could not commit
+    either. A snapshot is copied before its first byte moves, so it counts until one has failed.
+    """
+    voters, limit = r.membership.voters, r.options.stuck_ticks
+    stuck = 0
+    for member, progress in r.followers:
+        is_awaited = member in voters and max(progress.match, r.log.commit) < r.log.last_index
+        gets_snapshot = progress.flow is Flow.SNAPSHOT and not progress.snapshot_failed
+        if not is_awaited or gets_snapshot:
+            progress.stuck_ticks = 0
+        elif not progress.recent_stall:
+            if progress.stuck_ticks >= limit and r.links.since_progress(member) >= limit:
+                stuck += 1
+            progress.stuck_ticks += r.options.election_ticks
+    if len(voters) > 2 and len(voters) - stuck < r.membership.majority:
+        r.become_follower(r.term, NOBODY)
+        r.gave_way = True
 
 
 def check_transfer(r: Replica) -> None:
@@ -271,6 +320,8 @@ def _count_votes(r: Replica) -> None:
 def begin_term(r: Replica) -> None:
     """Become leader and append an entry of the new term, which commits older ones (5.4.2, 8)."""
     r.become_leader()
+    if len(r.membership.voters) == 2 and (change := r.next_change(r.log.last_index)) is not None:
+        r.leaving = change.leaving
     first = Entry(Index(r.log.last_index + 1), r.term, b"")
     r.log.append([first])
     r.term_start = r.pending_change = first.index

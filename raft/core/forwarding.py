@@ -13,9 +13,9 @@ from collections.abc import Sequence
 from raft.core.membership import refuse_unsafe
 from raft.core.messages import Forward, ForwardRefused
 from raft.core.replica import Replica
+from raft.core.replication import hand_over
 from raft.core.types import (
     NOBODY,
-    ChangeKind,
     ConfChange,
     Entry,
     EntryKind,
@@ -56,8 +56,11 @@ def append(r: Replica, proposals: Sequence[Proposal]) -> None:
     if changes:
         decoded = [ConfChange.decode(entry.data) for entry in changes]
         refuse_unsafe(r, decoded)
+        if decoded[-1].leaving == r.id:
+            hand_over(r)
+            raise TransferInProgress("the leader transfers leadership before it leaves")
         r.pending_change = changes[-1].index
-        r.leaving = decoded[-1].member if decoded[-1].kind is ChangeKind.REMOVE else NOBODY
+        r.leaving = decoded[-1].leaving
     r.uncommitted_bytes += size
     r.log.append(entries)
     r.flush_due = True

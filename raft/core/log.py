@@ -218,11 +218,7 @@ class Log:
         if index <= self.commit:
             return False
         if index > self.last_index:
-            raise InvariantBroken(
-                f"entry {index} is committed, but the local raft log ends at {self.last_index}, so"
-                " this member has lost data: remove it from the cluster, empty its data directory"
-                " and add it again"
-            )
+            raise InvariantBroken(f"cannot commit entry {index}: the log ends at {self.last_index}")
         self.commit = index
         return True
 

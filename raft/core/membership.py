@@ -10,6 +10,12 @@ never more than one change apart, and majorities that are one change apart overl
   committed, and writes both in one transaction (`AppendRequest.commit`, `Ready.hard_state`).
 - A member that knows of a committed change campaigns only after it has applied it.
 
+A leader does not propose its own removal or demotion: it hands over first. That matters most for
+two voters, where the one that stays needs the other's vote until it knows of the commit. So:
+
+- A leader of two that finds its own removal in the log commits nothing, and hands over.
+- The one that stays tells nobody of the commit before that is on its disk (`Ready.saves_commit`).
+
 A member joins as a learner, which counts in no majority (thesis 4.2.1), and is promoted once it has
 caught up. ADD_VOTER skips the learner's role, for clusters formed in etcd's way.
 """
@@ -21,7 +27,7 @@ from collections.abc import Sequence
 from raft.core.messages import TimeoutNow
 from raft.core.progress import Flow
 from raft.core.replica import Replica
-from raft.core.replication import advance_commit
+from raft.core.replication import advance_commit, successor
 from raft.core.types import (
     NOBODY,
     ChangeKind,
@@ -78,6 +84,7 @@ def on_applied(r: Replica, index: Index) -> None:
 def switch_to(r: Replica, membership: Membership) -> None:
     """Put a membership into effect."""
     r.membership = membership
+    r.leaving = NOBODY
     if r.role is not Role.LEADER:
         return
     if r.id not in membership.voters:
@@ -99,9 +106,7 @@ def switch_to(r: Replica, membership: Membership) -> None:
 
 
 def _step_down(r: Replica) -> None:
-    """Step down after the leader's own removal or demotion, and name a successor (4.2.2)."""
-    candidates = [member for member in r.membership.voters if member in r.progress]
-    if candidates:
-        best = max(candidates, key=lambda member: (r.progress[member].match, -member))
+    """Step down after a removal or demotion that an earlier leader proposed (4.2.2)."""
+    if (best := successor(r)) != NOBODY:
         r.send(TimeoutNow(r.id, best, r.term))
     r.become_follower(r.term, NOBODY)

@@ -22,10 +22,14 @@ class Envelope:
 
 @dataclass(slots=True)
 class PreVoteRequest(Envelope):
-    """Asks whether the receiver would vote for the sender in `term`, a future term (thesis 9.6)."""
+    """Asks whether the receiver would vote for the sender in `term`, a future term (thesis 9.6).
+
+    With a `nonce` and term 0, it only asks for the receiver's term; see `rollback`.
+    """
 
     last_index: Index
     last_term: Term
+    nonce: int = 0
 
 
 @dataclass(slots=True)
@@ -33,6 +37,11 @@ class PreVoteResponse(Envelope):
     """The answer. `term` is the one asked about if granted, else the sender's own."""
 
     granted: bool
+    nonce: int | None = 0
+    """That of the request; None from a member of 0.3.0 or earlier."""
+    voters: tuple[MemberId, ...] = ()
+    """With a nonce: the voters as of the entry `commit`."""
+    commit: Index = NO_INDEX
 
 
 @dataclass(slots=True)

@@ -1,8 +1,8 @@
 """One member of a cluster: inputs in, `Ready` out. No clock, no I/O, no threads.
 
 Only one thread at a time may call a `Node`. An input changes the member at once and collects what
-the caller must do, which `ready` returns. Every decision depends only on the inputs, their order
-and the seed of `random`, so that a run can be repeated exactly.
+the caller must do, which `ready` returns. Every decision depends only on the inputs, their order,
+the answers of `links` and the seed of `random`, so that a run can be repeated exactly.
 """
 
 from __future__ import annotations
@@ -13,14 +13,16 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final, assert_never
 
-from raft.core import election, forwarding, membership, read_index, replication
+from raft.core import election, forwarding, membership, read_index, replication, rollback
 from raft.core import messages as msg
+from raft.core.links import LinkView
 from raft.core.log import Log, LogView
 from raft.core.progress import Flow
 from raft.core.ready import Ready
 from raft.core.replica import ReadyBuilder, Replica
 from raft.core.types import (
     NOBODY,
+    UNKNOWN_TERM,
     ConfChange,
     ConfChangeRefused,
     CoreOptions,
@@ -79,7 +81,12 @@ class Node:
     """A member's consensus state machine, without I/O."""
 
     def __init__(
-        self, options: CoreOptions, storage: LogView, start: StartState, random: Random
+        self,
+        options: CoreOptions,
+        storage: LogView,
+        start: StartState,
+        random: Random,
+        links: LinkView | None = None,
     ) -> None:
         """Start as a follower. Raises `LogError` when `start` and the log do not fit."""
         hard = start.hard_state
@@ -95,9 +102,19 @@ class Node:
             )
         session = random.getrandbits(63)
         self._replica = Replica(
-            options, random, log, start.membership, hard.term, hard.vote, session, start.refill_term
+            options,
+            random,
+            log,
+            start.membership,
+            hard.term,
+            hard.vote,
+            session,
+            start.refill_term,
+            links or LinkView(),
         )
-        self._last_hard_state = hard
+        if start.refill_term == UNKNOWN_TERM:
+            rollback.begin_survey(self._replica)
+        self._last_hard_state, self._last_refill_term = hard, start.refill_term
         self._last_role, self._last_leader = self._replica.role, self._replica.leader
         self._number = self._persisted = 0
         self._own_votes: deque[_OwnVote] = deque()
@@ -111,6 +128,8 @@ class Node:
         read_index.on_tick(r)
         if r.role is Role.LEADER:
             self._tick_leader()
+        elif r.survey is not None:
+            rollback.on_tick(r, r.survey)
         else:
             election.on_tick(r)
 
@@ -125,6 +144,8 @@ class Node:
                 return TICKS_ALONE
             until = r.options.heartbeat_ticks - r.heartbeat_elapsed
             return max(1, min(until, r.options.election_ticks - r.election_elapsed))
+        if r.survey is not None:
+            return 1
         until = election.timeout_ticks(r) - r.election_elapsed
         if until < 1 and not r.promotable and r.leader == NOBODY:
             until = r.options.election_ticks  # it cannot campaign, and knows no leader to forget
@@ -139,7 +160,9 @@ class Node:
             raise ValueError(
                 f"a message for member {message.to:x} was delivered to member {r.id:x}"
             )
-        if election.check_term(r, message):
+        if r.survey is not None:
+            rollback.on_message(r, r.survey, message)
+        elif election.check_term(r, message):
             _dispatch(r, message)
 
     def propose(self, proposals: Sequence[Proposal]) -> int:
@@ -152,7 +175,10 @@ class Node:
         return forwarding.propose(self._replica, proposals)
 
     def propose_change(self, change: ConfChange) -> int:
-        """Propose a change of membership, like `propose`. Raises `ConfChangeRefused` too."""
+        """Propose a change of membership, like `propose`. Raises `ConfChangeRefused` too.
+
+        A leader answers its own removal or demotion with a transfer: propose it again after that.
+        """
         return self.propose([Proposal(change.encode(), EntryKind.CONF_CHANGE)])
 
     def read_index(self, context: int) -> None:
@@ -171,10 +197,7 @@ class Node:
             return
         if to not in r.membership.voters:
             raise ConfChangeRefused(f"member {to:x} is not a voter")
-        r.election_elapsed = 0
-        r.transferee, r.transfer_asked, r.transfer_timeouts = to, False, 0
-        r.flush_due = True
-        replication.send_timeout_now(r)
+        replication.begin_transfer(r, to)
 
     def campaign(self) -> None:
         """Campaign without waiting for the election timeout."""
@@ -204,6 +227,7 @@ class Node:
             or out.reads_lost
             or out.refused
             or out.conflicts
+            or out.rollback
             or out.snapshot_orders
             or r.flush_due
             or r.differs_from(self._last_hard_state)
@@ -219,12 +243,13 @@ class Node:
         r = self._replica
         self._flush()
         self._number += 1
-        hard_state = r.hard_state if r.differs_from(self._last_hard_state) else None
         votes = self._votes()
+        hard_state = r.hard_state if votes or r.differs_from(self._last_hard_state) else None
+        refill_term = r.refill_term if r.refill_term != self._last_refill_term else None
         if votes and r.role is Role.CANDIDATE:
             self._own_votes.append(_OwnVote(self._number, r.term))
         if hard_state is not None:
-            self._last_hard_state = hard_state
+            self._last_hard_state, self._last_refill_term = hard_state, r.refill_term
         snapshot, entries = r.log.take_unwritten(self._number)
         committed = r.log.next_committed(r.options.apply_bytes_max)
         if committed:
@@ -235,6 +260,8 @@ class Node:
                     r.handed_changes.append((entry.index, entry.data))
             self._handed_bytes.append((committed[-1].index, size))
         out, r.out = r.out, ReadyBuilder()
+        if saves_commit := self._saves_commit():
+            out.messages, out.after_persist = [], out.messages + out.after_persist
         self._last_role, self._last_leader = r.role, r.leader
         return Ready(
             number=self._number,
@@ -242,7 +269,7 @@ class Node:
             leader=r.leader,
             messages=tuple(out.messages),
             hard_state=hard_state,
-            must_sync=votes or bool(entries) or snapshot is not None,
+            must_sync=votes or saves_commit or bool(entries) or snapshot is not None,
             entries=entries,
             snapshot=snapshot,
             after_persist=tuple(out.after_persist),
@@ -252,6 +279,9 @@ class Node:
             reads_lost=tuple(out.reads_lost),
             refused=tuple(out.refused),
             conflicts=tuple(out.conflicts),
+            saves_commit=saves_commit,
+            refill_term=refill_term,
+            rollback=out.rollback,
         )
 
     def needs_storage(self, applied_max: int) -> bool:
@@ -260,7 +290,7 @@ class Node:
         A change of members to apply counts as a write, since the commit index is saved before it.
         """
         r = self._replica
-        if r.log.has_unwritten() or self._votes() or r.out.snapshot_orders:
+        if r.log.has_unwritten() or self._votes() or r.out.snapshot_orders or self._saves_commit():
             return True
         if r.log.has_applicable() and not r.log.applies_few_commands(applied_max):
             return True
@@ -278,6 +308,8 @@ class Node:
         So they are on their way while the thread that writes is still waking up.
         """
         r = self._replica
+        if self._saves_commit():
+            return []
         if not replication.flush_reads_storage(r):
             self._flush()
         messages, r.out.messages = r.out.messages, []
@@ -319,6 +351,11 @@ class Node:
         return self._replica.role is Role.LEADER
 
     @property
+    def gave_way(self) -> bool:
+        """Has this member stepped down because it could not commit, and known no leader since?"""
+        return self._replica.gave_way
+
+    @property
     def leadership(self) -> tuple[Term, Membership] | None:
         """The term that this member leads, and the members; None if it does not lead."""
         r = self._replica
@@ -347,6 +384,8 @@ class Node:
             r.log.commit,
             r.membership,
             tuple(matches),
+            r.refusal,
+            r.awaits_refill,
         )
 
     def status(self) -> CoreStatus:
@@ -378,18 +417,27 @@ class Node:
             replication.flush(r)
 
     def _votes(self) -> bool:
-        """Has the term or the vote changed since the last Ready?"""
+        """Has the term, the vote or the refill term changed since the last Ready?"""
         r, last = self._replica, self._last_hard_state
-        return r.term != last.term or r.vote != last.vote
+        return r.term != last.term or r.vote != last.vote or r.refill_term != self._last_refill_term
+
+    def _saves_commit(self) -> bool:
+        """Has this leader committed the change that leaves it as the only voter?"""
+        r = self._replica
+        return r.shrinks_pair and r.pending_change <= r.log.commit
 
     def _tick_leader(self) -> None:
         r = self._replica
+        if r.leaving == r.id:
+            replication.hand_over(r)
         r.election_elapsed += 1
         r.heartbeat_elapsed += 1
         if r.election_elapsed >= r.options.election_ticks:
             r.election_elapsed = 0
             election.check_transfer(r)
-            election.check_quorum(r)
+            election.check_progress(r)
+            if r.role is Role.LEADER:
+                election.check_quorum(r)
         if r.role is Role.LEADER and r.heartbeat_elapsed >= r.options.heartbeat_ticks:
             r.heartbeat_elapsed = 0
             replication.send_heartbeats(r)

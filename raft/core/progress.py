@@ -1,7 +1,7 @@
 """A leader's view of each follower, and the limits of what it may send.
 
     state      sends                          next state
-    PROBE      one request, then waits        a match -> REPLICATE
+    PROBE      one small request, then waits  a match -> REPLICATE
     REPLICATE  a pipeline, up to the limits   a conflict or a lost message -> PROBE
     SNAPSHOT   nothing                        the transfer's end -> PROBE; a match -> REPLICATE
 
@@ -78,6 +78,10 @@ class Progress:
     """Has the follower confirmed entries beyond the end of the leader's log?"""
     recent_stall: bool = False
     """Has it said since the last `check_quorum` that it waits for its disk?"""
+    stuck_ticks: int = 0
+    """How long it has lacked uncommitted entries without storing any; see `check_progress`."""
+    snapshot_failed: bool = False
+    """Has the last snapshot for it failed, although it kept answering?"""
 
     @property
     def can_send(self) -> bool:
@@ -119,6 +123,7 @@ class Progress:
         if index <= self.match:
             return False
         self.match = index
+        self.stuck_ticks = 0
         self.next = max(self.next, Index(index + 1))
         self.paused = False
         return True

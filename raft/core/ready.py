@@ -5,7 +5,7 @@ The caller processes Readies in the order of their numbers, and each one in thes
 1. Send `messages`, even before anything is written (thesis 10.2.1).
 2. Write `snapshot`, then `entries` and `hard_state`, atomically and durably. Entries replace
    everything from the first one's index on. The commit index on disk must never lag behind entries
-   that were written with it (see `membership`).
+   that were written with it, and `saves_commit` asks for it too (see `membership`).
 3. Send `after_persist` and call `persisted(number)`.
 4. Apply `committed` in order, on any thread, then call `applied(index)`.
 
@@ -54,6 +54,9 @@ class Ready:
         reads_lost: tuple[int, ...],
         refused: tuple[int, ...],
         conflicts: tuple[str, ...] = (),
+        saves_commit: bool = False,
+        refill_term: Term | None = None,
+        rollback: str = "",
     ) -> None:
         self.number = number
         self.role = role
@@ -73,6 +76,12 @@ class Ready:
         """Sequences of forwards that the leader refused. They may be proposed again."""
         self.conflicts = conflicts
         """Messages for the operator: a member has lost committed entries, or holds others."""
+        self.saves_commit = saves_commit
+        """Must the commit index be durable before `after_persist`? Otherwise it may lag."""
+        self.refill_term = refill_term
+        """A new `StartState.refill_term`, to be written together with `hard_state`."""
+        self.rollback = rollback
+        """For the operator: how this member has just learned that it lost entries."""
 
     @property
     def writes(self) -> bool:

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
+from raft.core.links import LinkView
 from raft.core.log import Log
 from raft.core.messages import Message
 from raft.core.progress import Inflights, Progress
@@ -26,6 +27,7 @@ from raft.core.types import (
     NO_INDEX,
     NO_TERM,
     NOBODY,
+    ConfChange,
     CoreOptions,
     EntryKind,
     HardState,
@@ -81,6 +83,20 @@ class Round:
         self.remote = remote
 
 
+class TermSurvey:
+    """What a rolled-back member has learned from the others; see `rollback`."""
+
+    def __init__(self, nonce: int, voters: frozenset[MemberId], voters_index: Index) -> None:
+        self.nonce = nonce
+        self.voters = voters
+        """The newest known voters, as of the entry `voters_index`."""
+        self.voters_index = voters_index
+        self.asked: set[MemberId] = set()
+        self.answered: set[MemberId] = set()
+        self.term = NO_TERM
+        """The highest term in an answer."""
+
+
 class ReadyBuilder:
     """Collects the content of the next Ready."""
 
@@ -92,6 +108,7 @@ class ReadyBuilder:
         self.reads_lost: list[int] = []
         self.refused: list[int] = []
         self.conflicts: list[str] = []
+        self.rollback = ""
 
 
 @dataclass(slots=True)
@@ -106,6 +123,7 @@ class Replica:
     vote: MemberId
     session: int
     refill_term: Term = NO_TERM
+    links: LinkView = field(default_factory=LinkView)
     id: MemberId = field(init=False)
     role: Role = Role.FOLLOWER
     leader: MemberId = NOBODY
@@ -119,6 +137,10 @@ class Replica:
     election_timeout: int = 0
     elections: int = 0
     """The terms that this member has entered since it last knew a leader."""
+    unanswered_ticks: int = 0
+    """On a leader: how long it has waited for a majority's answers."""
+    gave_way: bool = False
+    """Has it stepped down because it could not commit, and known no leader since?"""
     write_ticks: int = 0
     """How long the newest write to the log took."""
     transferee: MemberId = NOBODY
@@ -135,9 +157,15 @@ class Replica:
     pending_change: Index = NO_INDEX
     """On a leader: the newest change of members. The next one waits until this one is applied."""
     leaving: MemberId = NOBODY
-    """The member that this change removes."""
+    """The member that this change removes or demotes, until it is applied."""
     refused_term: Term = NO_TERM
     """The term whose leader this member does not follow, since it lacks committed entries."""
+    refusal: str = ""
+    """See `LogStatus.refusal`."""
+    acknowledged: Index = NO_INDEX
+    """An index that this member has acknowledged, according to its leader's heartbeats."""
+    survey: TermSurvey | None = None
+    """Set while `refill_term` is `UNKNOWN_TERM`."""
     handed_changes: deque[tuple[Index, bytes]] = field(default_factory=deque)
     uncommitted_bytes: int = 0
     forward_sequence: int = 0
@@ -179,6 +207,13 @@ class Replica:
         that were committed before, and a log with one of its entries has them too (paper 5.4.3).
         """
         return self.refill_term > 0 and self.log.last_term < self.refill_term
+
+    @property
+    def shrinks_pair(self) -> bool:
+        """On a leader: is one of two voters about to lose its vote? See `membership`."""
+        if self.leaving == NOBODY:
+            return False
+        return len(self.membership.voters) == 2 and self.leaving in self.membership.voters
 
     @property
     def followers(self) -> list[tuple[MemberId, Progress]]:
@@ -226,6 +261,7 @@ class Replica:
         """Lead this term, and probe every follower at the log's end (paper 5.3)."""
         self._become(Role.LEADER)
         self._reset_term_state(self.id)
+        self.refusal = ""
         for member in self.membership.members:
             self.progress[member] = self.new_progress()
         self.forwards_seen, self.forwards_term, self.forwards_kept = {}, self.term, True
@@ -240,15 +276,18 @@ class Replica:
 
     def has_unapplied_change(self) -> bool:
         """Is there a committed change of members that is not applied yet?"""
-        if self.handed_changes:
-            return True
+        return bool(self.handed_changes) or self.next_change(self.log.commit) is not None
+
+    def next_change(self, last: Index) -> ConfChange | None:
+        """Return the first change of members up to `last` that was not handed over to apply."""
         index = Index(self.log.applying + 1)
-        while index <= self.log.commit:
-            entries = self.log.entries(index, self.log.commit, self.options.apply_bytes_max)
-            if any(entry.kind is EntryKind.CONF_CHANGE for entry in entries):
-                return True
+        while index <= last:
+            entries = self.log.entries(index, last, self.options.apply_bytes_max)
+            for entry in entries:
+                if entry.kind is EntryKind.CONF_CHANGE:
+                    return ConfChange.decode(entry.data)
             index = Index(entries[-1].index + 1)
-        return False
+        return None
 
     def _become(self, role: Role) -> None:
         if role not in _STEPS[self.role]:
@@ -262,6 +301,7 @@ class Replica:
         self.leader = leader
         if leader != NOBODY:
             self.elections = 0
+            self.gave_way = False
         self.votes = {}
         self.progress = {}
         self.transferee = NOBODY
@@ -269,9 +309,9 @@ class Replica:
         self.campaign_ticks = 0
         self.flush_due = False
         self.uncommitted_bytes = 0
-        self.term_start = self.pending_change = NO_INDEX
+        self.term_start = self.pending_change = self.acknowledged = NO_INDEX
         self.leaving = NOBODY
-        self.heartbeat_elapsed = 0
+        self.heartbeat_elapsed = self.unanswered_ticks = 0
         self.restart_election_timer()
 
     def _lose_reads(self) -> None:

@@ -6,6 +6,9 @@ answered since the last Ready shares them (`flush`). Each rule names its section
 
 from __future__ import annotations
 
+from typing import Final
+
+from raft.core import rollback
 from raft.core.messages import (
     AppendRejected,
     AppendRequest,
@@ -20,6 +23,9 @@ from raft.core.ready import SnapshotOrder
 from raft.core.replica import Replica
 from raft.core.types import NO_INDEX, NOBODY, Compacted, MemberId, Role
 from raft.interface import Index, Term
+
+PROBE_BYTES_MAX: Final = 1_024
+"""A probe is repeated with each heartbeat and may be rejected, so it carries no more than this."""
 
 # -- the leader's side
 
@@ -97,13 +103,12 @@ def send_append(r: Replica, to: MemberId, progress: Progress, *, empty: bool) ->
     if blocked and not empty:
         return False
     prev = Index(progress.next - 1)
+    bytes_max = r.options.append_bytes_max
+    if progress.flow is Flow.PROBE:
+        bytes_max = min(bytes_max, PROBE_BYTES_MAX)
     try:
         prev_term = r.log.term_at(prev)
-        entries = (
-            ()
-            if blocked
-            else r.log.entries(progress.next, r.log.last_index, r.options.append_bytes_max)
-        )
+        entries = () if blocked else r.log.entries(progress.next, r.log.last_index, bytes_max)
     except Compacted:
         return _order_snapshot(r, to, progress)
     if not entries and not empty:
@@ -111,6 +116,8 @@ def send_append(r: Replica, to: MemberId, progress: Progress, *, empty: bool) ->
     end, prev_sum = NO_INDEX, 0
     if progress.flow is Flow.PROBE:
         end, prev_sum = r.log.last_index, r.log.checksum(prev)
+        if entries and entries[0].size > PROBE_BYTES_MAX:
+            entries, progress.paused = (), True
     r.send(AppendRequest(r.id, to, r.term, prev, prev_term, entries, r.log.commit, end, prev_sum))
     progress.sent(len(entries), sum(entry.size for entry in entries))
     progress.sent_commit = r.log.commit
@@ -168,6 +175,8 @@ def advance_commit(r: Replica) -> bool:
     index = quorum_index([r.progress[member].match for member in r.membership.voters])
     if index <= r.log.commit or r.log.term_at(index) != r.term:
         return False
+    if r.leaving == r.id:
+        return False  # the other voter has to commit that; see `membership`
     r.log.commit_to(index)
     r.flush_due = True
     return True
@@ -245,6 +254,7 @@ def report_snapshot(r: Replica, member: MemberId, *, arrived: bool) -> None:
     progress = r.progress.get(member)
     if r.role is not Role.LEADER or progress is None or progress.flow is not Flow.SNAPSHOT:
         return
+    progress.snapshot_failed = not arrived
     if not arrived:
         progress.pending_snapshot = Index(0)
     progress.become_probe()
@@ -256,6 +266,27 @@ def report_unreachable(r: Replica, member: MemberId) -> None:
     progress = r.progress.get(member)
     if r.role is Role.LEADER and progress is not None and progress.flow is Flow.REPLICATE:
         progress.become_probe()
+
+
+def begin_transfer(r: Replica, to: MemberId) -> None:
+    """Transfer leadership to another voter (thesis 3.10); `election.check_transfer` gives it up."""
+    r.election_elapsed = 0
+    r.transferee, r.transfer_asked, r.transfer_timeouts = to, False, 0
+    r.flush_due = True
+    send_timeout_now(r)
+
+
+def successor(r: Replica) -> MemberId:
+    """Return the other voter with the longest log, if possible one that answers; or `NOBODY`."""
+    ranks = [(p.recent_active, p.match, -m) for m, p in r.followers if m in r.membership.voters]
+    return MemberId(-max(ranks)[2]) if ranks else NOBODY
+
+
+def hand_over(r: Replica) -> None:
+    """Transfer leadership to the `successor` if it answers, unless a transfer is under way."""
+    to = successor(r)
+    if r.transferee == NOBODY and r.progress[to].recent_active:
+        begin_transfer(r, to)
 
 
 def send_timeout_now(r: Replica) -> None:
@@ -284,11 +315,16 @@ def on_append_request(r: Replica, m: AppendRequest) -> None:
         # The request is late or repeated: the leader has all entries committed here (5.4.3).
         r.send_after_persist(AppendResponse(r.id, m.sender, r.term, r.log.commit))
     elif r.log.matches(m.prev_index, m.prev_term):
+        r.refusal = ""
         r.log.merge(m.entries)
         last = Index(m.prev_index + len(m.entries))
         # Beyond `last` this log may differ from the leader's, also up to the leader's commit index.
         r.log.commit_to(min(m.commit, last))
         r.send_after_persist(AppendResponse(r.id, m.sender, r.term, last))
+    elif m.prev_index <= r.acknowledged:
+        rollback.on_detected(
+            r, f"entry {m.prev_index} is committed, but the local raft log has an older one there"
+        )
     else:
         hint, hint_term = r.log.conflict_hint(min(m.prev_index, r.log.last_index), m.prev_term)
         r.send_after_persist(AppendRejected(r.id, m.sender, r.term, m.prev_index, hint, hint_term))
@@ -336,7 +372,7 @@ def _refuse_if_data_differs(r: Replica, m: AppendRequest) -> None:
 
 
 def _refuse_leader(r: Replica, term: Term, message: str) -> None:
-    r.refused_term = term
+    r.refused_term, r.refusal = term, message
     r.become_follower(term, NOBODY)
     r.out.conflicts.append(message)
 
@@ -345,7 +381,16 @@ def on_heartbeat(r: Replica, m: Heartbeat) -> None:
     """Follow the leader, commit, and answer unless the heartbeat is quiet."""
     if not _follow(r, m.sender, m.term):
         return
-    r.log.commit_to(m.commit)
+    last = r.log.last_index
+    if m.commit > last:
+        rollback.on_detected(
+            r, f"entry {m.commit} is committed, but the local raft log ends at {last}"
+        )
+        return
+    if r.log.last_term == m.term:
+        r.log.commit_to(m.commit)
+    else:  # after a rollback, these may be other entries than the ones that it acknowledged
+        r.acknowledged = max(r.acknowledged, m.commit)
     if not m.quiet:
         r.send(HeartbeatResponse(r.id, m.sender, r.term, m.round))
 
@@ -356,6 +401,7 @@ def on_install_snapshot(r: Replica, m: InstallSnapshot) -> None:
         return
     snapshot = m.snapshot
     if snapshot.index > r.log.commit:
+        r.refusal = ""
         if r.log.matches(snapshot.index, snapshot.term):
             r.log.commit_to(snapshot.index)
         else:

@@ -1,6 +1,6 @@
 """The core's values: entries, durable state, membership, options, errors.
 
-Classes that are made for each entry or Ready have their own `__init__`, because the
+Classes that are made for each entry or Ready have their own `__init__` or are tuples, because the
 generated `__init__` of a dataclass stays interpreted when the module is compiled. "Paper" in this
 package is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (extended
 version); "thesis" is Ongaro, "Consensus: Bridging Theory and Practice".
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final
+from typing import Final, NamedTuple
 
 from raft.types import (
     ENTRY_OVERHEAD_BYTES,
@@ -35,6 +35,7 @@ __all__ = [
     "NOBODY",
     "NO_INDEX",
     "NO_TERM",
+    "UNKNOWN_TERM",
     "ChangeKind",
     "Compacted",
     "ConfChange",
@@ -62,6 +63,9 @@ NO_INDEX: Final = Index(0)
 NO_TERM: Final = Term(0)
 """Before the first election."""
 
+UNKNOWN_TERM: Final = Term((1 << 63) - 1)
+"""The refill term after a rollback, until the member has found a real one. No log reaches it."""
+
 
 class InvariantBroken(LogError):
     """The member has seen a state that Raft excludes, and must stop."""
@@ -87,23 +91,16 @@ class Proposal:
         self.kind = kind
 
 
-@dataclass(slots=True, init=False)
-class HardState:
-    """The state that must survive a crash (paper, figure 2), and the known commit index.
+class HardState(NamedTuple):
+    """The state that must survive a crash (paper, figure 2), and the known commit index."""
 
-    Treat as frozen.
-    """
+    term: Term = NO_TERM
+    vote: MemberId = NOBODY
+    commit: Index = NO_INDEX
 
-    term: Term
-    vote: MemberId
-    commit: Index
 
-    def __init__(
-        self, term: Term = NO_TERM, vote: MemberId = NOBODY, commit: Index = NO_INDEX
-    ) -> None:
-        self.term = term
-        self.vote = vote
-        self.commit = commit
+# 0.3.0 released it as a dataclass, so `dataclasses.replace` and `asdict` must accept it.
+dataclass(init=False, repr=False, eq=False)(HardState)
 
 
 class Role(Enum):
@@ -145,6 +142,10 @@ class CoreOptions:
     promotion_lag_entries_max: int = 256
     election_stretch_max: int = 1
     """Slow disks may make an election or a leadership transfer this many times as long."""
+    stuck_ticks: int = 200
+    """A leader gives way after its entries have made no progress for this long."""
+    repairs_rollback: bool = False
+    """Does the caller save `Ready.refill_term`? Otherwise a rollback raises `InvariantBroken`."""
 
     def __post_init__(self) -> None:
         if self.member_id == NOBODY:

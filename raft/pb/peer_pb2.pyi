@@ -82,22 +82,30 @@ class Entry(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., data: _Optional[bytes] = ..., kind: _Optional[int] = ...) -> None: ...
 
 class PreVoteRequest(_message.Message):
-    __slots__ = ("term", "last_index", "last_term")
+    __slots__ = ("term", "last_index", "last_term", "nonce")
     TERM_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_TERM_FIELD_NUMBER: _ClassVar[int]
+    NONCE_FIELD_NUMBER: _ClassVar[int]
     term: int
     last_index: int
     last_term: int
-    def __init__(self, term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ...) -> None: ...
+    nonce: int
+    def __init__(self, term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., nonce: _Optional[int] = ...) -> None: ...
 
 class PreVoteResponse(_message.Message):
-    __slots__ = ("term", "granted")
+    __slots__ = ("term", "granted", "nonce", "voters", "commit")
     TERM_FIELD_NUMBER: _ClassVar[int]
     GRANTED_FIELD_NUMBER: _ClassVar[int]
+    NONCE_FIELD_NUMBER: _ClassVar[int]
+    VOTERS_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_FIELD_NUMBER: _ClassVar[int]
     term: int
     granted: bool
-    def __init__(self, term: _Optional[int] = ..., granted: _Optional[bool] = ...) -> None: ...
+    nonce: int
+    voters: _containers.RepeatedScalarFieldContainer[int]
+    commit: int
+    def __init__(self, term: _Optional[int] = ..., granted: _Optional[bool] = ..., nonce: _Optional[int] = ..., voters: _Optional[_Iterable[int]] = ..., commit: _Optional[int] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("term", "last_index", "last_term", "transfer")

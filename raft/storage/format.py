@@ -4,13 +4,14 @@ Only `raft/` reads or writes this file. The thread that owns the connection call
 `state` is a single row with the member's identity, Raft's hard state and the index up to which the
 log was compacted (the column `cut_index`). `extents` says where the entries are in
 `raft.db-entries` (`extents.py`). Until the file has that table, they are rows of `entries`.
-`witness` belongs to `witness.py`. `refill` has a row once the log was damaged (`salvage.py`).
+`witness` belongs to `witness.py`. `refill` has a row once the log has lost entries (docs/adr/0028).
 """
 
 from __future__ import annotations
 
 import struct
 import zlib
+from contextlib import suppress
 from dataclasses import astuple, dataclass
 from functools import cache
 from pathlib import Path
@@ -163,23 +164,24 @@ class LogState:
 
 def load_state(db: apsw.Connection, path: Path) -> LogState:
     """Read the state row and check its checksum. Raises `LogError`."""
-    row = db.execute(LOAD_STATE).fetchone()
-    if row is None:
-        raise LogDamaged(f"{path} is damaged and has no state row")
-    cluster, member, generation, term, vote, commit, compacted_index, compacted_term, crc = row
-    state = LogState(
-        int(cluster, 16),
-        int(member, 16),
-        generation,
-        Term(term),
-        MemberId(int(vote, 16)),
-        Index(commit),
-        Index(compacted_index),
-        Term(compacted_term),
-    )
-    if state.crc() != crc:
-        raise LogDamaged(f"{path} has a checksum mismatch in its state row")
-    return state
+    with suppress(TypeError, ValueError, struct.error):  # a torn page has values of any type
+        row = db.execute(LOAD_STATE).fetchone()
+        if row is None:
+            raise LogDamaged(f"{path} is damaged and has no state row")
+        cluster, member, generation, term, vote, commit, compacted_index, compacted_term, crc = row
+        state = LogState(
+            int(cluster, 16),
+            int(member, 16),
+            generation,
+            Term(term),
+            MemberId(int(vote, 16)),
+            Index(commit),
+            Index(compacted_index),
+            Term(compacted_term),
+        )
+        if state.crc() == crc:
+            return state
+    raise LogDamaged(f"{path} has a checksum mismatch in its state row")
 
 
 def load_refill_term(db: apsw.Connection) -> Term:

@@ -5,6 +5,7 @@ as its `LogView` on that thread. Every method that changes something is atomic, 
 that survives a power cut. Only a commit index and a compaction may be deferred (see `write`).
 The caller makes sure that only one process has the files. Errors are `LogError`.
 After an error the object must not be used, because a failed fsync must never be repeated.
+The parameters `cut_…` are the names of `compact_…` and `compacted_…` in 0.2.0.
 """
 
 from __future__ import annotations
@@ -21,7 +22,9 @@ import apsw
 
 from raft.core.ready import Ready
 from raft.core.types import Compacted, HardState
+from raft.former_names import either_name
 from raft.interface import Entry, Index, LogDamaged, LogError, MemberId, Term
+from raft.shortage import cannot_open_now
 from raft.storage import format as form
 from raft.storage.database import (
     LogOptions,
@@ -143,7 +146,7 @@ class LogStorage:
 
     @property
     def awaits_refill(self) -> bool:
-        """Was the log damaged, and has no leader refilled it yet?"""
+        """Has the log lost entries, and has no leader refilled it yet?"""
         return self._index.last_term < self.refill_term
 
     @property
@@ -166,15 +169,19 @@ class LogStorage:
         cluster_id: int,
         member_id: int,
         *,
-        compacted_index: Index,
-        compacted_term: Term,
+        compacted_index: Index | None = None,
+        compacted_term: Term | None = None,
         term: Term,
+        cut_index: Index | None = None,
+        cut_term: Term | None = None,
     ) -> None:
         """Start a new cluster's log after `compacted_index`; the store holds all entries up to it.
 
         Every member of a new cluster starts with the same truncation point. Raises `LogError`, and
         changes nothing, when the log belongs to another member or is not empty.
         """
+        compacted_index = either_name("compacted_index", compacted_index, cut_index)
+        compacted_term = either_name("compacted_term", compacted_term, cut_term)
         self._check_identity(cluster_id, member_id)
         if self.last_index > 0 or self._state.term > 0:
             raise LogError(
@@ -216,10 +223,18 @@ class LogStorage:
         self._restart(state)
 
     def upgrade(self, version: int = form.FORMAT_VERSION) -> None:
-        """Raise the format to `version`, 3 or higher. Older binaries refuse the log then."""
+        """Raise the format to `version`, 3 or higher. Older binaries refuse the log then.
+
+        After an error whose cause is `cannot_open_now`, nothing has changed and the log is usable.
+        """
         if self._stored.version < version:
             with transaction(self._db, self._path):
-                self._stored.upgrade(version)
+                try:
+                    self._stored.upgrade(version)
+                except LogError as error:
+                    if cannot_open_now(error.__cause__):
+                        self._db.execute("ROLLBACK")
+                    raise
             if version >= form.SECTORS_VERSION:
                 with described(self._path):
                     truncate_wal(self._db)  # WAL damage must not lose the witness's row
@@ -239,6 +254,7 @@ class LogStorage:
         *,
         compact_through: Index | None = None,
         generation: int | None = None,
+        cut_through: Index | None = None,
     ) -> None:
         """Write what these Readies contain, all or nothing.
 
@@ -255,7 +271,8 @@ class LogStorage:
 
         Raises `ValueError` when the Readies do not fit the log.
         """
-        self._write(merged(readies), compact_through, generation)
+        through = compact_through if cut_through is None else cut_through
+        self._write(merged(readies), through, generation)
 
     def append(
         self,
@@ -263,14 +280,28 @@ class LogStorage:
         *,
         hard_state: HardState | None = None,
         compact_through: Index | None = None,
+        cut_through: Index | None = None,
     ) -> None:
         """Like `write`, for entries that come from no Ready."""
-        self._write(LogWrite(None, list(entries), hard_state), compact_through, None)
+        through = compact_through if cut_through is None else cut_through
+        self._write(LogWrite(None, list(entries), hard_state), through, None)
 
     def compact(self, index: Index) -> None:
         """Remove all entries up to `index`, which the state machine must hold durably."""
         self._save(self._compacted_state(self._current_state, index))
         self._index.compact(index)
+
+    def cut(self, index: Index) -> None:
+        """The name of `compact` in 0.2.0."""
+        self.compact(index)
+
+    def cuttable(self, durable: Index, entries_kept: int, bytes_kept: int, slice_max: int) -> Index:
+        """The name of `compactable` in 0.2.0."""
+        return self.compactable(durable, entries_kept, bytes_kept, slice_max)
+
+    def begin_anew(self, cluster_id: int, *, generation: int) -> None:
+        """The name of `start_new_cluster` in 0.2.0."""
+        self.start_new_cluster(cluster_id, generation=generation)
 
     def save_commit(self) -> None:
         """Make the commit index durable, which otherwise follows with the next change of state."""
@@ -407,6 +438,9 @@ class LogStorage:
         commit = self._commit if batch.hard_state is None else batch.hard_state.commit
         state = self._state_after(batch, generation)
         saves = state is not self._state or batch.changes_members
+        if batch.refill_term is not None:
+            self.upgrade(form.SECTORS_VERSION)
+            self.refill_term, saves = batch.refill_term, True
         if compact_through is not None:
             state = self._compacted_state(state, compact_through, entries)
         if saves or entries:
@@ -490,6 +524,8 @@ class LogStorage:
             if self.refill_term and state.cluster_id != self._saved.cluster_id:
                 db.execute(form.DELETE_REFILL)  # a refill applies to the old cluster only
                 self.refill_term = Term(0)
+            elif self.awaits_refill:
+                db.execute(form.SAVE_REFILL, (self.refill_term,))
             db.execute(form.SAVE_STATE, state.row())
         if extents is not None:
             extents.saved(state.term)

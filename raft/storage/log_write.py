@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from raft.core.ready import Ready
 from raft.core.types import HardState
-from raft.interface import Entry, EntryKind, SnapshotMeta
+from raft.interface import Entry, EntryKind, SnapshotMeta, Term
 
 
 class LogWrite:
@@ -28,6 +28,7 @@ class LogWrite:
         self.snapshot = snapshot
         self.entries = entries
         self.hard_state = hard_state
+        self.refill_term: Term | None = None
 
     @property
     def changes_members(self) -> bool:
@@ -45,6 +46,9 @@ def merged(readies: Sequence[Ready]) -> LogWrite:
             batch = LogWrite(ready.snapshot, ready.entries, hard_state)
         else:
             batch = LogWrite(batch.snapshot, _replace(batch.entries, ready.entries), hard_state)
+    for ready in readies:
+        if ready.refill_term is not None:
+            batch.refill_term = ready.refill_term
     return batch
 
 

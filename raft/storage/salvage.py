@@ -10,12 +10,14 @@ The calling thread owns the connections, and no process runs the log. Errors are
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from raft.core.types import NOBODY
+import apsw
+
+from raft.core.types import NOBODY, UNKNOWN_TERM
 from raft.interface import Entry, Index, LogDamaged, Term
 from raft.storage import format as form
 from raft.storage.database import (
@@ -23,6 +25,7 @@ from raft.storage.database import (
     close_quietly,
     connect,
     described,
+    has_content,
     opened_read_only,
     transaction,
     truncate_wal,
@@ -37,6 +40,7 @@ class Salvage:
 
     state: LogState
     entries: Sequence[Entry]
+    refill_term: Term
 
     @property
     def last_index(self) -> Index:
@@ -60,6 +64,7 @@ def find_salvage(
     ):
         state = form.load_state(db, path)
         term = max(state.term, stored.witnessed_term())
+        was_rolled_back = form.load_refill_term(db) == UNKNOWN_TERM
         intact = {entry.index: entry for entry in stored.intact() if entry.index >= applied}
         unnamed: dict[tuple[int, Term], Entry] = {}
         if stored.extents is not None and stored.extents.is_behind_witness():
@@ -90,7 +95,55 @@ def find_salvage(
         compacted_index=applied,
         compacted_term=applied_term,
     )
-    return Salvage(restarted, entries)
+    return Salvage(restarted, entries, UNKNOWN_TERM if was_rolled_back else restarted.term)
+
+
+def salvage_after_rollback(
+    path: Path,
+    generation: int,
+    applied: Index,
+    applied_term: Term,
+    options: LogOptions | None = None,
+) -> Salvage:
+    """Like `find_salvage`, for an old copy of the log beside this generation of the store."""
+    with opened_read_only(path, options or LogOptions()) as db:
+        state = form.load_state(db, path)
+    entries: Sequence[Entry] = ()
+    with suppress(LogDamaged):  # the store has entries that replaced those of the old log
+        entries = find_salvage(path, applied, applied_term, options).entries
+    restarted = replace(
+        state,
+        generation=generation,
+        term=Term(max(state.term, entries[-1].term if entries else applied_term) + 1),
+        vote=NOBODY,
+        commit_index=applied,
+        compacted_index=applied,
+        compacted_term=applied_term,
+    )
+    return Salvage(restarted, entries, UNKNOWN_TERM)
+
+
+def record_rollback(path: Path, options: LogOptions | None = None) -> None:
+    """Record only that the member may not vote, so that newer files can still be put back."""
+    options = options or LogOptions()
+    has_wal = has_content(Path(f"{path}-wal"))  # it may belong to the newer file
+    with _opened(path, options) as (db, stored):
+        if form.load_refill_term(db) == UNKNOWN_TERM:
+            return
+        with transaction(db, path):
+            stored.upgrade(form.SECTORS_VERSION)
+            db.execute(form.SAVE_REFILL, (UNKNOWN_TERM,))
+        if not has_wal:
+            truncate_wal(db)
+
+
+@contextmanager
+def _opened(path: Path, options: LogOptions) -> Iterator[tuple[apsw.Connection, StoredEntries]]:
+    with described(path), ExitStack() as opened:
+        db = connect(path, options)
+        opened.callback(close_quietly, db)
+        db.execute(form.CONNECTION).fetchall()
+        yield db, opened.enter_context(closing(StoredEntries(db, path, options, os.O_RDWR)))
 
 
 def restart_with(path: Path, salvage: Salvage, options: LogOptions | None = None) -> None:
@@ -100,11 +153,7 @@ def restart_with(path: Path, salvage: Salvage, options: LogOptions | None = None
     """
     options = options or LogOptions()
     state = salvage.state
-    with described(path), ExitStack() as opened:
-        db = connect(path, options)
-        opened.callback(close_quietly, db)
-        db.execute(form.CONNECTION).fetchall()
-        stored = opened.enter_context(closing(StoredEntries(db, path, options, os.O_RDWR)))
+    with _opened(path, options) as (db, stored):
         with transaction(db, path):
             stored.upgrade(form.FORMAT_VERSION)
             extents = stored.extents
@@ -115,7 +164,7 @@ def restart_with(path: Path, salvage: Salvage, options: LogOptions | None = None
             extents.seal(Index(0))
             extents.save(state.compacted_index, added)
             db.execute(form.SAVE_STATE, state.row())
-            db.execute(form.SAVE_REFILL, (state.term,))
+            db.execute(form.SAVE_REFILL, (salvage.refill_term,))
         extents.saved(state.term)
         extents.sync()
         truncate_wal(db)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections import OrderedDict
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -23,6 +23,7 @@ from raft.transport.dialler import closed_within
 from raft.transport.failures import describe
 from raft.transport.frames import Frame, ProtocolError
 from raft.transport.handshake import accept_handshake
+from raft.transport.links import Links
 from raft.transport.options import (
     NON_MEMBER,
     Hello,
@@ -100,6 +101,8 @@ class Acceptor:
         runs: Runs,
         hooks: TransportHooks,
         traffic: TrafficByMember,
+        links: Links,
+        on_bulk_ended: Callable[[MemberId], None],
     ) -> None:
         self._me = me
         self._options = options
@@ -110,6 +113,9 @@ class Acceptor:
         self._runs = runs
         self._hooks = hooks
         self._traffic = traffic
+        self._links = links
+        self._on_bulk_ended = on_bulk_ended
+        self._accepting: list[asyncio.Task[None]] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._unidentified: OrderedDict[object, asyncio.Task[None]] = OrderedDict()
         self._current: dict[tuple[MemberId, Purpose], FrameConnection] = {}
@@ -120,7 +126,14 @@ class Acceptor:
     def start(self, listeners: Sequence[Listener]) -> None:
         """Begin to accept."""
         for listener in listeners:
-            self._spawn(self._accept(listener))
+            self._accepting.append(self._spawn(self._accept(listener)))
+
+    async def stop_accepting(self) -> None:
+        """Stop using the listeners, so that they can be closed."""
+        accepting, self._accepting = self._accepting, []
+        for task in accepting:
+            task.cancel()
+        await asyncio.gather(*accepting, return_exceptions=True)
 
     async def stop(self) -> None:
         """Close all connections."""
@@ -178,7 +191,9 @@ class Acceptor:
             if hello.member_id != NON_MEMBER:
                 self._unidentified.pop(key, None)
                 connection.traffic = self._traffic.of(hello.member_id)
+                self._links.add(hello.member_id, connection)
                 self._hooks.announces(hello.member_id, hello.announcement)
+            connection.reports_progress = True
             await self._dispatch(connection, hello, address)
         except (OSError, ProtocolError) as error:
             drop_tracebacks(error)
@@ -221,6 +236,8 @@ class Acceptor:
         finally:
             if self._current.get(role) is connection:
                 del self._current[role]
+            if hello.purpose is Purpose.BULK:
+                self._on_bulk_ended(hello.member_id)
 
     def _deliver(self, connection: FrameConnection, hello: Hello) -> None:
         options, received = self._options, self._receiver.received
@@ -239,7 +256,7 @@ class Acceptor:
         clock = asyncio.get_running_loop().time
         # All connections are checked at the same moments, so that an idle member wakes up once.
         while not await closed_within(connection, idle / 4 - clock() % (idle / 4)):
-            if clock() - connection.heard_at > idle:
+            if self._links.is_overdue(clock() - connection.heard_at, idle):
                 connection.abort(f"no data received for {idle:g} s")
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

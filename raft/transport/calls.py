@@ -63,6 +63,7 @@ class CallConnection:
 
     async def call(self, method: str, payload: bytes, seconds: float) -> bytes:
         """Raises `CallRefused`, `OSError`."""
+        await self._connection.wait_writable()  # calls that timed out may still be on their way
         if not self.alive:
             raise ConnectionEnded(self._connection.reason)
         loop = asyncio.get_running_loop()
@@ -204,7 +205,7 @@ class Caller:
     async def _watch(
         self, member: MemberId, calls: CallConnection, connection: FrameConnection
     ) -> None:
-        pings = asyncio.create_task(ping_until_closed(connection, self._dialler.options))
+        pings = asyncio.create_task(ping_until_closed(connection, self._dialler))
         idle_seconds = self._dialler.options.calls_idle_seconds
         clock = asyncio.get_running_loop().time
         try:

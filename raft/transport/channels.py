@@ -21,6 +21,7 @@ from raft.transport.connection import FrameConnection
 from raft.transport.dialler import Dialler, ping_until_closed
 from raft.transport.failures import describe
 from raft.transport.handshake import Recovered
+from raft.transport.link_probe import LinkFault, probe
 from raft.transport.options import Purpose, Receiver, TransportHooks
 from raft.types import LogError, MemberId
 
@@ -59,6 +60,8 @@ class Channel:
         self.dropped = 0
         self.format_version = 0
         self.connected = asyncio.Event()
+        self.suspect = asyncio.Event()
+        """Set when a connection ends, or an attempt times out."""
         self.connected_at = 0.0
         self.failure = ""
         """Why there is no connection: how the last one ended, or the last attempt."""
@@ -74,11 +77,23 @@ class Channel:
         if self._connection is not None and self._url not in self._urls:
             self._connection.close("the member's address has changed")
 
+    @property
+    def url(self) -> str:
+        """The address of the connection, or of the latest attempt."""
+        return self._url
+
+    def has_answered(self, since: float) -> bool:
+        """Is the connection older than `since`, and has it been answered on after that?"""
+        connection = self._connection
+        return connection is not None and connection.made_at < since < connection.heard_at
+
     def send(self, message: Message) -> bool:
         """Queue a message for `flush`. False if it was dropped: the member is unreachable then."""
         if self._connection is None:
             self._drop()
             return False
+        if self._queue and _is_empty_append(message) and not self._connection.writable:
+            return True  # one follows each heartbeat, which would fill the queue of a slow link
         head, body = encode(message)
         size = len(head) + len(body)
         full = len(self._queue) >= self._messages_max or self._bytes + size > self._bytes_max
@@ -118,6 +133,8 @@ class Channel:
             connection, hello = await self._dialler.open(self._url, self._member, self._purpose)
         except (OSError, LogError) as error:
             self.failure = f"{self._url}: {describe(error)}"
+            if isinstance(error, TimeoutError):
+                self.suspect.set()
             if isinstance(error, Recovered):
                 self.recovered_into = error.cluster_id
             self._hooks.unreachable(self._member, self._url, describe(error))
@@ -132,8 +149,9 @@ class Channel:
         self._hooks.connected(self._member, self._purpose, self._url)
         self.connected_at = asyncio.get_running_loop().time()
         self.connected.set()
-        reason = await ping_until_closed(connection, self._dialler.options)
+        reason = await ping_until_closed(connection, self._dialler)
         self.connected.clear()
+        self.suspect.set()
         self.failure = f"{self._url}: {reason}"
         self._connection = None
         self._queue.clear()
@@ -169,6 +187,8 @@ class Channel:
         self._report_unreachable()
 
     def _report_unreachable(self) -> None:
+        if self._purpose is Purpose.URGENT and self._dialler.links.is_slow(self._member):
+            return  # the leader would repeat the entries that are still on their way
         if not self._is_reported:
             self._is_reported = True
             self._receiver.unreachable(self._member)
@@ -183,6 +203,9 @@ class PeerChannels:
         self.urgent = Channel(member, Purpose.URGENT, dialler, receiver, hooks)
         self.bulk = Channel(member, Purpose.BULK, dialler, receiver, hooks)
         self.urls: tuple[str, ...] = ()
+        self._member = member
+        self._dialler = dialler
+        self._probed: LinkFault | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
     def set_urls(self, urls: Sequence[str]) -> None:
@@ -194,6 +217,24 @@ class PeerChannels:
     def start(self) -> None:
         """Begin to connect."""
         self._tasks = [asyncio.create_task(channel.run()) for channel in (self.urgent, self.bulk)]
+        self._tasks.append(asyncio.create_task(self._probe_link()))
+
+    async def _probe_link(self) -> None:
+        """After a failure of a bulk connection, probe the link until it has no fault."""
+        while True:
+            if self._probed is None:
+                await self.bulk.suspect.wait()
+            await asyncio.sleep(self._dialler.options.dead_seconds)
+            self.bulk.suspect.clear()
+            since = asyncio.get_running_loop().time()
+            fault = await probe(self._dialler, self.bulk.url, self._member)
+            is_down = fault is LinkFault.STALLED and not self.urgent.has_answered(since)
+            self._probed = None if is_down else fault
+
+    @property
+    def fault(self) -> LinkFault | None:
+        """What holds up entries on the way to this member, although it answers."""
+        return LinkFault.SLOW if self._dialler.links.is_slow(self._member) else self._probed
 
     def send(self, message: Message) -> bool:
         """Queue a message on its channel. Returns False if it was dropped."""
@@ -228,6 +269,10 @@ class PeerChannels:
         for task in self._tasks:
             task.cancel()
         return self._tasks
+
+
+def _is_empty_append(message: Message) -> bool:
+    return isinstance(message, AppendRequest) and not message.entries
 
 
 def _expect_nothing(frames: object) -> None:

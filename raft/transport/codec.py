@@ -45,8 +45,16 @@ _KINDS: Final = tuple(EntryKind)
 # Messages of plain numbers: their fields, without sender and receiver, are those of the protobuf.
 # `AppendResponse` is one too, but it is so frequent that its codec is written out below.
 _PLAIN: Final[dict[type, tuple[FrameKind, Any, tuple[str, ...]]]] = {
-    PreVoteRequest: (FrameKind.PRE_VOTE_REQUEST, pb.PreVoteRequest, ("last_index", "last_term")),
-    PreVoteResponse: (FrameKind.PRE_VOTE_RESPONSE, pb.PreVoteResponse, ("granted",)),
+    PreVoteRequest: (
+        FrameKind.PRE_VOTE_REQUEST,
+        pb.PreVoteRequest,
+        ("last_index", "last_term", "nonce"),
+    ),
+    PreVoteResponse: (
+        FrameKind.PRE_VOTE_RESPONSE,
+        pb.PreVoteResponse,
+        ("granted", "nonce", "voters", "commit"),
+    ),
     VoteRequest: (FrameKind.VOTE_REQUEST, pb.VoteRequest, ("last_index", "last_term", "transfer")),
     VoteResponse: (FrameKind.VOTE_RESPONSE, pb.VoteResponse, ("granted",)),
     AppendRejected: (
@@ -160,6 +168,15 @@ def _decode_append_response(sender: MemberId, to: MemberId, body: bytes) -> Appe
     return AppendResponse(sender, to, Term(wire.term), Index(wire.index))
 
 
+def _decode_pre_vote_response(sender: MemberId, to: MemberId, body: bytes) -> PreVoteResponse:
+    wire = pb.PreVoteResponse.FromString(body)
+    nonce = wire.nonce if wire.HasField("nonce") else None
+    voters = tuple([MemberId(voter) for voter in wire.voters])
+    return PreVoteResponse(
+        sender, to, Term(wire.term), wire.granted, nonce, voters, Index(wire.commit)
+    )
+
+
 def _encode_forward(message: Forward) -> bytes:
     wire = pb.Forward(term=message.term, session=message.session, sequence=message.sequence)
     for proposal in message.proposals:
@@ -186,4 +203,5 @@ _DECODERS: Final[dict[int, _Decode]] = {
 }
 _DECODERS[FrameKind.APPEND_REQUEST] = _decode_append
 _DECODERS[FrameKind.APPEND_RESPONSE] = _decode_append_response
+_DECODERS[FrameKind.PRE_VOTE_RESPONSE] = _decode_pre_vote_response
 _DECODERS[FrameKind.FORWARD] = _decode_forward

@@ -2,16 +2,22 @@
 
 After `deliver_to`, a callback gets all frames of one read at once. Until then they wait for
 `receive`. While many wait, nothing is read from the socket, so that TCP holds back the sender.
+
+A ping waits behind a long transfer, so the receiver reports its progress unasked: by a pong whose
+body holds the milliseconds that the current frame has taken. Older versions ignore the body.
 """
 
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 from collections import deque
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final
 
+from raft.aio.socket_transport import SocketTransport
 from raft.transport.failures import ConnectionEnded, describe
 from raft.transport.frames import Frame, FrameKind, FrameReader, ProtocolError, frame
 from raft.transport.options import PeerCertificate
@@ -27,7 +33,23 @@ _PING_KIND: Final[int] = FrameKind.PING.value
 _PONG_KIND: Final[int] = FrameKind.PONG.value
 _PING: Final = frame(FrameKind.PING)
 _PONG: Final = frame(FrameKind.PONG)
-_PONG_AFTER_BYTES: Final = 256 << 10
+
+_REPORT_AFTER_BYTES: Final = 256 << 10
+_REPORT_SECONDS: Final = 0.2
+"""A frame that takes longer than this is reported, and again at this interval."""
+
+_PING_LATE_SECONDS: Final = 1.25
+_PING_LATE_BYTES: Final = 4 << 10
+"""Many small frames are reported if they hold up the ping that comes each second."""
+
+_BURST_BYTES: Final = 32 << 10
+"""The wait before a read of this size was a pause of a process, and does not count for the link."""
+
+DELAY_FACTOR: Final = 4
+"""Silence may last this many times a link's delay: a packet that is lost twice takes that long."""
+
+STALL_SECONDS: Final = 10.0
+"""The most silence that a link explains while no transfer moves."""
 
 CLOSE_SECONDS_MAX: Final = 1.0
 """How long the other side may take to read what was written before the close."""
@@ -61,19 +83,31 @@ class FrameConnection:
         self._on_round_trip = on_round_trip
         self._pinged_at = 0.0
         self.heard_at = loop.time()
-        self.made_at = self.heard_at
+        self.made_at = self._answered_at = self.heard_at
+        self._frame_began_at = inf
+        self.reports_progress = False
+        self.reported_at = -inf
+        """When the other side last reported progress."""
+        self._slowest_seconds = self._slowest_until = 0.0
+        self.unregister: Callable[[FrameConnection], object] | None = None
+        """Called at the end, for `Links`."""
 
     # Callbacks of asyncio
 
     def connection_made(self, transport: asyncio.Transport) -> None:
         self._transport = transport
+        self.sock: socket.socket = transport.get_extra_info("socket")
+        _watch_records(transport, self._partial_record)
         self._transport.set_write_buffer_limits(high=_WRITE_BUFFER_BYTES)
         self.heard_at = self._loop.time()
         if self.reason:
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
-        self.heard_at = self._loop.time()
+        now: float = self._loop.time()
+        if len(data) >= _BURST_BYTES:
+            self._frame_began_at += now - self.heard_at
+        self.heard_at = now
         if self.traffic is not None:
             self.traffic.received_bytes += len(data)
         try:
@@ -86,6 +120,11 @@ class FrameConnection:
             self.abort(str(error))
             return
         self._enqueue(frames)
+
+    def _partial_record(self) -> None:
+        self.heard_at = self._loop.time()
+        self._frame_began_at = min(self._frame_began_at, self.heard_at)
+        self._report_progress()
 
     def pause_writing(self) -> None:
         self._writable.clear()
@@ -107,6 +146,16 @@ class FrameConnection:
     def writable(self) -> bool:
         """Whether a write would go to the socket instead of piling up."""
         return self._writable.is_set() and not self.reason
+
+    async def wait_writable(self) -> None:
+        """Wait until earlier writes no longer pile up, or the connection has ended."""
+        while not self.writable and not self.reason:
+            await self._writable.wait()
+
+    @property
+    def transfer_seconds(self) -> float:
+        """How long the slowest recent frame, in or out, has taken so far. Any thread."""
+        return self._slowest_seconds if self._loop.time() < self._slowest_until else 0.0
 
     @property
     def certificate(self) -> PeerCertificate | None:
@@ -198,11 +247,12 @@ class FrameConnection:
 
     def detach(self) -> asyncio.Transport:
         """Hand the transport to the caller. Further data on it is not read as frames."""
-        transport, self._transport = self._transport, None
+        transport = self._transport
         if transport is None or self.reason:
             raise ConnectionEnded(self.reason)
         transport.resume_reading()
         self._ended("the connection was handed over")
+        self._transport = None
         return transport
 
     async def close_after_peer(self, reason: str) -> None:
@@ -225,6 +275,9 @@ class FrameConnection:
         self.closed.set()
         self._arrived.set()
         self._writable.set()
+        _watch_records(self._transport, None)
+        if self.unregister is not None:
+            self.unregister(self)
         if self._on_ended is not None:
             self._on_ended(reason)
         self._forget_owner()
@@ -236,24 +289,51 @@ class FrameConnection:
             self._on_frames = _ignore
 
     def _answer_pings(self, size: int, frames: list[Frame]) -> list[Frame]:
-        """Answer pings, and return the other frames.
-
-        A long transfer gets answers too: a ping after it could arrive too late.
-        """
+        """Answer pings or report progress, and return the other frames."""
         self._unanswered_bytes += size
-        pinged = self._unanswered_bytes >= _PONG_AFTER_BYTES
+        if frames:
+            self._frame_began_at = inf
+        if self._reader.is_within_frame:
+            self._frame_began_at = min(self._frame_began_at, self.heard_at)
+        pinged = False
         others: list[Frame] = []
         for each in frames:
             if each[0] == _PING_KIND:
                 pinged = True
-            elif each[0] == _PONG_KIND:
-                self._measure_round_trip()
-            else:
+            elif each[0] != _PONG_KIND:
                 others.append(each)
+            elif each[1]:
+                self.reported_at = self.heard_at
+                self._note_transfer(int.from_bytes(each[1][:4]) / 1_000)
+            else:
+                self._measure_round_trip()
         if pinged:
-            self._unanswered_bytes = 0
-            self.write(_PONG)
+            self._answer(_PONG)
+        else:
+            self._report_progress()
         return others
+
+    def _report_progress(self) -> None:
+        frame_seconds = max(0.0, self.heard_at - self._frame_began_at)
+        if frame_seconds:
+            self._note_transfer(frame_seconds)
+        silent_seconds, size = self.heard_at - self._answered_at, self._unanswered_bytes
+        if self.reports_progress and (
+            size >= _REPORT_AFTER_BYTES
+            or (silent_seconds >= _REPORT_SECONDS and frame_seconds >= _REPORT_SECONDS)
+            or (silent_seconds >= _PING_LATE_SECONDS and size >= _PING_LATE_BYTES)
+        ):
+            self._answer(frame(_PONG_KIND, int(frame_seconds * 1_000).to_bytes(4)))
+
+    def _note_transfer(self, seconds: float) -> None:
+        """A slow frame is remembered for a while, since the packets that it displaced come late."""
+        if seconds >= self.transfer_seconds:
+            self._slowest_seconds = seconds
+            self._slowest_until = self.heard_at + min(DELAY_FACTOR * seconds, STALL_SECONDS)
+
+    def _answer(self, pong: bytes) -> None:
+        self._unanswered_bytes, self._answered_at = 0, self.heard_at
+        self.write(pong)
 
     def _measure_round_trip(self) -> None:
         pinged_at, self._pinged_at = self._pinged_at, 0.0
@@ -271,6 +351,11 @@ class FrameConnection:
     def _resume_reading(self) -> None:
         if self._transport is not None and not self.reason:
             self._transport.resume_reading()
+
+
+def _watch_records(transport: object, on_partial: Callable[[], None] | None) -> None:
+    if isinstance(transport, SocketTransport):
+        transport.on_partial_record = on_partial
 
 
 def _ignore(frames: list[Frame]) -> None:

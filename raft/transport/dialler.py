@@ -15,6 +15,7 @@ from raft.aio.connecting import start_protocol
 from raft.aio.tracebacks import drop_tracebacks
 from raft.transport.connection import FrameConnection
 from raft.transport.handshake import HandshakeRefused, Removed, SecondRun, dial_handshake
+from raft.transport.links import Links
 from raft.transport.options import (
     NON_MEMBER,
     Hello,
@@ -62,6 +63,7 @@ class Dialler:
     runs: Runs
     resolver: Resolver = field(default_factory=Resolver)
     traffic: TrafficByMember = field(default_factory=TrafficByMember)
+    links: Links = field(default_factory=Links)
 
     @classmethod
     def of_non_member(cls, options: TransportOptions) -> Self:
@@ -121,6 +123,7 @@ class Dialler:
         self.runs.connected(hello, url, connection)
         if target != NON_MEMBER:
             connection.traffic = self.traffic.of(target)
+            self.links.add(target, connection)
         return connection, hello
 
 
@@ -137,13 +140,14 @@ async def _answered_within(seconds: float) -> AsyncIterator[None]:
         raise TimeoutError(f"no answer within {seconds:g} s") from None
 
 
-async def ping_until_closed(connection: FrameConnection, options: TransportOptions) -> str:
+async def ping_until_closed(connection: FrameConnection, dialler: Dialler) -> str:
     """Ping the other side until the connection ends; returns the reason.
 
     TCP notices after minutes that a connection was interrupted; this notices it within
-    `dead_seconds`. All connections ping at the same moments, so that an idle member wakes up once.
+    `dead_seconds`, or later on a slow link. All connections ping at the same moments, so that an
+    idle member wakes up once.
     """
-    pinger = _Pinger(connection, options)
+    pinger = _Pinger(connection, dialler)
     try:
         await connection.closed.wait()
     finally:
@@ -154,9 +158,10 @@ async def ping_until_closed(connection: FrameConnection, options: TransportOptio
 class _Pinger:
     """Pings from a timer, which costs an idle member a fraction of a task with a timeout."""
 
-    def __init__(self, connection: FrameConnection, options: TransportOptions) -> None:
+    def __init__(self, connection: FrameConnection, dialler: Dialler) -> None:
         self._connection = connection
-        self._options = options
+        self._options = dialler.options
+        self._links = dialler.links
         self._loop = asyncio.get_running_loop()
         self._pinged_at = self._due_at = 0.0
         self._check()
@@ -168,7 +173,7 @@ class _Pinger:
         if self._pinged_at <= connection.heard_at:
             connection.ping()
             self._pinged_at = now
-        elif now - self._pinged_at > options.dead_seconds:
+        elif self._links.is_overdue(now - self._pinged_at, options.dead_seconds):
             connection.abort(f"no data received for {options.dead_seconds:g} s")
         self._due_at = now + options.ping_seconds - now % options.ping_seconds
         self.timer = self._loop.call_at(self._due_at, self._check)

@@ -87,6 +87,11 @@ class FrameReader:
         self._have = 0
         self._need = HEAD_BYTES
 
+    @property
+    def is_within_frame(self) -> bool:
+        """Has only a part of the next frame arrived?"""
+        return bool(self._pieces)
+
     def feed(self, data: bytes) -> list[Frame]:
         """The frames that `data` completes. Raises `ProtocolError` when one is too large."""
         if self._pieces:

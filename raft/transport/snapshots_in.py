@@ -29,6 +29,7 @@ from raft.transport.compression import unpacked
 from raft.transport.connection import FrameConnection
 from raft.transport.failures import describe
 from raft.transport.frames import FrameKind, frame, parsed
+from raft.transport.links import Links
 from raft.transport.options import Identity, Receiver, TransportHooks, TransportOptions
 from raft.transport.traffic import Timed, TrafficByMember
 from raft.types import Index, LogError, MemberId, Membership, SnapshotMeta, Term
@@ -123,9 +124,12 @@ class SnapshotInbox:
         receiver: Receiver,
         traffic: TrafficByMember,
         hooks: TransportHooks,
+        *,
+        links: Links,
     ) -> None:
         self._me = me
         self._traffic = traffic
+        self._links = links
         self._hooks = hooks
         self._options = options
         self._receiver = receiver
@@ -246,8 +250,7 @@ class SnapshotInbox:
         return task.result()
 
     async def _next(self, connection: FrameConnection) -> tuple[int, bytes]:
-        async with asyncio.timeout(2 * self._options.snapshot_stall_seconds):
-            return await connection.receive()
+        return await self._links.receive(connection, 2 * self._options.snapshot_stall_seconds)
 
     def _message(self, sender: MemberId, offer: pb.SnapshotOffer) -> InstallSnapshot:
         membership = Membership.of(offer.voters, offer.learners)

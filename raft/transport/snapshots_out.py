@@ -122,12 +122,14 @@ class _Transfer:
 
     async def _progress(self, connection: FrameConnection) -> bool:
         """Receive one progress report; returns whether it was the last."""
-        async with asyncio.timeout(self._options.snapshot_stall_seconds):
-            kind, body = await connection.receive()
+        stall_seconds = self._options.snapshot_stall_seconds
+        kind, body = await self._dialler.links.receive(connection, stall_seconds)
         progress = parsed(pb.SnapshotProgress, kind, body, FrameKind.SNAPSHOT_PROGRESS)
         if progress.refusal:
             refusal = f"the receiving member reported: {progress.refusal}"
             raise ConnectionEnded(refusal) if progress.retry else LogError(refusal)
+        if progress.offset == self._offer.size:  # the receiver's disk is at work
+            connection.reported_at = connection.heard_at
         self.arrived = max(self.arrived, min(progress.offset, self._offer.size))
         self._takes_zstd = progress.takes_zstd
         return progress.done

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from raft.core.messages import Message
+from raft.former_names import either_name
 from raft.transport.acceptor import Acceptor, Listener, open_listeners
 from raft.transport.calls import Caller, CallServer, Handler
 from raft.transport.channels import PeerChannels
@@ -25,6 +26,7 @@ from raft.transport.dialler import Dialler
 from raft.transport.failures import ConnectionEnded
 from raft.transport.frames import ProtocolError
 from raft.transport.handshake import HandshakeRefused
+from raft.transport.link_probe import LinkFault
 from raft.transport.options import (
     Announcement,
     Identity,
@@ -53,7 +55,7 @@ class PeerStatus:
     the two that the member dialled. `failure` says why one dialled here is down. `format_version`
     is what the member's binary announced on the last connection; 0 before the first.
     `recovered_into` is the id of a new cluster that the member was recovered into without this one;
-    0 for none.
+    0 for none. `fault` says what holds up entries on their way to a member that answers.
     """
 
     connected_since: float | None
@@ -62,6 +64,7 @@ class PeerStatus:
     dropped: int
     format_version: int
     recovered_into: int = 0
+    fault: LinkFault | None = None
 
     @property
     def connected(self) -> bool:
@@ -86,12 +89,15 @@ class PeerTransport:
         runs = Runs(options, self._hooks)
         self._traffic = TrafficByMember()
         self._dialler = Dialler(identity, options, self._hooks, runs, traffic=self._traffic)
+        self.link_times = self._dialler.links
         self._listeners: list[Listener] = []
         self._peers: dict[MemberId, PeerChannels] = {}
         self._started = False
         self._ending: set[asyncio.Task[None]] = set()
         self._outbox = SnapshotOutbox(self._dialler, self._urls_of)
-        self._inbox = SnapshotInbox(identity, options, receiver, self._traffic, self._hooks)
+        self._inbox = SnapshotInbox(
+            identity, options, receiver, self._traffic, self._hooks, links=self.link_times
+        )
         self._caller = Caller(self._dialler, self._urls_of)
         self._server = CallServer(options)
         self._clients = ClientOfferHandler()
@@ -106,6 +112,8 @@ class PeerTransport:
             runs,
             self._hooks,
             self._traffic,
+            self.link_times,
+            self._suspect_link,
         )
 
     def bind(self, addresses: Sequence[tuple[str, int, bool]]) -> list[tuple[str, int]]:
@@ -130,6 +138,7 @@ class PeerTransport:
     async def stop(self) -> None:
         """Close everything; calls and snapshots that are under way fail."""
         self._started = False
+        await self._acceptor.stop_accepting()
         for listener in self._listeners:
             listener.sock.close()
         for member in list(self._peers):
@@ -221,9 +230,24 @@ class PeerTransport:
         connection, _ = await self._dialler.open(url, member, Purpose.CALLS)
         connection.close("the address was verified")
 
-    def handle(self, method: str, handler: Handler, *, open_to_non_members: bool = False) -> None:
-        """Register the handler of `method`; a handler refuses with `CallRefused`."""
-        self._server.handle(method, handler, open_to_non_members=open_to_non_members)
+    def handle(
+        self,
+        method: str,
+        handler: Handler,
+        *,
+        open_to_non_members: bool = False,
+        open_to_strangers: bool = False,
+    ) -> None:
+        """Register the handler of `method`; a handler refuses with `CallRefused`.
+
+        `open_to_strangers` is the name of `open_to_non_members` in 0.2.0.
+        """
+        is_open = open_to_non_members or open_to_strangers
+        self._server.handle(method, handler, open_to_non_members=is_open)
+
+    async def carry(self, to: MemberId, client: ForwardedClient) -> asyncio.Transport:
+        """The name of `forward_client` in 0.1.0."""
+        return await self.forward_client(to, client)
 
     async def forward_client(self, to: MemberId, client: ForwardedClient) -> asyncio.Transport:
         """Have a member serve a client of this one. Returns the transport for the client's bytes.
@@ -239,9 +263,14 @@ class PeerTransport:
                 failure = error
         raise failure
 
-    def serve_clients(self, server: ForwardedClientServer) -> None:
+    def serve_clients(
+        self,
+        server: ForwardedClientServer | None = None,
+        *,
+        taker: ForwardedClientServer | None = None,
+    ) -> None:
         """Set the server of the clients that other members forward here."""
-        self._clients.server = server
+        self._clients.server = either_name("server", server, taker)  # its name in 0.1.0
 
     def status(self) -> dict[MemberId, PeerStatus]:
         """The state of the connections to and from each other member."""
@@ -253,6 +282,7 @@ class PeerTransport:
                 dropped=channels.urgent.dropped + channels.bulk.dropped,
                 format_version=min(channels.urgent.format_version, channels.bulk.format_version),
                 recovered_into=channels.recovered_into,
+                fault=channels.fault,
             )
             for member, channels in self._peers.items()
         }
@@ -266,6 +296,11 @@ class PeerTransport:
         channels = self._peers[member]
         await channels.urgent.connected.wait()
         await channels.bulk.connected.wait()
+
+    def _suspect_link(self, member: MemberId) -> None:
+        """The sender may be unable to tell anybody of its link's fault, so probe from here too."""
+        if (channels := self._peers.get(member)) is not None:
+            channels.bulk.suspect.set()
 
     def _urls_of(self, member: MemberId) -> Sequence[str]:
         channels = self._peers.get(member)

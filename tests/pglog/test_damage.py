@@ -1,6 +1,8 @@
 """Rows that are damaged, missing or of a newer format are refused, and never applied in part."""
 
+import errno
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +13,7 @@ from pglog.entries import EntryPosition
 from pglog.options import PostgresHooks
 from pglog.replay import EntryReplay
 from pglog.schema import FORMAT
+from pglog.session import DatabaseError
 from raft.interface import Index, LogError, Term
 from tests.pglog.members import Ledger
 from tests.pglog.test_tables import NewSession, new_session
@@ -78,3 +81,17 @@ async def test_tables_of_a_newer_format_are_refused(new_session: NewSession, url
     new_session().run("update {s}.log set format = format + 1")
     with pytest.raises(LogError, match=pattern(wording("pglog.format_too_new", format=FORMAT + 1))):
         await Database.open(url)
+
+
+def test_snapshot_without_a_free_descriptor_fails_like_an_outage_and_loads_later(
+    new_session: NewSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    session, ledger = new_session(), Ledger()
+    replay = replay_into(ledger, tmp_path)
+    with monkeypatch.context() as shortage:
+        shortage.setattr(Path, "open", Mock(side_effect=OSError(errno.EMFILE, "Too many")))
+        with pytest.raises(DatabaseError, match="Too many"):
+            replay.load_newest_snapshot(session, was_ahead=False)
+    monkeypatch.setattr(ledger, "accept", Mock(side_effect=LogError("downloaded")))
+    with pytest.raises(LogError, match="downloaded"):
+        replay.load_newest_snapshot(session, was_ahead=False)

@@ -46,6 +46,7 @@ async def _put(process: Process, command: str) -> None:
     assert await _line(process) == f"put {command}"
 
 
+@pytest.mark.alone
 async def test_killed_writer_is_replaced(spawn: Spawn, start: Start, url: str):
     writer = await spawn(url)
     await _put(writer, "a")
@@ -59,6 +60,7 @@ async def test_killed_writer_is_replaced(spawn: Spawn, start: Start, url: str):
     assert one.lost == two.lost == []
 
 
+@pytest.mark.alone
 async def test_paused_writer_finds_a_new_epoch(spawn: Spawn, start: Start, url: str):
     writer = await spawn(url)
     await _put(writer, "a")
@@ -78,6 +80,7 @@ async def test_paused_writer_finds_a_new_epoch(spawn: Spawn, start: Start, url: 
     assert one.leads
 
 
+@pytest.mark.alone
 async def test_single_front_end_restarts_after_a_kill(spawn: Spawn, start: Start, url: str):
     writer = await spawn(url)
     await _put(writer, "a")

@@ -16,6 +16,7 @@ from tests.pglog.conftest import Start
 from tests.pglog.members import Member
 from tests.pglog.relay import AN_APPEND, Relay
 from tests.support.postgres import Postgres
+from tests.support.seeds import seeds
 from tests.support.waiting import WaitTimeout
 
 GIVEN_UP_SECONDS = 3.0
@@ -107,13 +108,13 @@ async def hurt(
 
 
 async def test_acknowledged_commands_are_in_the_log_once_and_in_order(
-    start: Start, postgres: Postgres, url: str
+    start: Start, postgres: Postgres, url: str, seed: int
 ):
-    await live_through(start, postgres, url, seed=1, seconds=5)
+    await live_through(start, postgres, url, seed, seconds=5)
 
 
 @pytest.mark.nightly(part="databases")
-@pytest.mark.parametrize("seed", range(2, 10))
+@pytest.mark.parametrize("seed", seeds(8))
 async def test_longer_random_histories(start: Start, postgres: Postgres, url: str, seed: int):
     await live_through(start, postgres, url, seed, seconds=15)
 

@@ -35,6 +35,7 @@ async def test_commit_without_an_answer_is_applied_once(
 
 
 @pytest.mark.parametrize("arrives", [True, False])
+@pytest.mark.alone
 async def test_last_commit_of_a_disconnected_writer_is_applied_once(
     start: Start, url: str, relay: Relay, arrives: bool
 ):

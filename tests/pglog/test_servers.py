@@ -102,6 +102,7 @@ async def test_two_primaries_on_one_timeline_are_refused(
     assert await one.read() == ["a", "b", "c"]
 
 
+@pytest.mark.alone
 async def test_silent_host_delays_only_the_first_connection(postgres: Postgres, url: str):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         both = url.replace("@", f"@127.0.0.1:{silent.getsockname()[1]},")

@@ -113,6 +113,7 @@ def test_only_the_writer_appends_behind_its_last_entry(new_session: NewSession):
     assert read_record(one).writer == 8
 
 
+@pytest.mark.alone
 def test_take_over_waits_for_the_current_append(new_session: NewSession, postgres: Postgres):
     """A trigger delays the append within its transaction, as a slow disk or replica would."""
     one, other = new_session(), new_session()

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -17,7 +16,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from raft.core.messages import AppendResponse, Forward, Message
+from raft.core.messages import AppendResponse, Forward, Message, TimeoutNow
 from raft.interface import (
     ConfChange,
     ConfChangeRefused,
@@ -28,6 +27,7 @@ from raft.interface import (
     Membership,
     NoLeader,
     ProposalDropped,
+    Term,
 )
 from raft.options import NodeOptions
 from raft.raft_log import RaftLog
@@ -174,14 +174,19 @@ async def test_new_leader_keeps_committed_commands(cluster: Cluster) -> None:
     await async_wait_until(lambda: all(len(m.commands) == 2 for m in cluster.machines.values()))
 
 
-async def test_resign_is_faster_than_an_election(cluster: Cluster) -> None:
-    leader = await cluster.leader()
-    began = time.monotonic()
-    await leader.resign()
-    took = time.monotonic() - began
-    successor = await cluster.leader()
-    assert successor is not leader
-    assert took < QUICK.election_ticks * QUICK.tick_seconds
+async def test_resign_needs_no_election_timeout(tmp_path: Path) -> None:
+    """No election timer fires here, so the first leader is told to campaign."""
+    cluster = Cluster(tmp_path, (1, 2, 3), replace(QUICK, election_ticks=1_000_000))
+    try:
+        for number in cluster.ids:
+            await cluster.start(number)
+        cluster.net.send([TimeoutNow(MemberId(2), MemberId(1), Term(1))])
+        leader = await cluster.leader()
+        await leader.resign()
+        assert not leader.status().leads
+        assert await cluster.leader() is not leader
+    finally:
+        await cluster.stop()
 
 
 async def test_resign_returns_soon_if_the_leaders_own_log_fails_meanwhile(
@@ -251,6 +256,17 @@ async def test_conf_changes_are_accepted_one_at_a_time(cluster: Cluster) -> None
     await async_wait_until(lambda: leader.status().membership == Membership.of((1, 2, 3)))
     kinds = [e.kind for batch in durable.batches for e in batch if e.kind]
     assert kinds == [EntryKind.CONF_CHANGE] * 2
+
+
+@pytest.mark.parametrize("asked", ["leader", "follower"])
+async def test_one_proposal_removes_the_leader(cluster: Cluster, asked: str) -> None:
+    leader = await cluster.leader()
+    other, leaving = cluster.others(leader)[0], MemberId(leader.status().member_id)
+    node = leader if asked == "leader" else other
+    await async_wait_until(lambda: node.status().leader_id == leaving)
+    await node.propose_change(ConfChange(ChangeKind.REMOVE, leaving))
+    assert not leader.status().leads
+    await async_wait_until(lambda: leaving not in other.status().membership.voters, 30)
 
 
 async def test_lone_write_needs_the_raft_threads_only_to_write(tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from raft.storage.entry_layout import LogEnd
 from raft.storage.log_storage import LogStorage
 from tests.raft.test_storage import entries, files, hard, read_all, ready, transactions
 from tests.support.messages import pattern, wording
+from tests.support.seeds import seeds
 
 FRAME_BYTES = frame_bytes(entries(1, 1))
 
@@ -216,7 +217,7 @@ def test_short_writes_of_the_system_are_completed(
     assert read_all(LogStorage.open(path)) == entries(1, 10)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", seeds(10))
 def test_log_equals_a_list_after_random_writes_and_restarts(path: Path, seed: int) -> None:
     rng, options = random.Random(seed), LogOptions(extent_bytes=2_000)
     storage = LogStorage.open(path, options)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import subprocess
 import sys
 import threading
@@ -32,6 +33,7 @@ from raft.member import RetentionOptions
 from raft.options import NodeHooks, NodeOptions
 from raft.raft_log import RaftLog
 from raft.storage.database import LogOptions
+from raft.storage.entry_file import EntryFile
 from raft.storage.log_storage import LogStorage
 from raft.types import ChangeKind
 from tests.support.messages import pattern, wording
@@ -539,3 +541,26 @@ async def test_event_loop_does_not_use_the_core_after_a_failed_write(
 
     await node.stop()
     assert machine.commands == []
+
+
+async def test_new_format_waits_until_its_file_can_be_opened(tmp_path: Path):
+    refusals, opened, fatal = [OSError(errno.EMFILE, "Too many open files")] * 2, [], []
+
+    def open_entries(path: Path, flags: int) -> EntryFile:
+        if refusals:
+            raise refusals.pop()
+        opened.append(path)
+        return EntryFile(path, flags)
+
+    storage = LogStorage.open(tmp_path / "raft.db", LogOptions(open_entries=open_entries))
+    node = RaftLog(storage, cluster_id=1, member_id=2, hooks=NodeHooks(on_fatal=fatal.append))
+    await node.start(Machine())
+    node.upgrade_storage()
+    node.propose(b"during")
+    await async_wait_until(lambda: opened or fatal, 30)
+    assert fatal == []
+    node.propose(b"after")
+    await node.stop()
+    reopened = LogStorage.open(tmp_path / "raft.db")
+    assert [entry.data for entry in reopened.entries(2, 3, 1 << 20)] == [b"during", b"after"]
+    reopened.close()

@@ -6,10 +6,12 @@ import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import patch
 
 from raft.core.ready import SnapshotOrder
 from raft.interface import Index, MemberId, Term
 from raft.snapshots import SnapshotSender
+from tests.support.waiting import async_wait_until
 
 VOTER, LEARNER, SECOND_LEARNER = MemberId(2), MemberId(4), MemberId(5)
 
@@ -36,3 +38,18 @@ async def test_snapshot_for_a_voter_does_not_wait_for_a_learner(tmp_path: Path) 
         await asyncio.sleep(0.1)
     assert begun == [LEARNER, VOTER]
     await sender.stop()
+
+
+async def test_snapshot_order_ends_when_no_thread_can_start(tmp_path: Path) -> None:
+    reasons: list[str] = []
+    machine: Any = SimpleNamespace(applied_index=lambda: 5)
+    user: Any = SimpleNamespace(
+        snapshot_is_due=lambda _: True,
+        is_voter=lambda _: True,
+        snapshot_sent=lambda _order, _index, reason: reasons.append(reason),
+    )
+    sender = SnapshotSender(machine, cast(Any, None), user, tmp_path)
+    refusal = RuntimeError("can't start new thread")
+    with patch("threading.Thread.start", side_effect=refusal):
+        sender.send(SnapshotOrder(VOTER, Term(1), Index(5)))
+        assert await async_wait_until(lambda: reasons) == [str(refusal)]

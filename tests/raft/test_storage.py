@@ -244,6 +244,8 @@ def tampered(path: Path, sql: str) -> None:
             wording("raft_log.entry_out_of_place", index=4, expected=1),
         ),
         ("UPDATE state SET term = 9", wording("raft_log.state_checksum")),
+        ("UPDATE state SET term = 'torn'", wording("raft_log.state_checksum")),
+        ("UPDATE state SET vote = 'torn'", wording("raft_log.state_checksum")),
         ("DELETE FROM state", wording("raft_log.no_state_row")),
         ("PRAGMA user_version = 5", wording("raft_log.format_too_new", version=5, known="4…")),
         ("PRAGMA user_version = 0", wording("raft_log.no_format_version")),

@@ -18,6 +18,7 @@ from raft.core import (
     StartState,
 )
 from raft.core.messages import (
+    AppendResponse,
     Heartbeat,
     HeartbeatResponse,
     Message,
@@ -29,6 +30,7 @@ from raft.core.messages import (
 from raft.interface import Index, Term
 from raft.tick_scheduler import TICKS_MISSED_MAX, TickScheduler
 from tests.raft_core.memory_log import MemoryLog
+from tests.support.seeds import seeds
 
 TICK = 0.05
 ME, LEADER, OTHER = MemberId(1), MemberId(2), MemberId(3)
@@ -66,7 +68,7 @@ class Following:
         return self.core.status().role is Role.FOLLOWER
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_election_starts_after_one_to_two_timeouts_with_few_wakeups(seed: int):
     member = Following(seed)
     heard, steps = member.now, 0
@@ -78,7 +80,7 @@ def test_election_starts_after_one_to_two_timeouts_with_few_wakeups(seed: int):
     assert steps == 2, "once before the election, to listen, and once for it"
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_follower_with_heartbeats_starts_no_election(seed: int):
     member = Following(seed)
     for _ in range(200):
@@ -89,7 +91,7 @@ def test_follower_with_heartbeats_starts_no_election(seed: int):
         assert member.follows
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_message_is_processed_before_a_due_election(seed: int):
     member = Following(seed)
     member.sleep()
@@ -100,7 +102,7 @@ def test_message_is_processed_before_a_due_election(seed: int):
     assert not asked
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_paused_member_listens_before_an_election(seed: int):
     # given a member that was paused for long, at any time before an election
     member = Following(seed)
@@ -191,6 +193,7 @@ def _heartbeats(member: Following) -> int:
     for sender in (LEADER, OTHER) if sent else ():
         term = member.core.status().term
         member.core.step(HeartbeatResponse(sender, ME, term, 0))
+        member.core.step(AppendResponse(sender, ME, term, member.core.status().last_index))
     return sent // 2
 
 

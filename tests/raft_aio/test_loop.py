@@ -2,19 +2,23 @@
 
 import asyncio
 import contextvars
+import errno
 import os
 import random
+import resource
 import signal
 import socket
 import sys
 import threading
 import time
 import weakref
+from contextlib import ExitStack
 
 import pytest
 
 from raft.aio import scheduler, timers
 from raft.aio.loop import EventLoop, new_event_loop
+from tests.support.waiting import async_wait_until
 
 
 @pytest.fixture(params=[new_event_loop, asyncio.new_event_loop], ids=["ours", "asyncio"])
@@ -50,9 +54,7 @@ def test_callbacks_run_before_sockets_and_sockets_before_timers(loop):
     assert order == ["first", "second", b"x", "timer"]
 
 
-def test_timers_run_in_order_and_never_early(loop):
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
+def test_timers_run_in_order_and_never_early(loop, seed: int):
     rng, ran, began = random.Random(seed), [], loop.time()
     handles = {}
     for _ in range(10 * timers.CANCELLED_MAX):
@@ -190,3 +192,60 @@ def test_a_closed_loop_refuses_callbacks_and_keeps_no_descriptor():
     assert set(os.listdir("/dev/fd")) <= before
     with pytest.raises(RuntimeError, match="closed"):
         loop.call_soon_threadsafe(print)
+
+
+def test_untested_python_gets_asyncios_loop(monkeypatch):
+    monkeypatch.setattr("raft.aio.loop.TESTED_PYTHON", False)
+    loop = new_event_loop()
+    loop.close()
+    assert type(loop) is asyncio.SelectorEventLoop
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs epoll")
+@pytest.mark.parametrize("method", ["add_reader", "add_writer"])
+def test_callback_of_a_socket_runs_in_the_context_that_asyncio_passes(method):
+    variable, context = contextvars.ContextVar("variable"), contextvars.Context()
+    one = scheduler.Scheduler(print, None)
+    near, far = socket.socketpair()
+    with near, far:
+        far.send(b"x")
+        getattr(one, method)(near, variable.set, "ran", context=context)
+        one.run_once()
+    one.close()
+    assert context[variable] == "ran"
+
+
+def test_no_timer_overtakes_a_readable_socket_in_a_burst(loop):
+    order, count = [], scheduler.EVENTS_MAX + 50
+    with ExitStack() as sockets:
+        for _ in range(count):
+            near, far = map(sockets.enter_context, socket.socketpair())
+            far.send(b"x")
+            near.setblocking(False)
+            loop.add_reader(near, lambda near=near: order.append(near.recv(1)))
+        loop.call_later(0, order.append, "timer")
+        loop.stop()
+        loop.run_forever()
+    assert order == [b"x"] * count + ["timer"]
+
+
+def test_server_accepts_again_after_a_shortage_of_descriptors(loop):
+    errors, accepted = [], []
+    loop.set_exception_handler(lambda _, context: errors.append(context["exception"].errno))
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+
+    async def work():
+        server = await asyncio.start_server(
+            lambda _, writer: accepted.append(writer.close()), "127.0.0.1", 0, backlog=1
+        )
+        with socket.create_connection(server.sockets[0].getsockname()):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+            try:
+                await async_wait_until(lambda: errors, 20)
+            finally:
+                resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+            await async_wait_until(lambda: accepted, 20)
+        server.close()
+
+    run(loop, work())
+    assert set(errors) == {errno.EMFILE}

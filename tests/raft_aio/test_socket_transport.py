@@ -1,6 +1,7 @@
 """The transport on real sockets, with and without TLS, against asyncio's on the other side."""
 
 import asyncio
+import errno
 import gc
 import random
 import socket
@@ -85,9 +86,7 @@ async def connected(contexts, protocol=Recorder):
     assert near.fileno() == -1
 
 
-async def test_writes_of_any_size_arrive_in_order_in_both_directions(contexts):
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
+async def test_writes_of_any_size_arrive_in_order_in_both_directions(contexts, seed: int):
     rng = random.Random(seed)
     sizes = [0, 1, 16383, 16384, 16385, PIECE_BYTES, PIECE_BYTES + 1, 3_000_000] * 3
     pieces = [rng.randbytes(size) for size in rng.sample(sizes, len(sizes))]
@@ -259,3 +258,64 @@ async def test_client_learns_by_an_alert_why_its_handshake_is_refused():
 
     assert isinstance(refusal, ssl.SSLError)
     assert refusal.reason == "TLSV1_ALERT_PROTOCOL_VERSION"
+
+
+async def read_to_the_end(far, session):
+    data = b""
+    async with asyncio.timeout(30):
+        while received := await asyncio.get_running_loop().sock_recv(far, 1 << 16):
+            data += session.decrypt(received)
+    return data
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+async def test_request_followed_by_close_notify_is_answered(tls, version, monkeypatch):
+    async def answer(reader, writer):
+        writer.write((await reader.read()).upper())
+        writer.close()
+
+    monkeypatch.setattr(tls[1], "maximum_version", version)
+    protocol = asyncio.StreamReaderProtocol(asyncio.StreamReader(), answer)
+    near, far = tcp_pair()
+    with far:
+        starting = asyncio.create_task(start_protocol(lambda: protocol, near, tls[0]))
+        session = await handshake_by_hand(far, tls[1])
+        far.send(session.encrypt(b"request") + session.close_notify())
+        await starting
+        assert await read_to_the_end(far, session) == b"REQUEST"
+        assert session.is_ended
+
+
+async def test_sender_of_a_damaged_record_gets_an_alert(tls):
+    near, far = tcp_pair()
+    with far:
+        starting = asyncio.create_task(start_protocol(Recorder, near, tls[0]))
+        session = await handshake_by_hand(far, tls[1])
+        records = bytearray(session.encrypt(b"data"))
+        records[-1] ^= 1
+        far.send(records)
+        await starting
+        with pytest.raises(ssl.SSLError, match="ALERT_BAD_RECORD_MAC"):
+            await read_to_the_end(far, session)
+
+
+async def test_connection_that_the_kernel_cannot_watch_is_closed(monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "the limit of epoll watches")
+
+    monkeypatch.setattr(asyncio.get_running_loop(), "add_reader", refuse)
+    near, far = tcp_pair()
+    with far:
+        ours = await start_protocol(Recorder, near)
+        assert (await ours.lost).errno == errno.ENOSPC
+    assert near.fileno() == -1
+
+
+def test_untested_python_encrypts_through_the_public_methods(tls, monkeypatch):
+    monkeypatch.setattr("raft.aio.tls_session.TESTED_PYTHON", False)
+    server, client = TlsSession(tls[0], None), TlsSession(tls[1], "localhost")
+    while not client.shake_hands(server.take_output()):
+        server.shake_hands(client.take_output())
+    assert server.shake_hands(client.take_output())
+    assert server.decrypt(client.encrypt(bytes(100_000))) == bytes(100_000)
+    assert server._read.__self__ is server._write.__self__ is server.ssl_object

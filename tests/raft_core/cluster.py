@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import copy
 import dataclasses
+import math
 from collections.abc import Callable, Iterable
 from random import Random
 
@@ -43,12 +44,29 @@ from raft.core import (
     StartState,
     TooManyReads,
 )
+from raft.core.links import LinkView
 from raft.core.messages import InstallSnapshot, Message
 from raft.interface import Index, LogError, ProposalDropped, Term
 from tests.raft_core import render
 from tests.raft_core.memory_log import MemoryLog
 
 KINDS = {kind.name.lower().replace("_", "-"): kind for kind in ChangeKind}
+
+
+class Links:
+    """What a member's transport has measured, in ticks; the same for all of its links."""
+
+    patience_ticks = 0.0
+    moves_bytes = False
+
+    def patience(self) -> float:
+        return self.patience_ticks
+
+    def patience_with(self, member: MemberId) -> float:
+        return self.patience_ticks
+
+    def since_progress(self, member: MemberId) -> float:
+        return 0.0 if self.moves_bytes else math.inf
 
 
 class Member:
@@ -60,10 +78,12 @@ class Member:
         self.hard_state = start.hard_state
         self.membership = start.membership
         self.applied = start.applied
+        self.refill_term = start.refill_term
         self.disk_held = self.apply_held = False
         self.writes: list[Ready] = []
         self.to_apply: list[Ready] = []
         self.lives = 0
+        self.links = Links()
         self.node: Node | None = None
         self.start()
 
@@ -76,8 +96,9 @@ class Member:
         self.node = Node(
             self.options,
             self.log,
-            StartState(self.hard_state, self.membership, self.applied),
+            StartState(self.hard_state, self.membership, self.applied, self.refill_term),
             Random(100 * self.id + self.lives),
+            LinkView(self.links),
         )
 
     def crash(self) -> None:
@@ -94,6 +115,8 @@ class Member:
             self.log.write(ready.entries)
         if ready.hard_state is not None:
             self.hard_state = ready.hard_state
+        if ready.refill_term is not None:
+            self.refill_term = ready.refill_term
 
     def apply(self, ready: Ready) -> None:
         for entry in ready.committed:
@@ -131,12 +154,33 @@ class Cluster:
         self._show_roles()
         return self.out or ["ok"]
 
+    def play(self, *lines: str) -> Cluster:
+        """Run several commands."""
+        for line in lines:
+            self.run(line)
+        return self
+
+    def run_for(self, ticks: int, lost: Callable[[Message], object] = lambda _: False) -> None:
+        """Let time pass on all running members, and deliver the messages that are not `lost`."""
+        running = [member for member in self.members.values() if member.node is not None]
+        for _ in range(ticks):
+            for member in running:
+                member.node.tick()
+            while self.wire or any(member.node.has_ready() for member in running):
+                for member in running:
+                    self._ready(member)
+                self.wire = [message for message in self.wire if not lost(message)]
+                self.do_deliver()
+
+    def leaders(self) -> list[int]:
+        return [number for number, m in self.members.items() if m.node and m.node.leads]
+
     # -- members
 
     def do_options(self, *pairs: str) -> None:
         for pair in pairs:
             key, number = pair.split("=")
-            self.options[key] = int(number)
+            self.options[key] = number == "yes" if number in ("yes", "no") else int(number)
 
     def do_add(self, *words: str) -> None:
         learners: set[int] = set()

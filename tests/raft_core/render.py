@@ -6,10 +6,10 @@ import dataclasses
 from collections.abc import Iterable, Iterator
 
 from raft.core import ConfChange, CoreStatus, Entry, EntryKind, Membership, Proposal, Ready, Role
-from raft.core.messages import Envelope
+from raft.core.messages import Envelope, PreVoteResponse
 from raft.core.types import SnapshotMeta
 
-HIDDEN = ("session", "prev_sum")
+HIDDEN = ("session", "prev_sum", "nonce")
 
 
 def message(m: Envelope) -> str:
@@ -17,6 +17,8 @@ def message(m: Envelope) -> str:
     for field in dataclasses.fields(m)[3:]:
         shown = getattr(m, field.name)
         if field.name in HIDDEN or (field.name in ("last_index", "stalled") and not shown):
+            continue
+        if isinstance(m, PreVoteResponse) and not m.nonce and field.name != "granted":
             continue
         fields.append(f"{field.name}={value(shown)}")
     return " ".join([f"{m.sender}->{m.to} {type(m).__name__} term={m.term}", *fields])
@@ -62,6 +64,8 @@ def ready(rd: Ready) -> Iterator[str]:
         hard = rd.hard_state
         sync = "" if rd.must_sync else " (no sync)"
         yield f"persist term={hard.term} vote={hard.vote} commit={hard.commit}{sync}"
+    if rd.refill_term is not None:
+        yield f"persist refill term {rd.refill_term}"
     if rd.snapshot is not None:
         yield f"persist snapshot {value(rd.snapshot)}"
     if rd.entries:

@@ -208,6 +208,9 @@ class Wire:
         self.cut_after: int | None = None
         self.flip_at: int | None = None
         self.bytes_per_second: int | None = None
+        self.piece_bytes = 65_536
+        self.stuck_above = self.piece_bytes
+        """A larger piece never arrives, nor does what follows it, as with a wrong MTU."""
 
     async def __aenter__(self) -> Wire:
         self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
@@ -266,8 +269,10 @@ class Wire:
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, counted: bool
     ) -> None:
         try:
-            while data := await reader.read(65_536):
+            while data := await reader.read(self.piece_bytes):
                 await self._flowing.wait()
+                if len(data) > self.stuck_above:
+                    await asyncio.Future()
                 if self.bytes_per_second:
                     await asyncio.sleep(len(data) / self.bytes_per_second)
                 if counted:

@@ -135,6 +135,7 @@ async def test_status_has_both_directions_of_a_connection(tmp_path: Path):
         await async_wait_until(lambda: one.transport.status()[TWO].heard_since is None, 5)
 
 
+@pytest.mark.alone
 async def test_a_dead_connection_is_detected_and_replaced(tmp_path: Path):
     async with (
         hosts(await host(1, tmp_path), await host(2, tmp_path)) as (one, two),

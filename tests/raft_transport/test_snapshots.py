@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -27,7 +28,7 @@ META = SnapshotMeta(Index(77), Term(4), Membership.of([1, 3], [2]))
 
 
 def a_file(path: Path, size: int) -> Path:
-    block = os.urandom(1 << 20)
+    block = random.Random(0).randbytes(1 << 20)
     with path.open("wb") as file:
         for start in range(0, size, len(block)):
             file.write(block[: size - start])
@@ -89,6 +90,7 @@ async def test_a_snapshot_may_be_an_empty_file(tmp_path: Path):
         assert two.inbox.snapshots[0][1].read_bytes() == b""
 
 
+@pytest.mark.alone
 async def test_heartbeats_pass_during_a_large_snapshot(tmp_path: Path):
     source = a_file(tmp_path / "copy", 100 << 20)
     loop = asyncio.get_running_loop()
@@ -138,9 +140,10 @@ async def test_a_snapshot_resumes_after_a_broken_connection(tmp_path: Path):
 
 def a_file_of_objects(path: Path, size: int) -> Path:
     """Bytes like those of a store of small manifests: a quarter of each is new."""
+    fresh = random.Random(0).randbytes
     with path.open("wb") as file:
         while file.tell() < size:
-            file.write(b'{"kind":"Pod","apiVersion":"v1","metadata":{"uid":"%s"}}' % os.urandom(18))
+            file.write(b'{"kind":"Pod","apiVersion":"v1","metadata":{"uid":"%s"}}' % fresh(18))
         file.truncate(size)
     return path
 

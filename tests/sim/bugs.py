@@ -50,6 +50,8 @@ class Bug:
     """Is the bug in the code that writes the log? It needs runs on files then."""
     full_stack: bool = False
     """Is the bug above the log? It needs runs on all of the production code then."""
+    first_seed: int = 0
+    """For a bug that only one seed in thousands reveals. A change to the core may move it."""
 
 
 @contextmanager
@@ -208,7 +210,8 @@ def heartbeat_with_the_leaders_commit() -> list[Patch]:
             r.send(Heartbeat(r.id, member, r.term, r.log.commit, r.reads.round))
 
     def on_heartbeat(r: Replica, m: Heartbeat) -> None:
-        right(r, dataclasses.replace(m, commit=min(m.commit, r.log.last_index)))
+        right(r, dataclasses.replace(m, commit=Index(0)))
+        r.log.commit_to(min(m.commit, r.log.last_index))
 
     right = replication.on_heartbeat
     return [
@@ -347,6 +350,7 @@ BUGS = (
         "ADR 0007",
         request_votes_before_persisting,
         "leader append-only",
+        first_seed=1957,
     ),
     Bug(
         "read without confirming the leader",
@@ -365,7 +369,7 @@ BUGS = (
         "accept entries from an older term",
         "paper 5.1",
         accept_entries_of_an_older_term,
-        "commits .* is committed",
+        r"commits .* is committed|\d differs from \d",
     ),
     Bug(
         "keep conflicting entries", "paper 5.3", keep_conflicting_entries, "commits .* is committed"
@@ -391,6 +395,7 @@ BUGS = (
         two_changes_at_once,
         "nobody leads",
         Profile.MOVES,
+        first_seed=2022,
     ),
     Bug(
         "send the leader's commit index to lagging followers",

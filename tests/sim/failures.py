@@ -238,9 +238,7 @@ class Failures:
             return
         kind = self.world.random.choice(list(ChangeKind))
         member = MemberId(self.world.random.choice(sorted(self.members)))
-        voters = len(leader.replica.membership.voters)
-        removes = kind in (ChangeKind.REMOVE, ChangeKind.DEMOTE)
-        if (removes and voters <= 2) or member in leader.removed():
+        if member in leader.removed():
             return
         if kind is ChangeKind.REMOVE and self.removals == 0:
             return

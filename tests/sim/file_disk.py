@@ -202,6 +202,8 @@ class FileDisk(Disk):
         )
         if generation is not None:
             self._use(generation)
+        if any(ready.saves_commit for ready in readies):
+            self.log.save_commit()
         if self.log.wal_bytes > WAL_BYTES_MAX:
             self.log.checkpoint()
 

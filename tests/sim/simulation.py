@@ -224,6 +224,7 @@ class Simulation:
         return CoreOptions(
             MemberId(1),
             election_ticks=5,
+            stuck_ticks=10,
             append_bytes_max=random.choice((1, 1, 60, 1 << 20)),
             inflight_messages_max=random.choice((1, 4, 256)),
             uncommitted_bytes_max=random.choice((50, 1 << 20)),

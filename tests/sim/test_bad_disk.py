@@ -6,6 +6,7 @@ the simulation must find the loss.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from random import Random
 from unittest.mock import patch
 
@@ -19,8 +20,9 @@ from tests.raft_core.memory_log import MemoryLog
 from tests.sim.disk import MemoryDisk
 from tests.sim.failures import Failures
 from tests.sim.simulation import Failure, Simulation
+from tests.support.seeds import seeds
 
-SEEDS = range(60)
+SEEDS = 60
 BAD_MEMBER = 1
 
 
@@ -57,10 +59,10 @@ def change_above_three_voters(failures: Failures, change=Failures._change) -> No
         change(failures)
 
 
-def damages_survived() -> int:
-    """Run all seeds with three voters or more. Raises `Failure`."""
+def damages_survived(chosen: Iterable[int]) -> int:
+    """Run the seeds with three voters or more. Raises `Failure`."""
     damages = 0
-    for seed in SEEDS:
+    for seed in chosen:
         simulation = Simulation(seed, files=False, full_stack=False)
         if len(simulation.membership.voters) < 3:
             continue
@@ -74,8 +76,9 @@ def damages_survived() -> int:
 
 
 @pytest.mark.long
+@pytest.mark.seeded
 def test_one_bad_disk_loses_no_committed_entry() -> None:
-    assert damages_survived() > 50
+    assert damages_survived(seeds(2 * SEEDS)) > 50
 
 
 @pytest.mark.nightly(part="simulation")
@@ -88,4 +91,4 @@ def test_one_bad_disk_loses_no_committed_entry() -> None:
 )
 def test_simulation_finds_a_damaged_member_that_breaks_the_rule(bug) -> None:
     with bug, pytest.raises(Failure, match=r"Unsafe|InvariantBroken"):
-        damages_survived()
+        damages_survived(range(SEEDS))

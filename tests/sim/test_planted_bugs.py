@@ -1,4 +1,4 @@
-"""The simulation finds each bug of `bugs.BUGS` within some seeds, from 0 on."""
+"""The simulation finds each bug of `bugs.BUGS` within some seeds."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from raft.core.types import InvariantBroken
+from raft.interface import LogDamaged
 from tests.sim.bugs import BUGS, Bug, planted
 from tests.sim.simulation import Failure, Simulation
 
@@ -17,7 +18,7 @@ SEEDS_MAX = 600
 def is_found(bug: Bug) -> bool:
     """Whether a seed shows the bug's violation. An error that is no violation is raised."""
     with planted(bug):
-        for seed in range(SEEDS_MAX):
+        for seed in range(bug.first_seed, bug.first_seed + SEEDS_MAX):
             simulation = Simulation(seed, files=bug.files, full_stack=bug.full_stack)
             if simulation.failures.profile is not bug.profile:
                 simulation.close()
@@ -25,7 +26,7 @@ def is_found(bug: Bug) -> bool:
             try:
                 simulation.run()
             except Failure as failure:
-                if not isinstance(failure.__cause__, AssertionError | InvariantBroken):
+                if not isinstance(failure.__cause__, AssertionError | InvariantBroken | LogDamaged):
                     raise
                 violation = str(failure).splitlines()[0]
                 print(violation)

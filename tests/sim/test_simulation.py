@@ -1,7 +1,7 @@
 """Simulated clusters of the production core with failures: every seed must be safe and recover.
 
-`SIM_SEEDS=5000 pytest tests/sim` runs more seeds, and `SIM_FIRST=12345` starts at another one. A
-failure names the seed and prints its trace; `SIM_FIRST=<seed> SIM_SEEDS=1` repeats it exactly.
+`SIM_SEEDS=5000 pytest tests/sim` runs more seeds. A failure names the seed and prints its trace;
+`make soak SEED=<seed> SEEDS=1` repeats it exactly.
 """
 
 from __future__ import annotations
@@ -15,9 +15,11 @@ import pytest
 
 from tests.sim.simulation import Simulation, simulate
 from tests.support.messages import pattern, wording
+from tests.support.seeds import seeds
 
-FIRST = int(os.environ.get("SIM_FIRST", "0"))
 SEEDS = int(os.environ.get("SIM_SEEDS", "500"))
+FAILED = (347,)
+"""Seeds that once failed. Every run has them."""
 CHUNK = 20
 QUICK = 20
 IN_CI = 120
@@ -34,17 +36,23 @@ def marks(done: int) -> list[pytest.MarkDecorator]:
     return [pytest.mark.long] if done >= QUICK else []
 
 
-CHUNKS = [pytest.param(FIRST + done, marks=marks(done)) for done in range(0, SEEDS, CHUNK)]
+CHUNKS = [
+    pytest.param(seeds(SEEDS)[done : done + CHUNK], marks=marks(done), id=str(done))
+    for done in range(0, SEEDS, CHUNK)
+] + [pytest.param([seed], id=f"failed-{seed}") for seed in FAILED]
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("first", CHUNKS)
-def test_simulated_clusters_stay_safe_and_recover(first: int, record_property: RecordProperty):
-    reports = [simulate(seed) for seed in range(first, min(first + CHUNK, FIRST + SEEDS))]
+@pytest.mark.seeded
+@pytest.mark.parametrize("chunk", CHUNKS)
+def test_simulated_clusters_stay_safe_and_recover(
+    chunk: list[int], record_property: RecordProperty
+):
+    reports = [simulate(seed) for seed in chunk]
     events = sum(report.events for report in reports)
     on_files = sum(report.files for report in reports)
     record_property("simulation", (len(reports), on_files, events))
-    print(f"seeds {first} to {first + len(reports) - 1}: {events} events")
+    print(f"seeds {chunk[0]} to {chunk[-1]}: {events} events")
 
 
 @pytest.mark.long

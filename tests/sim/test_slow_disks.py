@@ -8,8 +8,11 @@ import pytest
 
 from raft.stalls import WINDOW_SECONDS
 from tests.sim.slow_disks import ADAPTIVE, FIXED, SlowCluster
+from tests.support.seeds import seeds
 
-SEEDS = range(int(os.environ.get("SLOW_SEEDS", "2")))
+pytestmark = pytest.mark.seeded
+
+SEEDS = seeds(int(os.environ.get("SLOW_SEEDS", "2")))
 FAST = 0.001
 HANGS = 3600.0
 

@@ -6,7 +6,6 @@ step.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
@@ -33,39 +32,25 @@ SMALL = (
 """Limits of the watch room, so low that few events reach them."""
 
 
-class AtOnce:
-    """A thread that completes its work within `start`."""
-
-    def __init__(self, target: Callable[[], object], **_: Any) -> None:
-        self._target_index = target
-
-    def start(self) -> None:
-        """Run the work."""
-        self._target_index()
-
-    def is_alive(self) -> bool:
-        """Return False: no thread runs."""
-        return False
-
-    def join(self) -> None:
-        """Do nothing: the work is done."""
+def run_at_once(work: Callable[[], object], _name: str) -> SimpleNamespace:
+    """A thread that has ended when it is started."""
+    work()
+    return SimpleNamespace(is_alive=lambda: False, join=lambda *_: None)
 
 
 @contextmanager
 def threadless(world: World) -> Iterator[None]:
     """Replace threads and clocks; see the module. `file_operations` stays in effect."""
     still = SimpleNamespace(perf_counter=lambda: 0.0, monotonic=lambda: 0.0, time=lambda: 0.0)
-    # A million lives a second, so that the ids of two lives of a process never collide.
-    calendar = SimpleNamespace(time=lambda: world.now_us / 1e3)
     even = SimpleNamespace(random=lambda: 0.5)
     patches: list[tuple[Any, str, Any]] = [
         (checkpointer.Checkpointer, "start", lambda *_: None),
-        (store, "threading", SimpleNamespace(Thread=AtOnce, Lock=threading.Lock)),
+        (store, "start_thread", run_at_once),
         (checkpointer, "time", still),
         (compaction, "time", still),
         (hub, "time", still),
         (hub, "random", even),
-        (proposer, "time", calendar),
+        (proposer, "randbits", lambda _: int(world.now_us) << 8),  # other ids in each life
         (lessor, "CHECKPOINT_SECONDS", LEASE_CHECKPOINT_SECONDS),
         *SMALL,
     ]

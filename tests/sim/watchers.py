@@ -17,6 +17,8 @@ from typing import Any, cast
 
 from kvshim.errors import RequestError
 from kvshim.pb.etcd import rpc_pb2
+from kvshim.rpc import EncodedResponse
+from kvshim.transport.codec import encode
 from kvshim.types import KeyRange
 from tests.sim.server import Server
 from tests.sim.store_model import Change, StoreModel
@@ -55,11 +57,11 @@ class Stream:
     async def receive(self) -> Any:
         return await self.requests.get()
 
-    async def send(self, reply: bytes) -> None:
+    async def send(self, reply: bytes | EncodedResponse) -> None:
         """Send a response to the client, which may read slowly."""
         if self._watcher.random.random() < 0.1:
             await asyncio.sleep(self._watcher.random.uniform(0.0, 0.3))
-        self._watcher.take(self, rpc_pb2.WatchResponse.FromString(reply))
+        self._watcher.take(self, rpc_pb2.WatchResponse.FromString(encode(reply)))
 
     def flush(self) -> None: ...
 
