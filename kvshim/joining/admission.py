@@ -17,10 +17,10 @@ import hashlib
 import hmac
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, Protocol, TypeVar
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from kvshim.admin.calls import (
     ADD_NODE,
@@ -32,11 +32,12 @@ from kvshim.admin.calls import (
     RemoveNodeReply,
 )
 from kvshim.apply.commands import Command
-from kvshim.config import Url
 from kvshim.config.url import parse_url
 from kvshim.errors import Code, KvshimError, RequestError
 from kvshim.joining.attempt_limiter import AttemptLimiter
 from kvshim.joining.child_queue import ChildQueue
+from kvshim.joining.replacement import LiveMembers, check_place, refuse_running
+from kvshim.joining.statements import URLS_MAX, check_statement, statement_of
 from kvshim.logs import LogEvent, Logger
 from kvshim.membership.member_calls import (
     CA_KEY,
@@ -79,15 +80,14 @@ from kvshim.text import shell
 from raft.transport.options import CallPeer
 
 TOKEN_TTL_SECONDS: Final = 15 * 60
+TOKEN_LEFT_MS_MAX: Final = 2 * 86_400_000
+"""No token lives longer than a day. If one has more than this left, a clock is or was wrong."""
 NONCE_TTL_SECONDS: Final = 60
 FAILED_ATTEMPTS_MAX: Final = 5
 """After this many failed attempts, further ones with this token or address are refused."""
 ADDRESS_WINDOW_SECONDS: Final = 60.0
 ADDRESSES_MAX: Final = 1024
-REQUEST_BYTES_MAX: Final = 32 << 10
-URLS_MAX: Final = 8
-URL_CHARACTERS_MAX: Final = 512
-NAME_CHARACTERS_MAX: Final = 128
+NO_CA_KEY: Final = "this member does not have the CA key: use a voter instead"
 
 _M = TypeVar("_M", bound=Message)
 _UNKNOWN_TOKEN: Final = (
@@ -99,7 +99,7 @@ class AdmissionRefused(KvshimError):
     """The request is refused. The message is for the node or operator that sent it."""
 
 
-class Cluster(Protocol):
+class Cluster(LiveMembers, Protocol):
     """The part of the cluster that admission reads and changes."""
 
     @property
@@ -108,10 +108,6 @@ class Cluster(Protocol):
     @property
     def member_id(self) -> int:
         """The id of this member."""
-        ...
-
-    def members(self) -> Sequence[Member]:
-        """All members, as this one has applied them."""
         ...
 
     async def add(self, member: Member) -> None:
@@ -143,6 +139,7 @@ class Admission:
         cluster: Cluster,
         log: Logger,
         *,
+        ranks: Mapping[int, int],
         wall_clock: Callable[[], float] = time.time,
         clock: Callable[[], float] = time.monotonic,
         open_address: Callable[[str], Awaitable[None]] | None = None,
@@ -152,11 +149,13 @@ class Admission:
         """`open_address` gives the first member of a cluster an https:// peer address when a second
         one is to join: the operator's HOST[:PORT], or a default for an empty text. It may raise a
         `KvshimError`. `is_listening` is False if the listed address has to be opened again.
-        `joiners_flags` are appended to the command line for new members.
+        `joiners_flags` are appended to the command line for new members. `ranks` is
+        `PeerTrust.ranks`.
         """
         self._pki = pki
         self._cluster = cluster
         self._log = log
+        self._ranks = ranks
         self._wall_clock = wall_clock
         self._open_address = open_address
         self._is_listening = is_listening
@@ -186,17 +185,22 @@ class Admission:
             self._admin_remove_node
         )
 
-    async def make_token(self, renews: int = 0) -> tuple[JoinToken, int]:
+    async def make_token(self, renews: int = 0, replaces: int = 0) -> tuple[JoinToken, int]:
         """Create a token, and return it with its expiry (Unix time in ms).
 
         `renews` is the id of the member that needs a new certificate, or 0 for a new member.
+        `replaces` is the id of the member whose place the new one takes.
         """
         token = JoinToken.create(self._pki.ca_fingerprint())
         verifier = await self._children.run(operations.token_verifier, token.secret)
         now_ms = self._now_ms()
         expires_ms = now_ms + TOKEN_TTL_SECONDS * 1000
         stored = Token(
-            id=tokens.token_id(verifier), verifier=verifier, expires_ms=expires_ms, renews=renews
+            id=tokens.token_id(verifier),
+            verifier=verifier,
+            expires_ms=expires_ms,
+            renews=renews,
+            replaces=replaces,
         )
         command = Command("token_add", TokenAddRequest(token=stored, now_ms=now_ms))
         await self._cluster.propose(command, TokenAddResponse)
@@ -206,7 +210,9 @@ class Admission:
 
     async def _admin_add_node(self, request: AddNodeRequest) -> AddNodeReply:
         await self._children.run(operations.check_ca, self._ca())
-        wanted = request.address
+        wanted, old = request.address, request.replace
+        replaces = find_member(self._cluster.members(), old).id if old else 0
+        await refuse_running(self._cluster, replaces)
         async with self._address_lock:  # a concurrent call may also open the address
             address = self._own_address()
             moves = wanted not in ("", address, address.rpartition(":")[0])
@@ -225,8 +231,10 @@ class Admission:
             )
         renew = request.renew
         renews = find_member(self._cluster.members(), renew).id if renew else 0
-        token, expires_ms = await self.make_token(renews)
+        token, expires_ms = await self.make_token(renews, replaces)
         line = f"kvshim join {shell(address)}#{token.text}"
+        if replaces:
+            line += f" --replace={replaces:x}"
         if self._joiners_flags and not renews:
             line += f" {shell(*self._joiners_flags)}"
         return AddNodeReply(line, address, expires_ms)
@@ -249,7 +257,8 @@ class Admission:
         try:
             self._check_attempts(caller, request.token_id)
             self._ca()
-            await self._known_token(caller, request.token_id)
+            token = await self._known_token(caller, request.token_id)
+            await refuse_running(self._cluster, token.replaces)
         except _NoCaKey as error:
             return ChallengeAnswer(refusal=str(error), elsewhere=self._voters_urls())
         except (KvshimError, RequestError) as error:
@@ -258,20 +267,24 @@ class Admission:
             nonce=self._nonce(request.token_id),
             cluster_id=self._cluster.cluster_id,
             member_id=self._cluster.member_id,
+            replaces=token.replaces,
         )
 
     async def _join(self, request: JoinRequest, caller: CallPeer) -> JoinAnswer:
         try:
-            statement = _statement(request)
+            statement = statement_of(request)
             self._check_attempts(caller, statement.token_id)
             ca = self._ca()
             token, key_hash = await self._check_proof(caller, request, statement, ca)
             id_of_key = _id_of_key(key_hash, self._cluster.cluster_id)
             self._check_identity(token, statement, id_of_key)
             if token.renews == 0:
-                self._check_addresses(statement, id_of_key)
+                await refuse_running(self._cluster, token.replaces)
+                check_place(self._cluster.members(), id_of_key, statement.peer_urls, token.replaces)
             token = await self._spend(statement, key_hash)
             member = await self._admit(token, statement)
+            if token.replaces != member.id and self._member(token.replaces) is not None:
+                await self._cluster.remove(token.replaces)
             certificate = await self._sign(ca, statement.csr, member)
         except (KvshimError, RequestError) as error:
             self._log.warn(LogEvent.JOIN_REFUSED, address=caller.address, reason=str(error))
@@ -299,7 +312,7 @@ class Admission:
 
     async def _known_token(self, caller: CallPeer, token_id: bytes) -> Token:
         token = await self._cluster.token(token_id)
-        if token is None or token.expires_ms <= self._now_ms():
+        if token is None or not 0 < token.expires_ms - self._now_ms() <= TOKEN_LEFT_MS_MAX:
             self._address_attempts.count(caller.address)
             raise AdmissionRefused(_UNKNOWN_TOKEN)
         return token
@@ -328,7 +341,7 @@ class Admission:
                 raise AdmissionRefused("join token verification failed")
         if not self._is_own_nonce(statement.nonce, statement.token_id):
             raise AdmissionRefused("the join handshake timed out: try again")
-        _check_statement(statement)
+        check_statement(statement)
         return token, key_hash
 
     def _check_identity(self, token: Token, statement: JoinStatement, id_of_key: int) -> None:
@@ -349,21 +362,9 @@ class Admission:
         if not token.renews and own_id != id_of_key:
             raise AdmissionRefused(
                 f"this data directory belongs to member {own_id:x}: run `kvshim add-node --renew "
-                f"{own_id:x}` to renew its certificate, or use an empty directory to add a new "
-                "member"
+                f"{own_id:x}` to renew its certificate, or `kvshim add-node --replace {own_id:x}` "
+                "if its data is unusable"
             )
-
-    def _check_addresses(self, statement: JoinStatement, own_id: int) -> None:
-        """Refuse a new member without addresses, or with an address of another member."""
-        if not statement.peer_urls:
-            raise AdmissionRefused("the joining node has no https:// peer address")
-        for member in self._cluster.members():
-            shared = set(member.peer_urls) & set(statement.peer_urls)
-            if shared and member.id != own_id:
-                raise AdmissionRefused(
-                    f"{min(shared)} is already the peer address of member {member.id:x}: to "
-                    f"replace that member, first run `kvshim remove-node {member.id:x}`"
-                )
 
     async def _spend(self, statement: JoinStatement, key_hash: bytes) -> Token:
         spending = TokenSpendRequest(
@@ -390,6 +391,7 @@ class Admission:
             learner=True,
             managed=True,
             failure_domain=statement.failure_domain,
+            replaces=token.replaces,
         )
         try:
             await self._cluster.add(newcomer)
@@ -448,13 +450,13 @@ class Admission:
     def _ca(self) -> KeyAndCertificate:
         ca = self._pki.ca()
         if ca is None:
-            raise _NoCaKey("this member does not have the CA key: use a voter instead")
+            raise _NoCaKey(NO_CA_KEY)
         return ca
 
     async def _sign(self, ca: KeyAndCertificate, csr: bytes, member: Member) -> bytes:
-        cluster_id, hosts, now = self._cluster.cluster_id, hosts_of(member), self._wall_clock()
+        owner, rank = (self._cluster.cluster_id, member.id), self._ranks.get(member.id)
         return await self._children.run(
-            operations.issue, ca, csr, cluster_id, member.id, hosts, now
+            operations.issue_above, ca, csr, owner, hosts_of(member), self._wall_clock(), rank
         )
 
     def _member(self, member_id: int) -> Member | None:
@@ -524,31 +526,6 @@ def _id_of_key(public_key_hash: bytes, cluster_id: int) -> int:
     return int.from_bytes(digest[:8], "big") or 1
 
 
-def _check_statement(statement: JoinStatement) -> None:
-    if max(len(statement.name), len(statement.failure_domain)) > NAME_CHARACTERS_MAX:
-        raise AdmissionRefused("the joining node's name is too long")
-    for urls in (statement.peer_urls, statement.client_urls):
-        if len(urls) > URLS_MAX or any(len(url) > URL_CHARACTERS_MAX for url in urls):
-            raise AdmissionRefused(
-                f"a node can advertise at most {URLS_MAX} peer URLs and {URLS_MAX} client URLs,"
-                f" of up to {URL_CHARACTERS_MAX} characters each"
-            )
-    for url in map(_url, statement.peer_urls):
-        if not url.tls or url.is_unix or not url.host:
-            raise AdmissionRefused(
-                f"{url} is not a valid peer URL: other members must be able to reach it over TLS"
-            )
-    for text in statement.client_urls:
-        _url(text)
-
-
-def _url(text: str) -> Url:
-    try:
-        return parse_url(text)
-    except ValueError as error:
-        raise AdmissionRefused(str(error)) from None
-
-
 def _joined_member(member: Member) -> JoinedMember:
     return JoinedMember(
         id=member.id,
@@ -557,12 +534,3 @@ def _joined_member(member: Member) -> JoinedMember:
         learner=member.learner,
         spare=member.spare,
     )
-
-
-def _statement(request: JoinRequest) -> JoinStatement:
-    if len(request.statement) > REQUEST_BYTES_MAX:
-        raise AdmissionRefused("the request is too long")
-    try:
-        return JoinStatement.FromString(request.statement)
-    except DecodeError:
-        raise AdmissionRefused("the request cannot be read") from None

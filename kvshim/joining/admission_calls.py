@@ -1,9 +1,10 @@
-"""Connects admission to the transport and the log, so that it depends on neither. Event loop."""
+"""Connects admission to the log, so that it does not depend on it. Event loop."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final, TypeVar
 
 from google.protobuf.message import Message
@@ -12,30 +13,32 @@ from kvshim.apply.commands import Command
 from kvshim.apply.join_tokens import find_token
 from kvshim.apply.members import removed_of
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT, RoleNumbers
-from kvshim.joining.admission import AdmissionRefused
+from kvshim.errors import ClusterHasNoLeader
+from kvshim.joining.admission import NO_CA_KEY, AdmissionRefused
+from kvshim.joining.retirement import remove_node
+from kvshim.membership.member_calls import CLIENT_CA, CLUSTER_INFO, STATUS, MemberCalls
 from kvshim.membership.members import MemberRegistry
 from kvshim.membership.role_steps import needs_standby
-from kvshim.pb.kvshim.member_pb2 import Member, MemberChange, MembersResponse, SpareRequest
+from kvshim.pb.kvshim.join_pb2 import ClientCaRequest
+from kvshim.pb.kvshim.member_pb2 import (
+    ClusterInfoRequest,
+    Member,
+    MemberChange,
+    MembersResponse,
+    SpareRequest,
+)
 from kvshim.pb.kvshim.token_pb2 import Token
-from kvshim.pki.peer_identity import authorize
+from kvshim.pki.files import Pki
 from kvshim.proposals.proposer import Proposer
 from kvshim.reads.reader import Reader
-from raft.transport.options import Hello, PeerCertificate
-from raft.types import ChangeKind, ConfChange, ConfChangeRefused, MemberId
+from raft.transport.options import CallRefused
+from raft.types import ChangeKind, ConfChange, ConfChangeRefused, LogError, MemberId
 
 ADD_TIMEOUT_SECONDS: Final = 10.0
 RETRY_SECONDS: Final = 0.2
+ANSWER_SECONDS: Final = 2.0
 
 _M = TypeVar("_M", bound=Message)
-
-
-def authorized(certificate: PeerCertificate | None, hello: Hello) -> str | None:
-    """Check, for `TransportOptions.authorize`, that the certificate belongs to the peer.
-
-    It does not ask whether the peer is a member here: this one may not have applied its addition
-    yet.
-    """
-    return authorize(certificate.der if certificate else None, hello.cluster_id, hello.member_id)
 
 
 class LoggedCluster:
@@ -48,6 +51,8 @@ class LoggedCluster:
         proposer: Proposer,
         reader: Reader,
         *,
+        calls: MemberCalls,
+        pki: Pki,
         numbers: Callable[[], RoleNumbers | None],
     ) -> None:
         """`numbers` returns how many voters and standbys the cluster wants."""
@@ -57,10 +62,24 @@ class LoggedCluster:
         self._registry = registry
         self._proposer = proposer
         self._reader = reader
+        self._calls = calls
+        self._pki = pki
 
     def members(self) -> Sequence[Member]:
         """All members, as this one has applied them."""
         return self._registry.members
+
+    async def answers(self, member_id: int) -> bool:
+        """Does this member or its leader reach that one?"""
+        if member_id == self.member_id:
+            return True
+        with suppress(OSError, CallRefused, LogError):
+            await self._calls.ask(member_id, CLUSTER_INFO, ClusterInfoRequest(), ANSWER_SECONDS)
+            return True
+        with suppress(OSError, CallRefused, LogError, ClusterHasNoLeader):
+            seen = (await self._calls.ask_leader(STATUS, "")).view.members
+            return any(member.id == member_id and member.reached for member in seen)
+        return False
 
     async def add(self, member: Member) -> None:
         """Add a member, with the id that admission chose, as a standby or a spare.
@@ -72,7 +91,12 @@ class LoggedCluster:
                 "this node was removed while it was joining: empty its data directory, then run "
                 "`kvshim add-node` for a new join command"
             )
-        if not needs_standby(self._registry.members, self._numbers() or ROLE_NUMBERS_DEFAULT):
+        old = next((known for known in self.members() if known.id == member.replaces), None)
+        if old is not None and old.spare:  # apply refuses a second spare at one address
+            await self.remove(old.id)
+        inherits_data = old is not None and not old.spare
+        wanted = self._numbers() or ROLE_NUMBERS_DEFAULT
+        if not inherits_data and not needs_standby(self._registry.members, wanted):
             await self._proposer.propose(
                 Command("spare", SpareRequest(add=member)), MembersResponse
             )
@@ -96,7 +120,19 @@ class LoggedCluster:
 
     async def remove(self, member_id: int) -> None:
         """Remove a member. It cannot come back under the same id."""
-        await self._registry.remove_node(member_id)
+        await remove_node(self._registry, member_id, self._can_sign)
+
+    async def _can_sign(self, member_id: int) -> bool | None:
+        """Only a member with the CA's key can derive the CA for clients."""
+        if member_id == self.member_id:
+            return self._pki.ca_key_file.exists()
+        try:
+            answer = await self._calls.ask(member_id, CLIENT_CA, ClientCaRequest())
+        except (OSError, CallRefused, LogError):
+            return None
+        if answer.refusal:
+            return False if answer.refusal == NO_CA_KEY else None
+        return True
 
     async def token(self, token_id: bytes) -> Token | None:
         """The token, or None. A linearizable read."""

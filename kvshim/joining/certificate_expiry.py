@@ -10,8 +10,9 @@ from typing import Final
 
 from kvshim.config import Config
 from kvshim.pki.certificates import PkiError
-from kvshim.pki.decoding import decode_file
+from kvshim.pki.decoding import decode_file, decode_pem
 from kvshim.pki.files import Pki
+from kvshim.pki.served import Served
 
 WARN_DAYS: Final = 30
 """A member renews its own certificate four months before it expires, so this warns of a failure."""
@@ -36,9 +37,12 @@ class Expiry:
         return int((self.not_after - now) // _DAY_SECONDS)
 
 
-def expiries(config: Config, data_dir: Path) -> list[Expiry]:
-    """The expiry of the cluster's own certificates, and of those that flags name."""
-    return [_read(kind, file) for kind, file in _files(config, data_dir)]
+def expiries(config: Config, data_dir: Path, served: Sequence[Served] = ()) -> list[Expiry]:
+    """The expiry of the cluster's own certificates, and of those that flags name.
+
+    A certificate that is `served` counts instead of its file.
+    """
+    return [_read(kind, file, served) for kind, file in _files(config, data_dir)]
 
 
 def warnings(found: Sequence[Expiry], now: float | None = None) -> list[str]:
@@ -68,10 +72,13 @@ def _files(config: Config, data_dir: Path) -> Iterator[tuple[str, Path]]:
         yield "clients", config.client_tls.cert_file
 
 
-def _read(kind: str, file: Path) -> Expiry:
+def _read(kind: str, file: Path, served: Sequence[Served]) -> Expiry:
     """Read the first certificate of a file, which is the leaf; CAs follow it."""
     try:
-        return Expiry(kind, str(file), decode_file(file).validity.not_after)
+        found = [decode_pem(each.pem) for each in served if each.file == file] or [
+            decode_file(file)
+        ]
+        return Expiry(kind, str(file), min(each.validity.not_after for each in found))
     except OSError as error:
         return Expiry(kind, str(file), 0.0, error.strerror or str(error))
     except PkiError as error:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final, Protocol, TypeVar
 
@@ -20,14 +21,15 @@ from kvshim.logs import LogEvent, Logger
 from kvshim.membership.member_calls import (
     CA_KEY,
     CLIENT_CA,
+    CLUSTER_INFO,
     RENEW,
     AddressCalls,
     MemberCall,
     ask_address,
 )
-from kvshim.pb.kvshim.join_pb2 import CaKeyRequest, ClientCaRequest, RenewRequest
-from kvshim.pb.kvshim.member_pb2 import Member
-from kvshim.periodic import run_periodically
+from kvshim.pb.kvshim.join_pb2 import CaKeyRequest, ClientCaRequest, RenewAnswer, RenewRequest
+from kvshim.pb.kvshim.member_pb2 import ClusterInfoRequest, Member
+from kvshim.periodic import next_tick, run_periodically
 from kvshim.pki import operations
 from kvshim.pki.certificates import PkiError, Validity
 from kvshim.pki.child import in_child
@@ -39,6 +41,7 @@ from raft.types import LogError
 
 STEP_SECONDS: Final = 60.0
 """The time between two checks, and so the time until a failure is retried."""
+CLOCK_CHECK_SECONDS: Final = 5.0
 CALL_TIMEOUT_SECONDS: Final = 10.0
 
 _Request = TypeVar("_Request")
@@ -58,7 +61,7 @@ class Members(Protocol):
 
 
 class CertificateRenewer:
-    """Calls `step` every minute, and when the members change."""
+    """Calls `step` every minute, when the members change, and when the clock jumps."""
 
     def __init__(
         self,
@@ -83,54 +86,85 @@ class CertificateRenewer:
         self._changed = changed
         self._serves_clients = serves_clients
         self._wall_clock = wall_clock
+        self._stepped_at = 0.0
+        self._stepped_with: tuple[Member, ...] = ()
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await run_periodically(self.step, STEP_SECONDS, wake=self._changed)
+        await run_periodically(self.step, STEP_SECONDS, wake=self._woken)
+
+    async def _woken(self) -> None:
+        """Return once the members have changed or the clock has jumped, also during a step."""
+        while (
+            tuple(self._members.members()) == self._stepped_with
+            and abs(self._wall_clock() - self._stepped_at) < 2 * STEP_SECONDS
+        ):
+            await next_tick(CLOCK_CHECK_SECONDS, self._changed)
+            if self._lacks_client_ca():  # all clients are refused until a retry succeeds
+                return
+
+    def _lacks_client_ca(self) -> bool:
+        return self._serves_clients and not self._pki.client_ca_file.exists()
 
     async def step(self) -> None:
         """Renew and fetch what is due. Failures are logged, and a later step retries them."""
-        if self._serves_clients and not self._pki.client_ca_file.exists():
-            try:
+        self._stepped_at, self._stepped_with = self._wall_clock(), tuple(self._members.members())
+        try:
+            if self._lacks_client_ca():
                 await self._fetch_client_ca()
-            except PkiError as error:
-                self._log.warn(LogEvent.CLIENT_CA_UNKNOWN, reason=str(error))
+        except (PkiError, OSError) as error:
+            self._log.warn(LogEvent.CLIENT_CA_UNKNOWN, reason=str(error))
         not_after = ""
         try:
             validity = self._pki.validity()
             not_after = _date(validity.not_after)
-            if self._is_due(validity) or self._lacks_a_host():
+            if self._is_due(validity):
                 await self._renew()
+            if self._pki.certificate() != self._tls.certificate:
+                await self._use_renewed()
             await self._fetch_ca_key()
-        except PkiError as error:
+        except (PkiError, OSError) as error:
             self._log.warn(LogEvent.CERTIFICATE_NOT_RENEWED, reason=str(error), not_after=not_after)
 
     def _is_due(self, validity: Validity) -> bool:
         now = self._wall_clock()
-        return validity.renewal_due(now) and not self._pki.predates_ca(now)
+        return (validity.renewal_due(now) or self._lacks_a_host()) and not self._pki.disproves(now)
 
     async def _renew(self) -> None:
         key, csr = await asyncio.to_thread(lambda: in_child(operations.new_request))
         ca, own = self._pki.ca(), self._own()
         if ca is not None and own is not None:
-            cluster_id, hosts, now = self._members.cluster_id, hosts_of(own), self._wall_clock()
+            owner, hosts = (self._members.cluster_id, own.id), hosts_of(own)
+            now, rank = self._wall_clock(), decode(self._pki.certificate()).rank()
             certificate = await asyncio.to_thread(
-                lambda: in_child(operations.issue, ca, csr, cluster_id, own.id, hosts, now)
+                lambda: in_child(operations.issue_above, ca, csr, owner, hosts, now, rank)
             )
         else:
-            answer = await self._ask_voters(RENEW, RenewRequest(csr=csr))
+            answer = await self._ask_voters(RENEW, RenewRequest(csr=csr), self._wrong_dates)
             certificate = answer.certificate
-            if not decode(certificate).validity.holds(self._wall_clock()):
-                raise PkiError(
-                    "this member's clock differs from that of the voter that signed the "
-                    "certificate: synchronize the clocks"
-                )
         ca_certificate = self._pki.ca_certificate()
         await asyncio.to_thread(self._pki.keep_certificate, key, certificate, ca_certificate)
+
+    def _wrong_dates(self, answer: RenewAnswer) -> str:
+        if decode(answer.certificate).validity.holds(self._wall_clock()):
+            return ""
+        return (
+            "this member's clock differs from that of the voter that signed the certificate: "
+            "synchronize the clocks"
+        )
+
+    async def _use_renewed(self) -> None:
         self._tls.reload()
         self._log.info(
             LogEvent.CERTIFICATE_RENEWED, not_after=_date(self._pki.validity().not_after)
         )
+        others = [m for m in self._members.members() if m.id != self._members.member_id]
+        await asyncio.gather(*(self._show_to(url) for m in others for url in m.peer_urls))
+
+    async def _show_to(self, url: str) -> None:
+        """Retire the old key at a member. Only a new connection shows the new certificate."""
+        with suppress(OSError, CallRefused, LogError):  # it sees it when it connects again
+            await self._ask(url, CLUSTER_INFO, ClusterInfoRequest())
 
     def _lacks_a_host(self) -> bool:
         """True if clients reach this member by a host that its certificate does not name."""
@@ -151,30 +185,33 @@ class CertificateRenewer:
         answer = await self._ask_voters(CA_KEY, CaKeyRequest())
         await asyncio.to_thread(self._pki.keep_ca_key, answer.key)
 
-    async def _ask_voters(self, call: MemberCall[_Request, _Reply], request: _Request) -> _Reply:
-        """The first answer that is not a refusal. Raises `PkiError` with the last reason."""
+    async def _ask_voters(
+        self,
+        call: MemberCall[_Request, _Reply],
+        request: _Request,
+        objection: Callable[[_Reply], str] = lambda _: "",
+    ) -> _Reply:
+        """The first answer without refusal or objection. Raises `PkiError` with the last reason."""
         reason = "no other voter is available"
         for member in self._members.members():
             if member.learner or member.id == self._members.member_id:
                 continue
             for url in member.peer_urls:
                 try:
-                    answer = await ask_address(
-                        self._calls,
-                        url,
-                        call,
-                        request,
-                        CALL_TIMEOUT_SECONDS,
-                        tls=self._tls.client,
-                    )
+                    answer = await self._ask(url, call, request)
                 except (OSError, TimeoutError, CallRefused, LogError) as error:
                     reason = f"{url}: {error or 'no answer in time'}"
                     continue
-                refusal = getattr(answer, "refusal", "")
+                refusal = getattr(answer, "refusal", "") or objection(answer)
                 if not refusal:
                     return answer
                 reason = f"{url}: {refusal}"
         raise PkiError(reason)
+
+    async def _ask(self, url: str, call: MemberCall[_Request, _Reply], request: _Request) -> _Reply:
+        return await ask_address(
+            self._calls, url, call, request, CALL_TIMEOUT_SECONDS, tls=self._tls.client
+        )
 
     def _own(self) -> Member | None:
         own = self._members.member_id

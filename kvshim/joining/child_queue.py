@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import TypeVar, TypeVarTuple
 
 from kvshim.pki.child import in_child
+from raft.aio.futures import shielded
 
 _Arguments = TypeVarTuple("_Arguments")
 _Result = TypeVar("_Result")
@@ -26,4 +27,4 @@ class ChildQueue:
         loop = asyncio.get_running_loop()
         child = loop.run_in_executor(None, lambda: in_child(operation, *arguments))
         child.add_done_callback(lambda _: self._turn.release())
-        return await asyncio.shield(child)
+        return await shielded(child)

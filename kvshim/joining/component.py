@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from kvshim.admin.calls import AdminHandler
+from kvshim.component import first_of
 from kvshim.config.own_host import is_own_host, own_host
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.config.url import Url, parse_url
@@ -47,15 +48,23 @@ class Joining:
         self._peers = peers
         self._renewer: CertificateRenewer | None = None
         self._admission: Admission | None = None
-        if tls.contexts is None:
+        self._trust = tls.trust
+        if tls.contexts is None or tls.trust is None:
             return
         cluster = LoggedCluster(
-            context.cluster_id, context.registry, context.proposer, context.reader, numbers=numbers
+            context.cluster_id,
+            context.registry,
+            context.proposer,
+            context.reader,
+            calls=peers.calls,
+            pki=tls.pki,
+            numbers=numbers,
         )
         self._admission = Admission(
             tls.pki,
             cluster,
             context.logger,
+            ranks=tls.trust.ranks,
             open_address=self._open_address,
             is_listening=self._is_listening,
             joiners_flags=joiners_flags,
@@ -72,11 +81,11 @@ class Joining:
         )
 
     async def run(self) -> None:
-        """Renew certificates until cancelled."""
-        if self._renewer is None:
+        """Renew this member's certificate and record those of its peers, until cancelled."""
+        if self._renewer is None or self._trust is None:
             await asyncio.Event().wait()
         else:
-            await self._renewer.run()
+            await first_of(self._renewer.run(), self._trust.run())
 
     def admin_handlers(self) -> Sequence[AdminHandler]:
         """The handlers for the operator's calls; empty without a CA."""

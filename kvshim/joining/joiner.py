@@ -22,6 +22,7 @@ from kvshim.config.url import Url, parse_url
 from kvshim.membership.joined import Joined, Peer
 from kvshim.membership.member_calls import (
     CHALLENGE,
+    CLUSTER_INFO,
     JOIN,
     AddressCalls,
     MemberCall,
@@ -35,6 +36,7 @@ from kvshim.pb.kvshim.join_pb2 import (
     JoinRequest,
     JoinStatement,
 )
+from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest
 from kvshim.pki.certificates import (
     PkiError,
     PrivateKey,
@@ -71,6 +73,14 @@ class JoinFailed(PkiError):
 
 class JoinRefused(JoinFailed):
     """A member of the cluster refused; the message comes from that member."""
+
+
+class TokenUnusable(JoinFailed):
+    """No member that knows the token could be asked."""
+
+
+class _TokenRefused(JoinRefused, TokenUnusable):
+    """A member gave no challenge for the token."""
 
 
 def calls_before_joining(data_dir: Path) -> AddressCalls:
@@ -134,13 +144,30 @@ async def join(
     return joined
 
 
+async def ask_before_replacing(
+    address: str, token: JoinToken, old_id: int, calls: AddressCalls
+) -> ClusterInfo:
+    """The cluster, if the token may replace that member now. Raises `PkiError`."""
+    url = url_of(address)
+    tls = joining_context(await _find_ca(url, token))
+    challenge = await _call(calls, tls, str(url), CHALLENGE, ChallengeRequest(token_id=token.id))
+    if challenge.refusal:
+        raise _TokenRefused(challenge.refusal)
+    if challenge.replaces != old_id:
+        raise JoinFailed(
+            f"the join token does not replace member {old_id:x}: run `kvshim add-node --replace "
+            f"{old_id:x}` on a voter, and run the printed command here"
+        )
+    return await _call(calls, tls, str(url), CLUSTER_INFO, ClusterInfoRequest())
+
+
 def _key_to_join_with(pki: Pki, token: JoinToken, now: float) -> PrivateKey | None:
     """The node's key; None if its certificate is valid, so it does not have to join."""
     if not pki.exists():
         return pki.joining_key()
     if pki.ca_fingerprint() != token.ca_fingerprint:
-        raise _other_cluster(pki.folder.parent)
-    return None if pki.predates_ca(now) or pki.node().holds(now) else pki.node_key()
+        raise other_cluster(pki.folder.parent)
+    return None if pki.disproves(now) or pki.node().holds(now) else pki.node_key()
 
 
 def _member_in(data_dir: Path, pki: Pki) -> int:
@@ -154,7 +181,8 @@ def _member_in(data_dir: Path, pki: Pki) -> int:
     return joined.member_id if joined is not None else 0
 
 
-def _other_cluster(data_dir: Path) -> JoinFailed:
+def other_cluster(data_dir: Path) -> JoinFailed:
+    """The refusal of a directory with another cluster's data."""
     return JoinFailed(
         f"data directory {data_dir} belongs to another cluster: use an empty directory"
     )
@@ -180,7 +208,7 @@ class _JoinRequests:
             asked += 1
             try:
                 request = ChallengeRequest(token_id=self.token.id)
-                challenge = await self._call(url, CHALLENGE, request)
+                challenge = await _call(self.calls, self.tls, url, CHALLENGE, request)
                 if not challenge.refusal:
                     return await self._send_proof(url, challenge)
             except _Unreachable as error:
@@ -188,15 +216,15 @@ class _JoinRequests:
                 continue
             failure = challenge.refusal
             if not challenge.elsewhere:
-                raise JoinRefused(failure)
+                raise _TokenRefused(failure)
             if asked == 1:  # follow only the first redirect, to avoid loops
                 urls = list(challenge.elsewhere)[:REDIRECTS_MAX]
-        raise JoinFailed(failure)
+        raise TokenUnusable(failure)
 
     async def _send_proof(self, url: str, challenge: ChallengeAnswer) -> JoinAnswer:
         note = read_member(self.data_dir)
         if note is not None and note.cluster_id not in (0, challenge.cluster_id):
-            raise _other_cluster(self.data_dir)
+            raise other_cluster(self.data_dir)
         statement = JoinStatement(
             token_id=self.token.id,
             nonce=challenge.nonce,
@@ -211,27 +239,30 @@ class _JoinRequests:
             joiner_id=self.own_id,
         ).SerializeToString()
         request = JoinRequest(statement=statement, proof=self.token.prove(statement))
-        answer = await self._call(url, JOIN, request)
+        answer = await _call(self.calls, self.tls, url, JOIN, request)
         if answer.refusal:
             raise JoinRefused(answer.refusal)
         return answer
 
-    async def _call(
-        self, url: str, call: MemberCall[_Request, _Reply], request: _Request
-    ) -> _Reply:
-        try:
-            return await ask_address(
-                self.calls, url, call, request, CALL_TIMEOUT_SECONDS, tls=self.tls
-            )
-        except ssl.SSLCertVerificationError as error:
-            raise JoinFailed(_certificate_error(url, error)) from None
-        except UnreadableReply:
-            raise JoinFailed(
-                f"the server at {url} sent an invalid response: check that this is the peer "
-                "address of a kvshim node"
-            ) from None
-        except (OSError, TimeoutError, CallRefused, LogError) as error:
-            raise _Unreachable(url, error) from None
+
+async def _call(
+    calls: AddressCalls,
+    tls: ssl.SSLContext,
+    url: str,
+    call: MemberCall[_Request, _Reply],
+    request: _Request,
+) -> _Reply:
+    try:
+        return await ask_address(calls, url, call, request, CALL_TIMEOUT_SECONDS, tls=tls)
+    except ssl.SSLCertVerificationError as error:
+        raise TokenUnusable(_certificate_error(url, error)) from None
+    except UnreadableReply:
+        raise JoinFailed(
+            f"the server at {url} sent an invalid response: check that this is the peer "
+            "address of a kvshim node"
+        ) from None
+    except (OSError, TimeoutError, CallRefused, LogError) as error:
+        raise _Unreachable(url, error) from None
 
 
 def _certificate_error(url: str, error: ssl.SSLCertVerificationError) -> str:
@@ -245,7 +276,8 @@ def _certificate_error(url: str, error: ssl.SSLCertVerificationError) -> str:
     now = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime())
     return (
         f"the certificate of the server at {url} {validity_error} according to this machine's "
-        f"clock ({now}): check the clocks of both machines, and join again"
+        f"clock ({now}): check the clocks of both machines, and join again; if they are right, "
+        "run `kvshim status` on that server"
     )
 
 
@@ -299,11 +331,13 @@ async def _refuse_recovered_cluster(pki: Pki, url: Url) -> None:
         )
 
 
-class _Unreachable(JoinFailed):
+class _Unreachable(TokenUnusable):
     """No member answers at this address."""
 
     def __init__(self, address: str, error: BaseException) -> None:
         reason = getattr(error, "strerror", None) or str(error) or "timed out"
+        if isinstance(error, TimeoutError):
+            reason += "; check the firewalls and, over a VPN, the MTU"
         super().__init__(f"cannot reach {address}: {reason}")
 
 

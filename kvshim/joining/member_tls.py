@@ -10,10 +10,11 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from kvshim.apply.members import removed_of
 from kvshim.config.url import Url, parse_url
 from kvshim.errors import StartupError
 from kvshim.joining.admission import hosts_of
-from kvshim.joining.admission_calls import authorized
+from kvshim.joining.peer_trust import PeerTrust
 from kvshim.membership.context import MemberContext
 from kvshim.pki.files import Pki
 from kvshim.pki.tls_contexts import PeerContexts
@@ -21,7 +22,7 @@ from raft.transport import Hello, PeerCertificate, TransportOptions
 
 
 class MemberTls:
-    """The TLS contexts of this member; `contexts` is None if the cluster has no CA."""
+    """The TLS contexts of this member; `contexts` and `trust` are None without a CA."""
 
     def __init__(self, context: MemberContext) -> None:
         """Create the CA if this is the only member. Raises `PkiError`, `StartupError`."""
@@ -35,9 +36,11 @@ class MemberTls:
             hosts = [*hosts_of(own), *advertised]
             self.pki.found(context.cluster_id, own.id, hosts, time.time())
         self.contexts: PeerContexts | None = None
+        self.trust: PeerTrust | None = None
         if self.pki.exists():
             self.pki.check_ca()
             self.contexts = PeerContexts(self.pki)
+            self.trust = _trust(context)
         elif (
             self._speaks_tls()
             and len(context.registry.members) > 1
@@ -62,13 +65,28 @@ class MemberTls:
         return [parse_url(url) for url in own.peer_urls] if own and self._speaks_tls() else []
 
     def _authorize(self, certificate: PeerCertificate | None, hello: Hello) -> str | None:
-        return authorized(certificate, hello) if self._speaks_tls() else None
+        if certificate is None and not self._speaks_tls():
+            return None
+        assert self.trust is not None
+        return self.trust.authorize(certificate, hello)
 
     def _speaks_tls(self) -> bool:
         own = self._registry.own
         if own is None:
             return True  # it has joined; its own entry arrives with the first snapshot
         return all(url.startswith("https:") for url in own.peer_urls)
+
+
+def _trust(context: MemberContext) -> PeerTrust:
+    with context.store.read() as view:
+        removed = removed_of(view)
+    return PeerTrust(
+        context.data_dir,
+        context.cluster_id,
+        lambda: context.registry.members,
+        context.logger,
+        removed=removed,
+    )
 
 
 def no_certificate(data_dir: Path) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from kvshim.apply.members import members_of
@@ -29,6 +30,7 @@ from kvshim.membership.roles import RoleNumbersSetting, Roles
 from kvshim.membership.spare_registry import SpareRegistry
 from kvshim.pb.kvshim.member_pb2 import BackupRetention, Member, MemberAttributesRequest
 from kvshim.periodic import next_tick, run_periodically
+from kvshim.shortage import outlast_shortage
 
 PUBLISH_RETRY_SECONDS: Final = 1.0
 """The pause after this member failed to publish its name and addresses."""
@@ -54,7 +56,7 @@ class ClusterMembership:
         self.version_raiser = VersionRaiser(
             context.version, context.leadership, context.registry, context.proposer, peers.announced
         )
-        self._roles = Roles(context, peers, self.wanted_numbers, now)
+        self.roles = Roles(context, peers, self.wanted_numbers, now)
         self.dataless = DatalessMember(context, peers.calls, self, now)
         spares = SpareRegistry(
             context.store,
@@ -70,7 +72,7 @@ class ClusterMembership:
     async def run(self) -> None:
         """Assign roles and find members, until cancelled. Ends as `Peers.run` does."""
         await first_of(
-            self._peers.run(), self._roles.run(), self.dataless.run(), self.version_raiser.run()
+            self._peers.run(), self.roles.run(), self.dataless.run(), self.version_raiser.run()
         )
 
     async def publish_attributes(self) -> None:
@@ -166,4 +168,4 @@ class ClusterMembership:
         """See `LocalMember`."""
         if self._joined is not None:
             kept = replace(self._joined, members=tuple(map(Peer.of, members)))
-            await asyncio.to_thread(kept.save, self._context.data_dir)
+            await outlast_shortage(partial(kept.save, self._context.data_dir))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from kvshim.config import Config
@@ -12,6 +12,7 @@ from kvshim.membership.cluster_version import ClusterVersion
 from kvshim.membership.log_handle import LogHandle
 from kvshim.membership.members import MemberRegistry
 from kvshim.mvcc.store import Store
+from kvshim.pki.served import ServedCertificates
 from kvshim.proposals.leadership import Leadership
 from kvshim.proposals.own_proposals import OwnProposals
 from kvshim.proposals.proposer import Proposer
@@ -40,3 +41,4 @@ class MemberContext:
     alarms: Alarms
     limit_hits: LimitHits
     logger: Logger
+    served: ServedCertificates = field(default_factory=ServedCertificates)

@@ -52,6 +52,8 @@ class CompareRequest:
     member: Annotated[int, HEX]
     attempt: str = ""
     """See `kvshim.integrity.polled_job.PolledJob.poll`."""
+    automatic: Annotated[bool | None, OMIT_NONE] = None
+    """True if no operator has asked for the repair."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,8 +82,17 @@ class RepairFailure:
 
 
 @dataclass(frozen=True, slots=True)
+class AppliedEntries:
+    """The last entries that a member has applied, up to the index that it was asked for."""
+
+    applied: int
+    entries: Sequence[Sequence[int]]
+    """(index, term, checksum), the newest first. The checksum of a compacted entry is 0."""
+
+
+@dataclass(frozen=True, slots=True)
 class StoreRequest:
-    """Asks the leader for its store, as of the entry `applied` or a later one."""
+    """Asks a member for its store, as of the entry `applied` or a later one."""
 
     member: Annotated[int, HEX]
     applied: int

@@ -65,7 +65,10 @@ class Joined:
         except OSError as error:
             raise PkiError(f"cannot read {path}: {error.strerror or error}") from None
         except (ValueError, KeyError, TypeError):
-            raise PkiError(f"{path} is damaged") from None
+            raise PkiError(
+                f"{path} is damaged: restore it, or run `kvshim add-node --replace NAME` on a "
+                "voter, and run the printed command here"
+            ) from None
 
     def save(self, data_dir: Path) -> None:
         """Write the file. Raises `PkiError`."""

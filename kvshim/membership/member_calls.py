@@ -22,6 +22,7 @@ from kvshim.admin.status import PeerStatus
 from kvshim.errors import ClusterHasNoLeader, RequestError
 from kvshim.json_values import from_json, to_json
 from kvshim.membership.integrity_messages import (
+    AppliedEntries,
     CompareReply,
     CompareRequest,
     HashReply,
@@ -127,6 +128,7 @@ def _decode_repair_outcome(payload: bytes) -> RepairReply | RepairFailure | None
 
 JSON: Final[Format[Mapping[str, Any]]] = Format(_to_json, _json_object)
 TEXT: Final[Format[str]] = Format(str.encode, bytes.decode)
+NUMBER: Final[Format[int]] = Format(lambda number: b"%d" % number, int)
 NOTHING: Final[Format[None]] = Format(lambda _: b"", lambda _: None)
 
 
@@ -158,6 +160,35 @@ CLUSTER_INFO: Final = MemberCall(
 )
 """Which cluster is this, and who is in it? Also asked to see whether a member answers."""
 
+
+@dataclass(frozen=True, slots=True)
+class LogEndRequest:
+    """The caller's last committed entry, if it is known. Rolled-back members use terms again."""
+
+    index: int = 0
+    term: int = 0
+    crc: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class LogEndReply:
+    """A member's last entry, and what a command for it needs. `index` is 0 without usable data."""
+
+    term: int
+    index: int
+    committed: int
+    awaits_refill: bool
+    data_dir: str
+    is_service: bool
+    contradicts: bool
+    """The log has another entry in that place. A checksum would help to guess a stored value."""
+
+
+LOG_END: Final = MemberCall(
+    "log-end", _report(LogEndRequest), _report(LogEndReply), Callers.ANYBODY
+)
+"""For finding the newest data. The caller may have lost its identity (docs/adr/0044)."""
+
 FOLLOW: Final = MemberCall(
     "follow", _protobuf(member_pb2.FollowRequest), _protobuf(member_pb2.FollowAnswer)
 )
@@ -171,6 +202,15 @@ STATUS: Final = MemberCall("status", TEXT, _report(PeerStatus))
 
 DISK_TIMES: Final = MemberCall("disk-times", NOTHING, _protobuf(member_pb2.DiskTimes))
 """The disk latency of the called member."""
+
+LINK_FAULTS: Final = MemberCall("link-faults", NOTHING, JSON)
+"""The `LinkFault` of each faulty link from the called member, by the receiver's id in hex."""
+
+CLOCK: Final = MemberCall("clock", NOTHING, NUMBER)
+"""The wall clock of the called member, in Unix seconds."""
+
+NOTIFIED: Final = MemberCall("notified", JSON, JSON)
+"""Members tell each other which notifications were sent (`notifications.agreement.Notified`)."""
 
 # -- joining, and certificates
 
@@ -243,6 +283,12 @@ REPAIR: Final = MemberCall(
 
 SEND_STORE: Final = MemberCall("send-store", _report(StoreRequest), _report(Empty))
 """A member asks the leader for its store, which then arrives as a snapshot does."""
+
+SHARE_STORE: Final = MemberCall("share-store", _report(StoreRequest), _report(Empty))
+"""The same of a member that need not lead."""
+
+APPLIED_ENTRIES: Final = MemberCall("applied-entries", NUMBER, _report(AppliedEntries))
+"""Shows whether the called member's store is of the caller's history."""
 
 DISCARD_CACHE: Final = MemberCall("discard-cache", TEXT, NOTHING)
 """A front end rebuilds its store, for this reason."""

@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 from kvshim.backend.member_file import change_member, read_member
 from kvshim.config import Config, Url
 from kvshim.config.url import parse_url
-from kvshim.errors import KvshimError, StorageError
+from kvshim.errors import KvshimError, StartupError, StorageError
 from kvshim.membership.members import MemberRegistry
 from kvshim.pb.kvshim.member_pb2 import Member
 from raft.transport import Announcement
@@ -70,7 +70,7 @@ class OwnAddress:
             return
         self._moved = False
         urls = self._urls or tuple(sorted(known))
-        with suppress(StorageError):  # the next start asks again
+        with suppress(StartupError, StorageError):  # the next start asks again
             change_member(self._data_dir, lambda note: replace(note, peer_urls=urls))
 
 

@@ -5,6 +5,10 @@ that the member announces, and those in `--initial-cluster`, for the case that a
 moved at once. An address is used only after the member itself has answered there. The leader then
 changes the list, if the member announces that it has moved (`kvshim.membership.own_address`). Event
 loop.
+
+The list refuses a URL that another member has, and one command changes one member. So a member that
+moves to another's listed address is first listed with an interim spelling of it, whose port has a
+leading zero. Every version dials that correctly, and any later leader can complete the change.
 """
 
 from __future__ import annotations
@@ -73,6 +77,7 @@ class PeerAddresses:
         self._found: dict[int, str] = {}
         self._wake = asyncio.Event()
         leadership.on_change(self.check)
+        registry.listeners.append(lambda _: self.check())
 
     def of(self, member: Member) -> tuple[str, ...]:
         """The addresses at which to dial a member, the best first."""
@@ -102,6 +107,7 @@ class PeerAddresses:
             ]
             work = [self._search(verifier, member) for member in members]
             work += [self._record_move(verifier, member) for member in members]
+            work += [self._complete_move(member) for member in self._registry.members]
             again = any(await asyncio.gather(*work, self._record_sole_move()))
             with suppress(TimeoutError):
                 async with asyncio.timeout(RETRY_SECONDS if again else None):
@@ -141,10 +147,26 @@ class PeerAddresses:
             return False
         if not leadership.leads and leadership.leader_id != member.id:
             return False
-        for url in urls:
+        taken = self._listed_for_others(member).intersection(urls)
+        for url in sorted(taken) or urls:
             if await _answers(verifier, member, url):
-                return await self._update(member, urls)
+                spelled = [_interim(each) if each in taken else each for each in urls]
+                return await self._update(member, spelled)
         return True
+
+    async def _complete_move(self, member: Member) -> bool:
+        """As leader, replace interim spellings once the plain ones are free; True to try again."""
+        urls = usable(member.peer_urls, member)
+        return (
+            self._leadership.leads
+            and any(_interim(url) in member.peer_urls for url in urls)
+            and self._listed_for_others(member).isdisjoint(urls)
+            and await self._update(member, urls)
+        )
+
+    def _listed_for_others(self, member: Member) -> set[str]:
+        others = (each for each in self._registry.members if each.id != member.id)
+        return {url for each in others for url in each.peer_urls}
 
     async def _record_sole_move(self) -> bool:
         """List the new addresses of a sole member, which no other has to reach."""
@@ -158,7 +180,7 @@ class PeerAddresses:
         try:
             await self._registry.update(member.id, urls)
         except PeerURLExists:
-            return False
+            return False  # the next change of the list causes another try
         except RequestError:
             return True
         self._logger.info(LogEvent.MEMBER_MOVED, member_id=f"{member.id:x}", peer_urls=list(urls))
@@ -174,6 +196,11 @@ def usable(urls: Iterable[str | Url], member: Member) -> list[str]:
         return []
     fit = all(url.host and not url.is_unix and (url.tls or not tls) for url in parsed)
     return [str(url) for url in parsed] if fit else []
+
+
+def _interim(url: str) -> str:
+    address, _, port = url.rpartition(":")
+    return f"{address}:0{port}"
 
 
 async def _answers(verifier: AddressVerifier, member: Member, url: str) -> bool:

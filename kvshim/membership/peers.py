@@ -24,6 +24,7 @@ from kvshim.membership.member_calls import (
     RUNS_TWICE,
     MemberCalls,
 )
+from kvshim.membership.newer_members import NewerMembers
 from kvshim.membership.own_address import OwnAddress
 from kvshim.membership.peer_addresses import PeerAddresses
 from kvshim.membership.peer_events import PeerEvents
@@ -106,6 +107,7 @@ class Peers:
         self.calls = MemberCalls(self.transport, registry.own_id, self.leader_id)
         self.calls.answer(CLUSTER_INFO, self._cluster_info)
         self.calls.answer(RUNS_TWICE, self.duplicates.handle)
+        self._newer = NewerMembers(context, self.calls)
         registry.listeners.append(self.set_members)
         registry.connections = self.connections
         context.proposer.connected_since = self.connected_since
@@ -163,7 +165,12 @@ class Peers:
         continues in another process, on a copy of its data.
         """
         await first_of(
-            self._removal.run(), self.duplicates.run(), self._addresses.run(self.transport)
+            self._removal.run(),
+            self.duplicates.run(),
+            self._addresses.run(self.transport),
+            self._newer.run(
+                lambda: self.connections().since, lambda: self.set_members(self._registry.members)
+            ),
         )
 
     async def stop(self) -> None:
@@ -250,7 +257,7 @@ class Peers:
         is_spare = own is not None and own.spare
         peers: dict[MemberId, tuple[str, ...]] = {}
         known: dict[MemberId, tuple[str, ...]] = {}
-        for member in members:
+        for member in self._newer.added_to(members):
             if member.id != self._registry.own_id:
                 chosen = known if is_spare or member.spare else peers
                 chosen[MemberId(member.id)] = self._addresses.of(member)

@@ -105,8 +105,8 @@ def check_remove_node(
         return
     if not others and has_standby:
         raise MemberRefused(
-            f"cannot remove {_label(leaving)}, the only voter: add another node first, so that the "
-            "standbys are promoted to voters"
+            f"cannot remove {_label(leaving)}, the only voter: no standby is connected to take "
+            "over; start one, or make a spare a standby with `kvshim roles --standbys 1`"
         )
     if not others:
         raise MemberRefused(f"cannot remove {_label(leaving)}: it is the only voter")

@@ -20,6 +20,7 @@ from kvshim.logs import LogEvent, Logger
 from kvshim.membership.members import MemberRegistry
 from kvshim.mvcc.store import Store
 from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.shortage import outlast_shortage
 
 LINGER_SECONDS_MAX: Final = 5.0
 """How long a removed member stays, so that the others also receive the entry that removes it."""
@@ -81,7 +82,7 @@ class Removal:
         the other one may need its vote to lead.
         """
         await self._learned.wait()
-        await asyncio.to_thread(self._note)
+        await outlast_shortage(self._note)
         self._logger.warn(
             LogEvent.MEMBER_REMOVED,
             member_id=f"{self._registry.own_id:x}",

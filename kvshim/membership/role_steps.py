@@ -68,7 +68,8 @@ def next_step(
     """The next step; None if no rule applies.
 
     `ready` are learners that have caught up and are reachable; `lost` are members that have been
-    unreachable for a long time; `present` are the members that are reachable, the leader included.
+    unreachable for a long time, or keep crashing; `present` are the members that are reachable, the
+    leader included.
     """
     snapshot = _Snapshot(members, leader_id, wanted, ready, lost, present)
     return snapshot.voters_step() or snapshot.spread_voters() or snapshot.standbys_step()
@@ -123,8 +124,9 @@ class _Snapshot:
         if voters % 2 == 0:
             if self._ready and voters < wanted:
                 return self._promote()
-            if not lost and self._alive and voters < wanted:
-                return None  # a standby is about to catch up, or will be lost
+            awaited = self._alive or any(m.replaces for m in self._standbys)
+            if not lost and awaited and voters < wanted:
+                return None  # a standby is about to catch up, or a replacement to start
             return self._demote(lost or self._movable)
         if lost and self._ready:
             return self._demote(lost)

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Protocol
 
@@ -15,6 +15,7 @@ from kvshim.apply.versions import FIRST_NODE_VERSION
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT, RoleNumbers
 from kvshim.errors import KvshimError, RequestError
 from kvshim.logs import LogEvent
+from kvshim.membership.absences import Absences
 from kvshim.membership.context import MemberContext
 from kvshim.membership.role_steps import (
     MemberRole,
@@ -30,6 +31,8 @@ from kvshim.proposals.proposer import Proposer
 CHECK_SECONDS = 1.0
 SOON_SECONDS = 0.1
 """The pause while a member catches up, or after a step: the next one may be due at once."""
+RETIRE_SECONDS = 5.0
+"""How long a second voter keeps its vote, so that the first one can be removed."""
 
 
 class Reachability(Protocol):
@@ -47,8 +50,8 @@ class Reachability(Protocol):
 class Roles:
     """Takes the steps while this member leads.
 
-    `numbers` returns the voters and standbys that the cluster wants, if they are set. A member that
-    is unreachable for longer than `Config.replace_after_s` is lost.
+    `numbers` returns the voters and standbys that the cluster wants, if they are set. A new leader
+    restarts the count of the members' downtime.
     """
 
     def __init__(
@@ -62,19 +65,19 @@ class Roles:
         self._leadership = context.leadership
         self._registry = context.registry
         self._version = context.version
-        self._lost_seconds = context.config.replace_after_s
+        self._absences = Absences(context.config.replace_after_s)
         self._logger = context.logger
         self._peers = peers
         self._numbers = numbers
         self._now = now
-        self._seen: dict[int, float] = {}
+        self._retires_until = 0.0
 
     async def run(self) -> None:
         """Check every second, or sooner, while this member leads; until cancelled."""
         pause = CHECK_SECONDS
         while True:
             if not self._leadership.leads:
-                self._seen.clear()
+                self._absences.clear()
             await self._leadership.wait_until_leading()
             await next_tick(pause)
             pause = CHECK_SECONDS
@@ -87,6 +90,12 @@ class Roles:
             except RequestError:
                 continue  # this member no longer leads, or another change came first
 
+    def crashing(self) -> list[pb.Member]:
+        """The members in a crash loop. Only the leader of a Raft cluster knows them."""
+        knows = self._leadership.leads and not self._context.config.datastore_endpoint
+        found = self._absences.crashing() if knows else ()
+        return [member for member in self._registry.members if member.id in found]
+
     async def _clear_alarms_of_spares(self) -> None:
         """A spare holds no data that could be too large, and cannot clear its alarm itself."""
         for member in self._registry.members:
@@ -95,34 +104,37 @@ class Roles:
 
     async def _take_step(self) -> bool:
         """Take a step if one is due; True if another may be due in a moment."""
-        members = self._registry.members
+        members, now = self._registry.members, self._now()
+        is_retiring = self._is_retiring(members, now)
+        reached = self._peers.reached()
+        lost = self._absences.lost((member.id for member in members), reached, now)
         if not any(m.managed and m.id != self._registry.own_id for m in members):
             return False  # before reading the store, which would commit a shared transaction
-        reached, ready = self._peers.reached(), self._peers.caught_up()
-        lost = self._lost(reached)
+        ready = self._peers.caught_up()
         if self._version.current >= FIRST_NODE_VERSION:
             members = with_lost_voters_managed(members, lost)
         step = next_step(
             members,
             self._registry.own_id,
             wanted=self._numbers() or ROLE_NUMBERS_DEFAULT,
-            ready=ready & reached,
+            ready=(ready & reached) - lost,
             lost=lost,
             present=reached,
         )
-        if step is not None:
+        if step is not None and (step.role is MemberRole.VOTER or not is_retiring):
             await self._take(step, is_lost=step.member_id in lost)
             return True
         standbys = {m.id for m in members if m.managed and role_of(m) is MemberRole.STANDBY}
         return bool((standbys & reached) - ready)
 
-    def _lost(self, reached: AbstractSet[int]) -> set[int]:
-        """Members that are lost. A new leader restarts the count of their downtime."""
-        now = self._now()
-        for member in self._registry.members:
-            if member.id in reached or member.id not in self._seen:
-                self._seen[member.id] = now
-        return {m for m, seen in self._seen.items() if now - seen > self._lost_seconds}
+    def _is_retiring(self, members: Sequence[pb.Member], now: float) -> bool:
+        """Has a second voter just been added? `kvshim remove-node` may be retiring the first."""
+        voters = sum(not member.learner for member in members)
+        if voters == 1:
+            self._retires_until = now + RETIRE_SECONDS
+        elif voters > 2:
+            self._retires_until = 0.0
+        return voters == 2 and now < self._retires_until
 
     async def _take(self, step: Step, *, is_lost: bool) -> None:
         before = next(role_of(m) for m in self._registry.members if m.id == step.member_id)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvshim.errors import KvshimError
 from kvshim.lazy import LazyModule
-from kvshim.pki.issuing import CLOCK_SKEW, at, self_signed, signed
+from kvshim.pki.issuing import CLOCK_SKEW, EARLIEST, LATEST, at, self_signed, signed
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -30,9 +30,13 @@ else:
     ec = LazyModule("cryptography.hazmat.primitives.asymmetric.ec")
     oid = LazyModule("cryptography.x509.oid")
 
-CA_VALIDITY: Final = timedelta(days=365 * 20)
 NODE_VALIDITY: Final = timedelta(days=365)
 CSR_BYTES_MAX: Final = 8 << 10
+
+NEW_CA_ADVICE: Final = (
+    "if this machine's clock is right, upgrade all nodes, stop the followers first and the leader "
+    "last, run `kvshim recover --from-this-node --new-ca` on the leader, and join the others again"
+)
 
 _LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
@@ -86,16 +90,14 @@ class CertificateAuthority:
         self.certificate_der = certificate_der
 
     @classmethod
-    def create(cls, cluster_id: int, now: float) -> CertificateAuthority:
-        """Create the CA of a new cluster."""
-        key, begin = new_key(), at(now)
-        certificate = self_signed(
-            key, f"kvshim cluster {cluster_id:016x}", begin - CLOCK_SKEW, begin + CA_VALIDITY
-        )
+    def create(cls, cluster_id: int) -> CertificateAuthority:
+        """Create the CA of a new cluster. It does not depend on the clock, which may be wrong."""
+        key = new_key()
+        certificate = self_signed(key, f"kvshim cluster {cluster_id:016x}", EARLIEST, LATEST)
         return cls(key_pem(key), certificate)
 
     def has_expired(self, now: float) -> bool:
-        """Has the CA expired? That includes one created under a clock set far in the past."""
+        """Has the CA expired? Up to version 0.3.0, a CA was valid for 20 years."""
         return _has_expired(self._certificate, now)
 
     def issue(
@@ -107,9 +109,11 @@ class CertificateAuthority:
         now: float,
         *,
         validity: timedelta = NODE_VALIDITY,
+        above: int | None = None,
     ) -> bytes:
         """A member's certificate (DER) for the key of `csr`, which provides nothing else.
 
+        `above` is the rank of the certificate that it replaces (ADR 0041).
         Raises `PkiError` if the CSR is invalid or not signed by its own key, or the CA has expired.
         """
         refuse_expired(self._certificate, now)
@@ -118,6 +122,8 @@ class CertificateAuthority:
             x509.UniformResourceIdentifier(f"kvshim:cluster:{cluster_id:016x}"),
             x509.UniformResourceIdentifier(f"kvshim:member:{member_id:016x}"),
         ]
+        if above is not None and (at(now) - CLOCK_SKEW).timestamp() <= above:
+            names.append(x509.UniformResourceIdentifier(f"kvshim:rank:{above + 1:x}"))
         return signed(
             public_key_of(csr),
             f"{member_id:016x}",
@@ -134,8 +140,7 @@ def refuse_expired(ca: x509.Certificate, now: float) -> None:
     """Raise `PkiError` if a CA has expired: nobody would accept what it signs."""
     if _has_expired(ca, now):
         raise PkiError(
-            f"the cluster's CA expired on {ca.not_valid_after_utc:%Y-%m-%d}: stop the node and run "
-            "`kvshim recover --from-this-node --new-ca` to create a new CA"
+            f"the cluster's CA expired on {ca.not_valid_after_utc:%Y-%m-%d}: {NEW_CA_ADVICE}"
         )
 
 
@@ -203,7 +208,7 @@ def fingerprint(certificate_der: bytes) -> str:
 def inspect(certificate_der: bytes) -> CertificateInfo:
     """Parse a certificate. Raises `PkiError`."""
     certificate = _load_certificate(certificate_der)
-    names = _names(certificate)
+    names = alternative_names(certificate)
     uris = [name.value for name in names if isinstance(name, x509.UniformResourceIdentifier)]
     dns = [name.value for name in names if isinstance(name, x509.DNSName)]
     addresses = [name.value for name in names if isinstance(name, x509.IPAddress)]
@@ -235,15 +240,25 @@ def verify_issued(certificate_der: bytes, ca_der: bytes, csr: bytes) -> None:
         raise PkiError("the certificate does not match this node's key")
 
 
+def is_self_signed(der: bytes) -> bool:
+    """Does the certificate's own key verify its signature? Any damage prevents that."""
+    try:
+        certificate = _load_certificate(der)
+        certificate.verify_directly_issued_by(certificate)
+    except Exception:  # the library raises several unrelated types
+        return False
+    return True
+
+
 def _load_certificate(der: bytes) -> x509.Certificate:
     try:
         return x509.load_der_x509_certificate(der)
-    except ValueError:
+    except (ValueError, x509.InvalidVersion):
         raise PkiError("a certificate cannot be read") from None
 
 
-def _names(certificate: x509.Certificate) -> list[x509.GeneralName]:
-    """The hosts and URIs of a certificate. A CA's certificate has none."""
+def alternative_names(certificate: x509.Certificate) -> list[x509.GeneralName]:
+    """The hosts and URIs of a certificate. A CA's certificate has none. Raises `PkiError`."""
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable
 from typing import Final, TypeVar, TypeVarTuple, cast
 
-from kvshim.child_process import python_command, with_own_pythonpath
+from kvshim.child_process import python_command, python_replaced, with_own_pythonpath
 from kvshim.pki.certificates import PkiError
 
 CHILD_SECONDS_MAX: Final = 30.0
@@ -63,4 +63,4 @@ def run_child(name: str, arguments: tuple[object, ...]) -> object:
 
 
 def _failed(reason: str) -> PkiError:
-    return PkiError(f"the child process for certificates failed: {reason}")
+    return PkiError(f"the child process for certificates failed: {python_replaced() or reason}")

@@ -2,6 +2,7 @@
 
 A node reads its own certificates each minute, and those of peers and clients when they connect.
 The library `cryptography`, which creates certificates, would cost 11 MiB of memory for that.
+But `ssl` decodes only through a private function, so an untested Python pays that price.
 """
 
 from __future__ import annotations
@@ -15,9 +16,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
-from kvshim.pki.certificates import PkiError, Validity
+from kvshim.lazy import LazyModule
+from kvshim.pki.certificates import PkiError, Validity, alternative_names
+from raft.aio import python_version
+
+if TYPE_CHECKING:
+    from cryptography import x509
+else:
+    x509 = LazyModule("cryptography.x509")
 
 _DESCRIPTORS: Final = "/proc/self/fd" if sys.platform == "linux" else "/dev/fd"
 _REMEMBERED_MAX: Final = 128
@@ -37,7 +45,7 @@ class DecodedCertificate:
     @classmethod
     def of(cls, fields: Mapping[str, Any]) -> Self:
         """From the form of `SSLObject.getpeercert`. Raises `ValueError`."""
-        begin, end = (ssl.cert_time_to_seconds(fields[key]) for key in ("notBefore", "notAfter"))
+        begin, end = (_seconds(fields[key]) for key in ("notBefore", "notAfter"))
         subject = dict(pair for part in fields.get("subject", ()) for pair in part)
         return cls(
             Validity(begin, end),
@@ -56,16 +64,20 @@ class DecodedCertificate:
 
     def owner(self) -> tuple[int, int]:
         """The ids of the cluster and the member; 0 if it names none. Raises `PkiError`."""
-        found = {"cluster": 0, "member": 0}
+        return self._number("cluster", 0), self._number("member", 0)
+
+    def rank(self) -> int:
+        """A member's later certificate has a higher rank (ADR 0041). Raises `PkiError`."""
+        return self._number("rank", int(self.validity.not_before))
+
+    def _number(self, what: str, default: int) -> int:
         for name in self.named("URI"):
-            scheme, _, rest = name.partition(":")
-            what, _, number = rest.partition(":")
-            if scheme == "kvshim" and what in found:
+            if (number := name.removeprefix(f"kvshim:{what}:")) != name:
                 try:
-                    found[what] = int(number, 16)
+                    return int(number, 16)
                 except ValueError:
                     raise PkiError(f"invalid {what} ID {number!r}") from None
-        return found["cluster"], found["member"]
+        return default
 
 
 def decode_file(file: Path) -> DecodedCertificate:
@@ -112,7 +124,42 @@ def canonical(host: str) -> str:
         return host.lower()
 
 
+def _seconds(date: str) -> int:
+    """OpenSSL prints the year 1, which Go writes for "no date", with one digit; `ssl` wants 4."""
+    rest, year, zone = date.rsplit(" ", 2)
+    return ssl.cert_time_to_seconds(f"{rest} {max(int(year), 1):04} {zone}")
+
+
 def _decode(path: str, failure: str) -> DecodedCertificate:
+    if python_version.TESTED_PYTHON:
+        return _decode_with_ssl(path, failure)
+    try:
+        return _decode_with_cryptography(Path(path).read_bytes())
+    except (ValueError, x509.InvalidVersion):
+        raise PkiError(failure) from None
+
+
+def _decode_with_cryptography(pem: bytes) -> DecodedCertificate:
+    found = x509.load_pem_x509_certificate(pem)
+    common = found.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+    kinds = {
+        x509.DNSName: "DNS",
+        x509.IPAddress: "IP Address",
+        x509.UniformResourceIdentifier: "URI",
+    }
+    try:
+        names = alternative_names(found)
+    except PkiError:  # `ssl` also skips an extension that it cannot read
+        names = []
+    return DecodedCertificate(
+        Validity(found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp()),
+        found.serial_number,
+        str(common[-1].value) if common else "",
+        tuple((kinds[type(name)], str(name.value)) for name in names if type(name) in kinds),
+    )
+
+
+def _decode_with_ssl(path: str, failure: str) -> DecodedCertificate:
     try:
         # The public way needs a handshake, which fails for an expired certificate.
         return DecodedCertificate.of(ssl._ssl._test_decode_cert(path))  # type: ignore[attr-defined]

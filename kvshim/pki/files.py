@@ -38,6 +38,7 @@ from kvshim.pki.certificates import (
 )
 from kvshim.pki.child import in_child
 from kvshim.pki.client_ca import ClientAuthority
+from kvshim.pki.clock import is_set
 from kvshim.pki.decoding import DecodedCertificate, decode_file, is_ca
 from kvshim.pki.operations import KeyAndCertificate
 
@@ -131,7 +132,7 @@ class Pki:
 
         A missing file is recreated, from the copy in `node.pem`.
         """
-        own = _certificates(self.node_file)[-1]
+        own = certificates_in(self.node_file)[-1]
         if not self.ca_file.exists():
             self._write(self.ca_file, ssl.DER_cert_to_PEM_cert(own).encode())
         elif self.ca_certificate() != own:
@@ -176,9 +177,15 @@ class Pki:
         """The validity period of this member's certificate."""
         return _checked(self.node_file, lambda found: found.validity)
 
-    def predates_ca(self, now: float) -> bool:
-        """Is this time before the CA's validity? Then the clock is wrong, and cannot be trusted."""
-        return now < _checked(self.ca_file, lambda found: found.validity).not_before
+    def ca_validity(self) -> Validity:
+        """The validity period of the CA's certificate."""
+        return _checked(self.ca_file, lambda found: found.validity)
+
+    def disproves(self, now: float) -> bool:
+        """Do the certificates show that this time is wrong? Then it must not replace them."""
+        if now < self.ca_validity().not_before:
+            return True
+        return not is_set(now) and is_set(self.validity().not_before)
 
     def owner(self) -> tuple[int, int]:
         """The ids of the cluster and the member in this member's certificate."""
@@ -263,10 +270,10 @@ def _checked(file: Path, read: Callable[[DecodedCertificate], _T]) -> _T:
 
 def certificate_in(path: Path) -> bytes:
     """The first certificate of a PEM file, DER. Raises `PkiError`."""
-    return _certificates(path)[0]
+    return certificates_in(path)[0]
 
 
-def _certificates(path: Path) -> list[bytes]:
+def certificates_in(path: Path) -> list[bytes]:
     """The certificates of a PEM file, DER, in order; at least one."""
     text = _read(path).decode("ascii", "replace")
     found = []

@@ -20,8 +20,12 @@ else:
     ec = LazyModule("cryptography.hazmat.primitives.asymmetric.ec")
     oid = LazyModule("cryptography.x509.oid")
 
-CLOCK_SKEW: Final = timedelta(minutes=5)
-"""A certificate is valid from a little before its creation, since clocks differ."""
+CLOCK_SKEW: Final = timedelta(hours=15)
+"""A certificate starts this long before its creation: a clock may take any local time for UTC."""
+
+EARLIEST: Final = datetime(1970, 1, 1, tzinfo=UTC)
+LATEST: Final = datetime(9999, 12, 31, tzinfo=UTC)
+"""The dates of a certificate that is valid whatever the clocks say."""
 
 
 def self_signed(

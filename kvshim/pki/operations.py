@@ -7,11 +7,14 @@ of this module: so add operations, and do not change their names or arguments.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TypeAlias
 
 from kvshim.pki import self_signed
 from kvshim.pki.certificates import (
     CertificateAuthority,
+    PkiError,
+    is_self_signed,
     key_hash,
     key_pem,
     load_key,
@@ -29,7 +32,7 @@ def found(
     ca: KeyAndCertificate | None, cluster_id: int, member_id: int, hosts: list[str], now: float
 ) -> tuple[KeyAndCertificate, KeyAndCertificate]:
     """The CA, which is created unless it is given, and its first member."""
-    authority = CertificateAuthority(*ca) if ca else CertificateAuthority.create(cluster_id, now)
+    authority = CertificateAuthority(*ca) if ca else CertificateAuthority.create(cluster_id)
     key, csr = new_request()
     certificate = authority.issue(csr, cluster_id, member_id, hosts, now)
     return (authority.key_pem, authority.certificate_der), (key, certificate)
@@ -54,14 +57,48 @@ def new_request() -> tuple[bytes, bytes]:
 def issue(  # noqa: PLR0917
     ca: KeyAndCertificate, csr: bytes, cluster_id: int, member_id: int, hosts: list[str], now: float
 ) -> bytes:
-    """A member's certificate."""
-    return CertificateAuthority(*ca).issue(csr, cluster_id, member_id, hosts, now)
+    """A member's certificate, for a running node of version 0.3.0."""
+    return issue_above(ca, csr, (cluster_id, member_id), hosts, now, None)
+
+
+def issue_above(  # noqa: PLR0917
+    ca: KeyAndCertificate,
+    csr: bytes,
+    owner: tuple[int, int],
+    hosts: list[str],
+    now: float,
+    rank: int | None,
+) -> bytes:
+    """A certificate for the ids of a cluster and a member, which replaces one of this rank."""
+    return CertificateAuthority(*ca).issue(csr, *owner, hosts, now, above=rank)
 
 
 def check_issued(member: KeyAndCertificate, ca_certificate: bytes) -> None:
     """Check that this CA issued the certificate, for this key."""
     key, certificate = member
     verify_issued(certificate, ca_certificate, make_csr(load_key(key)))
+
+
+def restore_identity(
+    certificates: list[bytes],
+    keys: tuple[bytes, bytes],
+    owner: tuple[int, int],
+    hosts: list[str],
+    now: float,
+) -> tuple[KeyAndCertificate, bytes]:
+    """A member's key and certificate, and the CA's certificate, from what is left of its files.
+
+    `keys` are the member's and the CA's. A new certificate is issued only if the old one is lost.
+    """
+    intact = set(filter(is_self_signed, certificates))
+    if len(intact) != 1:
+        raise PkiError("cannot tell which certificate is the cluster's CA")
+    (ca,), (key, ca_key) = intact, keys
+    for certificate in certificates:
+        with suppress(PkiError):
+            check_issued((key, certificate), ca)
+            return (key_pem(load_key(key)), certificate), ca
+    return found((ca_key, ca), *owner, hosts, now)[1], ca
 
 
 def token_verifier(secret: bytes) -> bytes:

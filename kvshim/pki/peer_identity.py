@@ -9,7 +9,7 @@ from kvshim.pki.decoding import decode, is_ca
 def authorize(certificate_der: bytes | None, cluster_id: int, member_id: int) -> str | None:
     """Check that a peer's certificate is that of a member. Returns the reason if it is not.
 
-    The TLS library has checked the chain and the validity. `member_id` 0 stands for any member.
+    The TLS library has checked the chain, not the dates. `member_id` 0 stands for any member.
     """
     if not certificate_der:
         return "the peer did not present a certificate"

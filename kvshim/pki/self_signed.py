@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kvshim.lazy import LazyModule
 from kvshim.pki.certificates import PrivateKey, general_name, key_pem, new_key
-from kvshim.pki.issuing import CLOCK_SKEW, subject
+from kvshim.pki.issuing import CLOCK_SKEW, EARLIEST, LATEST, subject
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -19,9 +19,6 @@ else:
     hashes = LazyModule("cryptography.hazmat.primitives.hashes")
     serialization = LazyModule("cryptography.hazmat.primitives.serialization")
     oid = LazyModule("cryptography.x509.oid")
-
-_BEGIN: Final = datetime(2000, 1, 1, tzinfo=UTC)
-_END: Final = datetime(9999, 12, 31, tzinfo=UTC)
 
 
 def for_hosts(hosts: Sequence[str], validity_years: int) -> tuple[bytes, bytes]:
@@ -45,7 +42,7 @@ def for_hosts(hosts: Sequence[str], validity_years: int) -> tuple[bytes, bytes]:
 def for_front_end(member_id: int) -> tuple[bytes, bytes]:
     """A pair that is valid while its row is in the database, whatever the clocks say."""
     key = new_key()
-    return key_pem(key), _signed(_builder(key, subject(f"{member_id:016x}"), _BEGIN, _END), key)
+    return key_pem(key), _signed(_builder(key, subject(f"{member_id:016x}"), EARLIEST, LATEST), key)
 
 
 def _builder(

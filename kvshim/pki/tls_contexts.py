@@ -9,32 +9,42 @@ that safe.
 from __future__ import annotations
 
 import ssl
-from typing import cast
+from typing import Final, cast
 
 from kvshim.pki.certificates import PkiError, fingerprint
 from kvshim.pki.files import Pki
 
+_NO_CHECK_TIME: Final = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which `ssl` has no name."""
+
 
 class PeerContexts:
-    """This member's contexts. `server` accepts clients without a certificate, for joining calls."""
+    """This member's contexts. `server` accepts clients without a certificate, for joining calls.
+
+    They do not check dates: use them only together with `joining.peer_trust`.
+    """
 
     def __init__(self, pki: Pki) -> None:
         """Raises `PkiError` if the files cannot be used."""
         self._pki = pki
         self.server = _context(ssl.PROTOCOL_TLS_SERVER)
         self.client = _context(ssl.PROTOCOL_TLS_CLIENT)
-        # A joining node has no certificate. A certificate that is presented must be valid and of
-        # this CA.
+        # A joining node has no certificate. A certificate that is presented must be of this CA.
         self.server.verify_mode = ssl.CERT_OPTIONAL
         for context in (self.server, self.client):
             _load_ca(context, pki.ca_certificate())
+            context.verify_flags |= _NO_CHECK_TIME
+        self.certificate = b""
+        """The certificate that new connections present, DER."""
         self.reload()
 
     def reload(self) -> None:
         """Use the certificate on disk for all new connections."""
+        certificate = self._pki.certificate()
         _load_node(_context(ssl.PROTOCOL_TLS_SERVER), self._pki)  # fails before anything changes
         for context in (self.server, self.client):
             _load_node(context, self._pki)
+        self.certificate = certificate
 
 
 def probe_context() -> ssl.SSLContext:

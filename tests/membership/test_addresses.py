@@ -12,11 +12,13 @@ from typing import Any, cast
 import pytest
 
 from kvshim.backend.member_file import MemberNote, read_member, write_member
+from kvshim.config.url import parse_url
 from kvshim.membership.own_address import OwnAddress
 from kvshim.membership.peer_addresses import PeerAddresses
 from raft.transport import Announcement
 from tests.config.helpers import config_of
 from tests.membership.test_members import Cluster, url
+from tests.support.waiting import async_wait_until
 
 NEW, OTHER = "http://10.9.0.2:2380", "http://10.9.0.3:2380"
 
@@ -140,6 +142,39 @@ async def test_without_word_from_a_lost_member_the_flags_are_a_hint():
         await settled()
         assert network.tried == [NEW], "the list's own are the transport's business"
         assert addresses.of(cluster.registry.find(2)) == (NEW, url(2))
+        assert listed(cluster)[2] == [url(2)]
+
+
+async def test_members_that_swapped_addresses_are_listed_at_their_new_ones():
+    cluster, network = Cluster(started=(1, 2, 3)), Network()
+    network.answers = {(2, url(3)), (3, url(2))}
+    async with looking(cluster, network) as (addresses, _):
+        for member, where in sorted(network.answers):
+            addresses.announces(member, Announcement((where,), moved=True))
+        await async_wait_until(
+            lambda: listed(cluster) == {1: [url(1)], 2: [url(3)], 3: [url(2)]}, 10
+        )
+
+
+async def test_a_later_leader_completes_a_move_to_the_address_of_an_absent_member():
+    cluster, network = Cluster(started=(1, 2, 3)), Network()
+    network.answers = {(2, url(3))}
+    async with looking(cluster, network) as (addresses, settled):
+        addresses.announces(2, Announcement((url(3),), moved=True))
+        await settled()
+        assert parse_url(*listed(cluster)[2]) == parse_url(url(3))
+    async with looking(cluster, network) as (_, settled):
+        await settled()
+        await cluster.registry.update(3, [OTHER])
+        await async_wait_until(lambda: listed(cluster)[2] == [url(3)], 10)
+
+
+async def test_a_member_gets_the_address_of_another_only_if_it_answers_there():
+    cluster, network = Cluster(started=(1, 2, 3)), Network()
+    network.answers = {(2, NEW)}
+    async with looking(cluster, network) as (addresses, settled):
+        addresses.announces(2, Announcement((NEW, url(3)), moved=True))
+        await settled()
         assert listed(cluster)[2] == [url(2)]
 
 

@@ -47,6 +47,7 @@ class Log:
         self.taken.append(Command.FromString(data))
 
 
+@pytest.mark.virtual_time
 async def test_cluster_version_holds_back_only_new_kinds_of_command() -> None:
     log, version = Log(), ClusterVersion(2)
     proposer = Proposer(cast("Any", log), 1, 10_000, 5.0, gate=version)

@@ -135,9 +135,9 @@ def test_requests_of_the_first_release_have_no_attempt():
     assert REPAIR.request.decode(b"{}") == RepairRequest()
 
 
-def test_only_calls_that_a_node_makes_before_it_is_a_member_are_open_to_anybody() -> None:
+def test_only_calls_that_a_node_makes_without_an_identity_are_open_to_anybody() -> None:
     anybody = {name for name, call in TABLE.items() if call.callers is Callers.ANYBODY}
-    assert anybody == {"cluster-info", "challenge", "join"}
+    assert anybody == {"cluster-info", "challenge", "join", "log-end"}
 
 
 async def test_a_request_that_cannot_be_read_is_refused_before_its_handler_is_called() -> None:

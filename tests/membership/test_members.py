@@ -85,6 +85,7 @@ def hasty(monkeypatch):
     monkeypatch.setattr(members_module, "NAMED_SECONDS_MAX", 0.1)
 
 
+@pytest.mark.virtual_time
 async def test_member_list_waits_for_this_members_name(monkeypatch):
     monkeypatch.setattr(members_module, "NAMED_SECONDS_MAX", 5.0)
     registry = Cluster(unstarted=[1, 2]).registry
@@ -100,6 +101,7 @@ async def test_member_list_waits_for_this_members_name(monkeypatch):
 
 
 @pytest.mark.parametrize("cluster", [{"started": [1]}, {"started": [2]}, {"unstarted": [1]}])
+@pytest.mark.virtual_time
 async def test_member_list_does_not_wait_for_ever(cluster):
     """The name is known, or this is no member, or there is no leader to publish it."""
     await asyncio.wait_for(Cluster(**cluster).registry.named(), 1)

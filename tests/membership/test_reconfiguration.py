@@ -126,7 +126,7 @@ def test_the_operator_hears_who_has_to_come_back_first(
         check_remove_node(members, members[leaving - 1], connections)
 
 
-def test_the_only_voter_with_a_standby_needs_another_node_first() -> None:
+def test_the_only_voter_needs_a_connected_standby() -> None:
     members, connections = situation("s")
     with pytest.raises(MemberRefused, match=pattern(wording("membership.demote_only_voter"))):
         check_remove_node(members, members[0], connections, has_standby=True)

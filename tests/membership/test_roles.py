@@ -20,6 +20,7 @@ from kvshim.membership.role_steps import MemberRole, Step, needs_standby, next_s
 from kvshim.membership.roles import Roles
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.proposals.leadership import Leadership
+from tests.support.seeds import seeds
 from tests.support.waiting import async_wait_until
 
 VOTER, STANDBY, SPARE = MemberRole.VOTER, MemberRole.STANDBY, MemberRole.SPARE
@@ -226,7 +227,7 @@ def test_roles_wait_for_a_member_that_copies_the_store() -> None:
     assert done.member_id in (4, 5, 6)
 
 
-@pytest.mark.parametrize("seed", range(100))
+@pytest.mark.parametrize("seed", seeds(100))
 def test_roles_always_settle_with_an_odd_number_of_voters(seed: int) -> None:
     random = Random(seed)
     model = Model(RoleNumbers(random.choice((1, 3, 5)), random.randrange(4)))
@@ -253,7 +254,7 @@ def test_roles_always_settle_with_an_odd_number_of_voters(seed: int) -> None:
     assert spare_and_standby == 0 or voters < model.wanted.voters, f"seed {seed}"
 
 
-@pytest.mark.parametrize("seed", range(100))
+@pytest.mark.parametrize("seed", seeds(100))
 def test_role_steps_keep_a_majority_connected(seed: int) -> None:
     random = Random(seed)
     model = Model(RoleNumbers(random.choice((1, 3, 5)), random.randrange(4)))
@@ -391,7 +392,7 @@ async def test_roles_without_other_managed_members_read_no_store():
 async def test_leader_that_loses_its_office_in_a_step_counts_absences_anew():
     leadership = Leadership(1, 1.0)
     roles = roles_of(leadership, [Member(id=1)])
-    roles._seen[2] = -1000.0
+    roles._absences.lost([2], set(), -1000.0)
 
     async def lose_the_office() -> bool:
         leadership.observe(2, 2)
@@ -401,7 +402,7 @@ async def test_leader_that_loses_its_office_in_a_step_counts_absences_anew():
     running = asyncio.create_task(roles.run())
     leadership.observe(1, 1)
     try:
-        await async_wait_until(lambda: not roles._seen, 5)
+        await async_wait_until(lambda: not roles._absences.lost([2], set(), 0.0), 5)
     finally:
         running.cancel()
         leadership.stop()

@@ -17,20 +17,29 @@ from kvshim.apply.join_tokens import find_token
 from kvshim.backend.backend import Backend
 from kvshim.errors import RequestError
 from kvshim.joining.admission import Admission
-from kvshim.joining.admission_calls import authorized
 from kvshim.joining.certificates import CertificateRenewer
 from kvshim.joining.joiner import calls_before_joining
+from kvshim.joining.peer_trust import PeerTrust
 from kvshim.logs import make_logger
+from kvshim.membership.member_calls import CLUSTER_INFO, answer_caller
 from kvshim.mvcc.store import Store
-from kvshim.pb.kvshim.member_pb2 import Member
-from kvshim.pki.certificates import inspect, key_pem, make_csr
+from kvshim.pb.kvshim.member_pb2 import ClusterInfo, Member, Members
+from kvshim.pki.certificates import CertificateAuthority, inspect, key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
+from kvshim.pki.issuing import at, self_signed
 from kvshim.pki.tls_contexts import PeerContexts
 from raft.transport.options import CallRefused, Identity, TransportOptions
 from raft.transport.transport import PeerTransport
 
 CLUSTER_ID = 0xC105
 YEAR = 365 * 86_400.0
+
+
+def dated_ca(now: float) -> CertificateAuthority:
+    """A CA as versions up to 0.3.0 create it."""
+    key = new_key()
+    certificate = self_signed(key, "kvshim cluster", at(now - 300), at(now + 20 * YEAR))
+    return CertificateAuthority(key_pem(key), certificate)
 
 
 def make_expired(voter, pki, member_id, key=None):
@@ -61,6 +70,7 @@ class SharedState:
         self.applier = Applier(())
         self.members: list[Member] = []
         self.removed: set[int] = set()
+        self.running: set[int] = set()
         self.index = 0
         self.now = time.time()
 
@@ -84,11 +94,18 @@ class Voter:
         self.lines = KeptLines()
         self.monotonic = 0.0
         self.fail_next_add = False
+        self.ahead = 0.0
+
+    def now(self):
+        return self.shared.now + self.ahead
 
     # `kvshim.joining.admission.Cluster`
 
     def members(self):
         return self.shared.members
+
+    async def answers(self, member_id):
+        return member_id in self.shared.running
 
     async def add(self, member):
         if self.fail_next_add:
@@ -117,22 +134,32 @@ class Voter:
 
     async def serve(self):
         self.tls = PeerContexts(self.pki)
+        log = make_logger(self.lines, [lambda _, fields: repr(fields).encode()], 10)
+        self.trust = PeerTrust(
+            self.pki.folder.parent,
+            CLUSTER_ID,
+            self.members,
+            log,
+            removed=self.shared.removed,
+            wall_clock=self.now,
+        )
         options = TransportOptions(
             snapshot_dir=self.pki.folder.parent / "snapshots",
             server_tls=self.tls.server,
             client_tls=self.tls.client,
-            authorize=authorized,
+            authorize=self.trust.authorize,
             is_removed=self.shared.removed.__contains__,
         )
+        # One run id for all, so that only its certificate can get a copy of a member refused.
         self.transport = LosingTransport(
-            Identity(CLUSTER_ID, self.member_id), NoReceiver(), options=options
+            Identity(CLUSTER_ID, self.member_id, run_id=1), NoReceiver(), options=options
         )
-        log = make_logger(self.lines, [lambda _, fields: repr(fields).encode()], 10)
         self.admission = Admission(
             self.pki,
             self,
             log,
-            wall_clock=lambda: self.shared.now,
+            ranks=self.trust.ranks,
+            wall_clock=self.now,
             clock=lambda: self.monotonic,
         )
         self.members_changed = asyncio.Event()
@@ -144,12 +171,16 @@ class Voter:
             self.transport,
             log=log,
             changed=self._changed,
-            wall_clock=lambda: self.shared.now,
+            wall_clock=self.now,
         )
         self.admission.serve(self.transport)
+        answer_caller(self.transport, CLUSTER_INFO, self._cluster_info)
         ((_, self.port),) = self.transport.bind([("127.0.0.1", 0, True)])
         self.address = f"127.0.0.1:{self.port}"
         await self.transport.start()
+
+    async def _cluster_info(self, _request, _caller):
+        return ClusterInfo(cluster_id=CLUSTER_ID, members=Members(members=self.members()))
 
     async def _changed(self):
         self.step_done.set()
@@ -200,10 +231,16 @@ class Calls:
 
 
 @asynccontextmanager
-async def cluster_of_one(path: Path, *, founded_at: float | None = None):
+async def cluster_of_one(
+    path: Path, *, founded_at: float | None = None, ca: CertificateAuthority | None = None
+):
     """The first member, which holds the CA's key."""
     shared = SharedState(path)
     first = Voter(shared, path / "first", 1)
+    if ca is not None:
+        first.pki.folder.mkdir(parents=True)
+        first.pki.ca_file.write_text(ssl.DER_cert_to_PEM_cert(ca.certificate_der))
+        first.pki.keep_ca_key(ca.key_pem)
     first.pki.found(CLUSTER_ID, 1, ["127.0.0.1"], founded_at or shared.now)
     await first.serve()
     shared.members.append(Member(id=1, name="first", peer_urls=(f"https://{first.address}",)))

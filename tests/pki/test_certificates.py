@@ -36,7 +36,7 @@ def issue(ca, hosts=("node-1.example", "10.0.0.7")):
 
 
 def test_member_certificate_names_the_member_and_serves_both_sides():
-    certificate = issue(CertificateAuthority.create(CLUSTER, NOW))
+    certificate = issue(CertificateAuthority.create(CLUSTER))
 
     info = inspect(certificate)
     assert (info.cluster_id, info.member_id, info.subject) == (CLUSTER, MEMBER, f"{MEMBER:016x}")
@@ -51,12 +51,12 @@ def test_member_certificate_names_the_member_and_serves_both_sides():
 
 @pytest.mark.parametrize(("days", "due"), [(-1, True), (0, False), (240, False), (245, True)])
 def test_certificate_renewal_is_due_in_the_last_third_and_before_the_beginning(days, due):
-    info = inspect(issue(CertificateAuthority.create(CLUSTER, NOW)))
+    info = inspect(issue(CertificateAuthority.create(CLUSTER)))
     assert info.renewal_due(NOW + days * DAY) is due
 
 
 def test_certificate_authorizes_only_its_member_of_its_cluster():
-    ca = CertificateAuthority.create(CLUSTER, NOW)
+    ca = CertificateAuthority.create(CLUSTER)
     certificate = issue(ca)
     assert authorize(certificate, CLUSTER, MEMBER) is None
     assert authorize(certificate, CLUSTER, 0) is None
@@ -68,7 +68,7 @@ def test_certificate_authorizes_only_its_member_of_its_cluster():
 
 
 def test_ca_certificate_names_no_hosts():
-    info = inspect(CertificateAuthority.create(CLUSTER, NOW).certificate_der)
+    info = inspect(CertificateAuthority.create(CLUSTER).certificate_der)
     assert (info.hosts, info.cluster_id, info.member_id, info.is_ca) == ((), 0, 0, True)
 
 
@@ -80,7 +80,7 @@ def test_certificate_without_usable_hosts_is_no_members(tmp_path, raw_hosts):
 
 
 def test_certificate_request_is_checked_and_gives_only_its_key():
-    ca = CertificateAuthority.create(CLUSTER, NOW)
+    ca = CertificateAuthority.create(CLUSTER)
     csr = make_csr(new_key())
     bent = csr[:-1] + bytes([csr[-1] ^ 1])
     request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
@@ -94,7 +94,7 @@ def test_certificate_request_is_checked_and_gives_only_its_key():
     with pytest.raises(PkiError, match=pattern(wording("certificate.other_key"))):
         verify_issued(certificate, ca.certificate_der, make_csr(new_key()))
     with pytest.raises(PkiError, match=pattern(wording("certificate.other_ca"))):
-        verify_issued(certificate, CertificateAuthority.create(CLUSTER, NOW).certificate_der, csr)
+        verify_issued(certificate, CertificateAuthority.create(CLUSTER).certificate_der, csr)
 
 
 def test_pki_files_are_private_and_kept_when_created_again(tmp_path):
@@ -115,7 +115,7 @@ def test_ca_key_of_another_cluster_is_refused(tmp_path):
     pki.found(CLUSTER, MEMBER, [], NOW)
     pki.ca_key_file.unlink()
     with pytest.raises(PkiError, match=pattern(wording("certificate.ca_key_mismatch"))):
-        pki.keep_ca_key(CertificateAuthority.create(CLUSTER, NOW).key_pem)
+        pki.keep_ca_key(CertificateAuthority.create(CLUSTER).key_pem)
     assert pki.authority() is None
 
 

@@ -1,6 +1,7 @@
 """The child process for certificates: its answers, its failures, and how many there are."""
 
 import asyncio
+import gc
 import os
 import subprocess
 import sys
@@ -90,6 +91,27 @@ async def test_cancelled_caller_does_not_make_way_for_a_second_child(monkeypatch
     may_end.set()
     await second
     assert ended == ["slow", "next"]
+
+
+async def test_refusal_for_a_cancelled_caller_is_not_logged_as_a_bug(monkeypatch):
+    monkeypatch.setattr(child_queue, "in_child", lambda operation: operation())
+    queue, started, may_end, logged = ChildQueue(), threading.Event(), threading.Event(), []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: logged.append(context))
+
+    def refuse() -> None:
+        started.set()
+        may_end.wait(30)
+        raise PkiError("refused")
+
+    caller = asyncio.create_task(queue.run(refuse))
+    await asyncio.to_thread(started.wait, 30)
+    caller.cancel()
+    await asyncio.wait([caller])
+    del caller
+    may_end.set()
+    await queue.run(int)
+    gc.collect()
+    assert not logged
 
 
 async def test_callers_without_the_token_cause_few_children(tmp_path, monkeypatch):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 from collections.abc import AsyncIterator
 from datetime import timedelta
@@ -12,6 +13,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
 from kvshim.cli.main import main
+from kvshim.joining import certificates
 from kvshim.joining.joiner import Newcomer, join
 from kvshim.logs import LogEvent
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -30,8 +32,9 @@ from kvshim.pki.tls_contexts import joining_context
 from kvshim.pki.tokens import JoinToken
 from raft.transport.failures import ConnectionEnded
 from raft.transport.options import CallPeer, CallRefused
-from tests.pki.cluster import CLUSTER_ID, Calls, Voter, cluster_of_one, second_voter
+from tests.pki.cluster import CLUSTER_ID, Calls, Voter, cluster_of_one, dated_ca, second_voter
 from tests.support.messages import pattern, says, wording
+from tests.support.waiting import async_wait_until
 
 NOW = 1_800_000_000.0
 DAY = 86_400.0
@@ -48,7 +51,7 @@ def load(der: bytes) -> x509.Certificate:
 
 
 def test_client_certificate_of_one_voter_is_accepted_by_the_others() -> None:
-    cluster_ca = CertificateAuthority.create(0xC1, NOW)
+    cluster_ca = CertificateAuthority.create(0xC1)
     one, two = ClientAuthority(cluster_ca), ClientAuthority(cluster_ca)
     certificate = one.issue(new_key().public_key(), "kube-apiserver", NOW)
     load(certificate).verify_directly_issued_by(load(two.certificate_der))
@@ -57,24 +60,25 @@ def test_client_certificate_of_one_voter_is_accepted_by_the_others() -> None:
     assert info.not_after == NOW + 3650 * DAY
     assert (ca.is_ca, ca.subject) == (True, "kvshim cluster 00000000000000c1 clients")
     assert ca.not_after == inspect(cluster_ca.certificate_der).not_after
-    longest = one.issue(new_key().public_key(), "x", NOW, validity=timedelta(days=99_999))
-    assert inspect(longest).not_after == ca.not_after
+    older = ClientAuthority(dated_ca(NOW))
+    longest = older.issue(new_key().public_key(), "x", NOW, validity=timedelta(days=99_999))
+    assert inspect(longest).not_after == inspect(older.certificate_der).not_after
 
 
 def test_client_ca_has_its_own_key_and_admits_no_members() -> None:
-    cluster_ca = CertificateAuthority.create(0xC1, NOW)
+    cluster_ca = CertificateAuthority.create(0xC1)
     clients = ClientAuthority(cluster_ca)
     assert load(clients.certificate_der).public_key() != load_key(cluster_ca.key_pem).public_key()
     certificate = clients.issue(new_key().public_key(), "kvshim:member:a1", NOW)
     assert authorize(certificate, 0xC1, 0) == wording("certificate.not_a_member")
-    other = ClientAuthority(CertificateAuthority.create(0xC1, NOW))
+    other = ClientAuthority(CertificateAuthority.create(0xC1))
     with pytest.raises(InvalidSignature):
         load(certificate).verify_directly_issued_by(load(other.certificate_der))
 
 
 @pytest.mark.parametrize("name", ["", " ", "a\nb", "x" * 65])
 def test_client_certificate_with_an_impossible_name_is_refused(name: str) -> None:
-    clients = ClientAuthority(CertificateAuthority.create(0xC1, NOW))
+    clients = ClientAuthority(CertificateAuthority.create(0xC1))
     with pytest.raises(
         PkiError,
         match=pattern(wording("certs.client_name_missing"), wording("certs.client_name_too_long")),
@@ -95,7 +99,9 @@ async def test_client_certificate_is_refused_on_the_peer_port(first: Voter, tmp_
         await Calls().call(f"https://{first.address}", "challenge", b"", 5.0, tls=context)
 
 
-async def test_client_ca_is_learned_from_a_voter(first: Voter, tmp_path: Path) -> None:
+async def test_client_ca_is_learned_from_a_voter(first: Voter, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(certificates, "STEP_SECONDS", 1000 * DAY)
+    monkeypatch.setattr(certificates, "CLOCK_CHECK_SECONDS", 0.05)
     token, _ = await first.admission.make_token()
     newcomer = Newcomer("second", ("https://10.0.0.2:2380",), ("https://10.0.0.2:2379",))
     token = JoinToken.parse(token.text)
@@ -110,13 +116,16 @@ async def test_client_ca_is_learned_from_a_voter(first: Voter, tmp_path: Path) -
         )
         second.keeper._serves_clients = True
         first.transport.handle("client-ca", does_not_know)
-        await second.keeper.step()
+        keeping = asyncio.create_task(second.keeper.run())
+        await second.step_done.wait()
         assert LogEvent.CLIENT_CA_UNKNOWN in second.lines.text
         assert not second.pki.client_ca_file.exists()
         assert {"kv.example", "fd00::1"} <= second.pki.hosts()
 
         first.admission.serve(first.transport)
         before = second.pki.certificate()
+        await async_wait_until(lambda: LogEvent.CLIENT_CA_KNOWN in second.lines.text, 30)
+        keeping.cancel()
         await second.keeper.step()
         told, own = certificate_in(second.pki.client_ca_file), first.pki.client_authority()
         assert own is not None
@@ -200,8 +209,14 @@ def test_certs_client_without_the_ca_key_names_the_voters(
 
 
 def test_client_ca_that_has_ended_signs_nothing():
-    clients = ClientAuthority(CertificateAuthority.create(0xC1, 946_684_800))
+    clients = ClientAuthority(dated_ca(946_684_800))
     with pytest.raises(
         PkiError, match=pattern(wording("certificate.ca_expired", date="2019-12-27…"))
     ):
         clients.issue(new_key().public_key(), "alice", NOW)
+
+
+def test_certs_client_warns_of_a_clock_that_is_not_set(voter, tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr("time.time", lambda: 20.0)
+    assert certs_client(tmp_path, "--into", str(tmp_path / "x")) == 0
+    assert says(capsys.readouterr().out, wording("certs.clock_not_set"))

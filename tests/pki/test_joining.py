@@ -40,6 +40,7 @@ from tests.pki.cluster import (
     YEAR,
     Calls,
     cluster_of_one,
+    dated_ca,
     make_expired,
     recording_server,
     second_voter,
@@ -128,7 +129,7 @@ async def test_join_admits_one_of_two_nodes_with_the_same_token(first, tmp_path)
 @pytest.mark.parametrize("shows_the_real_ca", [False, True])
 async def test_join_sends_nothing_to_a_man_in_the_middle(first, tmp_path, shows_the_real_ca):
     token = await new_token(first)
-    other = CertificateAuthority.create(CLUSTER_ID, first.shared.now)
+    other = CertificateAuthority.create(CLUSTER_ID)
     key = new_key()
     leaf = other.issue(make_csr(key), CLUSTER_ID, 1, ["127.0.0.1"], first.shared.now)
     ca = first.pki.ca_certificate() if shows_the_real_ca else other.certificate_der
@@ -253,7 +254,7 @@ async def test_join_statement_for_one_member_is_refused_by_another(first, tmp_pa
 
 async def test_join_refuses_another_ca_from_a_malicious_member(first, tmp_path):
     token = await new_token(first)
-    other = CertificateAuthority.create(CLUSTER_ID, first.shared.now)
+    other = CertificateAuthority.create(CLUSTER_ID)
 
     class Forger(Calls):
         async def call(self, url, method, payload, timeout, *, tls):  # noqa: ASYNC109
@@ -367,7 +368,7 @@ async def test_member_cannot_speak_for_another(first, tmp_path):
 async def test_join_of_a_wiped_machine_names_its_old_member(first, tmp_path):
     joined = await join_cluster(first, tmp_path / "second", await new_token(first))
     token = await new_token(first)
-    with pytest.raises(PkiError, match=f"kvshim remove-node {joined.member_id:x}"):
+    with pytest.raises(PkiError, match=f"kvshim add-node --replace {joined.member_id:x}"):
         await join_cluster(first, tmp_path / "second, emptied", token)
     await first.remove(joined.member_id)
     again = await join_cluster(first, tmp_path / "second, emptied", token)
@@ -399,8 +400,6 @@ async def test_member_certificate_is_renewed_by_a_voter_without_a_restart(first,
         assert (after.member_id, after.cluster_id) == (before.member_id, before.cluster_id)
         assert after.not_after > before.not_after
         assert "10.9.9.9" in after.hosts  # the new certificate has the present addresses
-        # TLS uses the real clock, for which the new certificate is not valid yet. So only the
-        # certificate that is shown can be checked.
         assert await _certificate_shown_by(second) == second.pki.certificate() != shown
         assert LogEvent.CERTIFICATE_RENEWED in second.lines.text
 
@@ -417,9 +416,11 @@ async def test_expired_member_certificate_is_renewed_by_token_with_the_same_id(f
     data_dir = tmp_path / "second"
     joined = await join_cluster(first, data_dir, await new_token(first))
     pki = Pki.of(data_dir)
+    async with second_voter(first, data_dir, joined) as second:
+        await second.keeper._ask_voters(*_asking_for_the_key())
     make_expired(first, pki, joined.member_id)
     async with second_voter(first, data_dir, joined) as second:
-        # TLS itself refuses the expired certificate, so the node cannot ask any member.
+        # The voter has seen a later certificate, so the node cannot ask it.
         with pytest.raises(PkiError, match=r"127\.0\.0\.1"):
             await second.keeper._ask_voters(*_asking_for_the_key())
 
@@ -481,7 +482,7 @@ async def test_member_that_lost_its_certificate_gets_one_by_its_token(first, tmp
 
 
 async def test_node_whose_ca_has_ended_goes_on_and_says_so(tmp_path):
-    async with cluster_of_one(tmp_path, founded_at=946_684_800) as first:
+    async with cluster_of_one(tmp_path, founded_at=946_684_800, ca=dated_ca(946_684_800)) as first:
         await first.keeper.step()
         assert says(first.lines.text, wording("certificate.ca_expired", date="2019-12-27…"))
 
@@ -553,3 +554,25 @@ async def test_join_with_a_wrong_clock_names_the_clock(tmp_path, days, said):
         token = await new_token(first)
         with pytest.raises(JoinFailed, match=pattern(wording("join.clock_differs", problem=said))):
             await join_cluster(first, tmp_path / "second", token)
+
+
+@pytest.mark.parametrize(
+    "ahead", [20 - time.time(), 9 * 3600, 30 * YEAR], ids=["1970", "9h", "30y"]
+)
+async def test_node_joins_after_a_first_start_with_a_wrong_clock(tmp_path, ahead):
+    async with cluster_of_one(tmp_path, founded_at=time.time() + ahead) as first:
+        await first.keeper.step()
+        assert await join_cluster(first, tmp_path / "second", await new_token(first))
+
+
+async def test_node_joins_a_voter_that_takes_local_time_for_utc(tmp_path):
+    async with cluster_of_one(tmp_path, founded_at=time.time() + 14 * 3600) as first:
+        first.shared.now += 14 * 3600
+        assert await join_cluster(first, tmp_path / "second", await new_token(first))
+
+
+async def test_boot_in_1970_revives_no_join_token(first, tmp_path):
+    token = await new_token(first)
+    first.shared.now = 20
+    with pytest.raises(JoinFailed, match=pattern(wording("admission.token_unknown"))):
+        await join_cluster(first, tmp_path / "second", token)

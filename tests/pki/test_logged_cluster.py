@@ -71,7 +71,9 @@ async def log(tmp_path):
     log.registry = MemberRegistry(1, [first], log.proposer)
     with ThreadPoolExecutor(1) as readers:
         log.reader = reader = Reader(store, log, readers, 5.0)
-        log.cluster = LoggedCluster(7, log.registry, log.proposer, reader, numbers=lambda: None)
+        log.cluster = LoggedCluster(
+            7, log.registry, log.proposer, reader, calls=None, pki=None, numbers=lambda: None
+        )
         yield log
     store.backend.close()
 

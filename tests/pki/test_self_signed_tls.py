@@ -8,6 +8,7 @@ import tempfile
 
 import pytest
 
+from kvshim.pki.decoding import decode
 from kvshim.pki.self_signed_tls import SelfSignedTls
 
 
@@ -77,3 +78,7 @@ def test_self_signed_peer_is_trusted_once_there_is_room_again(
             one.trust([two.certificate])
     one.trust([two.certificate])
     assert shake_hands(one.client, two.server)
+
+
+def test_front_end_certificate_is_valid_in_1970():
+    assert decode(SelfSignedTls(1).certificate).validity.holds(0)

@@ -13,18 +13,20 @@ class ChallengeRequest(_message.Message):
     def __init__(self, token_id: _Optional[bytes] = ...) -> None: ...
 
 class ChallengeAnswer(_message.Message):
-    __slots__ = ("refusal", "nonce", "cluster_id", "member_id", "elsewhere")
+    __slots__ = ("refusal", "nonce", "cluster_id", "member_id", "elsewhere", "replaces")
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     NONCE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     ELSEWHERE_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_FIELD_NUMBER: _ClassVar[int]
     refusal: str
     nonce: bytes
     cluster_id: int
     member_id: int
     elsewhere: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, refusal: _Optional[str] = ..., nonce: _Optional[bytes] = ..., cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., elsewhere: _Optional[_Iterable[str]] = ...) -> None: ...
+    replaces: int
+    def __init__(self, refusal: _Optional[str] = ..., nonce: _Optional[bytes] = ..., cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., elsewhere: _Optional[_Iterable[str]] = ..., replaces: _Optional[int] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
     __slots__ = ("statement", "proof")

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Member(_message.Message):
-    __slots__ = ("id", "name", "peer_urls", "client_urls", "learner", "managed", "failure_domain", "spare", "retention", "shared_flags")
+    __slots__ = ("id", "name", "peer_urls", "client_urls", "learner", "managed", "failure_domain", "spare", "retention", "shared_flags", "replaces")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
@@ -18,6 +18,7 @@ class Member(_message.Message):
     SPARE_FIELD_NUMBER: _ClassVar[int]
     RETENTION_FIELD_NUMBER: _ClassVar[int]
     SHARED_FLAGS_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
@@ -28,7 +29,8 @@ class Member(_message.Message):
     spare: bool
     retention: BackupRetention
     shared_flags: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., learner: _Optional[bool] = ..., managed: _Optional[bool] = ..., failure_domain: _Optional[str] = ..., spare: _Optional[bool] = ..., retention: _Optional[_Union[BackupRetention, _Mapping]] = ..., shared_flags: _Optional[_Iterable[str]] = ...) -> None: ...
+    replaces: int
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., learner: _Optional[bool] = ..., managed: _Optional[bool] = ..., failure_domain: _Optional[str] = ..., spare: _Optional[bool] = ..., retention: _Optional[_Union[BackupRetention, _Mapping]] = ..., shared_flags: _Optional[_Iterable[str]] = ..., replaces: _Optional[int] = ...) -> None: ...
 
 class BackupRetention(_message.Message):
     __slots__ = ("keep_ms", "keep_daily_ms")

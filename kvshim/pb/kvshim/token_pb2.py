@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12kvshim/token.proto\x12\x06kvshim\"[\n\x05Token\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x10\n\x08verifier\x18\x02 \x01(\x0c\x12\x12\n\nexpires_ms\x18\x03 \x01(\x03\x12\x0e\n\x06renews\x18\x04 \x01(\x04\x12\x10\n\x08spent_by\x18\x05 \x01(\x0c\"\'\n\x06Tokens\x12\x1d\n\x06tokens\x18\x01 \x03(\x0b\x32\r.kvshim.Token\"?\n\x0fTokenAddRequest\x12\x1c\n\x05token\x18\x01 \x01(\x0b\x32\r.kvshim.Token\x12\x0e\n\x06now_ms\x18\x02 \x01(\x03\"\x12\n\x10TokenAddResponse\"A\n\x11TokenSpendRequest\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x10\n\x08spent_by\x18\x02 \x01(\x0c\x12\x0e\n\x06now_ms\x18\x03 \x01(\x03\"2\n\x12TokenSpendResponse\x12\x1c\n\x05token\x18\x01 \x01(\x0b\x32\r.kvshim.Tokenb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12kvshim/token.proto\x12\x06kvshim\"m\n\x05Token\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x10\n\x08verifier\x18\x02 \x01(\x0c\x12\x12\n\nexpires_ms\x18\x03 \x01(\x03\x12\x0e\n\x06renews\x18\x04 \x01(\x04\x12\x10\n\x08spent_by\x18\x05 \x01(\x0c\x12\x10\n\x08replaces\x18\x06 \x01(\x04\"\'\n\x06Tokens\x12\x1d\n\x06tokens\x18\x01 \x03(\x0b\x32\r.kvshim.Token\"?\n\x0fTokenAddRequest\x12\x1c\n\x05token\x18\x01 \x01(\x0b\x32\r.kvshim.Token\x12\x0e\n\x06now_ms\x18\x02 \x01(\x03\"\x12\n\x10TokenAddResponse\"A\n\x11TokenSpendRequest\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x10\n\x08spent_by\x18\x02 \x01(\x0c\x12\x0e\n\x06now_ms\x18\x03 \x01(\x03\"2\n\x12TokenSpendResponse\x12\x1c\n\x05token\x18\x01 \x01(\x0b\x32\r.kvshim.Tokenb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,15 +32,15 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvshim.pb.kvshim.token_pb2'
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_TOKEN']._serialized_start=30
-  _globals['_TOKEN']._serialized_end=121
-  _globals['_TOKENS']._serialized_start=123
-  _globals['_TOKENS']._serialized_end=162
-  _globals['_TOKENADDREQUEST']._serialized_start=164
-  _globals['_TOKENADDREQUEST']._serialized_end=227
-  _globals['_TOKENADDRESPONSE']._serialized_start=229
-  _globals['_TOKENADDRESPONSE']._serialized_end=247
-  _globals['_TOKENSPENDREQUEST']._serialized_start=249
-  _globals['_TOKENSPENDREQUEST']._serialized_end=314
-  _globals['_TOKENSPENDRESPONSE']._serialized_start=316
-  _globals['_TOKENSPENDRESPONSE']._serialized_end=366
+  _globals['_TOKEN']._serialized_end=139
+  _globals['_TOKENS']._serialized_start=141
+  _globals['_TOKENS']._serialized_end=180
+  _globals['_TOKENADDREQUEST']._serialized_start=182
+  _globals['_TOKENADDREQUEST']._serialized_end=245
+  _globals['_TOKENADDRESPONSE']._serialized_start=247
+  _globals['_TOKENADDRESPONSE']._serialized_end=265
+  _globals['_TOKENSPENDREQUEST']._serialized_start=267
+  _globals['_TOKENSPENDREQUEST']._serialized_end=332
+  _globals['_TOKENSPENDRESPONSE']._serialized_start=334
+  _globals['_TOKENSPENDRESPONSE']._serialized_end=384
 # @@protoc_insertion_point(module_scope)

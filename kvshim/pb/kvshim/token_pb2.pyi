@@ -7,18 +7,20 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Token(_message.Message):
-    __slots__ = ("id", "verifier", "expires_ms", "renews", "spent_by")
+    __slots__ = ("id", "verifier", "expires_ms", "renews", "spent_by", "replaces")
     ID_FIELD_NUMBER: _ClassVar[int]
     VERIFIER_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     RENEWS_FIELD_NUMBER: _ClassVar[int]
     SPENT_BY_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     verifier: bytes
     expires_ms: int
     renews: int
     spent_by: bytes
-    def __init__(self, id: _Optional[bytes] = ..., verifier: _Optional[bytes] = ..., expires_ms: _Optional[int] = ..., renews: _Optional[int] = ..., spent_by: _Optional[bytes] = ...) -> None: ...
+    replaces: int
+    def __init__(self, id: _Optional[bytes] = ..., verifier: _Optional[bytes] = ..., expires_ms: _Optional[int] = ..., renews: _Optional[int] = ..., spent_by: _Optional[bytes] = ..., replaces: _Optional[int] = ...) -> None: ...
 
 class Tokens(_message.Message):
     __slots__ = ("tokens",)

@@ -1,0 +1,30 @@
+"""The certificates that a node presents, which may be older than their files. Any thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+
+@dataclass(frozen=True, slots=True)
+class Served:
+    """What the next handshake presents. `failure` says why changed files are not in use."""
+
+    file: Path
+    pem: bytes
+    failure: str
+
+
+class ServedCertificates:
+    """Listeners and diallers add themselves; the status and the metrics ask them."""
+
+    def __init__(self) -> None:
+        self._sources: list[Callable[[], Served]] = []
+
+    def add(self, source: Callable[[], Served]) -> None:
+        self._sources.append(source)
+
+    def current(self) -> list[Served]:
+        """Each certificate once. Loads renewed files, as a handshake would."""
+        return list(dict.fromkeys(source() for source in self._sources))
