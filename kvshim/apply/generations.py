@@ -122,5 +122,10 @@ class Generations:
                 with suppress(OSError):  # the next start tries again
                     self._remove_superseded(opened.index)
         backend = Backend.open(path, self._options)
-        self._on_opened(generation)
+        try:
+            backend.open_readers()
+            self._on_opened(generation)
+        except BaseException:
+            backend.close()
+            raise
         return backend

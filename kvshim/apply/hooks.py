@@ -37,6 +37,8 @@ class ApplyHooks:
     on_corrupt: Callable[[CorruptStore], bool]
     """Called when the store is damaged. Returns True to wait for a replacement, False to stop."""
     on_fatal: Callable[[BaseException], None]
+    on_shortage: Callable[[BaseException], None]
+    """Called each time that a shortage postpones the installation of a snapshot."""
     sync_seconds: Callable[[], float]
     """Returns the duration of the log's last write. Called on the log's thread."""
     is_awaited: Callable[[int], bool]
@@ -54,6 +56,7 @@ def offline_hooks(on_fatal: Callable[[BaseException], None]) -> ApplyHooks:
         on_log_move=_ignore,
         on_corrupt=lambda _: False,
         on_fatal=on_fatal,
+        on_shortage=_ignore,
         sync_seconds=lambda: 0.0,
         is_awaited=lambda _: True,
     )

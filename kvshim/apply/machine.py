@@ -20,10 +20,11 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 from zlib import crc32
 
 from kvshim.apply.auth import load_auth
@@ -36,9 +37,10 @@ from kvshim.apply.members import apply_change, members_of, membership_of
 from kvshim.apply.outcome import BatchOutcome, Effect, StoreReplaced
 from kvshim.apply.response_budget import RESPONSE_BYTES_MAX
 from kvshim.apply.rolling_hash import RollingHash
-from kvshim.apply.short_commands import keys_of, short_commands
+from kvshim.apply.short_commands import LONE_OPERATIONS_MAX, keys_of, short_commands
 from kvshim.auth.registry import AuthRegistry
 from kvshim.auth.state import AuthState
+from kvshim.backend.copying import keep_compaction_cursor
 from kvshim.errors import CommandUnreadable, CorruptStore, RequestError, StorageError
 from kvshim.mvcc.events import Event
 from kvshim.mvcc.scrub import first_damage
@@ -46,6 +48,7 @@ from kvshim.mvcc.store import Store, read_store_state
 from kvshim.mvcc.view import ReadView
 from kvshim.pb.kvshim.command_pb2 import LogMoveRequest
 from kvshim.rpc import Answer
+from kvshim.shortage import is_shortage
 from kvshim.types import KeyRange
 from raft.interface import (
     ConfChange,
@@ -57,7 +60,10 @@ from raft.interface import (
     SnapshotMeta,
     Term,
 )
+from raft.shortage import RETRY_SECONDS
 from raft.types import data_bytes
+
+_T = TypeVar("_T")
 
 BATCH_ENTRIES_MAX: Final = 512
 """Entries in one transaction. Bounds how long the answer to its first command waits."""
@@ -164,6 +170,11 @@ class ApplyMachine:
                 self._held = False
                 raise StorageError("the store is busy: try again")
         return self.applied_index()
+
+    @property
+    def is_held(self) -> bool:
+        """True after `hold`, or after damage has stopped applying. Any thread."""
+        return self._held
 
     def release(self) -> None:
         """Resume applying."""
@@ -281,7 +292,7 @@ class ApplyMachine:
 
     def _apply_and_upkeep(self, entries: list[Entry]) -> bool:
         """Apply the entries, if any, and run the store's upkeep. True if more upkeep is waiting."""
-        if entries and not self._try_batch(entries, short_commands(entries)):
+        if entries and not self._try_batch(entries, short_commands(entries, LONE_OPERATIONS_MAX)):
             return True
         try:
             return self._store.run_upkeep()
@@ -326,6 +337,7 @@ class ApplyMachine:
         """Write the store as of one moment to a new file. Any thread; raises `LogError`."""
         try:
             index, term, members = self._store.copy(path, membership_of)
+            keep_compaction_cursor(path, self._store.backend.options)
         except StorageError as error:
             raise LogError(str(error)) from error
         return SnapshotMeta(Index(index), Term(term), members)
@@ -395,11 +407,11 @@ class ApplyMachine:
     def _install_generation(self, installation: _Installation) -> None:
         store, snapshot = self._store, installation.snapshot
         generations = self._required_generations
-        backend = generations.open(installation.generation)
+        backend = self._outlast_shortage(partial(generations.open, installation.generation))
         # First, since threads that wait for these entries ask the store.
         _, _, self.auth.state = read_store_state(backend.writer, load_auth)
         was_lost = store.revision <= store.lost_revision
-        store.replace(backend)
+        self._outlast_shortage(partial(store.replace, backend))
         if (store.applied_index, store.applied_term) != (snapshot.index, snapshot.term):
             raise StorageError(
                 f"the snapshot for index {snapshot.index} contains a store at index"
@@ -428,6 +440,17 @@ class ApplyMachine:
                 was_lost,
             )
         )
+
+    def _outlast_shortage(self, work: Callable[[], _T]) -> _T:
+        """Repeat a step of an installation. The log names the snapshot, so there is no way back."""
+        while True:
+            try:
+                return work()
+            except Exception as error:
+                if self._stopping or not is_shortage(error):
+                    raise
+                self._hooks.on_shortage(error)
+            time.sleep(RETRY_SECONDS)
 
     def _apply_batch(self, entries: Sequence[Entry], short: list[Command | None] | None) -> None:
         started = time.perf_counter()

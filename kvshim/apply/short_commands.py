@@ -19,20 +19,26 @@ BYTES_MAX: Final = 256 << 10
 OPERATIONS_MAX: Final = 8
 """Length of each list of a short transaction."""
 
+LONE_OPERATIONS_MAX: Final = 128
+"""The same for the only entry of a batch on the apply thread: no more work than a full batch."""
 
-def short_commands(entries: Sequence[Entry]) -> list[Command | None] | None:
+
+def short_commands(
+    entries: Sequence[Entry], lone_max: int = OPERATIONS_MAX
+) -> list[Command | None] | None:
     """The commands of these entries, with None for an entry without a command.
 
     Returns None if a command may take long or cannot be decoded.
     """
     if len(entries) > ENTRIES_MAX or data_bytes(entries) > BYTES_MAX:
         return None
+    limit = lone_max if len(entries) == 1 else OPERATIONS_MAX
     commands: list[Command | None] = []
     for entry in entries:
         command = read_entry(entry)
         if entry.kind is EntryKind.CONF_CHANGE or isinstance(command, UnreadableCommand):
             return None
-        if command is not None and not _is_short(command):
+        if command is not None and not _is_short(command, limit):
             return None
         commands.append(command)
     return commands
@@ -54,10 +60,10 @@ def keys_of(commands: list[Command | None]) -> list[bytes]:
     return keys
 
 
-def _is_short(command: Command) -> bool:
+def _is_short(command: Command, limit: int) -> bool:
     match command.kind:
         case "txn":
-            return _is_short_txn(command.request)
+            return _is_short_txn(command.request, limit)
         case "put" | "lease_grant":
             return True
         case "delete_range":
@@ -66,18 +72,18 @@ def _is_short(command: Command) -> bool:
             return False
 
 
-def _is_short_txn(request: Txn) -> bool:
+def _is_short_txn(request: Txn, limit: int) -> bool:
     compares = request.compare
-    if len(compares) > OPERATIONS_MAX:
+    if len(compares) > limit:
         return False
     for compare in compares:
         if compare.range_end:
             return False
-    return _are_short(request.success) and _are_short(request.failure)
+    return _are_short(request.success, limit) and _are_short(request.failure, limit)
 
 
-def _are_short(operations: list[Operation]) -> bool:
-    if len(operations) > OPERATIONS_MAX:
+def _are_short(operations: list[Operation], limit: int) -> bool:
+    if len(operations) > limit:
         return False
     for operation in operations:
         if isinstance(operation, Put):

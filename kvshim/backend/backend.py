@@ -6,8 +6,8 @@ thread uses the writing connection; any thread may call everything else.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
@@ -15,8 +15,7 @@ from typing import Final, TypeVar
 import apsw
 
 from kvshim.backend.checkpointer import Checkpointer
-from kvshim.backend.copying import copy_database
-from kvshim.backend.disk_reserve import RESERVE_BYTES, require_space
+from kvshim.backend.copying import copy_live_database
 from kvshim.backend.files import remove_database
 from kvshim.backend.gate import Gate
 from kvshim.backend.hooks import NO_HOOKS, StoreHooks
@@ -33,13 +32,8 @@ __all__ = ["Backend", "BackendOptions", "Sizes"]
 
 _T = TypeVar("_T")
 
-VACUUM_PAGES: Final = 64
-"""Pages returned to the disk in one slice."""
-
-VACUUM_SLACK: Final = 0.05
-"""The share of the file that may stay free for reuse."""
-
-VACUUM_SLACK_PAGES_MIN: Final = 256
+SHORT_READERS: Final = 2
+"""One for the snapshot that clients' reads share, and one for a read of the node meanwhile."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +61,9 @@ class Backend:
         self._short_readers = ShortReaders(self._open_reader)
         checkpoint_session = open_writer(path, options.vfs, options.page_cache_bytes)
         self._checkpoint_session = checkpoint_session
+        if not options.is_durable:
+            for session in (writer, checkpoint_session):
+                session.run("PRAGMA synchronous = OFF")
         self.checkpointer = Checkpointer(
             checkpoint_session, self.gate, options, self._writer, self._failed
         )
@@ -82,10 +79,19 @@ class Backend:
             return cls(path, options, writer)
         except apsw.Error as error:
             writer.close()
-            raise StartupError(f"cannot open {path}: {storage_error(error)}") from error
+            cause = storage_error(error)
+            raise StartupError(f"cannot open {path}: {cause}") from cause
         except StorageError as error:
             writer.close()
             raise StartupError(f"cannot open {path}: {error}") from error
+
+    def open_readers(self) -> None:
+        """Open enough connections that reads succeed while no file can be opened.
+
+        Call it before other threads read. Raises `StorageError`, and may then be repeated.
+        """
+        self._readers.keep_one()
+        self._short_readers.fill(SHORT_READERS)
 
     def start(self, applied_index: int, on_tick: Callable[[], None]) -> None:
         """Make the stored data durable and start checkpointing. The store calls this once.
@@ -93,7 +99,8 @@ class Backend:
         The checkpoint thread calls `on_tick` at least every `checkpoint_seconds`.
         """
         self._writer.applied_index = applied_index
-        self.checkpointer.truncate()
+        if self.options.is_durable:  # ext4 writes a file that was truncated when it is next closed
+            self.checkpointer.truncate()
         self.checkpointer.start(on_tick)
 
     def close(self) -> None:
@@ -126,19 +133,14 @@ class Backend:
     def copy(self, path: Path, inside: Callable[[Session], _T]) -> _T:
         """Write the database as of one moment to a new file, which is not synced. Any thread.
 
-        `inside` reads additional data in the same transaction. Raises `StorageError`, also if the
+        `inside` reads additional data as of the same moment. Raises `StorageError`, also if the
         disk has no space for the copy.
         """
         self._writer.before_read()
-        size = self.sizes().db_bytes
-        require_space(path.parent, size, min(size, RESERVE_BYTES))  # a full disk stops the node
         session = self._open_reader()
         ticket = self.gate.enter_copy()
         try:
-            session.run("BEGIN")
-            found = inside(session)
-            copy_database(session.db, path, self.options.vfs)
-            session.run("COMMIT")
+            found = copy_live_database(session, path, self.options.vfs, inside)
         except apsw.Error as error:
             raise storage_error(error) from error
         except OSError as error:
@@ -261,8 +263,15 @@ class Backend:
         """End the batch: from here on every read sees this state."""
         self._writer.end((revision, compact_revision, applied_index, applied_term))
 
-    def commit_upkeep(self) -> None:
-        """Commit a transaction that applied no log entry."""
+    @contextmanager
+    def upkeep(self) -> Iterator[Session]:
+        """The writing connection in a transaction of its own, which applies no log entry."""
+        session = self.begin_write()
+        try:
+            yield session
+        except BaseException:
+            self.rollback()
+            raise
         self._writer.end(None)
 
     def rollback(self) -> None:
@@ -313,15 +322,6 @@ class Backend:
         self._writer.release_pages()
         self._readers.release_pages()
         self._short_readers.release_pages()
-
-    def needs_vacuum(self) -> bool:
-        """True when more pages are free than the slack allows."""
-        slack = max(VACUUM_SLACK_PAGES_MIN, int(self._writer.pages * VACUUM_SLACK))
-        return self._writer.free_pages > slack
-
-    def incremental_vacuum(self) -> None:
-        """Move some pages out of the end of the file, inside the writer's transaction."""
-        self.writer.run(f"PRAGMA incremental_vacuum({VACUUM_PAGES})")
 
     # --- durability --------------------------------------------------------------------------
 

@@ -26,6 +26,7 @@ from kvshim.backend.options import BackendOptions
 from kvshim.backend.session import Session, storage_error
 from kvshim.backend.writer import Writer
 from kvshim.errors import StorageError
+from kvshim.threads import start_thread
 
 READERS_WAIT_SECONDS: Final = 1.0
 """How long a RESTART waits for this process's reads. If one takes longer, the WAL grows."""
@@ -114,8 +115,7 @@ class Checkpointer:
     def start(self, on_tick: Callable[[], None]) -> None:
         """Start the thread. It calls `on_tick` each time that it wakes up."""
         self._on_tick = on_tick
-        self._worker = threading.Thread(target=self._run, name="checkpoint", daemon=True)
-        self._worker.start()
+        self._worker = start_thread(self._run, "checkpoint")
 
     def wake(self) -> None:
         """Run a checkpoint soon: a reader that blocked the WAL has ended."""
@@ -248,7 +248,8 @@ class Checkpointer:
 
     def _sync_database(self) -> None:
         """Make the copied pages durable, so that the next mark may be written."""
-        sync_database(self._session.db)
+        if self._options.is_durable:
+            sync_database(self._session.db)
 
     def _restart(self, log: int, copied: int) -> bool:
         """Copy the rest in a moment without transactions, so that the next write restarts the

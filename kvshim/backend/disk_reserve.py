@@ -74,7 +74,7 @@ def create_if_missing(directory: Path) -> bool:
             return False
         file = os.open(reserve, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            os.posix_fallocate(file, 0, RESERVE_BYTES)
+            _allocate(file, RESERVE_BYTES)
         except OSError:
             reserve.unlink()
             raise
@@ -82,3 +82,12 @@ def create_if_missing(directory: Path) -> bool:
             os.close(file)
         return True
     return False
+
+
+def _allocate(file: int, size: int) -> None:
+    """Take space on the disk. macOS has no `posix_fallocate`, so zeros are written there."""
+    if (fallocate := vars(os).get("posix_fallocate")) is not None:
+        fallocate(file, 0, size)
+        return
+    while size:
+        size -= os.write(file, bytes(min(size, 1 << 20)))

@@ -11,14 +11,18 @@ from __future__ import annotations
 import json
 import threading
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from kvshim.backend.datadir import RAFT_NAME
 from kvshim.errors import StartupError
 from kvshim.files import write_text_durably
 
 MEMBER_NAME: Final = "member.json"
+KEEP_NAME: Final = "member.keep"
+"""This empty file exists while the note has facts without which a start would be unsafe."""
 
 FOUNDED: Final = "founded"
 JOINED: Final = "joined"
@@ -48,6 +52,8 @@ class MemberNote:
     """
     peer_urls: tuple[str, ...] = ()
     """The addresses that the other members have for this one (--initial-advertise-peer-urls)."""
+    peers: Mapping[int, tuple[str, ...]] | None = None
+    """The other members' addresses by id, for a start without the store; None if unknown."""
     running: bool = False
     """Set while both WAL files exist, cleared by a clean stop."""
     lost_wal: str = ""
@@ -62,6 +68,8 @@ class MemberNote:
     """
     overtaken: bool = False
     """The member has since run elsewhere, on a copy of this directory, which is now outdated."""
+    setup: Mapping[str, str] = field(default_factory=dict)
+    """See `kvshim.operator.node_setup`."""
     move: str = ""
     """The id of a move of the cluster's log to PostgreSQL that the member knows of."""
     moves_to: str = ""
@@ -81,6 +89,8 @@ class MemberNote:
     """Names the database that last confirmed the cache at a start; a failover changes it."""
     lost_revision: int = 0
     """The highest revision of a cache that the log in PostgreSQL has lost."""
+    certificate_ranks: Mapping[int, int] = field(default_factory=dict)
+    """By member, the rank of the latest certificate that it has shown to this one."""
     unknown: Mapping[str, Any] = field(default_factory=dict)
     """Fields of another version."""
 
@@ -100,6 +110,7 @@ def read_member(data_dir: Path) -> MemberNote | None:
             commit_index=int(kept.pop("commit_index", 0)),
             began=str(kept.pop("began", "")),
             peer_urls=tuple(map(str, kept.pop("peer_urls", ()))),
+            peers=_peers(kept.pop("peers", None)),
             running=bool(kept.pop("running", False)),
             lost_wal=str(kept.pop("lost_wal", "")),
             removed=bool(kept.pop("removed", False)),
@@ -109,6 +120,7 @@ def read_member(data_dir: Path) -> MemberNote | None:
                 for member, incarnation in kept.pop("founders", {}).items()
             },
             overtaken=bool(kept.pop("overtaken", False)),
+            setup={str(key): str(value) for key, value in kept.pop("setup", {}).items()},
             move=str(kept.pop("move", "")),
             moves_to=str(kept.pop("moves_to", "")),
             moved=bool(kept.pop("moved", False)),
@@ -119,17 +131,37 @@ def read_member(data_dir: Path) -> MemberNote | None:
             accepted_at=int(kept.pop("accepted_at", 0)),
             history=str(kept.pop("history", "")),
             lost_revision=int(kept.pop("lost_revision", 0)),
+            certificate_ranks={
+                int(member, 16): int(rank)
+                for member, rank in kept.pop("certificate_ranks", {}).items()
+            },
             unknown=kept,
         )
     except FileNotFoundError:
         return None
     except OSError as error:
         raise StartupError(f"cannot read {path}: {error.strerror or error}") from error
-    except (ValueError, TypeError, AttributeError):
+    except (ValueError, TypeError, AttributeError, OverflowError):
+        if (data_dir / KEEP_NAME).exists():
+            raise StartupError(
+                f"{path} is damaged, and had recorded why this data must not be used as it is:"
+                " restore that file, or replace this member with `kvshim add-node --replace NAME`"
+            ) from None
+        if not (data_dir / RAFT_NAME).exists():  # deleting it would only lead to another refusal
+            raise StartupError(
+                f"{path} is damaged: put back an intact copy or, on a front end, move {data_dir}"
+                " elsewhere to start with an empty cache"
+            ) from None
         raise StartupError(
             f"{path} is damaged: restore it from a backup, or delete it if you are sure that all"
             " other files in the directory belong to this member"
         ) from None
+
+
+def _peers(kept: Mapping[str, list[str]] | None) -> dict[int, tuple[str, ...]] | None:
+    if kept is None:
+        return None
+    return {int(member, 16): tuple(map(str, urls)) for member, urls in kept.items()}
 
 
 def write_member(data_dir: Path, note: MemberNote) -> None:
@@ -170,6 +202,12 @@ def _write(data_dir: Path, note: MemberNote) -> None:
         },
         "overtaken": note.overtaken,
     }
+    if note.peers is not None:
+        kept["peers"] = {f"{member:x}": list(urls) for member, urls in note.peers.items()}
+    if ranks := note.certificate_ranks:
+        kept["certificate_ranks"] = {f"{member:x}": rank for member, rank in ranks.items()}
+    if note.setup:
+        kept["setup"] = dict(note.setup)
     if note.moves_to:
         kept |= {"move": note.move, "moves_to": note.moves_to, "moved": note.moved}
     if note.began == CACHE:
@@ -183,3 +221,15 @@ def _write(data_dir: Path, note: MemberNote) -> None:
             "lost_revision": note.lost_revision,
         }
     write_text_durably(data_dir / MEMBER_NAME, json.dumps(kept, indent=1) + "\n")
+    marker = data_dir / KEEP_NAME
+    if not _is_irreplaceable(note):
+        with suppress(OSError):  # a stale marker only prevents a repair
+            marker.unlink()
+    elif not marker.exists():
+        write_text_durably(marker, "")
+
+
+def _is_irreplaceable(note: MemberNote) -> bool:
+    """Does a member's note hold a warning that neither its databases nor its peers repeat?"""
+    has_warning = note.overtaken or note.lost_wal or note.moves_to or note.began == REHEARSED
+    return bool(has_warning) and note.began != CACHE

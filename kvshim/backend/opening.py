@@ -6,6 +6,7 @@ refused file stays unchanged. The thread that starts the node uses this module.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,15 +16,16 @@ import apsw
 
 from kvshim.backend import schema
 from kvshim.backend.options import BackendOptions
-from kvshim.backend.session import Session, open_connection, open_reader, open_writer
+from kvshim.backend.session import Session, open_connection, open_reader, open_writer, storage_error
 from kvshim.backend.wal_mark import check_wal_matches
-from kvshim.errors import StartupError, StorageError
+from kvshim.errors import CorruptStore, StartupError, StorageError, UnusableStore
 from kvshim.version import FORMAT_VERSION
 from raft.storage.database import has_content
 
 _T = TypeVar("_T")
 
 _MAGIC: Final = b"SQLite format 3\x00"
+_READ_ERRORS: Final = (apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_CORRUPTFS)
 
 
 def open_or_create(path: Path, options: BackendOptions) -> Session:
@@ -62,15 +64,28 @@ def _errors(path: Path) -> Iterator[None]:
     try:
         yield
     except StorageError as error:
-        raise StartupError(f"cannot open {path}: {error}") from error
+        raise _refusal(error)(f"cannot open {path}: {error}") from error
     except apsw.FullError as error:
         raise StartupError(f"cannot open {path}: the disk is full") from error
-    except (apsw.NotADBError, apsw.CorruptError) as error:
-        raise StartupError(f"{path} is corrupt (kvshim did not modify it): {error}") from error
+    except (apsw.NotADBError, apsw.CorruptError, UnicodeDecodeError) as error:
+        raise UnusableStore(f"{path} is corrupt (kvshim did not modify it): {error}") from error
     except apsw.Error as error:
-        raise StartupError(f"cannot open {path}: {error}") from error
+        raise _refusal(error)(f"cannot open {path}: {error}") from storage_error(error)
     except OSError as error:
-        raise StartupError(f"cannot open {path}: {error.strerror or error}") from error
+        raise _refusal(error)(f"cannot open {path}: {error.strerror or error}") from error
+
+
+def _refusal(error: BaseException | None) -> type[StartupError]:
+    """Tell damage from a lack of permissions, space or descriptors, which no copy would fix."""
+    match error:
+        case CorruptStore() | apsw.SQLError() | OSError(errno=errno.EIO | errno.EBADMSG):
+            return UnusableStore
+        case apsw.IOError() if getattr(error, "extendedresult", 0) in _READ_ERRORS:
+            return UnusableStore
+        case StorageError():
+            return _refusal(error.__cause__)
+        case _:
+            return StartupError
 
 
 def _is_made(path: Path, options: BackendOptions) -> bool:
@@ -88,7 +103,7 @@ def _is_unfinished(path: Path, options: BackendOptions) -> bool:
     was_interrupted = path.with_name(path.name + "-journal").exists()
     with path.open("rb") as file:
         if file.read(len(_MAGIC)) != _MAGIC and not was_interrupted:
-            raise StartupError(f"{path} is not a kvshim store; the file was not modified")
+            raise UnusableStore(f"{path} is not a kvshim store; the file was not modified")
     flags = apsw.SQLITE_OPEN_READWRITE if was_interrupted else apsw.SQLITE_OPEN_READONLY
     session = open_connection(path, flags, options.vfs, options.page_cache_bytes)
     try:
@@ -105,14 +120,14 @@ def examine(path: Path, db: apsw.Connection) -> bool:
     if not tables and application in (0, schema.APPLICATION_ID):
         return True
     if application != schema.APPLICATION_ID:
-        raise StartupError(f"{path} is another application's database; the file was not modified")
+        raise UnusableStore(f"{path} is another application's database; the file was not modified")
     if version > FORMAT_VERSION:
         raise StartupError(
             f"{path} has format version {version}, but this binary only supports up to"
             f" {FORMAT_VERSION}: upgrade kvshim; the data was not modified"
         )
     if db.execute(schema.READ_STATE).fetchone() is None:
-        raise StartupError(
+        raise UnusableStore(
             f"{path} is corrupt: its current revision is missing. The file was not modified;"
             " replace this member or restore a backup (docs/recovery.md)"
         )

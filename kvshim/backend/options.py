@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,6 +15,7 @@ class BackendOptions:
     reader_connections: int = 4
     page_cache_bytes: int = 4 << 20
     vfs: str | None = None
+    is_durable: bool = True
 
     checkpoint_bytes: int = 4 << 20
     """A passive checkpoint runs when the WAL has grown by this much."""
@@ -22,3 +24,7 @@ class BackendOptions:
     """A passive checkpoint also runs after this long without a commit, and after six times as long
     in any case, if there is anything to copy.
     """
+
+
+SCRATCH: Final = BackendOptions(is_durable=False)
+"""For a store that is deleted after use. It is never synced, so it need not reach the disk."""

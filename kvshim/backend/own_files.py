@@ -21,7 +21,7 @@ from typing import Final
 from kvshim.backend import schema
 from kvshim.backend.files import wal_of
 from kvshim.errors import StartupError
-from kvshim.files import rename_unsynced
+from kvshim.files import rename_unsynced, sync
 from kvshim.pki.files import Pki
 from kvshim.text import shell
 from raft.snapshot_names import INCOMING, OUTGOING
@@ -34,14 +34,23 @@ _SQLITE: Final = "(-wal|-shm|-journal)?"
 STORE: Final = re.compile(rf"kv-([1-9][0-9]*)\.db{_SQLITE}")
 LOG: Final = re.compile(rf"raft\.db(-entries|{_SQLITE})")
 IMPORT_DRAFT: Final = re.compile(rf"kv-import(-source)?\.db(\.packed|{_SQLITE})")
+REBUILD_DRAFT: Final = re.compile(rf"kv-rebuild\.tmp(\.packed|{_SQLITE})")
 MOVE_COPY: Final = re.compile(rf"kv-move\.tmp{_SQLITE}")
 BACKUP_COPY: Final = re.compile(rf"backup-copy\.(old\.)?tmp(\.packed|{_SQLITE})")
-NOTE: Final = re.compile(r"(member|joined|recover|last-backup|backup-folder|admin)\.json(\.tmp)?")
+NOTE: Final = re.compile(
+    r"(member|joined|recover|repairs|last-backup|backup-folder|admin)\.json(\.tmp)?"
+    r"|member\.keep(\.tmp)?"
+)
 PKI: Final = re.compile("pki")
 NEW_PKI: Final = re.compile(r"pki\.new")
 
+OF_A_MEMBER: Final = (LOG, STORE, re.compile(r"kv-times(\.old)?"), NEW_PKI, PKI, NOTE)
+
 SET_ASIDE_FOLDER: Final = "set-aside"
 SET_ASIDE: Final = r"revision-[0-9]+-[0-9a-f]+\.db"
+
+DAMAGED_FOLDER: Final = "damaged"
+_DAMAGED: Final = f"{DAMAGED_FOLDER}/(store|log|notes|certificate)"
 
 _SOCKET: Final = "admin.sock"
 _SHARED_FOLDER: Final = "backups"
@@ -50,7 +59,7 @@ _SHARED_FOLDER: Final = "backups"
 _RECOVERY: Final = r"backups/recover-[0-9]{8}T[0-9]{6}Z(-[0-9]+)?"
 UNFINISHED_RECOVERY: Final = re.compile(rf"{_RECOVERY}\.unfinished")
 
-_OLD_DATA: Final = rf"(before-move|{_RECOVERY}(\.unfinished)?)"
+_OLD_DATA: Final = rf"(before-move|{_DAMAGED}|{_RECOVERY}(\.unfinished)?)"
 """Folders that hold a member's former files under their usual names."""
 
 _PKI_FOLDER: Final = r"pki(\.new|\.[0-9a-f]{1,16})?"
@@ -59,15 +68,18 @@ _FILE_NAMES: Final = (
         each.pattern
         for each in (STORE, LOG, IMPORT_DRAFT, MOVE_COPY, BACKUP_COPY, NOTE, INCOMING, OUTGOING)
     ),
+    REBUILD_DRAFT.pattern,
+    r"notified\.json(\.tmp)?",  # outlasts a member, so that its successor reports the problem's end
     r"lock|reserve|doubtful-cache|admin\.sock|kv-times(\.old)?",
-    rf"{_PKI_FOLDER}/(ca\.crt|ca\.key|node\.pem|client-ca\.crt|joining\.key)(\.tmp)?",
+    rf"({_PKI_FOLDER}|{_DAMAGED})/(ca\.crt|ca\.key|node\.pem|client-ca\.crt|joining\.key)(\.tmp)?",
     rf"{SET_ASIDE_FOLDER}/({SET_ASIDE}|cache\.tmp){_SQLITE}",
+    rf"{_DAMAGED}/copy\.tmp",
     r"fixtures/(client|peer)/(cert|key)\.(pem|tmp)",
 )
 _FILE: Final = re.compile(f"({_OLD_DATA}/)?({'|'.join(_FILE_NAMES)})")
 _FOLDER: Final = re.compile(
     f"({_OLD_DATA}/)?{_PKI_FOLDER}|{_OLD_DATA}|{_SHARED_FOLDER}|fixtures(/client|/peer)?"
-    f"|{SET_ASIDE_FOLDER}"
+    f"|{SET_ASIDE_FOLDER}|{DAMAGED_FOLDER}"
 )
 
 _APPLICATION_IDS: Final = (schema.APPLICATION_ID, log_format.APPLICATION_ID)
@@ -142,6 +154,18 @@ def move_own(directory: Path, target: Path, *kinds: re.Pattern[str]) -> None:
             moved.parent.mkdir(mode=0o700, exist_ok=True)
             rename_unsynced(path, moved)
     remove_own(directory, *kinds)
+
+
+def move_member(directory: Path, target: Path) -> None:
+    """Durably move all files of a member. Raises `OSError`.
+
+    After a power cut no node starts on the rest: it lacks `raft.db`, and still names its member.
+    """
+    for kind in (re.compile(r"raft\.db"), *OF_A_MEMBER):
+        move_own(directory, target, kind)
+        for folder in (Pki.of(target).folder, target, directory):
+            if folder.exists():
+                sync(folder)
 
 
 def chown_own(directory: Path, uid: int, gid: int, logs: Iterable[str] = ()) -> None:

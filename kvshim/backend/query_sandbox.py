@@ -7,6 +7,8 @@ that of the whole process's SQLite: nothing else may use SQLite meanwhile, excep
 
 from __future__ import annotations
 
+import json
+import re
 import sys
 import threading
 from collections.abc import Callable, Iterable
@@ -32,6 +34,17 @@ _READING: Final = (apsw.SQLITE_SELECT, apsw.SQLITE_READ, apsw.SQLITE_RECURSIVE)
 _REFUSED_FUNCTIONS: Final = ("load_extension", "fts3_tokenizer")
 _ONLY_SELECT: Final = "only a single SELECT statement is allowed"
 _STOP_SECONDS: Final = 1.0
+
+_AS_JSON: Final = re.compile(
+    r"""
+    '[^']*' | "[^"]*" | --[^\n]* | /\*.*?\*/
+    | \b (?P<call> jsonb?(?:_extract|_each|_tree|_type|_array_length|_pretty)? \s*\(\s* )?
+      (?P<column> (?:\w+\.)? object\b ) (?(call) (?!\.) | (?=\s*->) )
+    """,
+    re.VERBOSE | re.IGNORECASE | re.DOTALL,
+)
+"""Where a query takes `object`, which is a number, for JSON. Skips quotes and comments."""
+_WRAPPED: Final = re.compile(r"_as_json\(([\w.]+)\)")
 
 
 class QueryError(KvshimError):
@@ -60,7 +73,11 @@ def run_query(
     db.pragma("query_only", "ON")
     db.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)
     db.authorizer = _authorize
-    return _Query(db, text, field, limits).result()
+    return _Query(db, _AS_JSON.sub(_wrap, text), field, limits).result()
+
+
+def _wrap(found: re.Match[str]) -> str:
+    return f"{found['call'] or ''}_as_json({found['column']})" if found["column"] else found[0]
 
 
 def _authorize(action: int, _table: str | None, name: str | None, *_where: str | None) -> int:
@@ -117,12 +134,23 @@ class _Query:
         with self._in_field:
             return None if self._stopping else self._field(*arguments)
 
+    def _as_json(self, *arguments: Cell) -> Cell:
+        if not isinstance(arguments[0], int):  # the query has its own column of that name
+            return arguments[0]
+        text = str(self._call_field(*arguments))
+        try:
+            json.loads(text)
+        except (ValueError, RecursionError):
+            return None
+        return text
+
     def _run(self) -> None:
         try:
             for count in (1, 2):
                 self._db.create_scalar_function(
                     "field", self._call_field, count, deterministic=True
                 )
+            self._db.create_scalar_function("_as_json", self._as_json, 1, deterministic=True)
             self._db.set_progress_handler(lambda: self._stopping, 10_000)
             cursor = self._db.cursor()
             cursor.exec_trace = self._begin_statement
@@ -143,7 +171,7 @@ class _Query:
         if cursor.has_vdbe:  # a comment has none
             if self._columns or not cursor.is_readonly or not cursor.get_description():
                 raise QueryError(_ONLY_SELECT)
-            self._columns = tuple(name for name, _ in cursor.get_description())
+            self._columns = tuple(_WRAPPED.sub(r"\1", name) for name, _ in cursor.get_description())
         return True
 
     def _describe(self, error: Exception) -> Exception:

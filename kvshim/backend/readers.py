@@ -1,11 +1,17 @@
-"""Read-only connections, opened on first use: a bounded pool, and a few for short reads."""
+"""Read-only connections: a bounded pool, and a few for short reads."""
 
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable
+from typing import Final
 
 from kvshim.backend.session import Session
+from kvshim.errors import StoreNotOpened
+
+_SHARING_SECONDS: Final = 0.005
+"""The pause of a reader that can neither open a connection nor find an idle one."""
 
 
 class ReaderPool:
@@ -16,19 +22,38 @@ class ReaderPool:
         self._available = threading.BoundedSemaphore(connections_max)
         self._lock = threading.Lock()
         self._idle: list[Session] = []
+        self._opened = 0
         self._closed = False
+
+    def keep_one(self) -> None:
+        """Open a connection now, which readers share while no other can be opened."""
+        self.release(self.acquire())
 
     def acquire(self) -> Session:
         """A connection. Waits while all are in use."""
         self._available.acquire()
         try:
-            with self._lock:
-                if self._idle:
-                    return self._idle.pop()
-            return self._open()
+            while (session := self._idle_or_new()) is None:
+                time.sleep(_SHARING_SECONDS)
+            return session
         except BaseException:
             self._available.release()
             raise
+
+    def _idle_or_new(self) -> Session | None:
+        """None if no connection can be opened, but another thread will return one."""
+        with self._lock:
+            if self._idle:
+                return self._idle.pop()
+        try:
+            session = self._open()
+        except StoreNotOpened:
+            if self._closed or not self._opened:
+                raise
+            return None
+        with self._lock:
+            self._opened += 1
+        return session
 
     def release(self, session: Session) -> None:
         """Return a connection whose transaction has ended."""
@@ -41,6 +66,8 @@ class ReaderPool:
 
     def discard(self, session: Session) -> None:
         """Close a connection whose state is unknown."""
+        with self._lock:
+            self._opened -= 1
         session.close()
         self._available.release()
 
@@ -69,6 +96,11 @@ class ShortReaders:
         self._open = open_session
         self._idle: list[Session] = []
         self._closed = False
+
+    def fill(self, count: int) -> None:
+        """Open connections until `count` are idle. No other thread may read meanwhile."""
+        while len(self._idle) < count:
+            self._idle.append(self._open())
 
     def acquire(self) -> Session:
         """A connection."""

@@ -78,9 +78,9 @@ CREATE_TABLES: Final = (
     ) WITHOUT ROWID""",
     "CREATE TABLE meta (name TEXT NOT NULL PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID",
     # The table has one row, so that the first statement of a snapshot reads all of it. compacted:
-    # the last revision whose physical compaction has finished. While a compaction is under way,
-    # compact_target is its revision and compact_cursor the first history id that it has not
-    # visited.
+    # the last revision whose physical compaction has finished. Versions that one with an id below
+    # compact_cursor replaced may be gone. 0.3.0 resumes there if compact_target is above compacted,
+    # and otherwise begins again (docs/adr/0047).
     """CREATE TABLE state (
         one INTEGER PRIMARY KEY CHECK (one = 1),
         revision INTEGER NOT NULL,
@@ -114,7 +114,11 @@ READ_STATE: Final = """SELECT revision, compact_revision, applied_index, applied
 WRITE_STATE: Final = """UPDATE state SET revision = ?, compact_revision = ?,
     applied_index = ?, applied_term = ?"""
 
-WRITE_COMPACTION: Final = "UPDATE state SET compacted = ?, compact_target = ?, compact_cursor = ?"
+WRITE_COMPACTION: Final = """UPDATE state
+    SET compacted = ?1, compact_target = ?1, compact_cursor = ?2"""
+
+RESUME_AT_CURSOR: Final = """UPDATE state SET compact_target = compact_cursor >> 24
+    WHERE compact_target = compacted AND compact_cursor > (compacted + 1) << 24"""
 
 ALL_LEASES: Final = "SELECT id, ttl, remaining_ttl FROM leases ORDER BY id"
 ONE_LEASE: Final = "SELECT id, ttl, remaining_ttl FROM leases WHERE id = ?"

@@ -7,13 +7,14 @@ close the iterator.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
 import apsw
 
-from kvshim.errors import CorruptStore, StorageError
+from kvshim.errors import CorruptStore, StorageError, StoreNotOpened
 from raft.storage.database import STATEMENTS_CACHED
 
 Row = tuple[Any, ...]
@@ -36,6 +37,8 @@ def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
         # kvshim stores only BLOBs and integers, so text that is not UTF-8 is damage.
         case apsw.CorruptError() | apsw.NotADBError() | UnicodeDecodeError():
             return CorruptStore(f"the store is corrupt: {error}")
+        case apsw.CantOpenError():
+            return StoreNotOpened(f"the store cannot be used: {error}")
         case apsw.BusyError() | apsw.LockedError():
             return StorageError(f"the store is locked by another process: {error}")
         case _:
@@ -105,6 +108,16 @@ class Session:
         """Rows changed by the last statement."""
         return self._db.changes()
 
+    @contextmanager
+    def page_cache_of(self, size: int) -> Iterator[None]:
+        """Let the page cache take this many bytes within the block."""
+        ((usual,),) = self.all("PRAGMA cache_size")
+        self._db.pragma("cache_size", -(size >> 10))
+        try:
+            yield
+        finally:
+            self._db.pragma("cache_size", usual)
+
     def release_pages(self) -> None:
         """Free the unchanged pages of a cache that has grown. The system's cache has them too."""
         if self._db.status(apsw.SQLITE_DBSTATUS_CACHE_USED)[0] > CACHE_KEPT_BYTES:
@@ -124,7 +137,7 @@ def open_connection(path: Path, flags: int, vfs: str | None, page_cache_bytes: i
         db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         db.wal_autocheckpoint(0)
         for pragma in (
-            # Never OFF on any connection: whichever one checkpoints does the fsync.
+            # Never OFF on any writer of a durable store: whichever one checkpoints does the fsync.
             "synchronous = NORMAL",
             "fullfsync = ON",
             f"cache_size = -{page_cache_bytes >> 10}",

@@ -77,9 +77,7 @@ LIVE_ROWS: Final = Ranged.of(f"SELECT {_COLUMNS} {_LIVE}")
 LIVE_FULL: Final = Ranged.of(f"""SELECT v.create_id, v.id, v.version, v.lease, {_VALUE}, v.head,
     v.tail, v.key {_LIVE}""")
 
-# The same columns without values, for deletions whose values nobody needs.
-LIVE_FULL_BARE: Final = Ranged.of("""SELECT create_id, id, version, lease, x'', x'', x'', key
-    FROM kv WHERE :range ORDER BY key LIMIT ?4""")
+LIVE_LIVES: Final = Ranged.of("SELECT key, create_id FROM kv WHERE :range ORDER BY key")
 
 # Without values: sorting, filtering and lists of keys do not touch `history`.
 LIVE_BARE: Final = Ranged.of("""SELECT key, create_id, id, version, lease, x''
@@ -199,9 +197,9 @@ class Insert:
 
     __slots__ = ("_texts", "columns")
 
-    def __init__(self, into: str, columns: int) -> None:
+    def __init__(self, into: str, columns: int, constants: str = "") -> None:
         self.columns = columns
-        row = f"({','.join('?' * columns)})"
+        row = f"({','.join('?' * columns)}{constants})"
         self._texts = {count: f"{into} VALUES {','.join([row] * count)}" for count in ROW_COUNTS}
 
     def of(self, rows: int) -> str:
@@ -221,7 +219,20 @@ INSERT_VERSIONS: Final = Insert(
     10,
 )
 
+INSERT_DELETIONS: Final = Insert(
+    """INSERT OR FAIL INTO history
+    (id, create_id, crc, key, head, version, lease, deleted, tail, value)""",
+    5,
+    ",0,0,1,x'',x''",
+)
+
 INSERT_ENDED: Final = Insert("INSERT OR FAIL INTO ended", 3)
+
+# The versions from the id ?1 on are deletions.
+INSERT_ENDED_SINCE: Final = """INSERT OR FAIL INTO ended
+    SELECT key, create_id, id FROM history WHERE id >= ?1"""
+
+DELETE_LIVE_RANGE: Final = Ranged.of("DELETE FROM kv WHERE :range")
 
 _DELETE_LIVE: Final = {
     count: f"DELETE FROM kv WHERE key IN ({','.join('?' * count)})" for count in ROW_COUNTS
@@ -259,16 +270,20 @@ OLDEST_LIFE_AT: Final = """SELECT min(create_id) FROM history INDEXED BY history
 
 # --- physical compaction -------------------------------------------------------------------------
 
-# The next versions that the compaction visits, in order: ?1 from, ?2 to, ?3 how many.
-COMPACTION_ROWS: Final = """SELECT id, create_id, deleted, key FROM history
-    WHERE id >= ?1 AND id <= ?2 ORDER BY id LIMIT ?3"""
+# Of the ?2 versions after the id ?1: the last id, and a JSON array of the ids that are dead at the
+# revision whose first and last id are ?3 and ?4. One row, since each row takes the GIL.
+DEAD_VERSIONS: Final = """SELECT max(id), json_group_array(id) FILTER (WHERE (deleted AND id < ?3)
+        OR EXISTS (SELECT 1 FROM history n
+            WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?4))
+    FROM (SELECT id, create_id, deleted FROM history
+        WHERE id > ?1 AND id <= ?4 ORDER BY id LIMIT ?2) h"""
 
-# The version that the one with id ?2 replaced: the only older one of its life that exists.
-DELETE_REPLACED: Final = "DELETE FROM history WHERE create_id = ?1 AND id < ?2"
+# ?1 is a JSON array of ids.
+DELETE_VERSIONS: Final = "DELETE FROM history WHERE id IN (SELECT value FROM json_each(?1))"
 
-DELETE_VERSION: Final = "DELETE FROM history WHERE id = ?1"
-
-DELETE_ENDED: Final = "DELETE FROM ended WHERE key = ?1 AND create_id = ?2"
+# The lives that these versions end.
+DELETE_ENDED: Final = """DELETE FROM ended WHERE (key, create_id) IN (SELECT h.key, h.create_id
+    FROM json_each(?1) ids CROSS JOIN history h ON h.id = ids.value WHERE h.deleted)"""
 
 # --- scrubbing: ?1 where the last slice ended, ?2 how many rows -----------------------------------
 
@@ -300,12 +315,13 @@ NTH_VERSION: Final = """SELECT max(id) FROM (SELECT id FROM history
     WHERE id > ?1 AND id <= ?2 ORDER BY id LIMIT ?3)"""
 
 # Up to the compact revision only versions count that are alive at ?3, whether or not physical
-# compaction has removed the others yet.
-HASHED_VERSIONS: Final = """SELECT id, key, deleted, head, CAST(value AS BLOB), tail
-    FROM history h
-    WHERE id > ?4 AND id <= ?2 AND (id > ?1 OR (deleted = 0 AND NOT EXISTS (SELECT 1 FROM history n
-        WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?3)))
-    ORDER BY id"""
+# compaction has removed the others yet. Those have no value here, but a row: they cost time too.
+HASHED_VERSIONS: Final = """SELECT id, CASE WHEN deleted THEN CAST(key AS BLOB) END,
+        CAST(head AS BLOB),
+        CASE WHEN id > ?1 OR (deleted = 0 AND NOT EXISTS (SELECT 1 FROM history n
+            WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?3))
+        THEN ifnull(CAST(value AS BLOB), x'') END, CAST(tail AS BLOB)
+    FROM history h WHERE id > ?4 AND id <= ?2 ORDER BY id"""
 
 # What a finished compaction leaves of the versions up to ?4, in order: everything above the compact
 # revision, the deletions made at it (?1 its first id, ?2 its last), and what is alive there. ?3 is

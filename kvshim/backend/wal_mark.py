@@ -23,7 +23,7 @@ import apsw
 
 from kvshim.backend.files import wal_of
 from kvshim.backend.session import Session
-from kvshim.errors import StartupError
+from kvshim.errors import UnusableStore
 from raft.storage.database import has_content
 
 # The table stays on one page, so that an interrupted checkpoint cannot have copied half of it.
@@ -54,9 +54,9 @@ def renew(session: Session) -> None:
 
 
 def check_wal_matches(path: Path, db: apsw.Connection, vfs: str | None) -> None:
-    """Raise `StartupError` when `db`, which reads file and WAL, mixes two databases."""
+    """Raise `UnusableStore` when `db`, which reads file and WAL, mixes two databases."""
     if marks_behind(path, db, vfs) is None:
-        raise StartupError(
+        raise UnusableStore(
             f"{path} does not match its WAL file {wal_of(path).name}: put the matching database"
             " file back, or restore both from a backup"
         )

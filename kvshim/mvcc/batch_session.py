@@ -15,6 +15,7 @@ from kvshim.backend import schema
 from kvshim.backend import statements as sql
 from kvshim.backend.redo_session import RedoSession
 from kvshim.backend.session import Row, Session
+from kvshim.types import KeyRange
 
 VERSIONS_MAX: Final = 64
 """Versions that are buffered."""
@@ -80,6 +81,13 @@ class BatchSession(Session):
         self._writer.count_bytes(len(pair) + len(key) + ROWS_BYTES)
         self._remember(key, None)
         self._write_if_full()
+
+    def delete_range(self, keys: KeyRange, deletions: list[object]) -> None:
+        """Delete all keys of a range; `deletions` has the columns of `INSERT_DELETIONS`."""
+        self._writer.count_bytes(self._writer.bytes_max + 1)  # too large to share its transaction
+        self.run(*sql.DELETE_LIVE_RANGE.bind(keys))
+        self._insert(sql.INSERT_DELETIONS, deletions)
+        self.run(sql.INSERT_ENDED_SINCE, (deletions[0],))
 
     def write(self) -> None:
         """Write the buffered rows."""

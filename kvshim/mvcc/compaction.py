@@ -1,20 +1,19 @@
 """Physical compaction: removes dead versions in slices, between the writer's batches.
 
-C is the compact revision: reads do not see what is dead there. The walk visits every version from
-the last finished compaction up to C. For each version it removes the older one that it replaced. It
-also removes tombstones below C. A tombstone at C stays, because a watch from C still gets that
-DELETE; the next walk begins there and removes it. Visiting a version of revision r removes only
-what was visible below r, so everything that is readable at R is intact while the walk has not
-passed R. Each slice commits the cursor, so a restart resumes the walk.
+C is the compact revision: reads do not see what is dead there. A sweep over the history removes the
+versions that were replaced up to C, and the tombstones below C. A tombstone at C stays, because a
+watch from C still gets that DELETE. The sweep goes by id, so that a page is written about once, and
+a life loses its oldest versions first. It waits while a revision below C is retained, and begins
+again after a restart (docs/adr/0047).
 
-Before the walk, the versions that it will compact are hashed, as in etcd. There is no hash after a
+Before the sweep, the versions that it will compact are hashed, as in etcd. There is no hash after a
 crash, or if a newer compaction began first, also as in etcd. Apply thread.
 """
 
 from __future__ import annotations
 
+import json
 import time
-from collections.abc import Callable
 from typing import Final
 
 from kvshim.backend import schema
@@ -22,7 +21,7 @@ from kvshim.backend import statements as sql
 from kvshim.backend.backend import Backend
 from kvshim.backend.hooks import StoreHooks
 from kvshim.backend.session import Session
-from kvshim.backend.version_ids import first_id, last_id, revision_of
+from kvshim.backend.version_ids import first_id, last_id
 from kvshim.mvcc.hashing import CompactionHashes, HashRun
 from kvshim.mvcc.records import KeyValueHash
 from kvshim.mvcc.retained_revisions import RetainedRevisions
@@ -32,8 +31,12 @@ from kvshim.types import Revision
 SLICE_SECONDS: Final = 0.004
 """The time after which a slice ends."""
 
-_ROWS: Final = 32
-"""Versions fetched at a time. The walk checks the clock between two fetches."""
+_SEARCH_ROWS: Final = 256
+_DELETE_ROWS: Final = 32
+"""Versions visited, and removed, between two looks at the clock."""
+
+_DEAD_ROWS: Final = 2048
+"""Dead versions that are found before any is removed: enough to fill a slice, and so a commit."""
 
 _HASH_ROWS: Final = 512
 _HASH_BYTES: Final = 1 << 20
@@ -54,7 +57,7 @@ class CompactionStats:
 
 
 class Compaction:
-    """The walk, its cursor, and the return of free pages to the disk."""
+    """The hash and the sweep of one database."""
 
     def __init__(
         self,
@@ -64,8 +67,6 @@ class Compaction:
         work: CompactionStats,
         *,
         finished: int,
-        target: int,
-        cursor: int,
     ) -> None:
         self._backend = backend
         self._retained_revisions = retained_revisions
@@ -75,40 +76,36 @@ class Compaction:
         self._hash_run: HashRun | None = None
         self._hash: KeyValueHash | None = None
         self.finished = Revision(finished)
-        self._target = Revision(target)
-        self._cursor = cursor
+        self._target = self.finished
+        self._searched: int | None = None
+        """The last id that the sweep has visited; None once it has visited all."""
+        self._dead: list[int] = []
         self.newest: tuple[Revision, Revision] | None = None
 
     def run_slice(self, revision: Revision, compact_revision: Revision, hooks: StoreHooks) -> bool:
         """Work for a few milliseconds. True if there is more to do right away."""
-        begins = self._target <= self.finished < compact_revision
-        if begins or self._hash_run is not None:
-            with self._backend.writer_for_reading() as session:
-                view = ReadView(session, revision, compact_revision, None)
-                if begins:
-                    self._begin(view)
-                if self._hash_run is not None:
-                    self._hash_slice(view, self._hash_run)
-                    return True
-        if self._target > self.finished and self._walk_slice(hooks):
-            return True
-        return self._backend.needs_vacuum() and self._return_space()
-
-    def _return_space(self) -> bool:
-        """Return free pages.
-
-        True if the file shrank and there is more; a file that cannot shrink stays.
-        """
-        free_before = self._backend.sizes().free_bytes
-        self._in_transaction(lambda _: self._backend.incremental_vacuum())
-        shrank = self._backend.sizes().free_bytes < free_before
-        return shrank and self._backend.needs_vacuum()
+        if self.finished >= compact_revision:
+            return False
+        with self._backend.writer_for_reading() as session:
+            view = ReadView(session, revision, compact_revision, None)
+            if self._target == self.finished:
+                self._begin(view)
+            if self._hash_run is not None:
+                self._hash_slice(view, self._hash_run)
+                return True
+            if self._needs_search():
+                self._search_slice(session)
+                return True
+        retained = self._retained_revisions.oldest()
+        if retained is not None and retained < self._target:
+            return False
+        self._remove_slice(hooks)
+        return True
 
     def _begin(self, view: ReadView) -> None:
         self._began = time.perf_counter()
         self._target = view.compact_revision
-        # Deletions at the last finished revision itself still exist: begin with them.
-        self._cursor = first_id(max(self.finished, 0))
+        self._searched = 0
         self._hash = None
         if self.newest == (self.finished, self._target):
             self._hash_run = HashRun.of_compaction(view, self.finished, self._target)
@@ -117,62 +114,50 @@ class Compaction:
         run.step(view, _HASH_ROWS, _HASH_BYTES)
         if run.finished:
             self._hash = run.result()
+            self._dead, self._searched = run.dead, run.dead_until()
             self._hash_run = None
 
-    def _walk_slice(self, hooks: StoreHooks) -> bool:
-        """Walk for one slice. False if a retained revision blocks the walk, or nothing is left."""
-        retained = self._retained_revisions.oldest()
-        limit = self._target if retained is None else min(self._target, retained)
-        if self._cursor > last_id(limit):
-            return False
-        cursor, target = self._cursor, self._target
-        finished = False
+    def _needs_search(self) -> bool:
+        return self._searched is not None and len(self._dead) < _DEAD_ROWS
 
-        def walk(session: Session) -> None:
-            nonlocal cursor, finished
-            cursor = self._walk(session, cursor, last_id(limit))
-            finished = cursor > last_id(target)
-            state = (target if finished else self.finished, target, cursor)
-            session.run(schema.WRITE_COMPACTION, state)
+    def _search_slice(self, session: Session) -> None:
+        deadline = time.perf_counter() + SLICE_SECONDS
+        first, last = first_id(self._target), last_id(self._target)
+        while self._needs_search():
+            parameters = (self._searched, _SEARCH_ROWS, first, last)
+            ((self._searched, dead),) = session.all(sql.DEAD_VERSIONS, parameters)
+            self._dead += sorted(json.loads(dead))
+            if time.perf_counter() >= deadline:
+                break
 
-        began = time.perf_counter()
-        self._in_transaction(walk)
+    def _remove_slice(self, hooks: StoreHooks) -> None:
+        began, target = time.perf_counter(), self._target
+        with self._backend.upkeep() as session:
+            removed = self._remove(session)
+            is_done = self._searched is None and removed == len(self._dead)
+            finished = target if is_done else self.finished
+            session.run(schema.WRITE_COMPACTION, (finished, last_id(target) + is_done))
+        del self._dead[:removed]
+        self._work.removed_total += removed
         now = time.perf_counter()
         hooks.on_compaction_slice(now - began)
-        self._cursor = cursor
-        if finished:
+        if is_done:
             self.finished = target
             self._work.finished_at = time.time()
             hooks.on_compaction_time(now - self._began)
             if self._hash is not None:
                 self._hashes.add(self._hash)
-                self._hash = None
             hooks.on_compacted(target)
-        return True
 
-    def _walk(self, session: Session, cursor: int, last: int) -> int:
-        """Visit versions until the time is up. Returns the first id that was not visited."""
+    def _remove(self, session: Session) -> int:
+        """Remove the first dead versions until the time is up. Returns how many."""
         deadline = time.perf_counter() + SLICE_SECONDS
-        while True:
-            rows = session.all(sql.COMPACTION_ROWS, (cursor, last, _ROWS))
-            for version_id, create_id, deleted, key in rows:
-                session.run(sql.DELETE_REPLACED, (create_id, version_id))
-                self._work.removed_total += session.changes()
-                if deleted and revision_of(version_id) < self._target:
-                    session.run(sql.DELETE_VERSION, (version_id,))
-                    self._work.removed_total += 1
-                    session.run(sql.DELETE_ENDED, (key, create_id))
-            if len(rows) < _ROWS:
-                return last + 1
-            cursor = int(rows[-1][0]) + 1
+        removed = 0
+        while ids := self._dead[removed : removed + _DELETE_ROWS]:
+            array = (str(ids),)
+            session.run(sql.DELETE_ENDED, array)
+            session.run(sql.DELETE_VERSIONS, array)
+            removed += len(ids)
             if time.perf_counter() >= deadline:
-                return cursor
-
-    def _in_transaction(self, work: Callable[[Session], None]) -> None:
-        session = self._backend.begin_write()
-        try:
-            work(session)
-        except BaseException:
-            self._backend.rollback()
-            raise
-        self._backend.commit_upkeep()
+                break
+        return removed

@@ -1,15 +1,16 @@
 """Watch events: one change of one key, encoded once for all watchers.
 
-The apply thread creates an event, or a read of the history does. It does not change afterwards. Its
-wire form is encoded on first use and cached. Two threads that encode it at once get the same bytes,
-but only a thread that has the event to itself may drop them.
+The apply thread creates an `Event`, which does not change afterwards. Its wire form is encoded on
+first use and cached. Two threads that encode it at once get the same bytes, but only a thread that
+has the event to itself may drop them. A read of the history creates a `PastEvent`.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from kvshim.mvcc.encoding import frame, length_of
+from kvshim.mvcc.encoding import PAIR_TAG, frame, length_of
+from kvshim.requests import extent_at
 from kvshim.types import EventKind, Revision
 
 _EVENTS_TAG: Final = b"\x5a"
@@ -29,7 +30,6 @@ class Event:
         "_plain",
         "_prev",
         "_with_prev",
-        "create",
         "key",
         "kind",
         "revision",
@@ -45,15 +45,12 @@ class Event:
         key: bytes,
         pair: tuple[bytes, ...],
         prev: tuple[bytes, ...] | None,
-        *,
-        create: bool,
     ) -> None:
         """`pair` and `prev` are framed pairs in consecutive pieces."""
         self.kind = kind
         self.revision = revision
         self.sub = sub
         self.key = key
-        self.create = create
         self._pair = pair
         self._prev = prev
         self.size = _FRAMING_BYTES + length_of(pair) + (0 if prev is None else length_of(prev))
@@ -75,19 +72,67 @@ class Event:
         """The event framed as an element of `WatchResponse.events`."""
         if with_prev and self._prev is not None:
             if self._with_prev is None:
-                self._with_prev = self._encode(_PREV_TAG + b"".join(self._prev)[1:])
+                self._with_prev = _encode(self.kind, self._pair, self.prev)
             return self._with_prev
         if self._plain is None:
-            self._plain = self._encode(b"")
+            self._plain = _encode(self.kind, self._pair, None)
         return self._plain
 
     def drop_encoded(self) -> None:
         """Free the wire forms."""
         self._plain = self._with_prev = None
 
-    def _encode(self, prev: bytes) -> bytes:
-        kind = _DELETE if self.kind is EventKind.DELETE else b""
-        return frame(_EVENTS_TAG, kind, *self._pair, prev)
-
     def __repr__(self) -> str:
         return f"Event({self.kind.name}, {self.revision}.{self.sub}, {self.key!r})"
+
+
+class PastEvent:
+    """Like `Event`, but it holds only its wire form: one revision may have a million events."""
+
+    __slots__ = ("_wire", "kind", "revision", "sub")
+
+    def __init__(
+        self, kind: EventKind, revision: Revision, sub: int, pair: bytes, prev: bytes | None
+    ) -> None:
+        self.kind = kind
+        self.revision = revision
+        self.sub = sub
+        self._wire = _encode(kind, (pair,), prev)
+
+    @property
+    def size(self) -> int:
+        return len(self._wire)
+
+    @property
+    def key(self) -> bytes:
+        start, end = self._content(self._content(self._pair_start())[0])
+        return self._wire[start:end]
+
+    @property
+    def pair(self) -> bytes:
+        start = self._pair_start()
+        return self._wire[start : self._content(start)[1]]
+
+    @property
+    def prev(self) -> bytes | None:
+        start = self._content(self._pair_start())[1]
+        return None if start == self.size else PAIR_TAG + self._wire[start + 1 :]
+
+    def encoded(self, with_prev: bool) -> bytes:  # noqa: FBT001
+        if with_prev or self.prev is None:
+            return self._wire
+        return _encode(self.kind, (self.pair,), None)
+
+    def drop_encoded(self) -> None:
+        """It caches nothing."""
+
+    def _pair_start(self) -> int:
+        return self._content(0)[0] + (len(_DELETE) if self.kind is EventKind.DELETE else 0)
+
+    def _content(self, tag_at: int) -> tuple[int, int]:
+        return extent_at(self._wire, tag_at + 1, self.size)
+
+
+def _encode(kind: EventKind, pair: tuple[bytes, ...], prev: bytes | None) -> bytes:
+    replaced = b"" if prev is None else _PREV_TAG + prev[1:]
+    return frame(_EVENTS_TAG, _DELETE if kind is EventKind.DELETE else b"", *pair, replaced)

@@ -17,9 +17,9 @@ from __future__ import annotations
 import struct
 import threading
 from contextlib import closing
-from typing import Any, Final
+from typing import Final
 
-import google_crc32c
+from google_crc32c import extend
 
 from kvshim.backend.version_ids import SUB_BITS, SUB_MAX, last_id
 from kvshim.errors import FutureRevision, RevisionCompacted
@@ -30,45 +30,20 @@ from kvshim.types import Revision
 
 _BUCKET: Final = b"key"
 _TOMBSTONE: Final = b"t"
-_REVISION_KEY: Final = struct.Struct(">QcQ")
-_BUFFER_BYTES: Final = 1 << 18
+_revision_key: Final = struct.Struct(">QcQ").pack
 
 STEP_ROWS: Final = 20_000
 STEP_BYTES: Final = 8 << 20
 """Versions visited, and bytes hashed, in one snapshot."""
+
+DEAD_MAX: Final = 32_768
+"""Ids in `HashRun.dead`, about 1 MiB."""
 
 BEFORE_ALL: Final = Revision(-1)
 """A revision below the first one: nothing was written up to here."""
 
 COMPACTION_HASHES_MAX: Final = 10
 """etcd keeps as many."""
-
-
-class _Hasher:
-    """A CRC-32C over many small pieces.
-
-    It buffers them, so that one call into C covers many rows.
-    """
-
-    def __init__(self, start: bytes) -> None:
-        self._crc = int(google_crc32c.value(start))
-        self._pieces: list[bytes] = []
-        self._size = 0
-
-    def add(self, *pieces: bytes) -> None:
-        self._pieces.extend(pieces)
-        self._size += sum(map(len, pieces))
-        if self._size > _BUFFER_BYTES:
-            self._flush()
-
-    def _flush(self) -> None:
-        self._crc = int(google_crc32c.extend(self._crc, b"".join(self._pieces)))
-        self._pieces.clear()
-        self._size = 0
-
-    def digest(self) -> int:
-        self._flush()
-        return self._crc
 
 
 class HashRun:
@@ -82,12 +57,16 @@ class HashRun:
         """Versions up to `compact` count if they are alive at `alive_at`."""
         self.compact_revision = compact
         self.at = at
-        self.hasher = _Hasher(_BUCKET)
+        self._crc: int = extend(0, _BUCKET)
         self.finished = False
         # A client may name a revision so far below the first that it has no id.
         at, alive_at = max(at, BEFORE_ALL), max(alive_at, BEFORE_ALL)
         self._bounds = (last_id(compact), last_id(at), last_id(alive_at))
-        self._after_id = 0
+        self.after_id = 0
+        """The last version that was visited."""
+        self.dead: list[int] = []
+        """The first versions up to `compact` that are dead at `at`, for physical compaction."""
+        self._dead_max = DEAD_MAX if alive_at == at else 0
 
     @classmethod
     def of_revision(cls, view: ReadView, revision: int) -> HashRun:
@@ -119,26 +98,43 @@ class HashRun:
         """
         if not view.is_intact(self.compact_revision):
             raise RevisionCompacted
-        last = view.nth_version(self._after_id, self._bounds[1], rows_max)
-        if last is None:
-            self.finished = True
-            return
-        size = 0
-        compact, _, alive_at = self._bounds
-        rows = view.hashed_versions((compact, last, alive_at), self._after_id)
-        with closing(rows):
+        crc, size, visited = self._crc, 0, 0
+        with closing(view.hashed_versions(self._bounds, self.after_id)) as rows:
             for row in rows:
-                pieces = _pieces(row)
-                self.hasher.add(*pieces)
-                size += sum(map(len, pieces))
-                if size >= bytes_max:
-                    self._after_id = row[0]
+                version_id: int = row[0]
+                deleted_key: bytes | None = row[1]
+                value: bytes | None = row[3]
+                tail: bytes = row[4]
+                if value is not None:
+                    start: bytes = _revision_key(version_id >> SUB_BITS, b"_", version_id & SUB_MAX)
+                    if deleted_key is None:
+                        start += unframe(row[2])
+                        crc = extend(crc, b"".join((start, value, tail)))
+                    else:
+                        start += _TOMBSTONE + encode_tombstone(deleted_key)
+                        crc = extend(crc, start)
+                    size += len(start) + len(value)
+                elif len(self.dead) < self._dead_max:
+                    self.dead.append(version_id)
+                self._crc, self.after_id = crc, version_id
+                visited += 1
+                if size >= bytes_max or visited >= rows_max:
                     return
-        self._after_id = last
+        self.finished = True
+
+    def finish(self, view: ReadView) -> KeyValueHash:
+        """Hash all remaining versions in one snapshot."""
+        while not self.finished:
+            self.step(view)
+        return self.result()
+
+    def dead_until(self) -> int:
+        """The id up to which `dead` is complete, in a finished run."""
+        return self._bounds[0] if len(self.dead) < self._dead_max else max(self.dead, default=0)
 
     def result(self) -> KeyValueHash:
         """The hash of a finished run."""
-        return KeyValueHash(self.hasher.digest(), self.compact_revision, self.at)
+        return KeyValueHash(self._crc, self.compact_revision, self.at)
 
 
 class CompactionHashes:
@@ -171,35 +167,22 @@ def hash_kv(view: ReadView, revision: int) -> KeyValueHash:
     known = view.compaction_hash(revision)
     if known is not None:
         return known
-    run = HashRun.of_revision(view, revision)
-    while not run.finished:
-        run.step(view)
-    return run.result()
+    return HashRun.of_revision(view, revision).finish(view)
 
 
 def hash_all(view: ReadView) -> int:
     """Hash everything that all members hold alike: history, leases, alarms and users."""
-    run = HashRun.of_revision(view, 0)
-    while not run.finished:
-        run.step(view)
-    hasher = run.hasher
-    hasher.add(b"revision", struct.pack(">qq", view.revision, view.compact_revision))
-    hasher.add(b"lease")
-    for lease in view.leases():
-        hasher.add(struct.pack(">qqq", lease.id, lease.ttl, lease.remaining_ttl))
-    hasher.add(b"alarm")
-    for member, kind in view.alarms():
-        hasher.add(struct.pack(">Qq", member, kind))
+    return hash_rest(view, HashRun.of_revision(view, 0).finish(view).hash)
+
+
+def hash_rest(view: ReadView, history_hash: int) -> int:
+    """`hash_all`, given the hash of the history up to the newest revision."""
+    pieces = [b"revision", struct.pack(">qq", view.revision, view.compact_revision), b"lease"]
+    pieces += [struct.pack(">qqq", one.id, one.ttl, one.remaining_ttl) for one in view.leases()]
+    pieces.append(b"alarm")
+    pieces += [struct.pack(">Qq", member, kind) for member, kind in view.alarms()]
     auth = view.auth()
     if auth is not None:
-        hasher.add(b"auth", struct.pack(">?q", auth.enabled, auth.revision))
-        hasher.add(*auth.users, *auth.roles)
-    return hasher.digest()
-
-
-def _pieces(row: tuple[Any, ...]) -> tuple[bytes, ...]:
-    version_id, key, deleted, head, value, tail = row
-    revision_key = _REVISION_KEY.pack(version_id >> SUB_BITS, b"_", version_id & SUB_MAX)
-    if deleted:
-        return revision_key, _TOMBSTONE, encode_tombstone(key)
-    return revision_key, unframe(head), value, tail
+        pieces += [b"auth", struct.pack(">?q", auth.enabled, auth.revision)]
+        pieces += [*auth.users, *auth.roles]
+    return int(extend(history_hash, b"".join(pieces)))

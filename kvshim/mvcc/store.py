@@ -21,6 +21,7 @@ from kvshim.backend import schema
 from kvshim.backend.backend import Backend
 from kvshim.backend.hooks import NO_HOOKS, StoreHooks
 from kvshim.backend.session import Session
+from kvshim.backend.vacuum import Vacuum
 from kvshim.backend.version_ids import REVISION_MAX
 from kvshim.errors import CorruptStore, FutureRevision, RevisionCompacted, StorageError
 from kvshim.mvcc.batch_session import BatchSession
@@ -31,6 +32,7 @@ from kvshim.mvcc.records import KeyValueHash, LeaseRecord
 from kvshim.mvcc.retained_revisions import RetainedRevisions
 from kvshim.mvcc.txn import BatchChanges, WriteTxn
 from kvshim.mvcc.view import U32, U64, ReadView
+from kvshim.threads import start_thread
 from kvshim.types import LeaseID, Revision
 
 __all__ = ["Snapshot", "Store", "WriteBatch", "WriteTxn"]
@@ -51,6 +53,7 @@ class Store:
         """Raises `StorageError` when the database cannot be read."""
         self._hooks = NO_HOOKS
         self.retained_revisions = RetainedRevisions(self._upkeep_due)
+        self.vacuum = Vacuum(self._upkeep_due)
         self._lock = threading.Lock()
         self._retirements: list[threading.Thread] = []
         self.compactions = CompactionStats()
@@ -76,13 +79,7 @@ class Store:
         backend.start(state[2], self.retained_revisions.expire)
         hashes = CompactionHashes()
         self._compaction = Compaction(
-            backend,
-            self.retained_revisions,
-            hashes,
-            self.compactions,
-            finished=state[4],
-            target=state[5],
-            cursor=state[6],
+            backend, self.retained_revisions, hashes, self.compactions, finished=state[4]
         )
         with self._lock:
             self._generation = Generation(backend, hashes)
@@ -96,17 +93,19 @@ class Store:
         """Continue with another database, a later state of the same history.
 
         Runs between two batches. The old database is closed and removed after its last read.
+        Raises `OSError` if no thread can start, and may then be repeated.
         """
         old = self._generation
         old.backend.set_hooks(NO_HOOKS)
         backend.set_hooks(self._hooks)
+        self._switch_to(backend)
         if pinned_seconds := old.backend.pinned_seconds():
             self._hooks.on_wal_released(pinned_seconds)
-        self._switch_to(backend)
-        retirement = threading.Thread(target=old.retire, name="retire", daemon=True)
-        retirement.start()
         self._retirements = [thread for thread in self._retirements if thread.is_alive()]
-        self._retirements.append(retirement)
+        try:
+            self._retirements.append(start_thread(old.retire, "retire"))
+        except OSError:
+            old.retire()  # the next batch waits for the reads under way
 
     def close(self) -> None:
         """Close the database, after all reads have ended."""
@@ -141,8 +140,16 @@ class Store:
         generation = self.enter()
         try:
             return generation.backend.copy(path, read)
+        except CorruptStore as error:
+            self.report_failure(generation, error)
+            raise
         finally:
             generation.leave()
+
+    def report_failure(self, generation: Generation | None, error: BaseException) -> None:
+        """Report a read's error if it shows damage, unless that database has been replaced."""
+        if isinstance(error, CorruptStore) and generation is self._generation:
+            self._hooks.on_corrupt(error)
 
     @property
     def open_reads(self) -> int:
@@ -213,12 +220,13 @@ class Store:
 
         The batch that made them calls this.
         """
-        if compactions:
+        if compactions and self.backend.options.is_durable:  # a scratch store needs no hashes
             self._compaction.newest = compactions[-1]
 
     def run_upkeep(self) -> bool:
         """Spend a few milliseconds on upkeep. True if more is waiting. Apply thread."""
-        return self._compaction.run_slice(self.revision, self.compact_revision, self._hooks)
+        has_more = self._compaction.run_slice(self.revision, self.compact_revision, self._hooks)
+        return has_more or self.vacuum.run_slice(self.backend)
 
 
 class Snapshot:
@@ -244,8 +252,9 @@ class Snapshot:
             # The first statement takes the snapshot, so all later ones agree with this row.
             state = session.one(schema.READ_STATE)
             assert state is not None
-        except BaseException:
+        except BaseException as error:
             self._finish()
+            self._store.report_failure(generation, error)
             raise
         return ReadView(
             session,
@@ -265,8 +274,8 @@ class Snapshot:
         try:
             self._finish()
         finally:
-            if isinstance(error, CorruptStore):
-                self._store._hooks.on_corrupt(error)
+            if error is not None:
+                self._store.report_failure(self._generation, error)
 
     def _finish(self) -> None:
         assert self._session is not None

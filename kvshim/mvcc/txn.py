@@ -124,7 +124,6 @@ class WriteTxn(ReadView):
                     key,
                     (head, value, tail),
                     original if create < revision else None,
-                    create=create == revision,
                 )
             )
 
@@ -148,24 +147,46 @@ class WriteTxn(ReadView):
         """
         if keys.is_single:
             return self.delete_key(keys.start, on_deleted)
+        if self.extent(keys, self.revision, EVENTS_BYTES_MAX // EVENT_BYTES + 1).is_last:
+            return self._delete_parts(keys, on_deleted)
+        self._batch.events_bytes += EVENTS_BYTES_MAX + 1  # make no events only to drop them
+        # Keys come in another order than the index of lives has, so its pages are needed often.
+        with self._keys.page_cache_of(EVENTS_BYTES_MAX // 2):
+            return self._delete_parts(keys, on_deleted)
+
+    def _delete_parts(self, keys: KeyRange, on_deleted: Callable[[KeyValue], None] | None) -> int:
         count = 0
         while True:
             part = self._short_extent(keys, self.revision, PART_ROWS)
             if part.last_key is None:
                 return count
             here = keys.through(part.last_key)
-            has_values = self.in_history is None or on_deleted is not None
-            statement = sql.LIVE_FULL if has_values else sql.LIVE_FULL_BARE
-            rows = self._session.all(*statement.bind(here, None, -1))
-            self._batch.events_bytes += sum([EVENT_BYTES + len(row[4]) for row in rows])
-            if self._batch.events_bytes > EVENTS_BYTES_MAX:
+            if self._batch.events_bytes > EVENTS_BYTES_MAX and on_deleted is None:
                 self._drop_events(here)
-            for row in rows:
-                self._delete(row[7], row, on_deleted)
-            count += len(rows)
+                self._delete_without_events(here)
+            else:
+                rows = self._session.all(*sql.LIVE_FULL.bind(here, None, -1))
+                self._batch.events_bytes += sum([EVENT_BYTES + len(row[4]) for row in rows])
+                if self._batch.events_bytes > EVENTS_BYTES_MAX:
+                    self._drop_events(here)
+                for row in rows:
+                    self._delete(row[7], row, on_deleted)
+            count += part.rows
             if part.is_last:
                 return count
             keys = keys.after(part.last_key)
+
+    def _delete_without_events(self, keys: KeyRange) -> None:
+        """Write the same rows as `_delete` would for each key, by fewer statements."""
+        deletions: list[object] = []
+        for key, create_id in self._session.all(*sql.LIVE_LIVES.bind(keys)):
+            version_id = self._next_id()
+            pair = encode_deletion(key, self.revision)
+            crc = checksum(pair, b"", b"")
+            deletions += (version_id, create_id, crc, key, pair)
+            self._batch.written.append(crc)
+            self._batch.deletions += 1
+        self._keys.delete_range(keys, deletions)
 
     def _delete(self, key: bytes, row: _Row, on_deleted: Callable[[KeyValue], None] | None) -> None:
         """Delete a key, whose row has the form of `BatchSession.live`. Its event is counted."""
@@ -186,7 +207,6 @@ class WriteTxn(ReadView):
                     key,
                     (pair,),
                     self._original(key, row),
-                    create=False,
                 )
             )
 

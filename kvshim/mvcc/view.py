@@ -15,7 +15,7 @@ from kvshim.backend.session import Session
 from kvshim.backend.version_ids import first_id, last_id, revision_of, sub_of
 from kvshim.errors import FutureRevision, RevisionCompacted, RevisionTooLarge
 from kvshim.mvcc.count_cache import CountCache
-from kvshim.mvcc.events import Event
+from kvshim.mvcc.events import PastEvent
 from kvshim.mvcc.records import AuthRecords, KeyValueHash, LeaseRecord
 from kvshim.types import EventKind, KeyRange, KeyValue, LeaseID, Revision
 
@@ -165,7 +165,7 @@ class ReadView:
     def is_intact(self, at: Revision) -> bool:
         """True while every version that is alive at a revision still exists, compacted or not.
 
-        `walked_id` is the first version that physical compaction has not visited.
+        Physical compaction may have removed what the versions below `walked_id` replaced.
         """
         return self.walked_id <= last_id(at) + 1
 
@@ -250,7 +250,7 @@ class ReadView:
         max_bytes: int,
         *,
         with_prev: bool = True,
-    ) -> tuple[list[Event], Revision]:
+    ) -> tuple[list[PastEvent], Revision]:
         """Events of complete revisions from `start` to `end`, and the revision to continue from.
 
         In order of (revision, sub). Stops after the revision in which `max_bytes` are exceeded, and
@@ -261,7 +261,7 @@ class ReadView:
         if start < self.compact_revision:
             raise RevisionCompacted
         end = Revision(min(end, self.revision, start + HISTORY_REVISIONS_MAX - 1))
-        events: list[Event] = []
+        events: list[PastEvent] = []
         size = 0
         for event in self._read_events(keys, start, end, int(with_prev)):
             if size > max_bytes and event.revision != events[-1].revision:
@@ -277,7 +277,7 @@ class ReadView:
 
     def _read_events(
         self, keys: KeyRange, start: Revision, end: Revision, with_prev: int
-    ) -> Iterator[Event]:
+    ) -> Iterator[PastEvent]:
         first, last = first_id(start), last_id(end)
         if keys.is_single:
             rows = self._session.iterate(
@@ -285,7 +285,7 @@ class ReadView:
             )
         else:
             rows = self._session.iterate(*sql.EVENTS_IN_RANGE[with_prev].bind(keys, first, last))
-        compacted: dict[bytes, Event] = {}
+        compacted: dict[bytes, PastEvent] = {}
         for version_id, key, deleted, create_id, pair, replaced in rows:
             revision = revision_of(version_id)
             prev = replaced
@@ -296,14 +296,12 @@ class ReadView:
             if revision != self.compact_revision and compacted:
                 yield from sorted(compacted.values(), key=lambda event: event.sub)
                 compacted = {}
-            event = Event(
+            event = PastEvent(
                 EventKind.DELETE if deleted else EventKind.PUT,
                 revision,
                 sub_of(version_id),
-                key,
-                (pair,),
-                (prev,) if prev is not None and revision > self.compact_revision else None,
-                create=not deleted and revision_of(create_id) == revision,
+                pair,
+                prev if revision > self.compact_revision else None,
             )
             if revision == self.compact_revision:
                 compacted[key] = event
@@ -337,7 +335,7 @@ class ReadView:
     def hashed_versions(
         self, bounds: tuple[int, int, int], after_id: int
     ) -> Generator[tuple[Any, ...], None, None]:
-        """(id, key, deleted, head, value, tail) of the versions that a hash covers, in order.
+        """(id, key if it is a deletion, head, value if the hash covers it, tail), in order.
 
         `bounds` are the last ids of the compact revision, of the hashed revision, and of the
         revision at which a version up to the compact revision must be alive.

@@ -1,4 +1,4 @@
-"""Upkeep: owns the storage quota, the check of free disk space, and automatic compaction.
+"""Upkeep: owns the storage quota, free space on the disk and in the store, and auto-compaction.
 
 It also notes the times of revisions. Event loop.
 """
@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from kvshim.component import Job, first_of
 from kvshim.config import CompactionMode, Config
+from kvshim.mvcc.store import Store
 from kvshim.upkeep.compactor import Compactor
 from kvshim.upkeep.disk_space import DiskSpace
+from kvshim.upkeep.free_pages import return_free_pages
 from kvshim.upkeep.quota import Quota
 from kvshim.upkeep.time_notes import TimeNotes
 
@@ -17,9 +19,17 @@ class Upkeep:
     """Runs the quota, the check of the disk, the notes of times, and the configured compactor."""
 
     def __init__(
-        self, config: Config, quota: Quota, disk: DiskSpace, compactor: Compactor, times: TimeNotes
+        self,
+        config: Config,
+        store: Store,
+        quota: Quota,
+        disk: DiskSpace,
+        compactor: Compactor,
+        *,
+        times: TimeNotes,
     ) -> None:
         self._compaction = config.auto_compaction
+        self._store = store
         self._quota = quota
         self._disk = disk
         self._compactor = compactor
@@ -28,7 +38,11 @@ class Upkeep:
     async def run(self) -> None:
         """Run them all until cancelled."""
         await first_of(
-            self._quota.run(), self._disk.run(), self._times.run(), *self._compaction_jobs()
+            self._quota.run(),
+            self._disk.run(),
+            return_free_pages(self._store, self._disk),
+            self._times.run(),
+            *self._compaction_jobs(),
         )
 
     def _compaction_jobs(self) -> list[Job]:

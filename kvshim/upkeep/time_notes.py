@@ -11,12 +11,15 @@ import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from queue import SimpleQueue
 from typing import Final
 
 from kvshim.logs import LogEvent, Logger
 from kvshim.mvcc.store import Store
 from kvshim.periodic import next_tick
+from kvshim.shortage import outlast_shortage
+from kvshim.threads import start_thread
 from kvshim.upkeep.disk_space import DiskSpace
 from kvshim.upkeep.times_file import PRECISION_MS, TimeNote, TimesFile
 from raft.interface import LogStatus, ReplicatedLog
@@ -58,7 +61,7 @@ class TimeNotes:
     async def run(self) -> None:
         """Take notes until cancelled."""
         try:
-            threading.Thread(target=self._write_notes, name="times", daemon=True).start()
+            await outlast_shortage(partial(start_thread, self._write_notes, "times"))
             while True:
                 await self._catch_up()
                 await self._note_while_in_step()

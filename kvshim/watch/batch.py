@@ -7,7 +7,6 @@ once get the same bytes.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import accumulate
 from typing import Final, NamedTuple
 
 from kvshim.types import EventKind, Revision
@@ -20,12 +19,19 @@ EVENT_OVERHEAD_BYTES: Final = 256
 """Memory that an event takes besides its own size, so that tiny events are bounded too."""
 
 
-class Body(NamedTuple):
-    """The events of one response, end to end, and the revision of the last one."""
+BODY_BYTES_MAX: Final = 4 << 20
+"""A larger response is sent in pieces, so that its events are in memory only once."""
 
-    data: bytes
+
+class Body(NamedTuple):
+    """The encoded events of one response, and the revision of the last one.
+
+    `data` has them end to end, unless they exceed `BODY_BYTES_MAX`.
+    """
+
+    data: bytes | None
     revision: Revision
-    sizes: Sequence[int]
+    events: list[bytes]
 
 
 class EventBatch:
@@ -38,7 +44,9 @@ class EventBatch:
 
     def __init__(self, events: Sequence[WatchedEvent]) -> None:
         self.events = events
-        self.cost = sum([event.size for event in events]) + EVENT_OVERHEAD_BYTES * len(events)
+        self.cost = EVENT_OVERHEAD_BYTES * len(events)
+        for event in events:
+            self.cost += event.size
         self._plain: list[Body] | None = None
         self._with_prev: list[Body] | None = None
 
@@ -73,24 +81,22 @@ class EventBatch:
     def _join(self, *, with_prev: bool) -> list[Body]:
         encoded = [event.encoded(with_prev) for event in self.events]
         if len(encoded) == 1:
-            return [Body(encoded[0], self.last_revision, (len(encoded[0]),))]
+            return [Body(encoded[0], self.last_revision, encoded)]
         bodies, start = [], 0
         for end in self._response_ends(encoded):
             part = encoded[start:end]
             revision = self.events[end - 1].revision
-            bodies.append(Body(b"".join(part), revision, [len(one) for one in part]))
+            is_short = sum(map(len, part)) <= BODY_BYTES_MAX
+            bodies.append(Body(b"".join(part) if is_short else None, revision, part))
             start = end
         return bodies
 
-    def _response_ends(self, encoded: Sequence[bytes]) -> list[int]:
+    def _response_ends(self, encoded: list[bytes]) -> list[int]:
         """The ends of the responses: each at the first new revision after the target size."""
-        boundaries, sent = [], 0
-        ends = list(accumulate(map(len, encoded)))
-        if ends[-1] > RESPONSE_BYTES_TARGET:
-            for at in range(1, len(encoded)):
-                size = ends[at - 1] - sent
-                new_revision = self.events[at].revision != self.events[at - 1].revision
-                if size >= RESPONSE_BYTES_TARGET and new_revision:
-                    boundaries.append(at)
-                    sent = ends[at - 1]
+        boundaries, size, events = [], 0, self.events
+        for at, one in enumerate(encoded):
+            if size >= RESPONSE_BYTES_TARGET and events[at].revision != events[at - 1].revision:
+                boundaries.append(at)
+                size = 0
+            size += len(one)
         return [*boundaries, len(encoded)]

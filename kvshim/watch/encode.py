@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from kvshim.mvcc.encoding import varint
-from kvshim.watch.batch import Body
+from kvshim.rpc import EncodedResponse
 from kvshim.watch.outbox import ControlResponse, Delivery
 
 HeaderOf = Callable[[int], bytes]
@@ -38,7 +38,7 @@ def control_response(control: ControlResponse, header_of: HeaderOf) -> bytes:
 
 def event_responses(
     delivery: Delivery, header_of: HeaderOf, max_response_bytes: int
-) -> list[bytes]:
+) -> list[bytes | EncodedResponse]:
     """The responses that carry a delivery, in order.
 
     They end between revisions. Only a watcher that asked for fragments gets a response split
@@ -47,12 +47,15 @@ def event_responses(
     """
     spec = delivery.watcher.spec
     bodies = delivery.batch.bodies(with_prev=spec.prev_kv)
-    responses: list[bytes] = []
+    responses: list[bytes | EncodedResponse] = []
     for body in bodies:
         revision = delivery.revision if body is bodies[-1] else body.revision
         opening = _opening(header_of(revision), delivery.watcher.id)
-        if spec.fragment and len(opening) + len(body.data) >= max_response_bytes:
-            responses += _fragments(opening, body, max_response_bytes)
+        if spec.fragment and len(opening) + sum(map(len, body.events)) >= max_response_bytes:
+            parts = _fragments(opening, body.events, max_response_bytes)
+            responses += [EncodedResponse(revision, part) for part in parts]
+        elif body.data is None:
+            responses.append(EncodedResponse(revision, [opening, *body.events]))
         else:
             responses.append(opening + body.data)
     return responses
@@ -63,13 +66,13 @@ def _opening(header: bytes, watch_id: int) -> bytes:
     return framed + b"\x10" + varint(watch_id) if watch_id else framed
 
 
-def _fragments(opening: bytes, body: Body, max_bytes: int) -> Iterator[bytes]:
+def _fragments(opening: bytes, events: list[bytes], max_bytes: int) -> Iterator[list[bytes]]:
     """Split as etcd does: each part is below the limit, unless one event alone exceeds it."""
     overhead = len(opening) + len(_FRAGMENT)
-    start = end = 0
-    for size in body.sizes:
-        if end > start and overhead + end - start + size >= max_bytes:
-            yield b"".join((opening, _FRAGMENT, body.data[start:end]))
-            start = end
-        end += size
-    yield opening + body.data[start:]
+    start = size = 0
+    for at, event in enumerate(events):
+        if size and overhead + size + len(event) >= max_bytes:
+            yield [opening, _FRAGMENT, *events[start:at]]
+            start, size = at, 0
+        size += len(event)
+    yield [opening, *events[start:]]

@@ -11,15 +11,16 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim import command_pb2
 from kvshim.requests import read_txn
 from tests.support.plain_commands import KINDS, assert_same_command, check, random_entry
-from tests.support.plain_requests import READERS, SEEDS, seeded
+from tests.support.plain_requests import READERS
 from tests.support.requests import fill, random_command
+from tests.support.seeds import seeds
 
 ENTRIES = 3_000
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds(3))
 def test_command_parser_agrees_with_protobuf(seed: int):
-    random = seeded(seed)
+    random = Random(seed)
     read = 0
     for _ in range(ENTRIES):
         data = random_entry(random)

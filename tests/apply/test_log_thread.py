@@ -313,3 +313,20 @@ def test_event_loop_may_not_apply_the_batch_that_restarts_the_wal(member: Member
     assert not member.machine.is_quick()
     member.apply(put(2))
     assert member.machine.is_quick()
+
+
+def test_large_transaction_of_single_keys_may_share_a_commit(
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write, batches = member.store.write, []
+
+    def noted(*, stays_open: bool) -> object:
+        batches.append((threading.current_thread().name, stays_open))
+        return write(stays_open=stays_open)
+
+    monkeypatch.setattr(member.store, "write", noted)
+    for keys in (128, 129):
+        puts = [{"request_put": {"key": b"%d" % number}} for number in range(keys)]
+        member.apply(Command(txn=rpc_pb2.TxnRequest(success=puts)))
+        member.wait_applied()
+    assert batches == [("apply", True), ("apply", False)]

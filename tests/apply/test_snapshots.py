@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,8 +14,12 @@ import pytest
 
 from kvshim.apply.outcome import StoreReplaced
 from kvshim.backend.hooks import NO_HOOKS
+from kvshim.backend.schema import READ_STATE
 from kvshim.backend.session import Session
+from kvshim.backend.version_ids import last_id
+from kvshim.backend.wal_mark import open_alone
 from kvshim.errors import RevisionCompacted
+from kvshim.mvcc import compaction
 from kvshim.mvcc.hashing import hash_all
 from kvshim.mvcc.records import LeaseRecord
 from kvshim.mvcc.sliced_ranges import SlicePlan, open_range
@@ -79,6 +84,7 @@ def test_store_copy_is_consistent_during_writes(ahead: Member, behind: Member) -
         assert view.revision == behind.store.applied_index
 
 
+@pytest.mark.alone
 def test_store_copy_blocks_no_writer_and_wal_is_reset_after_it(ahead: Member) -> None:
     backend = ahead.store.backend
     object.__setattr__(backend.options, "wal_bytes_max", 200_000)
@@ -238,6 +244,32 @@ def test_sliced_list_ends_when_snapshot_compacted_its_revision(
     with pytest.raises(RevisionCompacted):
         plan.next_slice()
     plan.close()
+
+
+def test_snapshot_in_the_middle_of_a_compaction(
+    ahead: Member, behind: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """0.3.0 begins again, with a low cursor, unless the target is above what is compacted."""
+    monkeypatch.setattr(compaction, "SLICE_SECONDS", 0.0)
+    removed = ahead.store.compactions
+    monkeypatch.setattr(  # stops after one slice
+        ahead.store.retained_revisions, "oldest", lambda: 1 if removed.removed_total else None
+    )
+    ahead.put_through(KEYS + 200)
+    ahead.wait_applied()
+    revision = ahead.store.revision
+    ahead.apply(Command(compaction=rpc_pb2.CompactionRequest(revision=revision)))
+    wait_until(lambda: removed.removed_total)
+    with ahead.store.read() as view:
+        assert view.rows(READ_STATE, ())[0][4:] == (-1, -1, last_id(revision))
+    path, snapshot = ahead.copy_to(behind)
+    with closing(open_alone(path)) as db:
+        assert db.execute(READ_STATE).fetchall()[0][4:] == (-1, revision, last_id(revision))
+    behind.install(path, snapshot)
+    wait_until(lambda: behind.store.physically_compacted == revision)
+    assert fingerprint(behind.store) == fingerprint(ahead.store)
+    with behind.store.read() as view:
+        assert view.rows("SELECT count(*) FROM history", ()) == [(KEYS,)]
 
 
 def test_store_callbacks_move_to_the_new_database(ahead: Member, behind: Member) -> None:

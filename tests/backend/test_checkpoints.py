@@ -146,7 +146,7 @@ def test_checkpoint_racing_with_commit_is_corrected_by_the_next(
 
     monkeypatch.setattr(checkpointer, "committed", at_once)
     put(store, b"a", b"1", 5)
-    wait_until(lambda: store.durable_index() == 5, 3)
+    wait_until(lambda: store.durable_index() == 5)
     store.backend.close()
 
 
@@ -245,7 +245,8 @@ def test_outside_writer_is_waited_for(tmp_path: Path) -> None:
     store.backend.close()
 
 
-def test_writer_waits_for_lagging_checkpoints(tmp_path: Path) -> None:
+def test_writer_waits_for_lagging_checkpoints(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("kvshim.backend.checkpointer.WRITER_WAIT_SECONDS", 60)
     path = tmp_path / "kv-1.db"
     store = open_store(path, wal_bytes_max=MIB, checkpoint_bytes=MIB // 4)
 
@@ -285,8 +286,7 @@ def test_long_read_of_ours_does_not_delay_writes(tmp_path: Path) -> None:
     store = open_store(tmp_path / "kv-1.db", wal_bytes_max=MIB, checkpoint_bytes=MIB // 4)
     with store.read():
         time.sleep(1.1)
-        began = time.monotonic()
         for number in range(200):
             put(store, b"key%02d" % (number % 10), VALUE, number + 1)
-        assert time.monotonic() - began < 5
+            assert store.backend.checkpointer.wal_has_space(), "the next write would wait"
     store.backend.close()

@@ -64,6 +64,7 @@ def test_member_file_is_not_rewritten_without_change(tmp_path: Path):
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "7", '{"member_id": "no id"}', '{"peer_urls": 3}'])
 def test_damaged_member_file_is_refused_with_remedy(tmp_path: Path, text: str):
+    (tmp_path / "raft.db").touch()
     (tmp_path / MEMBER_NAME).write_text(text)
     with pytest.raises(
         StartupError, match=pattern(wording("data_dir.member_file_damaged", path="member.json"))

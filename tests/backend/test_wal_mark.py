@@ -63,8 +63,8 @@ def test_wal_mark_refuses_older_database_file(tmp_path: Path) -> None:
 
 def draw_mark(store: Store) -> None:
     """Draw a mark without a synced checkpoint before it, as 0.2.0 did under load."""
-    renew(store.backend.begin_write())
-    store.backend.commit_upkeep()
+    with store.backend.upkeep() as session:
+        renew(session)
 
 
 @pytest.mark.parametrize("earlier_wals", [0, 1, 3])

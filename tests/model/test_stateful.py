@@ -23,6 +23,7 @@ from hypothesis.stateful import (
 from kvshim.pb.etcd import rpc_pb2
 from tests.model.reference import Reference
 from tests.model.wired_server import WiredServer
+from tests.support.seeds import seeds
 
 PARTS = 4
 SEQUENCES = 500
@@ -238,9 +239,12 @@ _SETTINGS = settings(
 @pytest.mark.timeout(600)
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "part", [0, *(pytest.param(part, marks=NIGHTLY) for part in range(1, PARTS))]
+    "seed",
+    [
+        pytest.param(seed, marks=NIGHTLY if 0 < part < PARTS else ())
+        for part, seed in enumerate(seeds(PARTS))
+    ],
 )
-def test_store_leases_and_watches_agree_with_reference_model(part: int) -> None:
-    """Split into parts for parallel workers. Each part draws its own sequences."""
-    assert part < PARTS
+def test_store_leases_and_watches_agree_with_reference_model(seed: int) -> None:
+    """Split into parts for parallel workers. Hypothesis draws from each part's seed."""
     run_state_machine_as_test(Clients, settings=_SETTINGS)

@@ -137,7 +137,6 @@ def test_events_of_apply_equal_events_of_history(commands: list) -> None:
         for reported, read in zip(driver.events, past, strict=True):
             assert reported.encoded(False) == read.encoded(False)
             assert reported.encoded(True) == read.encoded(True)
-            assert reported.create == read.create
     finally:
         driver.close()
         shutil.rmtree(directory)

@@ -12,7 +12,7 @@ from kvshim.mvcc import batch_session
 from kvshim.mvcc.scrub import first_damage
 from kvshim.mvcc.store import Store, WriteBatch
 from kvshim.types import KeyRange, LeaseID
-from tests.support.plain_requests import SEEDS, seeded
+from tests.support.seeds import seeds
 
 COMMANDS = 400
 KEYS = [b"key%02d" % number for number in range(12)]
@@ -51,11 +51,11 @@ def apply(batch: WriteBatch, operations: list[tuple]) -> list[object]:
     return [*answers, [repr(event) for event in txn.finish()]]
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds(3))
 def test_batch_length_does_not_change_stored_rows(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    random = seeded(seed)
+    random = Random(seed)
     monkeypatch.setattr(batch_session, "VERSIONS_MAX", random.choice((3, 64)))
     monkeypatch.setattr(batch_session, "BYTES_MAX", random.choice((2_000, 1 << 20)))
     one_by_one, together = (Store(Backend.open(tmp_path / name)) for name in ("one", "many"))

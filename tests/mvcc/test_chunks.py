@@ -16,11 +16,9 @@ KEYS = 200
 
 
 @pytest.fixture
-def shuffled(driver: Driver) -> list[bytes]:
+def shuffled(driver: Driver, seed: int) -> list[bytes]:
     """Keys written out of order, some with a lease, some without a value."""
     keys = [b"key%04d" % number for number in range(KEYS)]
-    seed = random.randrange(1 << 32)
-    print("seed", seed)
     chance = random.Random(seed)
     for key in chance.sample(keys, KEYS) + chance.sample(keys, KEYS // 2):
         with driver.store.write() as batch:

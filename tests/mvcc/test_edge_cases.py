@@ -41,7 +41,7 @@ def test_key_changes_twice_at_one_revision(driver: Driver) -> None:
 def test_key_created_and_deleted_at_one_revision_has_no_prev_kv(driver: Driver) -> None:
     put, delete = driver.txn(("put", b"k", b"v", 0), ("delete", b"k", b""))
     assert put.prev is None
-    assert put.create
+    assert framed(put.pair).create_revision == put.revision
     assert delete.prev is None
     driver.history(1, b"k", b"")
 

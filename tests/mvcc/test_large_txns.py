@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -54,6 +56,34 @@ def test_small_command_keeps_events_after_a_large_one(filled: Driver) -> None:
     filled.delete(b"key00", b"key29")
     assert len(filled.delete(b"key29")) == 1
     assert filled.in_history is None
+
+
+@pytest.mark.parametrize("events", [0, 12, 30])
+@pytest.mark.parametrize("end", [b"key25", None])
+def test_delete_without_events_writes_the_same_rows_and_checksums(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, events: int, end: bytes | None
+) -> None:
+    """Members differ in their batches, and so in the deletions whose events they drop."""
+
+    def outcome(name: str) -> list[object]:
+        with closing(Driver(tmp_path / name)) as driver:
+            driver.txn(*(("put", b"key%02d" % (n * 7 % 30), VALUE, n % 2) for n in range(30)))
+            with driver.store.write(stays_open=True) as batch:
+                txn = batch.begin()
+                txn._changes = SUB_MAX - 20
+                txn.put(b"key22a", b"buffered", NO_LEASE)
+                count = txn.delete_range(KeyRange(b"key03", end))
+                txn.put(b"key22a", b"again", NO_LEASE)
+                txn.finish()
+                assert (txn.in_history is None) == (name == "with")
+                tables = ("kv", "history", "ended", "pragma_cache_size")
+                rows = [batch.rows(f"SELECT * FROM {table}", ()) for table in tables]
+            return [count, batch.written, batch.deletions, batch.revision, rows]
+
+    expected = outcome("with")
+    monkeypatch.setattr(txn_module, "EVENTS_BYTES_MAX", events * txn_module.EVENT_BYTES)
+    monkeypatch.setattr(txn_module, "PART_ROWS", 7)
+    assert outcome("without") == expected
 
 
 def test_history_without_prev_kv(driver: Driver) -> None:

@@ -1,4 +1,4 @@
-"""The first revision after going back, over long sequences: docs/recovery.md's guarantees."""
+"""The first revision after going back, over long sequences: docs/restoring.md's guarantees."""
 
 import random
 from datetime import UTC, datetime
@@ -22,9 +22,7 @@ NOW = year_ms(2027)
 
 
 @pytest.fixture
-def rng():
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
+def rng(seed: int):
     return random.Random(seed)
 
 

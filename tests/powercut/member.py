@@ -214,12 +214,18 @@ class Member:
             (6, "checkpoint kv.db", self.checkpoint_store),
             (12, "checkpoint kv.db", self.checkpoint_store_under_load),
             (20, "compaction", self.store.run_upkeep),
+            (2, "vacuum", self.defragment),
             (3, "upgrade raft.db", self.upgrade_log),
             (2, "verify", self.verify),
             (1, "restart", self.restart),
         ]
         _, self.phase, step = self.rng.choices(steps, [weight for weight, _, _ in steps])[0]
         step()
+
+    def defragment(self) -> None:
+        done = self.store.vacuum.request(0)
+        while not done.done():
+            assert self.store.run_upkeep()
 
     def write(self) -> None:
         """Append and apply a batch, which acknowledges it."""

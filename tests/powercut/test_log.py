@@ -5,12 +5,12 @@ from __future__ import annotations
 import errno
 import random
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
-from raft.core.types import HardState
+from raft.core.types import UNKNOWN_TERM, HardState
 from raft.interface import (
     Entry,
     EntryKind,
@@ -285,3 +285,33 @@ def test_witness_is_durable_before_the_entries_of_a_new_extent_count(tmp_path: P
 
     with pytest.raises(EntriesDamaged, match=pattern(wording("raft_log.transactions_lost"))):
         LogStorage.open(tmp_path / "b" / "raft.db")
+
+
+@pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.parametrize("fate", list(Fate), ids=lambda fate: fate.name.lower())
+def test_refill_term_is_written_together_with_the_term(
+    tmp_path: Path, fate: Fate, version: int
+) -> None:
+    """The two writes of a member that was rolled back."""
+    states = [(0, 0), (2, UNKNOWN_TERM), (12, 12)]
+    step = written = 0
+    while written < 2:
+        step, written = step + 1, 0
+        root = tmp_path / str(step)
+        with machine(root, step, fate) as disk:
+            storage = begun(root, disk, 0, version)
+            disk.cut_at = disk.operations + step
+            with suppress(*CUT_ERRORS):
+                for term, refill_term in states[1:]:
+                    write = ready(1)
+                    write.hard_state, write.refill_term = HardState(Term(term)), refill_term
+                    storage.write([write])
+                    written += 1
+            assert disk.is_off or written == 2
+            disk.is_off = True
+            storage.abandon()
+            disk.surviving(root / "after")
+        storage = LogStorage.open(root / "after" / "raft.db")
+        assert (storage.hard_state.term, storage.refill_term) in states[written : written + 2]
+        assert state(storage)[0] == BEFORE
+        storage.abandon()

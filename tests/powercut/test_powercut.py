@@ -2,12 +2,11 @@
 
 The node's storage (log, backend, store) runs on a simulated disk. `vfs` describes what the disk
 loses, `member` what runs. The last five tests remove one safeguard each and must find a loss, to
-prove that the harness would notice one. `KVSHIM_POWERCUT_SEED` changes all seeds.
+prove that the harness would notice one.
 """
 
 from __future__ import annotations
 
-import os
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from unittest.mock import patch
@@ -16,22 +15,28 @@ import pytest
 
 from kvshim.backend.checkpointer import Checkpointer
 from kvshim.errors import CorruptStore, StartupError
+from kvshim.mvcc import compaction
 from raft.interface import LogError
 from raft.storage.extents import EntriesDamaged
 from tests.powercut.member import CarelessMachine, Life, Lost, Machine, MarksBehind
 from tests.powercut.vfs import DiskEntryFile, synchronous_replaced
+from tests.support.seeds import seeds
 from tests.support.waiting import Errors
 
 CUTS = 200
 CUTS_A_LIFE = 4
-FIRST_SEED = int(os.environ.get("KVSHIM_POWERCUT_SEED", "0"))
 LOSSES_ENOUGH = 3
 SYNCHRONOUS_OFF, SYNCHRONOUS_NORMAL = 0, 1
 
 
-def test_power_cuts_lose_no_acknowledged_write(tmp_path: Path) -> None:
+@pytest.mark.seeded
+def test_power_cuts_lose_no_acknowledged_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compaction, "SLICE_SECONDS", 0.0)
+    monkeypatch.setattr(compaction, "_DELETE_ROWS", 4)  # so that cuts interrupt compactions
     hit: list[tuple[str, str]] = []
-    for seed in range(FIRST_SEED, FIRST_SEED + CUTS // CUTS_A_LIFE):
+    for seed in seeds(CUTS // CUTS_A_LIFE):
         life = Life(seed, tmp_path)
         try:
             life.live(CUTS_A_LIFE)
@@ -99,7 +104,7 @@ def test_power_cuts_without_a_safeguard_lose_writes(
 ) -> None:
     losses = 0
     with sabotage:
-        for seed in range(FIRST_SEED, FIRST_SEED + CUTS // CUTS_A_LIFE):
+        for seed in range(CUTS // CUTS_A_LIFE):
             try:
                 Life(seed, tmp_path, machine_type).live(CUTS_A_LIFE)
             except found_as:

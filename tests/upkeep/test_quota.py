@@ -61,6 +61,7 @@ async def test_quota_refuses_a_write_and_raises_the_alarm_once():
     assert store.changes == [True]
 
 
+@pytest.mark.virtual_time
 async def test_quota_clears_the_alarm_when_a_tenth_is_free(monkeypatch):
     monkeypatch.setattr(quota_module, "CHECK_SECONDS", 0.001)
     store = FakeStore()
@@ -89,6 +90,7 @@ async def test_quota_raises_the_alarm_for_a_full_disk_if_others_take_the_writes(
 
 
 @pytest.mark.parametrize("limit_bytes", [10_000, NO_QUOTA])
+@pytest.mark.virtual_time
 async def test_quota_refuses_writes_and_admits_deletes_on_a_full_disk(monkeypatch, limit_bytes):
     monkeypatch.setattr(quota_module, "CHECK_SECONDS", 0.001)
     store = FakeStore()
@@ -107,6 +109,7 @@ async def test_quota_refuses_writes_and_admits_deletes_on_a_full_disk(monkeypatc
     await store.quota.check(PUT)
 
 
+@pytest.mark.virtual_time
 async def test_quota_raises_the_alarm_for_puts_of_other_members(monkeypatch):
     monkeypatch.setattr(quota_module, "CHECK_SECONDS", 0.001)
     store = FakeStore()

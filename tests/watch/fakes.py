@@ -17,6 +17,7 @@ from kvshim.mvcc import view
 from kvshim.mvcc.encoding import varint
 from kvshim.mvcc.store import Store
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
+from kvshim.rpc import EncodedResponse
 from kvshim.types import NO_LEASE, EventKind, KeyRange, Revision
 from kvshim.watch.interfaces import HistoryView, WatchedEvent
 
@@ -242,8 +243,9 @@ class FakeCall:
     async def receive(self) -> Message | None:
         return await self.requests.get()
 
-    async def send(self, reply: Message | bytes) -> None:
+    async def send(self, reply: Message | EncodedResponse | bytes) -> None:
         await self.window.wait()
+        reply = reply.encode() if isinstance(reply, EncodedResponse) else reply
         assert isinstance(reply, bytes)
         response = rpc_pb2.WatchResponse.FromString(reply)
         assert response.SerializeToString() == reply, "not the canonical encoding"

@@ -323,14 +323,14 @@ def test_recent_events_do_not_inherit_the_age_of_revisions_that_were_lost() -> N
     for _ in range(10):
         kept.drop_old()
     kept.reset(Revision(1))
-    kept.append([Event(EventKind.PUT, Revision(2), 0, b"a", (b"",), None, create=True)])
+    kept.append([Event(EventKind.PUT, Revision(2), 0, b"a", (b"",), None)])
     kept.drop_old()
     assert kept.covers(Revision(2))
 
 
 def test_recent_events_keep_their_encoded_copies_only_until_the_next_release() -> None:
     kept = recent_events.RecentEvents(Revision(1))
-    event = Event(EventKind.PUT, Revision(2), 0, b"a", (b"new",), (b"old",), create=False)
+    event = Event(EventKind.PUT, Revision(2), 0, b"a", (b"new",), (b"old",))
     kept.append([event])
     for _ in ("for synced watchers", "for a late one"):
         sent = {with_prev: event.encoded(with_prev) for with_prev in (False, True)}
@@ -350,7 +350,7 @@ def test_recent_events_count_their_objects_and_encoded_copies(
     try:
         for revision in map(Revision, range(1000, 2000)):
             pair, prev = ((bytes(30), bytes(value_bytes), b"") for _ in range(2))
-            event = Event(EventKind.PUT, revision, 0, bytes(20), pair, prev, create=False)
+            event = Event(EventKind.PUT, revision, 0, bytes(20), pair, prev)
             event.encoded(True)
             kept.append([event])
         held, _ = tracemalloc.get_traced_memory()

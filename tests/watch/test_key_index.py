@@ -8,6 +8,7 @@ import pytest
 from kvshim.types import KeyRange
 from kvshim.watch import key_index
 from kvshim.watch.key_index import KeyIndex
+from tests.support.seeds import seeds
 
 
 def some_key(rng: random.Random) -> bytes:
@@ -29,7 +30,7 @@ def some_range(rng: random.Random) -> KeyRange:
             return KeyRange(start, start + some_key(rng) + b"\x00")
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_key_index_agrees_with_a_scan(seed: int) -> None:
     rng = random.Random(seed)
     index: KeyIndex[int] = KeyIndex()

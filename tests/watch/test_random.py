@@ -19,6 +19,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.types import EventKind, KeyRange, Revision
 from kvshim.watch import batch, catchup, outbox, recent_events
 from kvshim.watch.interfaces import WatchedEvent
+from tests.support.seeds import seeds
 from tests.watch.conftest import Client, Created, Node
 
 KEYS = [b"a", b"ab", b"b", b"ba", b"c", b"\xff"]
@@ -237,7 +238,7 @@ class Chaos:
                     return
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", seeds(60))
 async def test_watchers_get_each_event_exactly_once_in_order(
     node: Node, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

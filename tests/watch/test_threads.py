@@ -12,6 +12,7 @@ import pytest
 from kvshim.types import Revision
 from kvshim.watch import outbox, recent_events
 from kvshim.watch.interfaces import WatchedEvent
+from tests.support.seeds import seeds
 from tests.watch.conftest import Client, Node
 
 WRITES = 600
@@ -59,7 +60,7 @@ async def follow(node: Node, client: Client, rng: random.Random, done: asyncio.E
         assert response.watch_id != -1 or response.header.revision == expected - 1
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(3))
 async def test_watchers_come_and_go_during_writes(
     node: Node, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
