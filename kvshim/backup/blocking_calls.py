@@ -8,10 +8,12 @@ at once.
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Generic, TypeVar, cast
+
+from kvshim.threads import start_thread
+from raft.aio.futures import shielded
 
 _T = TypeVar("_T")
 
@@ -29,14 +31,17 @@ class BlockingCalls:
         self._hanging = 0
 
     async def run(self, work: Callable[[], _T], seconds: float | None) -> _T:
-        """Run `work` on a thread. Returns its result, or raises its error. Raises `CallTimeout`."""
+        """Run `work` on a thread. Returns its result, or raises its error.
+
+        Raises `CallTimeout`, and `OSError` if no thread can start.
+        """
         if self._hanging >= HANGING_MAX:
             raise CallTimeout
         call = _Call(work, asyncio.get_running_loop())
-        threading.Thread(target=call.run, name="backup folder", daemon=True).start()
+        start_thread(call.run, "backup folder")
         try:
             async with asyncio.timeout(seconds):
-                await asyncio.shield(call.ended)
+                await shielded(call.ended)
         except BaseException as error:
             self._hanging += 1
             call.ended.add_done_callback(self._returned)

@@ -13,7 +13,7 @@ from typing import Final, cast
 
 from kvshim.backup.destinations import Destination, StoredFile
 from kvshim.backup.encryption import Cipher, Keyring
-from kvshim.backup.markers import ABOUT, IDLE, Gap, Mark, Owner, Predecessor
+from kvshim.backup.markers import ABOUT, IDLE, Dismissal, Gap, Mark, Owner, Predecessor
 from kvshim.backup.names import (
     CHANGES,
     ENCRYPTED,
@@ -98,6 +98,7 @@ class Timeline:
     """None in a timeline of 0.2.0."""
     predecessors: list[Predecessor] = field(default_factory=list)
     gaps: list[Gap] = field(default_factory=list)
+    dismissals: list[Dismissal] = field(default_factory=list)
     idle: Mark | None = None
     """The newest marker of an idle cluster."""
     end: tuple[EntryName, int] = (EntryName(0, 0), 0)
@@ -185,6 +186,8 @@ async def timeline(destination: Destination, cluster_id: int, name: TimelineName
             found.predecessors.append(predecessor)
         if (gap := Gap.parse(about)) is not None:
             found.gaps.append(gap)
+        if (dismissal := Dismissal.parse(about)) is not None:
+            found.dismissals.append(dismissal)
     # List markers before changes: one uploaded in between would make the changes look incomplete.
     found.idle = await _newest_idle(destination, found)
     found = await with_changes(
@@ -219,11 +222,14 @@ async def with_changes(
 async def _changes(
     destination: Destination, found: Timeline, first: int, index: int, until: str
 ) -> list[ChangesName]:
-    """The files that start at or after entry `first`, and contain `index` or later entries."""
+    """The files that start at or after entry `first`, and contain `index` or later entries.
+
+    An empty file, which a power cut of the destination may leave, counts as missing.
+    """
     start, least = len(found.folder) + len(CHANGES) + 21, f"{index:020}"
     names: list[ChangesName] = []
     async for page in destination.pages(found.folder + CHANGES, f"{first:020}", until):
-        wanted = (file for file in page if file.name[start : start + 20] >= least)
+        wanted = (file for file in page if file.size and file.name[start : start + 20] >= least)
         names += filter(None, map(ChangesName.parse, _names(found, wanted)))
     return sorted(names)
 

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from kvshim.admin.calls import (
+    BACKUP_DISMISS,
     BACKUP_NOW,
     BACKUP_PRUNE,
     BACKUP_SETTINGS,
@@ -18,11 +19,12 @@ from kvshim.admin.calls import (
     BackupNowReply,
     BackupNowRequest,
     BackupSettings,
+    DismissReply,
     Empty,
     PruneReply,
     PruneRequest,
 )
-from kvshim.admin.status import BackupReport, Cause
+from kvshim.admin.status import BackupReport, Cause, Severity
 from kvshim.apply.members import founding_of
 from kvshim.backend.last_backup import remove_copies
 from kvshim.backup.names import PIN_NAME, REHEARSAL
@@ -36,7 +38,7 @@ from kvshim.logs import LogEvent
 from kvshim.membership.context import MemberContext
 from kvshim.membership.member_calls import BACKUP_ASSIGNMENT, BACKUP_HASH
 from kvshim.membership.peers import Peers
-from kvshim.operator.backup_causes import causes_of
+from kvshim.operator.backup_causes import cannot_take_over, causes_of
 from kvshim.operator.diagnosis import rehearsal
 from raft.transport import CallRefused
 
@@ -46,6 +48,13 @@ if TYPE_CHECKING:
 
 KNOWN_SECONDS: Final = 20.0
 """A member that is connected this long without asking for an assignment has no --backup-to."""
+
+_NOT_COMPARED: Final = Cause(
+    "backup-not-compared",
+    Severity.WARNING,
+    "the backup destination has not answered yet, so it is unknown whether it has newer data",
+    "wait, or check that the destination is reachable",
+)
 
 _REHEARSAL_REASON: Final = (
     "this cluster is a restore rehearsal, which never sends or deletes backups"
@@ -79,8 +88,14 @@ class Backups:
 
             host = MemberHost(context, peers, corruption_handler, storage, self._assignment)
             self.sender = host.make_sender(context.config.backup, contents)
+            self._warning = host.warning
         peers.calls.answer(BACKUP_ASSIGNMENT, self._handle_assignment)
         peers.calls.answer(BACKUP_HASH, contents.handle)
+
+    async def before_serving(self) -> None:
+        """A sole voter has only its backups to tell it that it was rolled back."""
+        if self.sender is not None and self._context.registry.is_sole_voter:
+            await self.sender.look_for_rollback()
 
     async def run(self) -> None:
         """Send until cancelled."""
@@ -116,12 +131,25 @@ class Backups:
         return [each.request.report for _, each in sorted(self._assignment.candidates().items())]
 
     def causes(self) -> Iterable[Cause]:
-        """Backup problems for `kvshim status`. Only the leader can report them."""
+        """Backup problems for `kvshim status`. Only the leader can report most of them."""
         if self._is_rehearsal():
             return (rehearsal(),)
+        sender = self.sender
+        own: list[Cause] = []
+        if sender is not None and (sender.sends or self._context.registry.is_sole_voter):
+            own += map(self._warning, sender.housekeeping.left_behind)
+            own += [_NOT_COMPARED] if sender.is_comparison_overdue else []
         if not self._context.leadership.leads:
-            return ()
-        return causes_of(self.reports(), self._settled_holders())
+            return own
+        explained = {each.code for each in own}
+        others = causes_of(self.reports(), self._settled_holders())
+        return [*own, *(each for each in others if each.code not in explained)]
+
+    def own_causes(self) -> Iterable[Cause]:
+        """What would keep this member from taking over the sending."""
+        sender, own = self.sender, self._context.registry.own
+        if own and sender and sender.access.problem and not (sender.sends or sender.failure):
+            yield cannot_take_over(own.name, own.id, sender.access.problem)
 
     def admin_handlers(self) -> Sequence[AdminHandler]:
         """Calls on the admin socket."""
@@ -129,6 +157,7 @@ class Backups:
             BACKUP_SETTINGS.answered_by(self._describe_destination),
             BACKUP_NOW.answered_by(self._back_up_now),
             BACKUP_PRUNE.answered_by(self._prune),
+            BACKUP_DISMISS.answered_by(self._dismiss),
         )
 
     # -- admin socket calls
@@ -154,6 +183,9 @@ class Backups:
 
     async def _prune(self, request: PruneRequest) -> PruneReply:
         return await self._own_sender().prune(dry_run=request.dry_run)
+
+    async def _dismiss(self, _request: Empty) -> DismissReply:
+        return DismissReply(await self._own_sender().dismiss())
 
     def _own_sender(self) -> BackupSender:
         if self._is_rehearsal():

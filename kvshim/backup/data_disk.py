@@ -30,7 +30,7 @@ class DataDisk:
 
     def check_mounted(self) -> None:
         """Raise `DestinationError` if a previously used folder has lost its marker file."""
-        if not self._url.startswith(OBJECT_STORES) and self._was_used():
+        if not self._url.startswith(OBJECT_STORES) and (self._was_used() or self._is_damaged()):
             path = path_of(self._url)
             if path.is_dir() and not (path / ID_NAME).exists():
                 raise unmounted(path)
@@ -58,6 +58,14 @@ class DataDisk:
     def _was_used(self) -> bool:
         with suppress(OSError, ValueError):
             return (self._directory / RECORD_NAME).read_text() == self._record
+        return False
+
+    def _is_damaged(self) -> bool:
+        """A damaged record may have named this folder. `check` writes it again."""
+        try:
+            json.loads((self._directory / RECORD_NAME).read_bytes())
+        except (OSError, ValueError) as error:
+            return not isinstance(error, FileNotFoundError)
         return False
 
     def check_free_space(self) -> None:

@@ -18,6 +18,7 @@ from kvshim.apply.members import founding_of
 from kvshim.backend.backend import Backend
 from kvshim.backend.disk_reserve import require_space
 from kvshim.backend.files import remove_database
+from kvshim.backend.options import SCRATCH
 from kvshim.backup import catalog
 from kvshim.backup.catalog import FullBackup, Timeline
 from kvshim.backup.copier import SPARE_BYTES
@@ -36,7 +37,7 @@ from kvshim.backup.names import MANIFEST, PIN, UPTIME, VERIFIED, TimelineName
 from kvshim.backup.rebuild import fetch_full_backup, replay_changes
 from kvshim.backup.retention import newest_uptime
 from kvshim.errors import KvshimError
-from kvshim.mvcc.hashing import HashRun, hash_all
+from kvshim.mvcc.hashing import HashRun, hash_all, hash_rest
 from kvshim.mvcc.integrity_check import find_damage
 from kvshim.mvcc.store import Store
 from kvshim.mvcc.view import ReadView
@@ -161,7 +162,7 @@ class FullBackupUpload:
         path, last = self._path, self._job.name.at.index
         what = backup.name.stem
         try:
-            await fetch_full_backup(
+            fetched = await fetch_full_backup(
                 self._destination, timeline, backup, self._cipher, path, _ignore
             )
             with _open_store(path) as store:
@@ -182,6 +183,8 @@ class FullBackupUpload:
                         raise BackupMismatch(f"{what} cannot be restored: {replayed.problem}")
                 if damage := find_damage(store):
                     raise BackupMismatch(f"{what} was damaged when read back: {damage}")
+                if backup.index == last and fetched.sha256 == sent.sha256:
+                    return  # these are the bytes that the content hash was made of
                 with store.read() as view:
                     if hash_all(view) != sent.content_hash:
                         raise BackupMismatch(f"{what} had different content when read back")
@@ -208,18 +211,19 @@ async def founding_in(
 def _check_local_copy(path: Path, job: UploadJob) -> Manifest:
     """Build the manifest. Raises `BackupMismatch` if the copy differs from the members' data."""
     with _open_store(path) as store, store.read() as view:
-        for hashed, compacted in job.hashes:
-            if _hash(view, Revision(compacted)) != hashed:
+        revision, compacted = view.revision, view.compact_revision
+        own = {at: _hash(view, Revision(at)) for at in {compacted, *(at for _, at in job.hashes)}}
+        for hashed, at in job.hashes:
+            if own[at] != hashed:
                 raise BackupMismatch(
                     f"the full backup at revision {view.revision} does not match the members' "
                     "data: run `kvshim status`"
                 )
-        revision, compacted = view.revision, view.compact_revision
-        hashed, content, keys = _hash(view, compacted), hash_all(view), view.count(_ALL_KEYS)
+        content, keys = hash_rest(view, own[compacted]), view.count(_ALL_KEYS)
     return Manifest(
         revision=revision,
         compact_revision=compacted,
-        hash=hashed,
+        hash=own[compacted],
         content_hash=content,
         size=path.stat().st_size,
         sha256=_sha256(path),
@@ -233,9 +237,7 @@ def _hash(view: ReadView, compacted: Revision) -> int:
     """HashKV as computed by a member whose store is compacted at `compacted`."""
     newest = view.revision
     run = HashRun(compacted, newest, newest if view.any_alive(newest) else compacted)
-    while not run.finished:
-        run.step(view)
-    return run.result().hash
+    return run.finish(view).hash
 
 
 def _pack(path: Path, packed: Path, cipher: Cipher | None) -> None:
@@ -257,7 +259,7 @@ def _sha256(path: Path) -> str:
 
 @contextmanager
 def _open_store(path: Path) -> Iterator[Store]:
-    store = Store(Backend.open(path))
+    store = Store(Backend.open(path, SCRATCH))
     try:
         yield store
     finally:

@@ -22,6 +22,7 @@ from kvshim.backup.position import Position
 from kvshim.backup.progress import Backoff, NextTimeline, Progress
 from kvshim.backup.resuming import LEADER_SECONDS_MAX
 from kvshim.logs import LogEvent
+from raft.aio.futures import shielded
 from raft.interface import ProposalDropped
 
 REPLAY_ENTRIES_MAX: Final = 300_000
@@ -67,7 +68,7 @@ class FullBackups:
 
     async def make(self, pin: str = "") -> UploadResult:
         """Take a full backup now, even if another member is the sender. Raises `KvshimError`."""
-        return await asyncio.shield(self._start(pin))
+        return await shielded(self._start(pin))
 
     async def finish(self) -> None:
         """Wait for the full backups in progress."""

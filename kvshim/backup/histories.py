@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from kvshim.backup import catalog
 from kvshim.backup.catalog import FullBackup, Timeline
 from kvshim.backup.destinations import Destination, LostFile
-from kvshim.backup.markers import HistoryId, Mark, Predecessor
+from kvshim.backup.markers import Dismissal, HistoryId, Mark, Predecessor
 from kvshim.backup.names import PREDECESSOR, PRUNED, TimelineName, cluster_folder, cluster_named
 
 
@@ -88,6 +88,15 @@ class History:
         )
         return [pin for backup in backups for pin in backup.pins]
 
+    @property
+    def dismissal(self) -> Dismissal:
+        """The marker that ends the warnings about it."""
+        return Dismissal(self.newest.index)
+
+    @property
+    def is_dismissed(self) -> bool:
+        return any(self.dismissal in each.dismissals for each in self.timelines)
+
     def as_predecessor(self) -> Predecessor:
         """The record of this history that a successor stores."""
         return Predecessor(self.cluster_id, 0 if self.id is None else self.id.founding, self.newest)
@@ -108,10 +117,12 @@ def tag_of(history: HistoryId) -> str:
     return f"{zlib.crc32(f'{history.founding:x}-{history.fork:x}'.encode()):08x}"
 
 
-async def read_histories(destination: Destination) -> list[History]:
-    """All backups in a destination. Raises `DestinationError`."""
+async def read_histories(destination: Destination, without: int | None = None) -> list[History]:
+    """All backups in a destination, `without` those of one id. Raises `DestinationError`."""
     found: list[History] = []
     for cluster_id in await catalog.clusters(destination):
+        if cluster_id == without:
+            continue
         histories = group(await catalog.timelines(destination, cluster_id))
         if histories and not histories[0].predecessors:
             histories[0].predecessors = await _predecessors_of_old_format(destination, histories[0])

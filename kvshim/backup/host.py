@@ -81,6 +81,10 @@ class BackupHost(Protocol):
         """`SenderAssignment.ask` on the leader. Raises the errors of the call."""
         ...
 
+    async def rolled_back(self, lost_revision: int) -> None:
+        """Keep a sole voter from reusing lost revisions. Raises `KvshimError`."""
+        ...
+
     async def record_full_backup(self, revision: int, destination: str) -> None:
         """Record a full backup in the data directory."""
         ...

@@ -21,17 +21,23 @@ from kvshim.backup.job_reports import (
     Surveyed,
 )
 from kvshim.backup.jobs import SurveyJob
+from kvshim.backup.left_behind import left_behind
 from kvshim.backup.names import PREDECESSOR, cluster_folder
 from kvshim.backup.position import Position
 from kvshim.backup.progress import RETRY_SECONDS, Backoff, NextTimeline, Progress
 from kvshim.backup.pruning import Pruned
+from kvshim.backup.restorable import Restorable
 from kvshim.backup.resuming import Resumed, resume
 from kvshim.errors import KvshimError
 from kvshim.logs import LogEvent
+from kvshim.shortage import is_shortage
 
 SURVEY_SECONDS: Final = 600.0
 CHECK_SECONDS: Final = 60.0
 """How often to reload the key file and check that the newest full backup still exists."""
+
+RECHECK_SECONDS: Final = 15.0
+"""A cluster that seems stopped may be between two uploads. The interval doubles from this one."""
 
 UNPUBLISHED_SECONDS: Final = 3600.0
 """A rolling upgrade may delay retention this long without a warning."""
@@ -56,6 +62,10 @@ class Housekeeping:
         self._failure = ""
         self.other_clusters: Sequence[str] = ()
         """Labels of other histories with this cluster's id."""
+        self.left_behind: Sequence[Restorable] = ()
+        """See `kvshim.backup.left_behind`."""
+        self._reads_all_clusters = True
+        self._recheck_seconds = RECHECK_SECONDS / 2
 
     @property
     def not_deleted(self) -> str:
@@ -102,7 +112,9 @@ class Housekeeping:
                 raise
             self._backoff.reset()
             if resumed.position is not None and progress.can_continue(resumed.position):
-                progress.move_to(resumed.position)
+                assert resumed.found is not None
+                time_ms = resumed.found.recorded_ms or resumed.position.time_ms
+                progress.move_to(replace(resumed.position, time_ms=time_ms))
             elif progress.position is None:
                 begun_ms = None if resumed.found is None else resumed.found.begun_ms
                 progress.next_timeline = NextTimeline(surveyed.next_number, begun_ms)
@@ -127,7 +139,9 @@ class Housekeeping:
                 self._checked_at = now
                 await self._check()
             retention = self._host.retention()
-            if retention != self._retention or now >= self._surveyed_at + SURVEY_SECONDS:
+            pause = self._recheck_seconds if self.left_behind else SURVEY_SECONDS
+            if retention != self._retention or now >= self._surveyed_at + pause:
+                self._recheck_seconds = min(SURVEY_SECONDS, 2 * self._recheck_seconds)
                 self._retention, self._surveyed_at = retention, now
                 waits = bool(retention.unpublished)
                 self._unpublished_since = (self._unpublished_since or now) if waits else None
@@ -140,7 +154,8 @@ class Housekeeping:
             if reason != self._failure:
                 self._host.logger.warn(LogEvent.BACKUPS_KEPT, reason=reason)
             self._failure = reason
-            self._surveyed_at = min(self._surveyed_at, now - SURVEY_SECONDS / 2)
+            pause = RETRY_SECONDS if is_shortage(error) else SURVEY_SECONDS / 2
+            self._surveyed_at = min(self._surveyed_at, now - SURVEY_SECONDS + pause)
 
     async def prune(self, *, dry_run: bool) -> PruneReply:
         """Apply the retention now. Raises `KvshimError`."""
@@ -155,6 +170,15 @@ class Housekeeping:
         return PruneReply(
             done.full_backups, done.changes, done.size, retention.keep_ms, retention.keep_daily_ms
         )
+
+    async def dismiss(self) -> list[str]:
+        """End the warnings about `left_behind`, and return its labels. Raises `KvshimError`."""
+        await self._survey(dry_run=True)
+        destination, dismissed = await self._progress.destination.open(), self.left_behind
+        for each in dismissed:
+            await destination.put(each.dismissal, b"")
+        await self._survey(dry_run=True)
+        return [each.label for each in dismissed]
 
     async def _check(self) -> None:
         progress = self._progress
@@ -197,6 +221,7 @@ class Housekeeping:
             return result
 
     async def _run(self, job: SurveyJob) -> JobResult:
+        job = replace(job, all_clusters=self._reads_all_clusters)
         return await self._progress.run_job(job, lambda _: None)
 
     def _scratch(self) -> str:
@@ -209,14 +234,26 @@ class Housekeeping:
         """Update the state from a survey's report. Raises `KvshimError`."""
         progress, found = self._progress, surveyed.histories
         resumed = await resume(self._host, found, progress.history)
+        if resumed.lost_revision is not None:  # before any backup of the new history
+            await self._host.rolled_back(resumed.lost_revision)
         own = resumed.found
         progress.history = resumed.history
         progress.observe_stamp(0 if own is None else own.stamp_ms)
         self._keys_needed = () if own is None else own.keys
         known = () if own is None else (own.label, *own.replaced)
         self.other_clusters = [
-            each.label for each in found if each.position and each.label not in known
+            each.label
+            for each in found
+            if each.position and each.label not in known and not each.is_dismissed
         ]
+        lost = list(left_behind(surveyed.heads, self._host, resumed, self._clock.wall_ms()))
+        for label in {each.label for each in lost} - {each.label for each in self.left_behind}:
+            self._host.logger.warn(
+                LogEvent.BACKUPS_LEFT_BEHIND,
+                cluster=label,
+                advice="kvshim status shows the command that restores them",
+            )
+        self.left_behind, self._reads_all_clusters = lost, bool(lost)
         return resumed
 
     def _correct(self, before: Position, resumed: Resumed) -> None:

@@ -10,6 +10,7 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 from kvshim.backup.markers import HistoryId
 from kvshim.backup.position import Position
 from kvshim.backup.pruning import Pruned
+from kvshim.backup.restorable import Restorable
 from kvshim.errors import KvshimError
 from kvshim.json_values import Key, from_json, to_json
 
@@ -46,6 +47,11 @@ class FoundHistory:
     """Labels of the other histories that it has replaced."""
     position: Position | None
     """None without a complete full backup."""
+    recorded_ms: int | None = None
+    """Moments and gaps are uploaded up to this time. A full backup may make `position` later."""
+    revision_max: int = 0
+    """An upper bound on its revisions."""
+    is_dismissed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +61,8 @@ class Surveyed:
     next_number: int
     """The number for a new timeline."""
     histories: Sequence[FoundHistory]
+    heads: Sequence[Restorable] = ()
+    """The histories that were neither replaced nor dismissed; see `SurveyJob.all_clusters`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +80,13 @@ class OpensOldTimelines:
 
 
 @dataclass(frozen=True, slots=True)
+class Rebuilt:
+    """The store is rebuilt from this full backup."""
+
+    stem: Annotated[str, Key("rebuilt")]
+
+
+@dataclass(frozen=True, slots=True)
 class Failed:
     """The job did not finish. Its earlier reports are still valid."""
 
@@ -79,7 +94,7 @@ class Failed:
 
 
 JobReport: TypeAlias = (
-    Uploaded | Verified | Surveyed | RetentionApplied | OpensOldTimelines | Failed
+    Uploaded | Verified | Surveyed | RetentionApplied | OpensOldTimelines | Rebuilt | Failed
 )
 OnReport: TypeAlias = Callable[[JobReport], None]
 
@@ -91,6 +106,7 @@ _KINDS: Final[dict[str, type[JobReport]]] = {
     "histories": Surveyed,
     "pruned": RetentionApplied,
     "opens_old": OpensOldTimelines,
+    "rebuilt": Rebuilt,
     "error": Failed,
 }
 """Each kind of report, by a JSON key that no other kind has."""

@@ -9,12 +9,11 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-import os
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, TypeAlias
 
+from kvshim.backup.child import Child, running_child
 from kvshim.backup.job_reports import (
     Failed,
     JobReport,
@@ -24,11 +23,8 @@ from kvshim.backup.job_reports import (
 )
 from kvshim.backup.markers import HistoryId
 from kvshim.backup.names import EntryName, FullBackupName
-from kvshim.child_process import python_command, with_own_pythonpath
+from kvshim.child_process import python_command, python_replaced
 from kvshim.json_values import Key, from_json, to_json
-
-_REAP_SECONDS: Final = 2.0
-_LINE_BYTES_MAX: Final = 4 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,57 +105,69 @@ class SurveyJob:
     dry_run: bool = False
     scratch: str = ""
     """A temporary file for opening a full backup of 0.2.0."""
+    all_clusters: bool = False
+    """Also read the backups of other cluster ids."""
 
 
+@dataclass(frozen=True, slots=True)
+class RebuildJob:
+    """Write the store to `target`, from the backups and the log up to the entry `committed`."""
+
+    url: str
+    key_file: str
+    log_path: str
+    cluster_id: int
+    committed: int
+    target: str
+
+
+AnyJob: TypeAlias = UploadJob | SurveyJob | RebuildJob
 JobRunner: TypeAlias = Callable[[UploadJob | SurveyJob, OnReport], Awaitable[JobResult]]
 
 
-def encode_job(job: UploadJob | SurveyJob) -> bytes:
+def encode_job(job: AnyJob) -> bytes:
     """The job as a line of JSON."""
     return json.dumps(to_json(job)).encode() + b"\n"
 
 
-def decode_job(line: bytes) -> UploadJob | SurveyJob:
+def decode_job(line: bytes) -> AnyJob:
     """The inverse of `encode_job`."""
     values = json.loads(line)
+    if "target" in values:
+        return from_json(RebuildJob, values)
     return from_json(UploadJob, values) if "path" in values else from_json(SurveyJob, values)
 
 
-async def run_in_child(job: UploadJob | SurveyJob, on_report: OnReport) -> JobResult:
+async def run_in_child(job: AnyJob, on_report: OnReport) -> JobResult:
     """Run a job in a child process, and pass each report to `on_report` as it arrives."""
-    process = await asyncio.create_subprocess_exec(
-        *python_command("kvshim.backup.worker"),
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-        env=with_own_pythonpath(os.environ),
-        limit=_LINE_BYTES_MAX,
-    )
-    assert process.stdin is not None
-    assert process.stdout is not None
-    assert process.stderr is not None
     reports: list[JobReport] = []
-    logging_stderr = asyncio.create_task(_log_stderr(process.stderr))
     try:
-        process.stdin.write(encode_job(job))  # stdin stays open: the child exits when it closes
-        async for line in process.stdout:
+        # stdin stays open: the child exits when it closes.
+        async with running_child(python_command("kvshim.backup.worker"), encode_job(job)) as child:
+            code = await _follow(child, reports, on_report)
+    except FileNotFoundError as error:
+        return JobResult([Failed(python_replaced() or str(error))])
+    if code or not reports:  # an error that the job reported itself comes first
+        reports.append(Failed(python_replaced() or f"the backup process exited with code {code}"))
+    return JobResult(reports)
+
+
+async def _follow(child: Child, reports: list[JobReport], on_report: OnReport) -> int:
+    """Collect the child's reports until it ends. Returns its exit code."""
+    logging_stderr = asyncio.create_task(_log_stderr(child.stderr))
+    try:
+        async for line in child.stdout:
             if (report := decode_report(line)) is not None:
                 reports.append(report)
                 on_report(report)
-        await process.wait()
         await logging_stderr
+        return await child.wait()
     finally:
         logging_stderr.cancel()
-        if process.returncode is None:
-            process.kill()
-            with suppress(TimeoutError):  # it may hang in a network share
-                await asyncio.wait_for(process.wait(), _REAP_SECONDS)
-    if process.returncode or not reports:  # an error that the job reported itself comes first
-        reports.append(Failed(f"the backup process exited with code {process.returncode}"))
-    return JobResult(reports)
 
 
 async def _log_stderr(stderr: asyncio.StreamReader) -> None:
     """Log what Python or a library prints in the child (`kvshim.node.python_output`)."""
     while text := await stderr.read(1 << 16):
-        logging.getLogger("backup uploader").warning(text.decode(errors="replace"))
+        if not python_replaced():  # the traceback of a failed import would hide the cause
+            logging.getLogger("backup uploader").warning(text.decode(errors="replace"))

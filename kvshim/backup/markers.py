@@ -20,6 +20,7 @@ _TIME: Final = f"({TIME_PATTERN})"
 _OWNER: Final = re.compile(rf"{ABOUT}history-{_ID}-([0-9a-f]{{8}})-{_TIME}-{_INDEX}")
 _AFTER: Final = re.compile(rf"{ABOUT}after-{_ID}-{_ID}-{_INDEX}-{_TIME}")
 _GAP: Final = re.compile(rf"{ABOUT}gap-{_INDEX}-{_TIME}-{_TIME}")
+_DISMISSED: Final = re.compile(rf"{ABOUT}dismissed-{_INDEX}")
 _IDLE: Final = re.compile(rf"{IDLE}[0-9]{{15}}-{_INDEX}-{_TIME}")
 _COUNTDOWN_FROM: Final = 10**15 - 1
 
@@ -125,6 +126,24 @@ class Gap:
         """None for another file."""
         found = _fields(_GAP, name)
         return None if found is None else cls(int(found[0]), time_ms(found[1]), time_ms(found[2]))
+
+
+@dataclass(frozen=True, slots=True)
+class Dismissal:
+    """The operator does not want this history back, as long as it ends with entry `index`."""
+
+    index: int
+
+    @property
+    def file(self) -> str:
+        """The marker's name in the timeline."""
+        return f"{ABOUT}dismissed-{self.index:020}"
+
+    @classmethod
+    def parse(cls, name: str) -> Self | None:
+        """None for another file."""
+        found = _fields(_DISMISSED, name)
+        return None if found is None else cls(int(found[0]))
 
 
 def _fields(pattern: re.Pattern[str], name: str) -> tuple[str, ...] | None:

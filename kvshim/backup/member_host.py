@@ -6,27 +6,35 @@ import asyncio
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
+from kvshim.admin.status import Cause
 from kvshim.apply.backup_retention import ClusterRetention, retention_of
+from kvshim.apply.commands import Command
 from kvshim.apply.members import founding_of
 from kvshim.backend.datadir import DataDir
 from kvshim.backend.last_backup import BackupRecord, record_backup
 from kvshim.backup.copier import Copier, HashSource
 from kvshim.backup.host import NotCaughtUp, SystemClock
-from kvshim.backup.jobs import run_in_child
+from kvshim.backup.job_reports import JobResult, OnReport, Verified
+from kvshim.backup.jobs import AnyJob, UploadJob, run_in_child
+from kvshim.backup.left_behind import warning
 from kvshim.backup.markers import Predecessor
 from kvshim.backup.names import REHEARSAL
 from kvshim.backup.predecessors import predecessors_of, restored_from
+from kvshim.backup.restorable import Restorable
 from kvshim.backup.resuming import LEADER_SECONDS_MAX
 from kvshim.backup.sender import BackupSender
 from kvshim.backup.sender_assignment import Assignment, AssignmentRequest, SenderAssignment
 from kvshim.config import BackupConfig
-from kvshim.errors import RequestError, StorageError
+from kvshim.errors import CorruptStore, RequestError, StorageError
 from kvshim.integrity.content_hash import ContentHash
 from kvshim.integrity.corruption_handler import CorruptionHandler
+from kvshim.integrity.store_check import check_store
 from kvshim.json_values import from_json
+from kvshim.logs import LogEvent
 from kvshim.membership.context import MemberContext
 from kvshim.membership.integrity_messages import (
     HashReply,
@@ -34,6 +42,9 @@ from kvshim.membership.integrity_messages import (
 )
 from kvshim.membership.member_calls import BACKUP_ASSIGNMENT, BACKUP_HASH
 from kvshim.membership.peers import Peers
+from kvshim.mvcc.revision_jump import first_revision
+from kvshim.operator.node_setup import NodeSetup
+from kvshim.pb.kvshim.command_pb2 import HistoryLostRequest, HistoryLostResponse
 from raft.interface import Index, LogStatus, ProposalDropped
 
 
@@ -74,10 +85,19 @@ class MemberHost:
             self._context.data_dir,
             self.log_path,
             store,
-            lambda: store.backend.sizes().db_bytes,
+            lambda: store.backend.bytes_in_use,
             lambda: [contents.at, *self._other_hash()],
         )
-        return BackupSender(config, self, copier, SystemClock(), run_in_child)
+        return BackupSender(config, self, copier, SystemClock(), self._run_job)
+
+    async def _run_job(self, job: AnyJob, on_report: OnReport) -> JobResult:
+        """A full backup that cannot be verified may be the faithful copy of a damaged store."""
+        result = await run_in_child(job, on_report)
+        if isinstance(job, UploadJob) and result.find(Verified) is None:
+            with suppress(StorageError):
+                if finding := await check_store(self._context):
+                    self._corruption_handler.on_corrupt(CorruptStore(finding))
+        return result
 
     def log_status(self) -> LogStatus:
         return self._context.log.status()
@@ -137,6 +157,29 @@ class MemberHost:
             return self._assignment.ask(request)
         answer = await self._peers.calls.ask_leader(BACKUP_ASSIGNMENT, request.to_json())
         return from_json(Assignment, answer)
+
+    async def rolled_back(self, lost_revision: int) -> None:
+        context = self._context
+        if not context.registry.is_sole_voter:
+            return
+        await self.caught_up()
+        present = context.store.revision
+        revision = first_revision(max(present, lost_revision), int(time.time() * 1000))
+        command = Command("history_lost", HistoryLostRequest(revisions=revision - present))
+        try:
+            await context.proposer.propose(command, HistoryLostResponse)
+        except RequestError as error:
+            raise NotCaughtUp(f"cannot raise the revision after a rollback: {error}") from None
+        self.logger.error(LogEvent.ROLLED_BACK, old_revision=present, revision=revision)
+
+    def warning(self, other: Restorable) -> Cause:
+        """The warning about backups that this cluster has left behind."""
+        context, members = self._context, self._context.registry.members
+        setup = NodeSetup.of(context.config)
+        name = context.config.name if len(members) > 1 else ""
+        machine = replace(setup.machine(context.data_dir), name=name)
+        urls = [url for each in members if each.id == self.member_id for url in each.peer_urls]
+        return warning(other, self, machine, setup.restore_options(context.data_dir, urls))
 
     async def record_full_backup(self, revision: int, destination: str) -> None:
         record = BackupRecord(time.time(), "backup-to", destination, revision)

@@ -20,7 +20,7 @@ async def with_current_full_backups(destination: Destination, history: History) 
 
 
 def missing_files(history: History, runs: Mapping[TimelineName, Sequence[Run]]) -> list[str]:
-    """One message for each missing file. `runs` must cover all changes."""
+    """One message for each missing or empty file. `runs` must cover all changes."""
     if not history.restorable_timelines:
         return ["there is no complete full backup yet"]
     found: list[str] = []

@@ -11,6 +11,7 @@ from kvshim.backup.jobs import Job, JobRunner, Uptime
 from kvshim.backup.markers import HistoryId
 from kvshim.backup.moments import CLOCK_MS_MAX, Moments
 from kvshim.backup.position import Position
+from kvshim.child_process import python_replaced
 from kvshim.config import BackupConfig
 from kvshim.errors import KvshimError
 from kvshim.logs import LogEvent
@@ -113,5 +114,7 @@ class Progress:
         """An error's message for `kvshim status`. A bug is logged with its traceback."""
         if isinstance(error, KvshimError | LogError | OSError):
             return str(error) or type(error).__name__
+        if isinstance(error, ImportError) and (reason := python_replaced()):
+            return reason
         self.host.logger.error(LogEvent.FAULT, where="backups", exc_info=error)
         return f"unexpected error: {error!r}"

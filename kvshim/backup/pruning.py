@@ -16,7 +16,7 @@ from kvshim.backup.catalog import FullBackup, Timeline
 from kvshim.backup.destinations import DeleteRefused, Destination, DestinationError
 from kvshim.backup.histories import History
 from kvshim.backup.index_format import INDEX, IndexName
-from kvshim.backup.markers import ABOUT, IDLE, Gap, Mark, Owner, Predecessor
+from kvshim.backup.markers import ABOUT, IDLE, Dismissal, Gap, Mark, Owner, Predecessor
 from kvshim.backup.names import (
     CHANGES,
     KEYS,
@@ -161,7 +161,7 @@ class Pruner:
         await self._delete_matching(timeline, IDLE, Mark.parse)
         if timeline.key:
             await self._delete([timeline.folder + KEYS + timeline.key])
-        for parse in (Gap.parse, Predecessor.parse, Owner.parse):
+        for parse in (Dismissal.parse, Gap.parse, Predecessor.parse, Owner.parse):
             await self._delete_matching(timeline, ABOUT, parse)
 
     async def _delete_matching(

@@ -66,6 +66,8 @@ class RestorePoint:
     cluster: str = ""
     pin: str = ""
     allow_missing: bool = False
+    occurrence: int | None = None
+    """Chooses among the states of a time that clocks showed more than once; 1 is the first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,7 +251,7 @@ async def _target(
     if wanted.revision is not None:
         return await target_of_revision(destination, lineage, wanted.revision)
     if wanted.time_ms is not None:
-        return await target_at(destination, lineage, keys, wanted.time_ms)
+        return await target_at(destination, lineage, keys, wanted.time_ms, wanted.occurrence)
     target = newest_target(lineage[0])
     successors = [each for each in found if lineage[0] in replaced_by(each, found)]
     if successors and not wanted.cluster:

@@ -84,13 +84,20 @@ async def describe(destination: Destination, history: History, found: Sequence[H
         f"--cluster {history.label}: {format_start(history.full_backups[0][1].name.time_ms)} to"
         f" {format_time(latest.end[1])}"
     )
-    if (newest := await newest_manifest(destination, history)) is not None:
-        _, backup, manifest = newest
-        line += (
-            f", {manifest.keys} keys at {format_start(backup.name.time_ms)} and"
-            f" {latest.end[0].index - backup.index} changes since"
-        )
+    if contents := await contents_of(destination, history):
+        line += f", {contents}"
     return line + origin(history, found)
+
+
+async def contents_of(destination: Destination, history: History) -> str:
+    """How much a restorable history holds; empty if that is unknown. Raises `DestinationError`."""
+    if (newest := await newest_manifest(destination, history)) is None:
+        return ""
+    _, backup, manifest = newest
+    return (
+        f"{manifest.keys} keys at {format_start(backup.name.time_ms)} and"
+        f" {history.latest.end[0].index - backup.index} changes since"
+    )
 
 
 def origin(history: History, found: Sequence[History]) -> str:

@@ -9,12 +9,12 @@ from kvshim.backup import catalog
 from kvshim.backup.catalog import FullBackup, Timeline
 from kvshim.backup.changes import Moment
 from kvshim.backup.destinations import Destination
-from kvshim.backup.encryption import Keyring
-from kvshim.backup.histories import History
+from kvshim.backup.encryption import KeyFileError, Keyring
+from kvshim.backup.histories import History, replaced_by
 from kvshim.backup.rebuild import read_changes
 from kvshim.backup.restore_selection import BackupNotFound, choose, first_manifest
 from kvshim.backup.spans import PRECISION_MS, Span, runs_of, spans_of
-from kvshim.backup.times import format_start, format_time
+from kvshim.backup.times import STEP_BACK_MS_MAX, format_start, format_time
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +30,23 @@ class Target:
     """Describes the part of the requested state that is missing; empty if none is."""
     backup: FullBackup | None = None
     """The full backup to start from, if not the newest one up to `index`."""
+
+
+class TimeSeenTwice(BackupNotFound):
+    """The operator must choose among `targets`, which are in the order in which they happened."""
+
+    def __init__(self, time_ms: int, targets: Sequence[Target]) -> None:
+        super().__init__(
+            f"the backups hold {format_time(time_ms)} more than once, because a clock went back:"
+            " repeat the command with the --occurrence of one candidate"
+        )
+        self.targets = targets
+        self.candidates = [
+            f"--occurrence {number}: entry {each.index} of cluster {each.history.label}, while the"
+            f" clock ran from {format_start(each.timeline.begins_ms)} to"
+            f" {format_time(each.timeline.end[1])}"
+            for number, each in enumerate(targets, 1)
+        ]
 
 
 def newest_target(history: History) -> Target:
@@ -57,9 +74,85 @@ def pinned_target(history: History, pin: str) -> Target:
 
 
 async def target_at(
+    destination: Destination,
+    lineage: Sequence[History],
+    keys: Keyring,
+    time_ms: int,
+    occurrence: int | None = None,
+) -> Target:
+    """The state at a time, or else the last one before it. Raises `KvshimError`.
+
+    If clocks showed the time more than once, `occurrence` must choose; 1 is the first.
+    """
+    targets = [await _last_target_at(destination, lineage, keys, time_ms)]
+    head = targets[0].history
+    for history in (head, *replaced_by(head, lineage)):
+        for timeline in reversed(history.restorable_timelines):
+            if earlier := await _earlier_occurrence(
+                destination, history, timeline, keys, time_ms, later=targets[0]
+            ):
+                targets.insert(0, earlier)
+    if occurrence is None and len(targets) > 1:
+        raise TimeSeenTwice(time_ms, targets)
+    if occurrence is not None and occurrence > len(targets):
+        raise BackupNotFound(
+            f"the backups hold no occurrence {occurrence} of {format_time(time_ms)}: omit"
+            " --occurrence"
+        )
+    return targets[(occurrence or 1) - 1]
+
+
+async def _earlier_occurrence(
+    destination: Destination,
+    history: History,
+    timeline: Timeline,
+    keys: Keyring,
+    time_ms: int,
+    *,
+    later: Target,
+) -> Target | None:
+    """A timeline's state at a time, if a clock went back between that state and `later`.
+
+    A clock that goes back begins a timeline. Timelines also overlap while two members send, but
+    then they agree on the state, except for the differences between good clocks.
+    """
+    is_same_log, (last, end_ms) = history is later.history, timeline.end
+    if is_same_log and timeline.name >= later.timeline.name:
+        return None
+    begun_ms = min(later.timeline.name.begun_ms, later.timeline.begins_ms)
+    if end_ms <= begun_ms + STEP_BACK_MS_MAX or time_ms >= end_ms + PRECISION_MS:
+        return None
+    found = await _held(destination, history, timeline, keys, time_ms)
+    if found is None or not is_same_log:
+        return found
+    soon: Target | None = found
+    if last.index > later.timeline.first_index:  # both were written at once
+        soon = await _held(destination, history, timeline, keys, time_ms + STEP_BACK_MS_MAX)
+        if soon is not None and soon.missing:
+            return None
+    return found if soon is not None and soon.index < later.index else None
+
+
+async def _held(
+    destination: Destination, history: History, timeline: Timeline, keys: Keyring, time_ms: int
+) -> Target | None:
+    """The state at a time, if this timeline holds it."""
+    for span, window in await _spans_before(
+        destination, replace(history, timelines=[timeline]), time_ms
+    ):
+        if span.holds(time_ms):
+            try:
+                return await _moment(destination, history, window, keys, time_ms)
+            except KeyFileError as error:  # only a restore of this state needs its key
+                backup = _backup_at(window, time_ms)
+                assert backup is not None
+                return Target(history, window, backup.index, backup.name.time_ms, str(error))
+    return None
+
+
+async def _last_target_at(
     destination: Destination, lineage: Sequence[History], keys: Keyring, time_ms: int
 ) -> Target:
-    """The state at a time, or else the last one before it. Raises `KvshimError`."""
     head, *replaced = lineage
     spans = await _spans_before(destination, head, time_ms)
     if not any(span.holds(time_ms) for span, *_ in spans):

@@ -30,6 +30,8 @@ class Resumed:
     """None if the destination has no files of it."""
     position: Position | None
     """None if the log does not continue it."""
+    lost_revision: int | None = None
+    """After a rollback: an upper bound on the revisions in the backups."""
 
 
 class _Log(Enum):
@@ -60,6 +62,8 @@ async def resume(
             return Resumed(history, each, each.position)
     if not own:
         return Resumed(known or HistoryId(founding), None, None)
+    if verdicts[0] is _Log.DIFFERS and founding:
+        return Resumed(_fork(founding), None, None, max(each.revision_max for each in own))
     # All clusters created by 0.1.0 have founding id 0, so only the log can identify them.
     if verdicts[0] is _Log.DIFFERS or not (founding or known or own[0].position is None):
         return Resumed(_fork(founding), None, None)

@@ -15,6 +15,7 @@ from typing import Final
 
 from kvshim.admin.calls import PruneReply
 from kvshim.admin.status import BackupReport
+from kvshim.backup.access_check import AccessCheck
 from kvshim.backup.change_sender import FRESH_SECONDS_MAX, ChangeSender
 from kvshim.backup.configured_destination import ConfiguredDestination
 from kvshim.backup.copier import Copier
@@ -31,6 +32,7 @@ from kvshim.config import BackupConfig
 from kvshim.errors import KvshimError
 from kvshim.logs import LogEvent
 from kvshim.periodic import run_periodically
+from kvshim.shortage import outlast_shortage
 
 TICK_SECONDS: Final = 1.0
 
@@ -40,6 +42,9 @@ NO_LEADER_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 2.0
 FAILURE_SECONDS: Final = 60.0
 """A member reports a failure for this long; then the leader may assign it again."""
+
+START_SECONDS_MAX: Final = 5.0
+"""How long a sole voter waits for its backup destination before it serves clients."""
 
 FLUSH_SECONDS_MAX: Final = 2.5
 """How long a shutdown waits for the last changes to be sent."""
@@ -59,10 +64,12 @@ class BackupSender:
         self.housekeeping = Housekeeping(self.progress)
         self.full_backups = FullBackups(self.progress, copier, self.housekeeping)
         self.changes = ChangeSender(self.progress)
+        self.access = AccessCheck(self.progress)
         self._assigned = asyncio.Event()
         self._answered_at = clock.now()
         self._failed_at = self._tried_at = float("-inf")
         self._send_failure = ""
+        self._was_late = False
         self.sends = False
         self.failure = ""
         self._failures_total = 0
@@ -72,6 +79,11 @@ class BackupSender:
     @property
     def failures_total(self) -> int:
         return self._failures_total + self.full_backups.failures_total
+
+    @property
+    def is_comparison_overdue(self) -> bool:
+        """True from a timeout of `look_for_rollback` until there is a result or a failure."""
+        return self._was_late and self.progress.history is None and not self.failure
 
     def report(self) -> BackupReport:
         """This member's backup status, for the leader and `kvshim status`."""
@@ -111,9 +123,23 @@ class BackupSender:
 
     # -- running
 
+    async def look_for_rollback(self) -> None:
+        """Compare the log with the backups, before `run`, which retries and reports a failure."""
+        if not self._host.can_send():
+            return
+        try:
+            async with asyncio.timeout(START_SECONDS_MAX):
+                await self.housekeeping.locate()
+        except Exception as error:  # a backup failure must not affect the node
+            self._was_late = isinstance(error, TimeoutError)
+            reason = "no answer in time" if self._was_late else self.progress.reason_for(error)
+            self._host.logger.warn(
+                LogEvent.ROLLBACK_UNCHECKED, place=self._destination.shown, reason=reason
+            )
+
     async def run(self) -> None:
         """Send until cancelled."""
-        await asyncio.to_thread(self._copier.clean)
+        await outlast_shortage(self._copier.clean)
         if self.progress.config.key_file is None:
             self._host.logger.warn(LogEvent.BACKUP_IN_THE_CLEAR, place=self._destination.shown)
         try:
@@ -173,6 +199,8 @@ class BackupSender:
             await self.housekeeping.read_keys()
             if self.sends:
                 await self.housekeeping.step()
+            else:
+                await self.access.step()
 
     async def flush(self) -> None:
         """Send the remaining changes after `run` ends, on any member: the sender may be down."""
@@ -214,6 +242,13 @@ class BackupSender:
         """Apply the retention now."""
         self._require_data()
         return await self.housekeeping.prune(dry_run=dry_run)
+
+    async def dismiss(self) -> list[str]:
+        """See `Housekeeping.dismiss`."""
+        self._require_data()
+        labels = await self.housekeeping.dismiss()
+        await self.ask_for_assignment()  # status shows the report that the leader has
+        return labels
 
     # -- helpers
 

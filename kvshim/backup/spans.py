@@ -72,7 +72,7 @@ async def read_runs(destination: Destination, timeline: Timeline) -> list[Run]:
     )
     async for page in pages:
         for name, size in page:  # 150,000 times for a week: `max` would take a third of the time
-            if (found := match(name, start)) is None:
+            if not size or (found := match(name, start)) is None:
                 continue
             first, last, time = found.groups()
             if int(first) > run.last + 1:

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from kvshim.backup import catalog
 from kvshim.backup.catalog import Timeline
 from kvshim.backup.destinations import Destination, DestinationError
 from kvshim.backup.encryption import KeyFileError, Keyring
-from kvshim.backup.histories import History, group, replaced_by
+from kvshim.backup.histories import History, group, not_replaced, read_histories, replaced_by
 from kvshim.backup.job_reports import (
     FoundHistory,
     OnReport,
@@ -24,9 +25,11 @@ from kvshim.backup.job_reports import (
 from kvshim.backup.jobs import SurveyJob
 from kvshim.backup.manifest import manifest_of
 from kvshim.backup.markers import HistoryId, Owner
-from kvshim.backup.names import MANIFEST, EntryName
+from kvshim.backup.names import MANIFEST
 from kvshim.backup.position import Position
 from kvshim.backup.pruning import Pruner
+from kvshim.backup.restorable import Restorable
+from kvshim.backup.restore_selection import contents_of, highest_revision
 from kvshim.backup.retention import Expiry, Retention, expiry, newest_uptime
 from kvshim.errors import StorageError
 
@@ -44,7 +47,7 @@ async def survey(
         expired = expiry(own, job.job.uptime.now_ms(newest_uptime(own), now()), keep)
     next_number = max((each.name.number for each in timelines), default=0) + 1
     found = [await _describe(destination, each, histories, expired) for each in histories]
-    report(Surveyed(next_number, found))
+    report(Surveyed(next_number, found, await _heads(job, destination, histories)))
     if own is None or keep is None:
         return
     pruner = Pruner(destination, dry_run=job.dry_run)
@@ -57,6 +60,25 @@ async def survey(
         await _mark_old_timelines(destination, own, Keyring(job.job.secrets), Path(job.scratch))
 
 
+async def _heads(
+    job: SurveyJob, destination: Destination, histories: Sequence[History]
+) -> list[Restorable]:
+    found = list(histories)
+    if job.all_clusters:
+        with suppress(DestinationError):  # the folders of other sites may be closed to this one
+            found += await read_histories(destination, without=job.job.cluster_id)
+    heads = not_replaced([each for each in found if each.restorable_timelines], found)
+    return [await _head(job, destination, each) for each in heads if not each.is_dismissed]
+
+
+async def _head(job: SurveyJob, destination: Destination, history: History) -> Restorable:
+    head = Restorable.of(history)
+    if _own(job, [history]) is None:
+        with suppress(DestinationError):
+            return replace(head, contents=await contents_of(destination, history))
+    return head
+
+
 def _own(job: SurveyJob, histories: Sequence[History]) -> History | None:
     return next((each for each in histories if each.id and each.id == job.job.history), None)
 
@@ -65,7 +87,9 @@ async def _describe(
     destination: Destination, history: History, histories: Sequence[History], expired: Expiry | None
 ) -> FoundHistory:
     oldest = 0 if expired is None else expired.base.backup.index
-    position = await _position(destination, history) if history.restorable_timelines else None
+    position, recorded_ms = None, None
+    if history.restorable_timelines:
+        position, recorded_ms = await _position(destination, history)
     retained = (
         each for each in history.restorable_timelines if each.full_backups[-1].index >= oldest
     )
@@ -78,10 +102,14 @@ async def _describe(
         keys=sorted({each.key for each in retained}),
         replaced=[each.label for each in replaced_by(history, histories)],
         position=position,
+        recorded_ms=recorded_ms,
+        revision_max=await highest_revision(destination, [history]),
+        is_dismissed=history.is_dismissed,
     )
 
 
-async def _position(destination: Destination, history: History) -> Position:
+async def _position(destination: Destination, history: History) -> tuple[Position, int]:
+    """The end of a history, and its `FoundHistory.recorded_ms`."""
     timeline = history.restorable_timelines[-1]
     backup = timeline.full_backups[-1]
     try:
@@ -90,10 +118,11 @@ async def _position(destination: Destination, history: History) -> Position:
         # This raises if the whole destination is failing, not just one file.
         await catalog.with_full_backups(destination, timeline)
         cluster_version = 0  # makes the sender start a new timeline with an intact backup
-    return Position(
+    sent = await _up_to_last_change(destination, timeline, history.pruned_index)
+    position = Position(
         timeline.name,
         history.id,
-        *await _end_of_changes(destination, timeline, history.pruned_index),
+        *sent.end,
         key=timeline.key,
         cluster_version=cluster_version,
         full_backup_index=backup.index,
@@ -103,20 +132,36 @@ async def _position(destination: Destination, history: History) -> Position:
         ),
         manifest=backup.name.stem + MANIFEST,
     )
+    return position, _recorded_ms(sent)
 
 
-async def _end_of_changes(
+async def _up_to_last_change(
     destination: Destination, timeline: Timeline, pruned_index: int
-) -> tuple[EntryName, int]:
-    """The timeline's end, unless its newest full backup arrived before the changes up to it."""
+) -> Timeline:
+    """The timeline, with an earlier end if its newest full backup arrived before its changes."""
     newest = timeline.full_backups[-1]
     before = timeline.full_backup_before(newest.index - 1)
     if timeline.changes or before is None or before.index < pruned_index:
-        return timeline.end
+        return timeline
     earlier = await catalog.with_changes(destination, timeline, before.index)
     chain = earlier.since(before.index)
     at, time_ms = before.name.at, before.name.time_ms
-    return (chain[-1].last, max(time_ms, chain[-1].time_ms)) if chain else (at, time_ms)
+    end = (chain[-1].last, max(time_ms, chain[-1].time_ms)) if chain else (at, time_ms)
+    return replace(earlier, end=end)
+
+
+def _recorded_ms(timeline: Timeline) -> int:
+    """Gaps are uploaded before changes and idle markers, but not before a full backup.
+
+    A sender that resumed from a later backup's time would omit the gaps that precede it.
+    """
+    at, end_ms = timeline.end
+    times = [each.time_ms for each in timeline.changes if each.last.index <= at.index]
+    if timeline.idle is not None and timeline.idle.index == at.index:
+        times.append(timeline.idle.time_ms)
+    if times:
+        return min(end_ms, max(times))
+    return min(each.name.time_ms for each in timeline.full_backups if each.index == at.index)
 
 
 async def _mark_old_timelines(

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from typing import Final
+
+STEP_BACK_MS_MAX: Final = 5_000
+"""A clock that goes back by more has shown times twice. Less is within a restore's precision."""
 
 
 def format_time(time_ms: int) -> str:
@@ -11,7 +15,7 @@ def format_time(time_ms: int) -> str:
 
 
 def format_start(time_ms: int) -> str:
-    """To the second, rounded up, since a time before the full backup cannot be restored from it."""
+    """To the second, rounded up, so that `--at` with this time includes what began then."""
     return format_time(time_ms + 999)
 
 

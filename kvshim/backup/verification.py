@@ -14,6 +14,7 @@ from pathlib import Path
 from kvshim.backend.backend import Backend
 from kvshim.backend.disk_reserve import require_space
 from kvshim.backend.files import remove_database
+from kvshim.backend.options import SCRATCH
 from kvshim.backup import catalog
 from kvshim.backup.catalog import FullBackup, Timeline
 from kvshim.backup.destinations import Destination, DestinationError, ProgressCallback
@@ -115,7 +116,7 @@ class Verification:
             require_space(path.parent, size, instead=", or set TMPDIR to a different directory")
             on_progress = self._start_progress("Fetching the full backup")
             await fetch_full_backup(destination, timeline, backup, cipher, path, on_progress)
-            store = Store(Backend.open(path))
+            store = Store(Backend.open(path, SCRATCH))
             try:
                 if _hash(store) != manifest.content_hash:
                     return VerificationResult(

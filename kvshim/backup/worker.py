@@ -1,6 +1,6 @@
 """The child process that runs one job of a node's backups: `python -m kvshim.backup.worker`.
 
-It exits when the node that started it does, and reads none of the node's data except the copy that
+It exits when the node that started it does, and reads none of the node's data except the files that
 its job names. It runs at a low priority, unless the sender waits for it.
 """
 
@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,11 +19,14 @@ from kvshim.backup.job_reports import (
     Failed,
     JobReport,
     OnReport,
+    Rebuilt,
     encode_report,
 )
-from kvshim.backup.jobs import SurveyJob, UploadJob, decode_job
+from kvshim.backup.jobs import AnyJob, RebuildJob, SurveyJob, UploadJob, decode_job
 from kvshim.backup.opening import open_destination
 from kvshim.errors import KvshimError
+from kvshim.shortage import is_shortage
+from kvshim.threads import start_thread
 
 _NICE: Final = 10
 """Gives a tenth of a busy process's CPU share.
@@ -54,10 +56,10 @@ async def run_job(
 def main() -> int:
     """Run the job on stdin. Returns the exit code."""
     job = decode_job(_read_job())
-    threading.Thread(target=_exit_with_node, daemon=True).start()
-    if isinstance(job, UploadJob) or job.retention is not None:
+    if isinstance(job, UploadJob) or (isinstance(job, SurveyJob) and job.retention is not None):
         os.nice(_NICE)
     try:
+        start_thread(_exit_with_node, "stdin")
         asyncio.run(_run(job))
     except KvshimError as error:
         _report(Failed(str(error)))
@@ -65,10 +67,20 @@ def main() -> int:
     except OSError as error:
         _report(Failed(error.strerror or str(error)))
         return 1
+    except RuntimeError as error:
+        if not is_shortage(error):
+            raise
+        _report(Failed(str(error)))
+        return 1
     return 0
 
 
-async def _run(job: UploadJob | SurveyJob) -> None:
+async def _run(job: AnyJob) -> None:
+    if isinstance(job, RebuildJob):
+        from kvshim.backup.store_rebuild import rebuild_store
+
+        _report(Rebuilt(await rebuild_store(job)))
+        return
     await run_job(
         job, await open_destination(job.job.url, job.job.destination_id), _report, time.monotonic
     )

@@ -13,7 +13,7 @@ class MemoryDestination:
     """The `Destination`."""
 
     def __init__(self, names: Iterable[str] = ()) -> None:
-        self.data = dict.fromkeys(names, b"")
+        self.data = dict.fromkeys(names, b"-")
 
     @property
     def id(self) -> str:

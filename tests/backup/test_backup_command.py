@@ -121,7 +121,7 @@ def test_verify_reports_each_damaged_copy_and_file(
     note.write_text(json.dumps({**json.loads(note.read_text()), "content_hash": 1}))
     copies[1].unlink()
     changes = sorted(place.glob("*/000001-*/changes/*.zst"))
-    changes[1].write_bytes(b"")
+    changes[1].write_bytes(b"-")
     lines = output_of(capsys, "verify", str(place), "--all", code=1)
     wrong = [line for line in lines if says(line, wording("backup_verify.wrong"))]
     assert len(wrong) == 3

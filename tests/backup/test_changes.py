@@ -16,6 +16,7 @@ from kvshim.backup.names import ChangesName, EntryName
 from raft.interface import Entry, EntryKind, Index, Term
 from raft.storage.log_reader import LogPart
 from tests.support.messages import pattern, wording
+from tests.support.seeds import seeds
 
 CIPHER = AgeCipher(key_of("correct horse battery", 7))
 
@@ -56,7 +57,7 @@ def test_encrypted_changes_need_their_key():
 
 
 @pytest.mark.parametrize("cipher", [None, CIPHER], ids=["plain", "encrypted"])
-@pytest.mark.parametrize("seed", range(50))
+@pytest.mark.parametrize("seed", seeds(50))
 def test_damaged_changes_file_is_refused_or_still_whole(seed: int, cipher: AgeCipher | None):
     chance = random.Random(seed)
     name, file, part, _ = encoded_file([chance.randbytes(50) for _ in range(5)], cipher=cipher)

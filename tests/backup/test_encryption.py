@@ -18,6 +18,7 @@ from kvshim.backup.encryption import (
     read_secrets,
 )
 from tests.support.messages import pattern, wording
+from tests.support.seeds import seeds
 
 IDENTITY = pyrage.x25519.Identity.generate()
 KEY = str(IDENTITY)
@@ -120,7 +121,7 @@ def test_wrong_key_does_not_decrypt():
         AgeCipher(str(pyrage.x25519.Identity.generate())).decrypt(closed)
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", seeds(40))
 def test_damaged_ciphertext_is_refused(seed: int):
     chance, cipher = random.Random(seed), AgeCipher(KEY)
     closed = cipher.encrypt(DATA)

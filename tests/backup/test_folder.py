@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import random
 import subprocess
 import threading
 import time
@@ -54,12 +55,12 @@ def refused(words: str) -> Iterator[None]:
     assert "\n" not in str(refusal.value)
 
 
-async def test_folder_stores_reads_and_lists_files(tmp_path: Path):
+async def test_folder_stores_reads_and_lists_files(tmp_path: Path, seed: int):
     home = tmp_path / "my backups \u00fc"
     home.mkdir()
     place = await open_destination(f"file://{home}")
     large = tmp_path / "large"
-    large.write_bytes(os.urandom(3 << 20))
+    large.write_bytes(random.Random(seed).randbytes(3 << 20))
     await place.put("c/1/copies/5", b"five")
     await place.put("c/1/copies/5", b"five again")
     await place.put_file("c/1/copies/7", large)

@@ -111,7 +111,7 @@ async def test_candidates_show_times_keys_and_the_flag(place, old):
     begin, end = "2025-12-22T10:40:00Z", "2025-12-22T10:40:16Z"
     assert caught.value.candidates[0] == wording(
         "restore.candidate", "--cluster", label="a", begin=begin, end=end
-    ) + wording("restore.candidate_keys", keys=13, time="2025-12-22T10:40:12Z", changes=4)
+    ) + ", " + wording("recover.backup_contents", keys=13, time="2025-12-22T10:40:12Z", changes=4)
     unknown = wording("restore.unknown_cluster", label="cc", there="a, b")
     with pytest.raises(BackupNotFound, match=pattern(unknown)):
         await plan(place, cluster="cc")

@@ -15,6 +15,7 @@ from kvshim.backup.retention import DAY_MS, Retention, expiry
 from kvshim.backup.spans import read_runs, spans_of
 from tests.backup.generated_backups import DAY, HOUR, Writer, ms_at
 from tests.backup.memory_destination import MemoryDestination
+from tests.support.seeds import run_seed, seeds
 
 KEEP = Retention()
 
@@ -32,7 +33,7 @@ class LimitedPlace(MemoryDestination):
         await super().put(name, data)
 
     async def delete(self, names):
-        for name in random.sample(names, len(names)):
+        for name in random.Random(f"{run_seed()} {names}").sample(names, len(names)):
             if self.protected in name:
                 raise DeleteRefused("403")
             self.deletes_left -= 1
@@ -85,7 +86,7 @@ async def copy_days(cluster: Writer) -> list[int]:
     return [copy.name.time_ms // DAY_MS for _, copy in (await own(cluster)).full_backups]
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", seeds(15))
 async def test_retention_interrupted_anywhere_keeps_the_last_week(place, seed):
     chance = random.Random(seed)
     cluster = Writer(place).begin()

@@ -117,6 +117,25 @@ async def test_sender_begins_a_timeline_if_the_place_was_emptied(pair):
     assert says(str(pair.member.logger.lines), wording("backup_sender.sent_again"))
 
 
+async def test_sender_sends_the_entries_of_an_emptied_file_again(pair):
+    await pair.write()
+    await pair.write()
+    place = pair.source.place
+    (timeline,) = await pair.timelines()
+    emptied = timeline.changes[-1]
+    await pair.write()
+    await place.put(timeline.folder + emptied.file, b"")
+
+    async def is_whole():
+        found = (await pair.timelines())[-1]
+        if found.end[0].index != pair.source.index:
+            return False
+        needed = found.since(found.full_backups[-1].index)
+        return all([await place.get(found.folder + each.file) for each in needed])
+
+    await async_wait_until(is_whole, 30)
+
+
 async def test_sender_gives_a_single_write_its_own_moment(pair):
     """The write can be restored by its time, even if nothing follows it."""
     for _ in range(25):

@@ -1,7 +1,7 @@
 """Backups restore every moment although senders die, places fail, clocks step and logs are cut.
 
 Two members' senders share one log. Intervals are shortened, so that a second lasts milliseconds.
-`BACKUP_SEEDS=300` runs more seeds, `BACKUP_FIRST=17` starts at another one.
+`BACKUP_SEEDS=300` runs more seeds.
 """
 
 import asyncio
@@ -19,18 +19,16 @@ from kvshim.errors import KvshimError
 from raft.interface import Index
 from tests.support.backup_senders import Flaky, Member, send_to, settled
 from tests.support.backups import Source, content
+from tests.support.seeds import seeds
 
 SEEDS = int(os.environ.get("BACKUP_SEEDS", "4"))
-FIRST = int(os.environ.get("BACKUP_FIRST", "0"))
 
 STEPS = 25
 SETTLE_SECONDS_MAX = 30.0
 
 
-@pytest.mark.parametrize("number", range(SEEDS))
-async def test_backups_restore_every_moment_after_random_faults(tmp_path, monkeypatch, number):
-    seed = FIRST + number if FIRST else random.SystemRandom().randrange(1, 1 << 32)
-    print(f"BACKUP_SEEDS=1 BACKUP_FIRST={seed}")
+@pytest.mark.parametrize("seed", seeds(SEEDS))
+async def test_backups_restore_every_moment_after_random_faults(tmp_path, monkeypatch, seed):
     chance = random.Random(seed)
     (tmp_path / "place").mkdir()
     folder = await Folder.open(tmp_path / "place")

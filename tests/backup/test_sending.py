@@ -74,7 +74,7 @@ def applied(node: Datastore) -> int:
     return status(node)["applied_index"]
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_node_sends_changes_within_seconds_and_proves_a_copy(node, place):
     wait_until(lambda: copies(place, ".json"), SENT_SECONDS_MAX, "no copy is sent", every=0.1)
     put(node, 30)

@@ -76,7 +76,7 @@ def test_parse_time_without_a_zone_suggests_both_readings(
     "text",
     [
         "",
-        "yesterday",
+        "last week",
         "10m later",
         "10 parsecs ago",
         "1 month ago",
@@ -104,3 +104,37 @@ def test_format_age_uses_one_unit() -> None:
     ages = {5: "5s", 119: "119s", 120: "2m", 7199: "119m", 7200: "2h", 200_000: "2d", -5: "0s"}
     for seconds, shown in ages.items():
         assert format_age(now_ms - seconds * 1000, NOW) == f"{shown} ago"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "yesterday",
+        "Yesterday 11:50+01:00",
+        "@1797850200",
+        "Mon Dec 21 10:50:00 UTC 2026",  # date
+        "Mon Dec 21 11:50:00 AM CET 2026",
+        "Mon 21 Dec 11:50:00 CET 2026",
+        "Mon 21 Dec 2026 11:50:00 AM CET",
+        "Mon Dec 21 07:50:00 -03 2026",
+        "Mon, 21 Dec 2026 05:50:00 -0500",  # kubectl describe
+        "2026-12-21 05:50:00.000000123 -0500 EST",  # helm list
+        "2026-12-21 10:50:00.000000123 +0000 UTC",
+        "2026-12-21 07:50:00 -0300 -03",
+        "Mon Dec 21 11:50:00 2026",  # helm history
+        "Dec 21 11:50:00",  # journalctl
+        "Mon 2026-12-21 11:50:00 CET",  # systemctl status
+    ],
+)
+def test_parse_time_as_programs_print_it(in_berlin: None, text: str) -> None:
+    assert parse_time(text, NOW) == NOW - timedelta(days=1)
+
+
+def test_parse_time_without_a_year_is_in_the_past(in_berlin: None) -> None:
+    assert parse_time("Dec 31 11:50:00", NOW) == NOW.replace(year=2025, day=31)
+
+
+@pytest.mark.parametrize("text", ["Mon Dec 21 11:50:00 IST 2026", "Oct 25 02:30:00"])
+def test_parse_time_does_not_guess_a_zone(in_berlin: None, text: str) -> None:
+    with pytest.raises(ValueError, match="ambiguous"):
+        parse_time(text, NOW)

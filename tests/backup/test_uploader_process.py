@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from unittest.mock import patch
 
 from kvshim.backup import jobs
 from kvshim.backup.job_reports import (
@@ -22,4 +23,11 @@ async def test_process_that_dies_while_it_proves_a_copy_leaves_a_reason(monkeypa
     result = await jobs.run_in_child(JOB, sent.append)
     assert sent == [Uploaded("5", 7)]
     assert result.require(Uploaded) == Uploaded("5", 7)
+    assert result.error == wording("backup_sender.uploader_ended", code=9)
+
+
+async def test_backup_process_is_followed_without_a_new_thread(monkeypatch):
+    monkeypatch.setattr(jobs, "python_command", lambda _: [sys.executable, "-c", DIES])
+    with patch("threading.Thread.start", side_effect=RuntimeError("can't start new thread")):
+        result = await jobs.run_in_child(JOB, lambda _: None)
     assert result.error == wording("backup_sender.uploader_ended", code=9)

@@ -8,6 +8,7 @@ from kvshim.backup.histories import History, read_histories
 from kvshim.backup.names import PREDECESSOR
 from kvshim.backup.restore_plan import IncompleteBackup, RestorePoint, plan_restore
 from kvshim.backup.restore_selection import SeveralClusters
+from kvshim.backup.restore_target import TimeSeenTwice
 from kvshim.backup.times import format_moment
 from kvshim.backup.verification import Verification
 from kvshim.cli import backup_list
@@ -92,8 +93,21 @@ class Checks:
             return await self._restored(
                 await plan_restore(world.bucket, RestorePoint(**wanted), world.keys)
             )
+        except TimeSeenTwice:
+            raise
         except KvshimError as error:
             raise Violation(check, f"{wanted} is refused: {error}") from error
+
+    async def _states_at(self, listed, reading):
+        """Each state of a clock reading, the last first. Only wrong clocks make several."""
+        wanted = {"time_ms": reading, "cluster": listed.history.label}
+        try:
+            return [await self._restore("offered", **wanted)]
+        except TimeSeenTwice as error:
+            offsets = [clock.offset_ms for clock in listed.life.clocks]
+            require(max(offsets) - min(offsets) > 3 * SECOND_MS, "offered", error)
+            numbers = range(len(error.targets), 0, -1)
+        return [await self._restore("offered", **wanted, occurrence=each) for each in numbers]
 
     async def _check_offered(self, listed, *, thorough):
         """Both ends of each period that is new or has changed, and some moments in it."""
@@ -107,13 +121,15 @@ class Checks:
             if thorough or first not in life.offered:
                 readings.add(first)
             for reading in sorted(readings):
-                got = await self._restore("offered", time_ms=reading, cluster=listed.history.label)
-                times = life.times_of(reading, got)
-                held = [time_ms - reading for time_ms, each in life.states if each == got]
-                require(
-                    times, "exact", f"{life} at {format_moment(reading)} gives that of {held} ms"
-                )
-                life.offered.setdefault(reading, min(times))
+                for got in await self._states_at(listed, reading):
+                    times = life.times_of(reading, got)
+                    held = [time_ms - reading for time_ms, each in life.states if each == got]
+                    require(
+                        times,
+                        "exact",
+                        f"{life} at {format_moment(reading)} gives that of {held} ms",
+                    )
+                    life.offered.setdefault(reading, min(times))
 
     async def _check_pins(self, listed, *, thorough):
         for pin, contents in listed.life.pins.items():

@@ -64,7 +64,6 @@ def run(seed, steps=None):
         pytest.MonkeyPatch.context() as monkeypatch,
         asyncio.Runner(loop_factory=VirtualLoop) as runner,
     ):
-        print(f"MONTHS_FIRST={seed} MONTHS_SEEDS=1")
         return runner.run(_live(World(seed, Path(directory), monkeypatch), steps or steps_of(seed)))
 
 

@@ -185,5 +185,8 @@ class Member(MemberHost):
         await self.read_index()
         return self.cluster.leader.assignment.ask(request)
 
+    async def rolled_back(self, lost_revision):
+        pass
+
     async def record_full_backup(self, revision, destination):
         pass

@@ -1,9 +1,12 @@
 """What may happen to a cluster. A step that is not possible now does nothing."""
 
+from dataclasses import replace
+
 from kvshim.backend.backend import Backend
 from kvshim.backup.names import PIN
 from kvshim.backup.pruning import Pruner
 from kvshim.backup.restore_plan import RestorePoint, plan_restore
+from kvshim.backup.restore_target import TimeSeenTwice
 from kvshim.config.model import RetentionFlags
 from kvshim.errors import KvshimError
 from kvshim.mvcc.store import Store
@@ -355,7 +358,11 @@ class Steps:
             if listed.life is source.life:
                 moment = self.chance.choice((None, self.chance.choice(listed.periods)[1]))
                 wanted = RestorePoint(moment, cluster=listed.history.label, allow_missing=True)
-                plan = await plan_restore(world.bucket, wanted, world.keys)
+                try:
+                    plan = await plan_restore(world.bucket, wanted, world.keys)
+                except TimeSeenTwice as error:
+                    wanted = replace(wanted, occurrence=len(error.targets))
+                    plan = await plan_restore(world.bucket, wanted, world.keys)
                 member = source.members[0]
                 kept = {"secret": member.secret, "offset_ms": member.clock.offset_ms}
                 cluster = await world.restore(plan, listed.life, rehearsal=rehearsal, **kept)

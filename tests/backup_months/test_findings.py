@@ -1,5 +1,9 @@
 """Bugs that the generator found, each in a few steps. The checks run after every step."""
 
+import asyncio
+
+import pytest
+
 from tests.backup_months.bucket import Outage
 from tests.backup_months.generator import run
 from tests.backup_months.steps import Steps
@@ -106,3 +110,46 @@ def test_successor_whose_clock_is_far_behind_records_no_gap_into_its_future():
         await steps.real.remove(steps.real.senders[0])
 
     run(0, [three_members, followers_fall_behind, sender_is_removed, Steps.hours])
+
+
+async def one_idle_member(steps):
+    steps.world.found(0xC1)
+    await steps.world.live(10)
+
+
+async def back_up_between_uploads(steps, offset_ms, backups=1):
+    """The clock jumps, and the member dies after full backups, before it sends anything else."""
+    cluster = steps.real
+    (member,) = cluster.members
+    member.task.cancel()  # unlike `kill`, this leaves it connected
+    await asyncio.wait([member.task])
+    member.set_clock(offset_ms)
+    cluster.life.excuse_gap()
+    for _ in range(backups):
+        await member.call(member.sender.back_up_now())
+        cluster.write()
+    return member
+
+
+@pytest.mark.parametrize("backups", [1, 2])
+@pytest.mark.parametrize("earlier", [[], [Steps.writes]], ids=["idle", "changes"])
+def test_sender_that_resumes_after_a_full_backup_records_the_gap_before_it(earlier, backups):
+    async def clock_jumps_ahead(steps):
+        member = await back_up_between_uploads(steps, 2 * HOUR_MS, backups)
+        member.start()
+        steps.real.notice_changes()
+        await steps.world.live(10, writes=1)
+
+    run(0, [one_idle_member, *earlier, clock_jumps_ahead])
+
+
+def test_sender_begins_a_timeline_if_the_clock_goes_back_after_a_full_backup():
+    async def clock_jumps_ahead_and_back(steps):
+        member = await back_up_between_uploads(steps, 2 * HOUR_MS)
+        member.set_clock(0)
+        member.start()
+        steps.real.notice_changes()
+        await steps.world.live(10, writes=1)
+        assert member.sender.progress.position.timeline.number == 2
+
+    run(0, [one_idle_member, Steps.writes, clock_jumps_ahead_and_back])

@@ -1,6 +1,6 @@
 """Months in the life of a destination, from a seed (docs/suites.md, "Months of backups").
 
-`MONTHS_SEEDS=200` runs more seeds, and `MONTHS_FIRST=17` starts at another one.
+`MONTHS_SEEDS=200` runs more seeds.
 """
 
 import os
@@ -10,9 +10,9 @@ import pytest
 from tests.backup_months.faults import FAULTS
 from tests.backup_months.generator import run
 from tests.backup_months.model import Violation
+from tests.support.seeds import seeds
 
 SEEDS_IN_CI = 3
-FIRST = int(os.environ.get("MONTHS_FIRST", "0"))
 SEEDS = int(os.environ.get("MONTHS_SEEDS", "60"))
 
 NIGHTLY = pytest.mark.nightly(part="simulation")
@@ -21,8 +21,8 @@ NIGHTLY = pytest.mark.nightly(part="simulation")
 @pytest.mark.parametrize(
     "seed",
     [
-        pytest.param(FIRST + number, marks=pytest.mark.long if number < SEEDS_IN_CI else NIGHTLY)
-        for number in range(SEEDS)
+        pytest.param(seed, marks=NIGHTLY if SEEDS_IN_CI <= number < SEEDS else pytest.mark.long)
+        for number, seed in enumerate(seeds(SEEDS))
     ],
 )
 def test_backups_keep_their_promises_for_months(seed):
