@@ -1,8 +1,8 @@
 """Compares this member's store with the others', and scrubs it for damage.
 
-A member takes the leader's store if it finds its own damaged, or on the operator's request if it
-differs (`kvshim.integrity.replacement`). A front end discards its cache and builds a new one
-(`kvshim.front_ends.cache`). Event loop; damage may be found on any thread.
+A member replaces a store that is damaged or differs (`kvshim.integrity.replacement`). A front end
+discards its cache and builds a new one (`kvshim.front_ends.cache`). Event loop; damage may be found
+on any thread.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Integrity:
 
     async def run(self) -> None:
         """Compare and scrub until cancelled."""
-        await first_of(self.scrubber.run(), self.divergence.run())
+        await first_of(self.scrubber.run(), self.divergence.run(), *self.corruption_handler.jobs())
 
     async def stop(self) -> None:
         """Cancel a replacement in progress; the store is then either the old one or the new one."""

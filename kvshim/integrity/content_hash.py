@@ -17,6 +17,7 @@ from kvshim.membership.integrity_messages import (
 from kvshim.mvcc.records import KeyValueHash
 from kvshim.mvcc.store import Store
 from kvshim.mvcc.store_hash import hash_content
+from raft.aio.futures import retrieve_error
 
 
 class ContentHash:
@@ -53,6 +54,7 @@ class ContentHash:
             ):
                 return None
             self._hashing = revision, asyncio.create_task(self._hash(revision))
+            self._hashing[1].add_done_callback(retrieve_error)  # the caller may not ask again
         task = self._hashing[1]
         if not task.done():
             return None

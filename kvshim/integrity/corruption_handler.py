@@ -6,10 +6,12 @@ cache (`kvshim.front_ends.cache`). Event loop; damage may be found on any thread
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from kvshim.admin.calls import AdminHandler
+from kvshim.admin.status import Cause
+from kvshim.component import Job
 from kvshim.errors import CorruptStore
 from kvshim.integrity.divergence import CorruptMembers, Divergence
 
@@ -22,6 +24,23 @@ class CorruptionHandler(CorruptMembers, Protocol):
         """How often this member's store was replaced since the node started."""
         ...
 
+    @property
+    def is_damaged(self) -> bool:
+        """True while the store in use is known to be damaged."""
+        ...
+
+    def causes(self) -> Iterable[Cause]:
+        """That damage, for `kvshim status`."""
+        ...
+
+    def jobs(self) -> Sequence[Job]:
+        """The background work while the node serves."""
+        ...
+
+    def starting_jobs(self) -> Sequence[Job]:
+        """The background work before that, while the log is replayed."""
+        ...
+
     def serve(self, divergence: Divergence) -> None:
         """Register the handlers of this member's calls. `divergence` checks a replaced store."""
 
@@ -32,7 +51,7 @@ class CorruptionHandler(CorruptMembers, Protocol):
         """
         ...
 
-    async def on_scrub_damage(self, reason: str) -> None:
+    async def on_scrub_damage(self, reason: str, /) -> None:
         """Called when the scrubber finds damage; returns when it may continue."""
 
     async def stop(self) -> None:

@@ -17,7 +17,7 @@ import time
 from collections import defaultdict
 from collections.abc import Hashable, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, Protocol
 
@@ -25,7 +25,7 @@ from kvshim.admin.calls import Empty
 from kvshim.apply.rolling_hash import RollingHash
 from kvshim.errors import MemberIsNotLeader, RequestError
 from kvshim.integrity.content_hash import ContentHash
-from kvshim.integrity.majority import UNKNOWN_MEMBER, Disagreement, find_disagreement
+from kvshim.integrity.majority import UNKNOWN_MEMBER, Disagreement, find_disagreement, is_outvoted
 from kvshim.integrity.polled_job import POLL_SECONDS, PolledJob
 from kvshim.logs import LogEvent
 from kvshim.membership.context import MemberContext
@@ -118,6 +118,7 @@ class Divergence:
         self._comparison_lock = asyncio.Lock()
         self._content_seconds = 0.0
         self._content_due = 0.0
+        self._has_raised_unknown = False
         self.differences_total = 0
 
     # -- answering other members
@@ -141,7 +142,7 @@ class Divergence:
         member = request.member
         if member not in self._members():
             raise MemberIsNotLeader
-        found = await self._comparing[member].poll(request.attempt, partial(self.compare, member))
+        found = await self._comparing[member].poll(request.attempt, partial(self._confirm, request))
         if found is None:
             return None
         return CompareReply(
@@ -161,6 +162,7 @@ class Divergence:
         await run_periodically(self._step, CHECK_SECONDS, retry_on=(RequestError,))
 
     async def _step(self) -> None:
+        self._has_raised_unknown &= UNKNOWN_MEMBER in self._corruption_handler.corrupt_members()
         if (
             not self._leadership.leads
             or len(self._registry.holders) < 2
@@ -172,11 +174,10 @@ class Divergence:
             await self.compare()
             self._content_due = time.monotonic() + self._content_interval()
 
-    async def compare(self, repaired: int | None = None) -> Comparison:
+    async def compare(self) -> Comparison:
         """Compare the whole history of all members, and raise the alarm about those that differ.
 
-        The alarm of the member `repaired` is cleared if it is equal to the others. Raises
-        `RequestError` if the alarms cannot be changed.
+        Raises `RequestError` if the alarms cannot be changed.
         """
         async with self._comparison_lock:
             for _ in range(CONTENT_TRIES):
@@ -188,18 +189,24 @@ class Divergence:
                 return Comparison(revision, frozenset(), frozenset(), self._members())
         if found.wrong:
             await self._raise_alarms(found.wrong, point=f"revision {found.revision}")
-        if repaired in found.equal:
-            cleared = {repaired, UNKNOWN_MEMBER} if found.all_equal else {repaired}
+        return found
+
+    async def _confirm(self, request: CompareRequest) -> Comparison:
+        """Compare, and clear the alarm of a repaired member if it is equal to the others."""
+        found, voters = await self.compare(), self._voters()
+        if request.automatic and 2 * len(found.equal & voters) <= len(voters):
+            return replace(found, equal=frozenset())
+        if request.member in found.equal:
+            cleared = {request.member}
+            if found.all_equal and (self._has_raised_unknown or not request.automatic):
+                cleared.add(UNKNOWN_MEMBER)  # otherwise it may be an operator's
             for member in sorted(self._corruption_handler.corrupt_members() & cleared):
                 await self._corruption_handler.set_corrupt(member, False)  # noqa: FBT003
         return found
 
     async def _compare_hashes(self) -> None:
         """Compare the hashes that members have without reading."""
-        others = sorted(self._others() & self._peers.reached())
-        answers = await asyncio.gather(*(self._hashes_of(member) for member in others))
-        hashes = {self._registry.own_id: self._own_hashes() or StoreHashes()}
-        hashes.update({m: a for m, a in zip(others, answers, strict=True) if a is not None})
+        hashes = await self._all_hashes()
         found = {
             point: disagreement
             for point, values in _by_point(hashes).items()
@@ -226,15 +233,25 @@ class Divergence:
         began = time.monotonic()
         revision = int(self._store.revision)
         members = self._members()
-        answers = await asyncio.gather(*(self._content_of(m, revision) for m in sorted(members)))
+        found = await self._all_contents(revision)
         self._content_seconds = time.monotonic() - began
-        found = {m: a for m, a in zip(sorted(members), answers, strict=True) if a is not None}
         own = found.get(self._registry.own_id)
         if own is None or any(answer[1] != own[1] for answer in found.values()):
             return None  # all members, or some, have compacted this revision
         wrong = find_disagreement(found, members).wrong
         equal = frozenset[int]() if UNKNOWN_MEMBER in wrong else frozenset(found.keys() - wrong)
         return Comparison(revision, equal, wrong, members - found.keys())
+
+    async def _all_contents(self, revision: int) -> dict[int, tuple[int, int]]:
+        members = sorted(self._members())
+        answers = await asyncio.gather(*(self._content_of(m, revision) for m in members))
+        return {m: a for m, a in zip(members, answers, strict=True) if a is not None}
+
+    async def _all_hashes(self) -> dict[int, StoreHashes]:
+        others = sorted(self._others() & self._peers.reached())
+        answers = await asyncio.gather(*(self._hashes_of(member) for member in others))
+        hashes = {m: a for m, a in zip(others, answers, strict=True) if a is not None}
+        return {self._registry.own_id: self._own_hashes() or StoreHashes(), **hashes}
 
     async def _content_of(self, member: int, revision: int) -> tuple[int, int] | None:
         """(hash, compact revision) of a member's store; None if it refuses or does not answer."""
@@ -277,10 +294,33 @@ class Divergence:
         )
         for member in sorted(new):
             await self._corruption_handler.set_corrupt(member, True)  # noqa: FBT003
+        if UNKNOWN_MEMBER in new:
+            self._has_raised_unknown = True
+        elif self._has_raised_unknown:  # the next leader would take it for an operator's
+            await self._corruption_handler.set_corrupt(UNKNOWN_MEMBER, False)  # noqa: FBT003
+            self._has_raised_unknown = False
         if self._registry.own_id in new:
             await self._log.resign()
 
     # -- this member
+
+    async def outvoted_at(self) -> str:
+        """A point at which this store differs from a majority of all voters; empty without one."""
+        own, voters = self._registry.own_id, self._voters()
+        for point, values in _by_point(await self._all_hashes()).items():
+            if is_outvoted(values, own, self._leadership.leader_id, voters):
+                return point
+        revision = int(self._store.revision)
+        found = await self._all_contents(revision)
+        comparable = {m: a for m, a in found.items() if own in found and a[1] == found[own][1]}
+        if is_outvoted(comparable, own, self._leadership.leader_id, voters):
+            return f"revision {revision}"
+        if self._leadership.leads and own in find_disagreement(comparable, voters).wrong:
+            await self._log.resign()  # it was elected again
+        return ""
+
+    def _voters(self) -> frozenset[int]:
+        return frozenset(member.id for member in self._registry.holders if not member.learner)
 
     def _own_hashes(self) -> StoreHashes | None:
         """The hashes that this member has without reading."""

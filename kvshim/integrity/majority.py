@@ -24,6 +24,15 @@ class Disagreement:
 EQUAL: Final = Disagreement(frozenset())
 
 
+def is_outvoted(
+    values: Mapping[int, Hashable], member: int, leader: int, voters: Collection[int]
+) -> bool:
+    """Do the leader and a majority of all `voters` hold a value that differs from the member's?"""
+    if member not in values or leader not in values or values[member] == values[leader]:
+        return False
+    return 2 * sum(values.get(voter) == values[leader] for voter in voters) > len(voters)
+
+
 def find_disagreement(values: Mapping[int, Hashable], members: Collection[int]) -> Disagreement:
     """Compare the values that some of the `members` have answered.
 

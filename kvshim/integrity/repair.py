@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final, TypeVar
 
 from kvshim.admin.calls import MemberRequest, RepairReply
@@ -33,6 +34,9 @@ _Reply = TypeVar("_Reply")
 COMPARE_SECONDS_MAX: Final = 3600.0
 SILENT_SECONDS_MAX: Final = 60.0
 """How long the other member may fail to answer."""
+
+FIRST_ANSWER_SECONDS_MAX: Final = 1.0
+"""The same before the member to be repaired has answered at all: it is probably stopped."""
 
 
 class Repair:
@@ -59,8 +63,9 @@ class Repair:
         if member.id == self._registry.own_id:
             return await self._repair()
         outcome = await _until_done(
-            f"member {member.id:x}",
+            f"member {member.name or format(member.id, 'x')}",
             lambda attempt: self._calls.ask(member.id, REPAIR, RepairRequest(attempt)),
+            FIRST_ANSWER_SECONDS_MAX,
         )
         if isinstance(outcome, RepairFailure):
             raise RepairError(outcome.reason)
@@ -73,9 +78,11 @@ class Repair:
         except (KvshimError, RequestError) as error:
             return RepairFailure(str(error))
 
-    async def compare(self) -> CompareReply:
+    async def compare(self, *, automatic: bool = False) -> CompareReply:
         """Ask the leader to compare this member with the others. Raises `RepairError`."""
-        return await _until_done("the leader", self._ask_leader)
+        return await _until_done(
+            "the leader", partial(self._ask_leader, automatic=automatic), SILENT_SECONDS_MAX
+        )
 
     async def _repair(self) -> RepairReply:
         await self._resync.run("kvshim repair")
@@ -84,8 +91,8 @@ class Repair:
             self._registry.own_id, found.revision, found.equal, found.differing, found.unanswered
         )
 
-    async def _ask_leader(self, attempt: str) -> CompareReply | None:
-        request = CompareRequest(self._registry.own_id, attempt)
+    async def _ask_leader(self, attempt: str, *, automatic: bool) -> CompareReply | None:
+        request = CompareRequest(self._registry.own_id, attempt, automatic or None)
         if self._leadership.leads:
             return await self._divergence.handle_compare(request)
         if not self._leadership.has_leader:
@@ -105,20 +112,25 @@ class Repair:
         return member
 
 
-async def _until_done(name: str, ask: Callable[[str], Awaitable[_Reply | None]]) -> _Reply:
+async def _until_done(
+    name: str, ask: Callable[[str], Awaitable[_Reply | None]], first_seconds: float
+) -> _Reply:
     """Repeat a call to the member `name` until it has a result. `ask` gets the attempt's id."""
     attempt = secrets.token_hex(8)
     loop = asyncio.get_running_loop()
     until = loop.time() + COMPARE_SECONDS_MAX
-    answered_at = loop.time()
+    silent_until = loop.time() + first_seconds
     while loop.time() < until:
         try:
             found = await ask(attempt)
         except Exception as error:  # of the network or the other member, or a leader change
-            if loop.time() - answered_at > SILENT_SECONDS_MAX:
-                raise RepairError(f"{name} is not responding: {error}") from None
+            if loop.time() > silent_until:
+                reason = str(error) or "timed out"
+                raise RepairError(
+                    f"{name} is not responding ({reason}): check that it is running"
+                ) from None
         else:
-            answered_at = loop.time()
+            silent_until = loop.time() + SILENT_SECONDS_MAX
             if found is not None:
                 return found
         await asyncio.sleep(POLL_SECONDS)

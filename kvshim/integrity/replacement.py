@@ -1,50 +1,61 @@
 """Handles a damaged or inconsistent store of a Raft member.
 
-The member replaces a damaged store with the leader's. A store that differs raises the alarm
-CORRUPT, and `kvshim repair` replaces it. So does damage on the only member of a cluster, which has
-no other store to take. Event loop; damage may be found on any thread.
+`Resync` replaces the store, when `SelfRepair` or the operator (`Repair`) decides so. Event loop;
+damage may be found on any thread.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Final
 
 from kvshim.admin import calls as admin
 from kvshim.admin.calls import AdminHandler
+from kvshim.admin.status import Cause, Severity
 from kvshim.apply.machine import ApplyMachine
-from kvshim.errors import CorruptStore, RequestError
+from kvshim.component import Job
+from kvshim.errors import CorruptStore
+from kvshim.integrity.copy_sources import CopySources
 from kvshim.integrity.divergence import Divergence
+from kvshim.integrity.removed_alarms import clear_removed_alarms
 from kvshim.integrity.repair import Repair
 from kvshim.integrity.resync import Resync, StoreLog
+from kvshim.integrity.self_repair import SelfRepair
+from kvshim.integrity.store_sharing import StoreSharing
 from kvshim.membership.context import MemberContext
 from kvshim.membership.member_calls import REPAIR, SEND_STORE
 from kvshim.membership.peers import Peers
+from kvshim.text import shell
 
 IDLE_POLL_SECONDS: Final = 0.5
-ALARM_RETRY_SECONDS: Final = 5.0
 
 
 class StoreReplacement:
     """Implements `kvshim.integrity.corruption_handler.CorruptionHandler` by `Resync` and alarms."""
 
     def __init__(
-        self, context: MemberContext, peers: Peers, machine: ApplyMachine, log: StoreLog
+        self,
+        context: MemberContext,
+        peers: Peers,
+        machine: ApplyMachine,
+        log: StoreLog,
+        sources: CopySources,
     ) -> None:
         self._context = context
         self._calls = peers.calls
-        self._loop = asyncio.get_running_loop()
-        self._repair: Repair | None = None
-        self._resync = Resync(
-            context,
-            peers.calls,
-            machine,
-            log,
-            on_failed=self._raise_own_alarm,
-            on_replaced=self._compare,
+        self._sharing = StoreSharing(
+            context, peers, machine, lambda: self.is_replacing or self.is_damaged
         )
+        self._resync = Resync(context, peers, machine, log, sources)
+        self._repair: Repair
+        self._self_repair: SelfRepair
+
+    @property
+    def is_damaged(self) -> bool:
+        """See `CorruptionHandler.is_damaged`."""
+        return bool(self._self_repair.finding)
 
     @property
     def is_replacing(self) -> bool:
@@ -63,6 +74,7 @@ class StoreReplacement:
         calls.answer(SEND_STORE, self._resync.handle)
         calls.answer(REPAIR, repair.handle)
         self._repair = repair
+        self._self_repair = SelfRepair(context, self._resync, repair, divergence)
 
     def corrupt_members(self) -> AbstractSet[int]:
         """See `CorruptionHandler.corrupt_members`."""
@@ -74,37 +86,53 @@ class StoreReplacement:
 
     def on_corrupt(self, error: CorruptStore) -> bool:
         """See `CorruptionHandler.on_corrupt`."""
-        if self._resync.is_alone:
-            return False
-        self._loop.call_soon_threadsafe(self._resync.start, str(error))
-        return True
+        self._self_repair.report(str(error))
+        may_repair = self._context.config.self_repair or len(self._context.registry.holders) > 1
+        return may_repair and self._resync.has_source
 
-    async def on_scrub_damage(self, reason: str) -> None:
+    async def on_scrub_damage(self, _reason: str) -> None:
         """See `CorruptionHandler.on_scrub_damage`."""
-        if self._resync.start(reason):
-            while self._resync.is_replacing:  # noqa: ASYNC110 - it takes minutes, and is rare
-                await asyncio.sleep(IDLE_POLL_SECONDS)
-            return
-        while True:  # the log may hang on the disk that has damaged the store
-            try:
-                await self._raise_own_alarm()
-            except RequestError:
-                await asyncio.sleep(ALARM_RETRY_SECONDS)
-            else:
-                return
+        self._self_repair.report_scrub()
+        while self.is_damaged and not self._self_repair.problem:  # noqa: ASYNC110 - it is rare
+            await asyncio.sleep(IDLE_POLL_SECONDS)
+
+    def causes(self) -> Iterable[Cause]:
+        """See `CorruptionHandler.causes`."""
+        finding, problem = self._self_repair.finding, self._self_repair.problem
+        if not finding:
+            return ()
+        registry = self._context.registry
+        name = (registry.own.name if registry.own else "") or f"{registry.own_id:x}"
+        text = f"the store of {name} is damaged ({finding})"
+        if problem:
+            text += f", and has not been replaced: {problem}"
+        advice = self._advice(name) if problem else "wait while kvshim replaces it"
+        return (Cause("store-damaged", Severity.CRITICAL, text, advice, registry.own_id),)
+
+    def _advice(self, name: str) -> str:
+        here = "--data-dir", self._context.data_dir.absolute()
+        recover = f"run `kvshim recover {shell(*here)}` on {name} to see where the newest data is"
+        if not self._resync.has_source:
+            return f"stop {name}, and {recover}"
+        if self._self_repair.is_blocked:
+            return f"to replace it anyway, run `kvshim repair {shell(*here)}` on {name}"
+        return (
+            f"fix that, and kvshim tries again. If that is not possible, stop {name}, and {recover}"
+        )
+
+    def jobs(self) -> Sequence[Job]:
+        """See `CorruptionHandler.jobs`."""
+        return self._self_repair.run(), clear_removed_alarms(self._context)
+
+    def starting_jobs(self) -> Sequence[Job]:
+        """See `CorruptionHandler.starting_jobs`."""
+        return (self._self_repair.run_while_starting(),)
 
     async def stop(self) -> None:
         """See `CorruptionHandler.stop`."""
+        await self._sharing.stop()
         await self._resync.stop()
 
     def admin_handlers(self) -> Sequence[AdminHandler]:
         """See `CorruptionHandler.admin_handlers`."""
-        return () if self._repair is None else (admin.REPAIR.answered_by(self._repair.admin),)
-
-    async def _compare(self) -> None:
-        if self._repair is not None:
-            await self._repair.compare()
-
-    async def _raise_own_alarm(self) -> None:
-        if not self._context.alarms.own_corrupt:
-            await self._context.proposals.raise_corrupt()
+        return (admin.REPAIR.answered_by(self._repair.admin),)

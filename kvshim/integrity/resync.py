@@ -1,28 +1,30 @@
-"""Replaces a damaged or differing store with the leader's, while the node runs.
+"""Replaces a damaged or differing store while the node runs.
 
 The member stops applying at some entry and asks the leader for its store as of that entry or a
 later one. The store arrives as a snapshot does, is checked, and becomes the next generation of the
 member's store. The member keeps its log, term and vote, and applies the entries after the new
-store's entry. A leader transfers leadership first. Event loop.
+store's entry. A leader transfers leadership first. A sole voter has no leader to ask, and gets a
+copy from `kvshim.integrity.copy_sources`. Event loop.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Final, Protocol
 
 from kvshim.admin.calls import Empty
-from kvshim.errors import KvshimError, MemberIsNotLeader, RequestError
+from kvshim.errors import KvshimError, MemberIsNotLeader
+from kvshim.integrity.copy_sources import CopySources
 from kvshim.logs import LogEvent
 from kvshim.membership.context import MemberContext
 from kvshim.membership.integrity_messages import (
     StoreRequest,
 )
-from kvshim.membership.member_calls import SEND_STORE, MemberCalls
+from kvshim.membership.member_calls import SEND_STORE
+from kvshim.membership.peers import Peers
 from raft import interface as raft
+from raft.aio.futures import shielded
 
 POLL_SECONDS: Final = 0.5
 ASK_AGAIN_SECONDS: Final = 15.0
@@ -31,11 +33,10 @@ ASK_AGAIN_SECONDS_MAX: Final = 300.0
 store may have been lost in transit."""
 
 ATTEMPT_SECONDS_MAX: Final = 1800.0
+"""How long a member waits while no store is arriving."""
+
 LEADER_SECONDS_MAX: Final = 30.0
 """How long a member waits until another member leads, or until the leader accepts its request."""
-
-RETRY_SECONDS: Final = 5.0
-"""The pause after an automatic resync that has failed."""
 
 
 class RepairError(KvshimError):
@@ -45,6 +46,8 @@ class RepairError(KvshimError):
 class HeldMachine(Protocol):
     """The part of the state machine that stops applying while the store is replaced."""
 
+    @property
+    def is_held(self) -> bool: ...
     def hold(self) -> raft.Index: ...
     def release(self) -> None: ...
     def wait_installed(self) -> None: ...
@@ -59,67 +62,64 @@ class StoreLog(Protocol):
 
 
 class Resync:
-    """Replaces this member's store, and sends it to others while this member leads.
-
-    An automatic resync calls `on_failed` after each attempt that fails, and `on_replaced` at its
-    end, to compare the new store with the other members'.
-    """
+    """Replaces this member's store, and sends it to others while this member leads."""
 
     def __init__(
         self,
         context: MemberContext,
-        calls: MemberCalls,
+        peers: Peers,
         machine: HeldMachine,
         log: StoreLog,
-        *,
-        on_failed: Callable[[], Awaitable[None]],
-        on_replaced: Callable[[], Awaitable[None]],
+        sources: CopySources,
     ) -> None:
         self._context = context
-        self._calls = calls
+        self._calls, self._transport = peers.calls, peers.transport
         self._machine = machine
         self._log = log
+        self._sources = sources
         self._leadership, self._logger = context.leadership, context.logger
         self._running: asyncio.Task[None] | None = None
-        self._automatic: asyncio.Task[None] | None = None
         self.resyncs_total = 0
-        self._on_failed = on_failed
-        self._on_replaced = on_replaced
+        self.action = ""
+        """How the store was last replaced."""
 
     @property
     def is_replacing(self) -> bool:
         """True while the store is being replaced."""
-        return self._running is not None or self._automatic is not None
+        return self._running is not None
 
     @property
-    def is_alone(self) -> bool:
-        """True for the only member of a cluster, which has no other store to take. Any thread."""
-        return len(self._context.registry.members) < 2
+    def is_held(self) -> bool:
+        """True while no entry is applied, because the store has to be replaced first."""
+        return self._machine.is_held
 
-    async def run(self, reason: str) -> None:
-        """Replace the store. Concurrent calls wait for the same resync. Raises `RepairError`."""
-        if self._running is None:
-            self._running = asyncio.create_task(self._run(reason))
-            self._running.add_done_callback(self._ended)
-        await asyncio.shield(self._running)
+    @property
+    def has_source(self) -> bool:
+        """False for a sole voter with neither a standby nor backups. Any thread."""
+        return not self._context.registry.is_sole_voter or self._sources.exist
 
-    def start(self, reason: str) -> bool:
-        """Start replacing the store in the background, and repeat that until it succeeds.
+    def require_source(self) -> None:
+        """Raise `RepairError` unless `has_source`."""
+        if not self.has_source:
+            raise RepairError(
+                "this is the only member, so there is no other store to copy: restore from a backup"
+            )
 
-        Returns False for the only member of a cluster, which has no other store to take.
+    async def run(self, reason: str, *, or_backups: bool = False) -> None:
+        """Replace the store. Concurrent calls wait for the same resync. Raises `RepairError`.
+
+        With `or_backups`, they are used if the leader's store cannot be copied.
         """
-        if self.is_alone:
-            return False
-        if self._automatic is None:
-            self._automatic = asyncio.create_task(self._repeat(reason))
-        return True
+        if self._running is None:
+            self._running = asyncio.create_task(self._run(reason, or_backups=or_backups))
+            self._running.add_done_callback(self._ended)
+        await shielded(self._running)
 
     async def stop(self) -> None:
         """Cancel a resync in progress; the store is then either the old one or the new one."""
-        tasks = [task for task in (self._automatic, self._running) if task is not None]
-        for task in tasks:
+        if (task := self._running) is not None:
             task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+            await asyncio.gather(task, return_exceptions=True)
 
     async def handle(self, request: StoreRequest) -> Empty:
         """As the leader, send a member this store.
@@ -134,49 +134,45 @@ class Resync:
             raise MemberIsNotLeader from None
         return Empty()
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _ended(self, _task: asyncio.Task[None]) -> None:
         self._running = None
-        if not task.cancelled():
-            task.exception()  # `run` raises it in its callers
 
-    async def _repeat(self, reason: str) -> None:
-        try:
-            while True:
-                try:
-                    await self.run(reason)
-                    break
-                except RepairError as error:
-                    self._logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
-                    with suppress(RequestError):
-                        await self._on_failed()
-                await asyncio.sleep(RETRY_SECONDS)
-        finally:
-            self._automatic = None
-        with suppress(RequestError, KvshimError):
-            await self._on_replaced()
-
-    async def _run(self, reason: str) -> None:
-        if self.is_alone:
-            raise RepairError(
-                "this is the only member, so there is no other store to copy: restore from a backup"
-            )
+    async def _run(self, reason: str, *, or_backups: bool) -> None:
+        self.require_source()
         began = time.monotonic()
         self._logger.warn(LogEvent.RESYNC_STARTED, reason=reason)
+        try:
+            self.action = await self._replace(or_backups=or_backups)
+        except KvshimError as error:
+            raise RepairError(str(error)) from error
+        await asyncio.to_thread(self._machine.wait_installed)
+        self.resyncs_total += 1
+        self._logger.info(LogEvent.RESYNC_DONE, took_seconds=round(time.monotonic() - began, 3))
+
+    async def _replace(self, *, or_backups: bool) -> str:
+        if self._context.registry.is_sole_voter:
+            return await self._sources.replace_store()
+        try:
+            await self._take_leaders_store()
+        except RepairError as error:
+            if not or_backups:
+                raise
+            return await self._sources.replace_without_leader(str(error))
+        return "copied the leader's store"
+
+    async def _take_leaders_store(self) -> None:
         await self._hand_over_leadership()
         try:
             held_at = await asyncio.to_thread(self._machine.hold)
         except KvshimError as error:
             raise RepairError(str(error)) from error
         try:
-            async with asyncio.timeout(ATTEMPT_SECONDS_MAX):
-                await self._receive_store(held_at)
+            async with asyncio.timeout(ATTEMPT_SECONDS_MAX) as deadline:
+                await self._receive_store(held_at, deadline)
         except TimeoutError:
             raise RepairError("timed out waiting for the leader's store") from None
         finally:
             self._machine.release()
-        await asyncio.to_thread(self._machine.wait_installed)
-        self.resyncs_total += 1
-        self._logger.info(LogEvent.RESYNC_DONE, took_seconds=round(time.monotonic() - began, 3))
 
     async def _hand_over_leadership(self) -> None:
         """Resign if this member leads, and wait until another member does."""
@@ -191,7 +187,7 @@ class Resync:
                 "cannot copy the leader's store: no other member became the leader"
             ) from None
 
-    async def _receive_store(self, held_at: raft.Index) -> None:
+    async def _receive_store(self, held_at: raft.Index, deadline: asyncio.Timeout) -> None:
         """Ask the leader for its store until the log has installed it."""
         installing = asyncio.create_task(self._log.adopt_store(held_at))
         request = StoreRequest(self._context.registry.own_id, held_at)
@@ -202,6 +198,9 @@ class Resync:
                 if self._leadership.leads:
                     raise RepairError("this member became the leader during the repair: try again")
                 now, leader = time.monotonic(), self._leadership.leader_id
+                if any(each.snapshots_in.under_way for each in self._transport.traffic().values()):
+                    deadline.reschedule(now + ATTEMPT_SECONDS_MAX)
+                    asked_at, refused_since = now, 0.0
                 if leader != asked_leader or now - asked_at > ask_again_seconds:
                     try:
                         await self._calls.ask_leader(SEND_STORE, request)

@@ -1,9 +1,8 @@
 """Reads the whole store again, slowly, to find damage on the disk before the data is needed.
 
 There is one pass a day, in small steps: a step every half a second takes well below one percent of
-a core, and 200,000 versions a quarter of an hour. `on_damage` handles what a pass finds: a member
-of several takes the leader's store, a sole member raises the CORRUPT alarm. Event loop; the steps
-run on threads.
+a core, and 200,000 versions a quarter of an hour. `on_damage` handles what a pass finds. Event
+loop; the steps run on threads.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from kvshim.errors import StorageError
+from kvshim.errors import StorageError, StoreNotOpened
 from kvshim.mvcc.scrub import Damage, Readable, Scrub
 
 FIRST_PASS_SECONDS = 600.0
@@ -55,6 +54,8 @@ class Scrubber:
             is_unreadable = False
             try:
                 found = await self._step(scrub)
+            except StoreNotOpened:  # nothing was read, so the step is repeated
+                found = []
             except StorageError as error:  # SQLite cannot read past this damage
                 found, is_unreadable = [Damage(scrub.location, str(error))], True
             if found:

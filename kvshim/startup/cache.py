@@ -105,7 +105,7 @@ class Cache:
 
     def record_stop(self) -> None:
         """Record that the cache is complete; see `Storage.record_stop`."""
-        with suppress(StorageError):
+        with suppress(StartupError, StorageError):
             change_member(self.data_dir.path, lambda note: replace(note, running=False))
 
     def invalidate(self) -> None:

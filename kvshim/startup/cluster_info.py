@@ -15,6 +15,7 @@ from kvshim.errors import StartupError
 from kvshim.logs import LogEvent, Logger
 from kvshim.membership.member_calls import CLUSTER_INFO, ask_address
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest
+from kvshim.pki.served import ServedCertificates
 from kvshim.startup.timing import with_scaled_timeouts
 from kvshim.transport.tls.peers import peer_credentials
 from kvshim.version import FORMAT_VERSION
@@ -104,14 +105,16 @@ async def wait_for_cluster(
         await asyncio.sleep(_RETRY_SECONDS)
 
 
-def peer_options(config: Config, directory: Path, logger: Logger) -> TransportOptions:
+def peer_options(
+    config: Config, directory: Path, logger: Logger, served: ServedCertificates | None = None
+) -> TransportOptions:
     """The transport options from the peer flags. Raises `StartupError`."""
 
     def warn(reason: str) -> None:
         logger.warn(LogEvent.PEER_CERTIFICATE_KEPT, reason=reason)
 
     hosts = [url.host for url in config.listen_peer_urls]
-    credentials = peer_credentials(config.peer_tls, directory, hosts, warn)
+    credentials = peer_credentials(config.peer_tls, directory, hosts, warn, served)
     formats = Formats(FORMAT_VERSION)
     if credentials is None:
         return TransportOptions(directory, formats=formats)

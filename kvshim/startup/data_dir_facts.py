@@ -12,15 +12,18 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple
 
+from google.protobuf.message import DecodeError
+
+from kvshim.apply.auth import load_auth
 from kvshim.apply.members import cluster_of, members_of, removed_of
 from kvshim.backend.datadir import DataDir
 from kvshim.backend.files import wal_of
 from kvshim.backend.member_file import MemberNote, read_member
 from kvshim.backend.opening import read_existing
 from kvshim.backend.options import BackendOptions
-from kvshim.backend.own_files import IMPORT_DRAFT, own_files
+from kvshim.backend.own_files import IMPORT_DRAFT, STORE, own_files
 from kvshim.backend.session import Session
-from kvshim.errors import StartupError
+from kvshim.errors import StartupError, UnusableStore
 from kvshim.membership.joined import JOINED_NAME, Joined
 from kvshim.mvcc.store import read_store_state
 from kvshim.mvcc.view import ReadView
@@ -88,6 +91,8 @@ class DataDirFacts:
     """The log's term for the last entry that the store in use has applied."""
     stores: Mapping[int, StoreSummary | str] = field(default_factory=dict)
     """By generation; for an unreadable store, the error message."""
+    damaged_stores: frozenset[int] = frozenset()
+    """The generations that are unreadable because of damage."""
     import_unfinished: bool = False
     plan: RecoveryPlan | None = None
     join_unfinished: bool = False
@@ -155,6 +160,9 @@ def _with_databases(
             facts = replace(facts, log=summarize(raft_path, log_options))
         except LogDamaged as damage:
             facts = replace(facts, log_damage=damage.finding)
+    lost = STORE.fullmatch(facts.lost_wal.name) if facts.lost_wal is not None else None
+    if lost and facts.log is not None and int(lost[1]) < facts.log.generation:
+        facts = replace(facts, lost_wal=None)  # that store was replaced
     stores: dict[int, StoreSummary | str] = {}
     for generation in sorted(data_dir.generations()):
         path = data_dir.generation_path(generation)
@@ -164,7 +172,12 @@ def _with_databases(
         if recorded and in_use and path.exists() and not wal_of(path).exists():
             facts = replace(facts, lost_wal=facts.lost_wal or wal_of(path))
         elif path.exists():
-            stores[generation] = _summarize_store(path, store_options)
+            try:
+                stores[generation] = _summarize_store(path, store_options)
+            except StartupError as error:
+                stores[generation] = str(error)
+                if isinstance(error, UnusableStore):
+                    facts = replace(facts, damaged_stores=facts.damaged_stores | {generation})
     own = stores.get(facts.log.generation) if facts.log is not None else None
     term = None
     if isinstance(own, StoreSummary):
@@ -175,9 +188,11 @@ def _with_databases(
     return replace(facts, stores=stores, log_term=term)
 
 
-def _summarize_store(path: Path, options: BackendOptions) -> StoreSummary | str:
+def _summarize_store(path: Path, options: BackendOptions) -> StoreSummary:
     def read(session: Session) -> StoreSummary:
         def summarize_view(view: ReadView) -> StoreSummary:
+            # A node reads these before it could replace its store while it runs.
+            _ = view.alarms(), list(view.leases()), load_auth(view)
             members = members_of(view)
             return StoreSummary(
                 revision=view.revision,
@@ -192,5 +207,5 @@ def _summarize_store(path: Path, options: BackendOptions) -> StoreSummary | str:
 
     try:
         return read_existing(path, options, read) or StoreSummary()
-    except StartupError as error:
-        return str(error)
+    except DecodeError as error:
+        raise UnusableStore(f"{path} is corrupt (kvshim did not modify it): {error}") from error

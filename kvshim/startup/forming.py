@@ -10,17 +10,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvshim.backend.member_file import change_member, read_member
+from kvshim.backend.member_file import MemberNote, change_member, read_member
+from kvshim.backend.repairs import Part, begin_repair, end_repair, recorded_repairs
 from kvshim.backup.names import REHEARSAL
 from kvshim.config import ClusterState, Config, Url
-from kvshim.config.checks import check_initial_cluster, same_addresses
+from kvshim.config.checks import check_initial_cluster, restore_advice, same_addresses
 from kvshim.config.url import parse_url
 from kvshim.errors import StartupError
 from kvshim.logs import Logger
 from kvshim.membership.joined import Joined
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, Member
 from kvshim.pki.files import Pki
-from kvshim.startup.cluster_info import ask_cluster, wait_for_cluster
+from kvshim.startup.cluster_info import NoAnswer, ask_cluster, wait_for_cluster
 from kvshim.startup.founding import wait_for_all
 from kvshim.startup.initial_members import Founder, bootstrapped, founding_id, initial_members
 from kvshim.startup.restored_peers import apply_peer_flags
@@ -57,6 +58,8 @@ async def _form(storage: Storage, config: Config, directory: Path, logger: Logge
     match storage.found:
         case DataDirContents.MEMBER | DataDirContents.LOG_ALONE:
             _complete(storage, config, directory)
+            if storage.found is DataDirContents.LOG_ALONE:
+                _record_rebuild(storage, directory)
             apply_peer_flags(storage, config, directory, logger)
             return Formation(*own)
         case DataDirContents.IMPORTED:
@@ -87,11 +90,18 @@ def _complete(storage: Storage, config: Config, directory: Path) -> None:
         return
     log = storage.log
     if storage.found is DataDirContents.LOG_ALONE and log.first_index > 1:
-        members, note = _remembered(config, log.member_id), read_member(directory)
-        founders = note.founders if note is not None else {}
-        storage.store_initial_members(log.cluster_id, members, founding_id(members, founders))
+        note = read_member(directory) or MemberNote()
+        members = _remembered(config, log.member_id, note)
+        storage.store_initial_members(log.cluster_id, members, founding_id(members, note.founders))
     else:
         storage.name_sole_member(_member(config, MemberId(log.member_id)))
+
+
+def _record_rebuild(storage: Storage, directory: Path) -> None:
+    """An unfinished repair may have raised an alarm, so the running node ends that one."""
+    if all(each.action for each in recorded_repairs(directory) if each.part is Part.STORE):
+        begin_repair(directory, Part.STORE, f"{storage.backend.path} is missing or empty")
+        end_repair(directory, Part.STORE, "rebuilt the store from the log")
 
 
 def _joined(directory: Path) -> Joined | None:
@@ -123,8 +133,8 @@ def _require_certificate(config: Config) -> None:
         raise StartupError(
             "an https:// URL in --listen-peer-urls requires --peer-cert-file and --peer-key-file. "
             "If this node was added with `kvshim join`, its data is missing from "
-            f"{config.data_dir}: mount its disk, or if the data is lost, remove the member and add "
-            "it again with `kvshim add-node`"
+            f"{config.data_dir}: mount its disk, or if the data is lost, replace the member "
+            "with `kvshim add-node --replace NAME`"
         )
 
 
@@ -162,15 +172,19 @@ async def _begin_alone(
     return await _begin(storage, config, directory, logger)
 
 
-def _remembered(config: Config, own_id: int) -> list[Member]:
+def _remembered(config: Config, own_id: int, note: MemberNote) -> list[Member]:
     """The initial members of a cluster whose log exists without its store. Raises `StartupError`.
 
-    A sole member keeps its id, even if its addresses have changed.
+    A sole member keeps its id, even if its addresses have changed. The flags may have changed too,
+    and must not make a sole voter of one of several founders.
     """
     members = initial_members(config).members()
-    if len(members) == 1:
-        return [_member(config, own_id)]
-    if all(member.id != own_id for member in members):
+    if len(members) == 1 and len(note.founders) <= 1:
+        own = _member(config, own_id)
+        if note.peer_urls and not config.advertise_peer_urls_given:
+            own.peer_urls[:] = note.peer_urls  # it binds them before it replays the log
+        return [own]
+    if not {own_id, *note.founders} <= {member.id for member in members}:
         raise StartupError(
             f"the store in {config.data_dir} is missing, and --initial-cluster does not list the "
             "cluster's initial members: pass the original --initial-cluster"
@@ -181,7 +195,14 @@ def _remembered(config: Config, own_id: int) -> list[Member]:
 async def _join(storage: Storage, config: Config, directory: Path, logger: Logger) -> Formation:
     """Join a cluster that lists this member's peer addresses (`etcdctl member add`)."""
     _require_certificate(config)
-    infos = await ask_cluster(_others(config), config, directory, logger)
+    try:
+        infos = await ask_cluster(_others(config), config, directory, logger)
+    except NoAnswer as error:
+        restore = restore_advice(config, "--replace")  # this start has created an empty store
+        raise NoAnswer(
+            f"{error}. {config.data_dir} contains no data: check that this member's disk is"
+            f" mounted, and that the other members are running{restore}"
+        ) from None
     urls = tuple(sorted(map(str, config.initial_advertise_peer_urls)))
     found: tuple[ClusterInfo, int] | None = None
     for info in infos:  # one member may lag behind the others

@@ -132,6 +132,7 @@ def _fill(draft: Path, fill: Callable[[Store], _T]) -> _T:
     store = Store(Backend.open(draft))
     try:
         found = fill(store)
+        store.vacuum.request(0)
         while store.run_upkeep():
             pass
         make_complete(store)

@@ -6,28 +6,25 @@ their contents. The calling thread owns everything, and has the data directory l
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final
 
 from kvshim.apply.members import members_of
 from kvshim.backend.backend import Backend
-from kvshim.backend.datadir import FIRST_GENERATION, RAFT_NAME, DataDir
+from kvshim.backend.datadir import RAFT_NAME, DataDir
 from kvshim.backend.files import wal_of
 from kvshim.backend.member_file import MemberNote, read_member
 from kvshim.config.url import parse_url
-from kvshim.errors import KvshimError, StartupError
+from kvshim.errors import DataLost, KvshimError, StartupError
 from kvshim.mvcc.store import Store
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.startup.log_damage import salvage_for
-from kvshim.startup.start_check import import_command
 from raft.interface import LogDamaged, LogError
-from raft.storage.entry_file import entries_path
 from raft.storage.extents import EntriesDamaged
 from raft.storage.log_storage import LogStorage
 from raft.storage.summary import LogSummary, summarize, term_in
@@ -44,8 +41,7 @@ class OfflineMember:
     """A stopped member, and the state of its log and store.
 
     Entries up to `committed_index` are known to be committed; later ones may be. `revision` is the
-    store's, before the rest of the log is applied to it. `log_written` is the time of the log's
-    last write, in Unix seconds.
+    store's, before the rest of the log is applied to it.
     """
 
     cluster_id: int
@@ -59,7 +55,6 @@ class OfflineMember:
     generation: int
     has_own_ca: bool
     """True if the cluster has its own CA, as clusters that use `kvshim join` do."""
-    log_written: float
     damage: str = ""
     """What is wrong with the log, if it may have lost entries. The indexes refer to the rest."""
 
@@ -69,29 +64,8 @@ class OfflineMember:
         return self.last_index - self.committed_index
 
 
-@contextmanager
-def preserving_log_mtime(data_dir: DataDir) -> Iterator[float]:
-    """Yield the time of the log's last write, in Unix seconds, and restore it after the block.
-
-    SQLite copies the WAL of a killed member into the file when a reader closes it. The operator
-    compares members by this time.
-    """
-    path = data_dir.raft_path
-    files = (path, wal_of(path), entries_path(path))
-    written_ns = max(file.stat().st_mtime_ns for file in files if file.exists())
-    try:
-        yield written_ns / 1e9
-    finally:
-        for file in files:
-            with suppress(OSError):  # only the owner of the files may do this
-                os.utime(file, ns=(written_ns, written_ns))
-
-
-def read_offline_member(data_dir: DataDir, written: float) -> OfflineMember:
-    """Read the member's state. Call it inside `preserving_log_mtime`.
-
-    Raises `RecoverError`, `StartupError`, `StorageError`.
-    """
+def read_offline_member(data_dir: DataDir) -> OfflineMember:
+    """Read the member's state. Raises `DataLost` if it cannot be recovered, and `KvshimError`."""
     damage = find_log_damage(data_dir)
     log = summary_of(data_dir)
     path = data_dir.generation_path(log.generation)
@@ -99,12 +73,12 @@ def read_offline_member(data_dir: DataDir, written: float) -> OfflineMember:
     if log.member_id == 0 and not path.exists():
         raise RecoverError(nothing)
     if not path.exists():
-        raise RecoverError(f"the store {path} is missing: restore it from a backup")
+        raise DataLost(f"the store {path} is missing")
     with opened_store(path) as store:
         if log.member_id == 0 and store.applied_index <= 1:  # entry 1 represents the bootstrap
             raise RecoverError(nothing)
         if damage:
-            with _log_errors(data_dir):
+            with _log_errors():
                 left = salvage_for(store, data_dir.raft_path)
             log = replace(log, last_index=left.last_index, last_term=left.last_term)
         elif log.awaits_refill:
@@ -129,7 +103,6 @@ def read_offline_member(data_dir: DataDir, written: float) -> OfflineMember:
             revision=store.revision,
             generation=log.generation,
             has_own_ca=Pki.of(data_dir.path).exists(),
-            log_written=written,
             damage=damage,
         )
 
@@ -151,7 +124,7 @@ def is_listening(member: Member) -> bool:
 
 def find_log_damage(data_dir: DataDir) -> str:
     """Read all of the log, and say which entries are damaged, if any. Raises `RecoverError`."""
-    with _log_errors(data_dir):
+    with _log_errors():
         try:
             LogStorage.open(data_dir.raft_path).close()
         except EntriesDamaged as damage:
@@ -161,7 +134,7 @@ def find_log_damage(data_dir: DataDir) -> str:
 
 def summary_of(data_dir: DataDir) -> LogSummary:
     """Summarize a log that has been opened before, even a damaged one. Raises `RecoverError`."""
-    with _log_errors(data_dir):
+    with _log_errors():
         log = summarize(data_dir.raft_path)
     assert log is not None
     return log
@@ -175,7 +148,7 @@ def store_in_use(data_dir: DataDir) -> Path:
 @contextmanager
 def opened_log(data_dir: DataDir) -> Iterator[LogStorage]:
     """Open the log. Raises `RecoverError`."""
-    with _log_errors(data_dir):
+    with _log_errors():
         log = LogStorage.open(data_dir.raft_path)
         try:
             yield log
@@ -186,19 +159,13 @@ def opened_log(data_dir: DataDir) -> Iterator[LogStorage]:
 
 
 @contextmanager
-def _log_errors(data_dir: DataDir) -> Iterator[None]:
+def _log_errors() -> Iterator[None]:
     try:
         yield
     except LogDamaged as damage:
-        refuse_without_log(data_dir, read_member(data_dir.path) or MemberNote(), damage.finding)
+        raise DataLost(damage.finding) from damage
     except LogError as error:
         raise RecoverError(str(error)) from error
-
-
-def refuse_without_log(data_dir: DataDir, note: MemberNote, finding: str) -> NoReturn:
-    """Raise `RecoverError` for an unusable log: only the store is left."""
-    generation = note.generation or max(data_dir.generations(), default=FIRST_GENERATION)
-    raise RecoverError(f"{finding}. {_import_instead(data_dir.generation_path(generation))}")
 
 
 @contextmanager
@@ -256,22 +223,14 @@ def _has_all_of_a_clean_stop(path: Path, store: Store, note: MemberNote) -> bool
 
 
 def check_log_matches_store(log_path: Path, first: int, last: int, store: Store) -> None:
-    """Raise `StartupError` if a log of the entries first..last does not continue the store."""
+    """Raise `DataLost` if a log of the entries first..last does not continue the store."""
     if store.applied_index > last:
-        raise StartupError(
+        raise DataLost(
             f"{log_path} has lost its newest entries: the store is at entry {store.applied_index}, "
-            f"but the log ends at entry {last}. {_import_instead(store.backend.path)}"
+            f"but the log ends at entry {last}"
         )
     if store.applied_index < first - 1:
-        raise StartupError(
+        raise DataLost(
             f"the log and the store do not match: the store is at entry {store.applied_index}, but "
-            f"the log has entries {first} to {last}; restore both from a backup"
+            f"the log has entries {first} to {last}"
         )
-
-
-def _import_instead(store_path: Path) -> str:
-    command = import_command(store_path, read_member(store_path.parent) or MemberNote())
-    return (
-        "The store still exists, but may lack the last writes if the node crashed. To create a new "
-        f"data directory from it, run: {command}"
-    )

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from enum import Enum
+from functools import partial
 from pathlib import Path
 
 from kvshim.apply.machine import ApplyMachine
 from kvshim.apply.versions import LOG_FORMATS
 from kvshim.backend.datadir import DataDir
 from kvshim.config import Config
+from kvshim.errors import StartupError
+from kvshim.integrity.copy_sources import CopySources
 from kvshim.integrity.replacement import StoreReplacement
 from kvshim.logs import Logger
 from kvshim.membership.cluster_version import ClusterVersion
@@ -20,7 +23,7 @@ from kvshim.membership.peers import Peers
 from kvshim.operator.outage import Outage
 from kvshim.proposals.proposer import Proposer
 from kvshim.startup.forming import form
-from kvshim.startup.log_damage import report_log_end
+from kvshim.startup.log_damage import LogRepair
 from kvshim.startup.own_log import Bootstrapped, OwnLog, PeerChecks
 from kvshim.startup.storage import Storage
 from kvshim.startup.timing import node_options
@@ -34,8 +37,9 @@ from raft.transport import PeerTransport
 
 async def bootstrap_member(config: Config, data_dir: DataDir, logger: Logger) -> Bootstrapped:
     """Open a member's data, or create it. Raises `StartupError`."""
-    storage = Storage.open(data_dir, config)
-    report_log_end(storage.log, storage.log_damage, logger)
+    storage = await _open_storage(config, data_dir, logger)
+    log_repair = LogRepair(storage.log, logger, config.self_repair)
+    log_repair.resume(storage.log_damage)
     formation = await form(storage, config, data_dir.path, logger)
 
     def open_log(hooks: NodeHooks) -> OwnLog:
@@ -50,18 +54,21 @@ async def bootstrap_member(config: Config, data_dir: DataDir, logger: Logger) ->
             cluster_id=formation.cluster_id,
             member_id=formation.member_id,
             options=options,
-            hooks=hooks,
+            hooks=log_repair.added_to(hooks),
         )
         return RaftOwnLog(node, storage)
 
     def open_registry(proposer: Proposer) -> MemberRegistry:
-        return MemberRegistry(
+        registry = MemberRegistry(
             formation.member_id,
             storage.members() or formation.others,
             proposer,
             strict=config.strict_reconfig_check,
             learners_max=config.max_learners,
         )
+        registry.listeners.append(storage.record_peers)
+        storage.record_peers(registry.members)
+        return registry
 
     return Bootstrapped(
         storage=storage,
@@ -72,6 +79,21 @@ async def bootstrap_member(config: Config, data_dir: DataDir, logger: Logger) ->
         open_registry=open_registry,
         alarm_id=formation.member_id,
     )
+
+
+async def _open_storage(config: Config, data_dir: DataDir, logger: Logger) -> Storage:
+    try:
+        return Storage.open(data_dir, config)
+    except StartupError as refusal:
+        from kvshim.startup.store_repair import NotRepaired, repair_store
+
+        try:
+            if not await repair_store(config, data_dir, logger):
+                raise
+        except NotRepaired as reason:  # first, since the advice ends with a command
+            refusal.args = (f"cannot replace the store automatically ({reason}). {refusal}",)
+            raise refusal from None
+    return Storage.open(data_dir, config)
 
 
 class RaftOwnLog(OwnLog):
@@ -90,7 +112,13 @@ class RaftOwnLog(OwnLog):
     def corruption_handler(
         self, context: MemberContext, peers: Peers, machine: ApplyMachine
     ) -> StoreReplacement:
-        return StoreReplacement(context, peers, machine, self._node)
+        rebuild = None
+        if context.config.backup is not None:
+            from kvshim.backup.store_source import rebuild_from_backups
+
+            rebuild = partial(rebuild_from_backups, context.config.backup)
+        sources = CopySources(context, peers, machine, self._node, rebuild)
+        return StoreReplacement(context, peers, machine, self._node, sources)
 
     async def first_index(self) -> Index:
         return self._node.status().commit_index

@@ -33,8 +33,9 @@ from kvshim.backend.files import remove_database, side_files
 from kvshim.backend.last_backup import BackupRecord, record_backup
 from kvshim.backend.member_file import MEMBER_NAME, RECOVERED, MemberNote, change_member
 from kvshim.backend.own_files import NEW_PKI, UNFINISHED_RECOVERY, list_files, remove_own
+from kvshim.backend.repairs import Part, end_repair
 from kvshim.backup.predecessors import predecessors_after, store_predecessors
-from kvshim.errors import MemberNotFound
+from kvshim.errors import CorruptStore, DataLost, MemberNotFound
 from kvshim.files import create_private, publish, rename_durably, sync
 from kvshim.joining.admission import hosts_of
 from kvshim.membership.joined import JOINED_NAME, Joined
@@ -83,19 +84,24 @@ def record_lost_wal(data_dir: DataDir, facts: DataDirFacts) -> None:
 
 
 def accept_lost_wal(data_dir: DataDir) -> None:
-    """Let a sole member continue without its lost WAL. Raises `KvshimError`."""
-    check_store_intact(data_dir)
+    """Accept the loss of a sole member's WAL, after `check_store_intact`. Raises `KvshimError`."""
     change_member(data_dir.path, lambda note: replace(note, lost_wal="", running=False))
 
 
 def check_store_intact(data_dir: DataDir) -> None:
-    """Raise `RecoverError` if the store is damaged without its WAL."""
+    """Raise `DataLost` if the store is damaged without its WAL."""
     path = store_in_use(data_dir)
-    with opened_store(path) as store:
-        if damage := find_damage(store):
-            raise RecoverError(
-                f"{path} is damaged without its WAL ({damage}): restore from a backup"
-            )
+    if damage := store_damage(path):
+        raise DataLost(f"{path} is damaged without its WAL ({damage})")
+
+
+def store_damage(path: Path) -> str:
+    """Read all of a store, and return its first problem; empty without one."""
+    try:
+        with opened_store(path) as store:
+            return find_damage(store)
+    except CorruptStore as error:
+        return str(error)
 
 
 def recover(
@@ -111,7 +117,7 @@ def recover(
         cluster_id=new_cluster_id(),
         member_id=found.member.id,
         generation=max({found.generation, *data_dir.generations()}) + 1,
-        backup=str(_backup_name(backups)),
+        backup=str(backup_name(backups)),
         new_ca=new_ca,
     )
     for step in STEPS:
@@ -207,9 +213,7 @@ def commit(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
 def renew_certificate(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
     """Issue a certificate for the new cluster, if the old one had its own CA.
 
-    The CA can be kept, because none of its old certificates names the new cluster. A new CA is
-    created if the operator asks for it, if the old one has expired, or if this member lacks its
-    key, which only voters hold.
+    The CA can be kept, because none of its old certificates names the new cluster.
     """
     pki = Pki.of(data_dir.path)
     draft = Pki(pki.folder.with_name(pki.folder.name + ".new"))
@@ -225,11 +229,8 @@ def renew_certificate(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) ->
         store.read() as view,
     ):
         hosts = [host for member in members_of(view) for host in hosts_of(member)]
-    authority = None if plan.new_ca else pki.authority()
-    reason = "as requested" if plan.new_ca else "because only voters have the key of the old CA"
-    if authority is not None and authority.has_expired(time.time()):
-        authority, reason = None, "because the old CA has expired"
-    if authority is not None:
+    reason = why_new_ca(pki, requested=plan.new_ca)
+    if not reason and (authority := pki.authority()) is not None:
         key = new_key()
         certificate = authority.issue(
             make_csr(key), plan.cluster_id, plan.member_id, hosts, time.time()
@@ -248,6 +249,15 @@ def renew_certificate(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) ->
     on_step(f"Created a new CA for the cluster, {reason}.")
 
 
+def why_new_ca(pki: Pki, *, requested: bool) -> str:
+    """Why a recovery replaces the cluster's own CA; empty if it keeps it."""
+    if requested:
+        return "as requested"
+    if (authority := pki.authority()) is None:
+        return "because only voters have the key of the old CA"
+    return "because the old CA has expired" if authority.has_expired(time.time()) else ""
+
+
 def end(data_dir: DataDir, plan: RecoveryPlan, _on_step: OnStep) -> None:
     """Remove the old store, and the records of the old cluster and of the recovery."""
     joined = Joined.load(data_dir.path)
@@ -261,12 +271,14 @@ def end(data_dir: DataDir, plan: RecoveryPlan, _on_step: OnStep) -> None:
             members=(),
         ).save(data_dir.path)
     begun = MemberNote(plan.cluster_id, plan.member_id, plan.generation, began=RECOVERED)
-    change_member(data_dir.path, lambda old: replace(begun, unknown=old.unknown))
+    change_member(data_dir.path, lambda old: replace(begun, setup=old.setup, unknown=old.unknown))
     try:
         for generation in data_dir.generations() - {plan.generation}:
             remove_database(data_dir.generation_path(generation))
     except OSError as error:
         raise RecoverError(f"cannot remove the old store: {error.strerror or error}") from error
+    for part in Part:
+        end_repair(data_dir.path, part, "the operator recovered a new cluster from this node")
     forget_plan(data_dir.path)
 
 
@@ -345,7 +357,8 @@ def _size(files: Sequence[Path]) -> int:
     return sum(file.stat().st_size for file in files if file.exists())
 
 
-def _backup_name(backups: Path) -> Path:
+def backup_name(backups: Path) -> Path:
+    """An unused name for a folder with a member's old files."""
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     name = backups / f"recover-{stamp}"
     number = 1

@@ -1,7 +1,7 @@
 """Decides whether a node may start on a data directory, and classifies its contents. Pure.
 
 No other code makes this decision. A node never starts with part of its data missing: it refuses
-with an error that says what is missing and how to recover. It starts with an empty store only if no
+with `DataLost`, to which `data_survey` adds the advice. It starts with an empty store only if no
 file shows that it had data: as a new node, a member waiting for its first snapshot, or a spare.
 Stores are removed only after this decision, and only if the member or its cluster has a later state
 of the data.
@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from kvshim.backend.datadir import FIRST_GENERATION, RAFT_NAME
-from kvshim.backend.member_file import CACHE, FOUNDED, MEMBER_NAME, MemberNote
-from kvshim.errors import StartupError
+from kvshim.backend.member_file import CACHE, FOUNDED, MEMBER_NAME
+from kvshim.errors import DataLost, StartupError
 from kvshim.joining.member_tls import no_certificate
 from kvshim.startup.data_dir_facts import DataDirFacts, Owner, StoreSummary
 from kvshim.text import shell
@@ -24,7 +24,7 @@ from raft.interface import Index
 from raft.storage.format import SECTORS_VERSION
 from raft.storage.summary import LogSummary
 
-_UNDO: Final = "if log files were moved or replaced, put them back; otherwise,"
+_UNDO: Final = "if log files were moved or replaced, put them back"
 
 
 class DataDirContents(Enum):
@@ -59,7 +59,7 @@ def check_start(facts: DataDirFacts) -> DataDirContents:
     if facts.import_unfinished:
         raise StartupError(
             f"an import or restore into {path} was interrupted: run `kvshim import` or `kvshim "
-            "restore` again, or empty the directory"
+            "restore` again. With --replace, the old files may already be in its folder backups"
         )
     refuse_lost_wal(facts)
     if facts.log_damage:
@@ -77,7 +77,7 @@ def check_start(facts: DataDirFacts) -> DataDirContents:
     _refuse_files_of_others(facts, own)
     store = facts.stores.get(log.generation, StoreSummary())
     if isinstance(store, str):
-        raise StartupError(store)
+        raise DataLost(store)
     _refuse_damage_without_refill(facts, log, store)
     if log.damage:  # it restarts after the store's last entry
         log = replace(log, last_index=Index(store.applied_index), awaits_refill=True)
@@ -109,12 +109,9 @@ def refuse_lost_wal(facts: DataDirFacts) -> None:
     """Raise `StartupError` if a WAL with the last writes is missing."""
     if facts.lost_wal is None:
         return
-    raise StartupError(
+    raise DataLost(
         f"{facts.lost_wal} is missing after an unclean shutdown, so the latest writes may be lost "
-        "(unless another program, such as sqlite3, has since checkpointed it). Put the file back "
-        "if you can. Otherwise, in a multi-member cluster, remove this member, empty its data "
-        "directory and add it again. If this is the only member, continue with the remaining data: "
-        f"{recover_command(facts.path)}"
+        "(unless another program, such as sqlite3, has since checkpointed it): put the file back"
     )
 
 
@@ -124,8 +121,8 @@ def recover_command(path: Path) -> str:
 
 
 def refuse_damaged_log(facts: DataDirFacts, finding: str) -> NoReturn:
-    """Raise `StartupError` with the finding, and the recovery advice for this kind of member."""
-    raise StartupError(f"{finding}: {_UNDO} {_recovery_advice(facts)}")
+    """Raise `DataLost` with the finding."""
+    raise DataLost(f"{finding}: {_UNDO}")
 
 
 def _refuse_damage_without_refill(
@@ -139,21 +136,11 @@ def _refuse_damage_without_refill(
     if store.is_empty or store.is_imported or not _is_own(facts, store):
         refuse_damaged_log(facts, finding)
     if is_sole_voter:
-        action = "start without the damaged writes"
-        if len(store.members) > 1:
-            action = (
-                "stop the standbys, which may still have these writes, run `kvshim recover` on "
-                "each node to compare them, and recover from the longest log; if this node has it, "
-                "run"
-            )
-        raise StartupError(
-            f"{finding}; acknowledged writes may be lost: {_UNDO} {action}:"
-            f" kvshim recover --from-this-node --data-dir {shell(facts.path)}"
-        )
+        refuse_damaged_log(facts, f"{finding}; acknowledged writes may be lost")
     if log.member_id in store.voters and len(store.voters) == 2:
-        raise StartupError(
+        raise DataLost(
             f"{finding}; this member cannot vote safely, and the other voter has no quorum without "
-            f"it: {_UNDO} stop the other voter and run this on it: kvshim recover --from-this-node"
+            f"it: {_UNDO}"
         )
     if log.format_version < SECTORS_VERSION:  # after a downgrade, 0.2.0 would vote
         refuse_damaged_log(facts, finding)
@@ -171,7 +158,7 @@ def _check_without_log(facts: DataDirFacts) -> DataDirContents:
     applied_max = 1 if facts.log_exists else 0
     for generation, store in sorted(facts.stores.items()):
         if isinstance(store, str):
-            raise StartupError(store)
+            raise DataLost(store)
         misplaced = generation != FIRST_GENERATION and not store.is_empty
         if store.applied_index > applied_max or misplaced:
             _refuse_lost_log(facts, generation)
@@ -196,17 +183,16 @@ def _check_without_log(facts: DataDirFacts) -> DataDirContents:
 def _refuse_lost_log(facts: DataDirFacts, generation: int) -> NoReturn:
     name = f"kv-{generation}.db"
     missing = "is empty" if facts.log_exists else "is missing"
-    raise StartupError(
+    raise DataLost(
         f"{facts.path} contains a store, {name}, but its log, {RAFT_NAME}, {missing}: restore "
-        f"{RAFT_NAME} from the original directory, or {_recovery_advice(facts)}"
+        f"{RAFT_NAME} from the original directory"
     )
 
 
 def _refuse_lost_data(facts: DataDirFacts, owner: Owner | None) -> NoReturn:
     whose = f"belonged to {owner}" if owner is not None else "contained a member's data"
-    raise StartupError(
-        f"{facts.path} {whose}, but its {RAFT_NAME} is missing: put the database files back, or "
-        f"{_recovery_advice(facts)}"
+    raise DataLost(
+        f"{facts.path} {whose}, but its {RAFT_NAME} is missing: put the database files back"
     )
 
 
@@ -241,9 +227,9 @@ def _refuse_old_log(facts: DataDirFacts, log: LogSummary, store: StoreSummary) -
     is_shorter = note.commit_index > log.last_index and not may_lack
     older = note.generation > log.generation or is_shorter
     if older:
-        raise StartupError(
+        raise DataLost(
             f"{facts.path / RAFT_NAME} is older than it was when the member last ran: put the "
-            f"newer file back, or {_recovery_advice(facts)}"
+            f"newer file back"
         )
 
 
@@ -270,10 +256,7 @@ def _check_without_store(facts: DataDirFacts, log: LogSummary) -> DataDirContent
         reason = f"imported data cannot be rebuilt from {RAFT_NAME}"
     else:
         return DataDirContents.LOG_ALONE
-    raise StartupError(
-        f"{facts.path / name} is missing or empty, and {reason}: put it back, or "
-        f"{_recovery_advice(facts)}"
-    )
+    raise DataLost(f"{facts.path / name} is missing or empty, and {reason}: put it back")
 
 
 def _refuse_mismatch(facts: DataDirFacts, log: LogSummary, store: StoreSummary) -> None:
@@ -296,9 +279,7 @@ def _refuse_mismatch(facts: DataDirFacts, log: LogSummary, store: StoreSummary) 
         reason = f"and {RAFT_NAME} disagree on entry {applied}: they belong to different members"
     else:
         return
-    raise StartupError(
-        f"{path} {reason}; restore a matching set of files, or {_recovery_advice(facts)}"
-    )
+    raise DataLost(f"{path} {reason}; restore a matching set of files")
 
 
 def _was_recovered(facts: DataDirFacts) -> bool:
@@ -357,35 +338,3 @@ def _is_superseded(
         return True
     # A snapshot that was not used yet: its sender has the data.
     return generation > log.generation and len(store.members) > 1
-
-
-def _recovery_advice(facts: DataDirFacts) -> str:
-    """Recovery advice for files that are permanently lost."""
-    stores = {
-        generation: store
-        for generation, store in facts.stores.items()
-        if isinstance(store, StoreSummary) and not store.is_empty
-    }
-    if facts.joined is not None or any(len(store.members) > 1 for store in stores.values()):
-        return (
-            "if the other members are running, remove this member from the cluster, empty its data "
-            "directory and add it again"
-        )
-    whole = facts.log is None or facts.log.member_id == 0
-    own = [generation for generation, store in stores.items() if whole or _is_own(facts, store)]
-    if not own:
-        return "create a new data directory from a backup: kvshim import BACKUP --data-dir NEW"
-    loss = ", which may lack the last writes before the crash" if facts.note.running else ""
-    command = import_command(facts.path / f"kv-{max(own)}.db", facts.note)
-    return f"create a new data directory from the store{loss}: {command}"
-
-
-def import_command(store: Path, note: MemberNote) -> str:
-    """The commands that import a store whose log is unusable, to be pasted into a shell.
-
-    After a crash, `kvshim import` refuses a store beside a log that may hold more, but not a copy.
-    """
-    if not note.running:
-        return f"kvshim import {shell(store)} --data-dir NEW"
-    copy = f"mkdir COPY && cp {shell(store)}* COPY"
-    return f"{copy} && kvshim import COPY/{shell(store.name)} --data-dir NEW"

@@ -28,7 +28,7 @@ from kvshim.files import sync
 from kvshim.mvcc.store import Store
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.startup.data_dir_facts import DataDirFacts, gather
-from kvshim.startup.log_damage import drop_damaged_entries
+from kvshim.startup.log_damage import begin_log_repair, drop_damaged_entries, restart_old_log
 from kvshim.startup.recovery_plan import forget_plan
 from kvshim.startup.start_check import DataDirContents, check_start, refuse_damaged_log
 from raft.interface import Index, LogDamaged, LogError, Term
@@ -62,15 +62,25 @@ class Storage:
         options = BackendOptions(
             wal_bytes_max=config.wal_bytes_max, reader_connections=READER_THREADS
         )
-        return cls.open_files(data_dir, LogOptions(), options)
+        return cls.open_files(data_dir, LogOptions(), options, self_repair=config.self_repair)
 
     @classmethod
     def open_files(
-        cls, data_dir: DataDir, log_options: LogOptions, store_options: BackendOptions
+        cls,
+        data_dir: DataDir,
+        log_options: LogOptions,
+        store_options: BackendOptions,
+        *,
+        self_repair: bool = True,
     ) -> Storage:
-        """As `open`. Nothing is changed before `check_start` has allowed the start."""
+        """As `open`. No data is changed before `check_start` has allowed the start."""
         facts = gather(data_dir, log_options, store_options)
         try:
+            rollback = restart_old_log(
+                facts, data_dir, log_options, store_options, self_repair=self_repair
+            )
+            if rollback:
+                facts = gather(data_dir, log_options, store_options)
             facts, found, log = _open_log(facts, data_dir, log_options, store_options)
         except LogDamaged as damage:
             refuse_damaged_log(facts, damage.finding)
@@ -86,7 +96,7 @@ class Storage:
             backend = Backend.open(data_dir.generation_path(log.generation), store_options)
             on_opened = partial(_record_generation, data_dir)
             generations = Generations(data_dir, log.generation, store_options, on_opened)
-            damage_found = facts.log.damage if facts.log is not None else ""
+            damage_found = rollback or (facts.log.damage if facts.log is not None else "")
             storage = cls(log, Store(backend), generations, data_dir, found, damage_found)
         except BaseException:
             log.abandon()
@@ -122,13 +132,20 @@ class Storage:
 
         change_member(self.data_dir.path, change)
 
+    def record_peers(self, members: Sequence[Member]) -> None:
+        """Record the other members' addresses, for a start that has lost the store."""
+        peers = {each.id: tuple(each.peer_urls) for each in members}
+        peers.pop(self.log.member_id, None)
+        with suppress(StartupError, StorageError):  # the next change or start tries again
+            change_member(self.data_dir.path, lambda note: replace(note, peers=peers))
+
     def record_stop(self) -> None:
         """Record a clean stop, if both databases are closed and their WALs are empty."""
         files = (self.data_dir.raft_path, self.data_dir.generation_path(self.log.generation))
         if not all(wal_of(file).exists() and not wal_of(file).stat().st_size for file in files):
             return
         commit_index = int(self.log.hard_state.commit)
-        with suppress(StorageError):  # a full disk: the next start finds both WALs anyway
+        with suppress(StartupError, StorageError):  # the next start finds both WALs anyway
             change_member(
                 self.data_dir.path,
                 lambda note: replace(note, running=False, commit_index=commit_index),
@@ -231,6 +248,7 @@ def _open_log(
             found = check_start(facts)
     assert facts.log is not None
     store_path = data_dir.generation_path(facts.log.generation)
+    begin_log_repair(facts, facts.log.damage)
     drop_damaged_entries(data_dir.raft_path, store_path, log_options, store_options)
     return facts, found, LogStorage.open(data_dir.raft_path, log_options)
 

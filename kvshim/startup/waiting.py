@@ -1,4 +1,4 @@
-"""Health pages and admin socket of a member that waits for the initial members. Event loop.
+"""Health pages and admin socket of a member that waits for other members or a store. Event loop.
 
 They use the node's regular addresses, and report that the member is alive but not ready.
 """
@@ -6,7 +6,7 @@ They use the node's regular addresses, and report that the member is alive but n
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Final
 
@@ -24,13 +24,15 @@ _REASON: Final = "waiting for all members of --initial-cluster"
 
 
 @asynccontextmanager
-async def health_pages(config: Config, directory: Path, logger: Logger) -> AsyncIterator[None]:
+async def health_pages(
+    config: Config, directory: Path, logger: Logger, reason: str = _REASON
+) -> AsyncIterator[None]:
     """Serve the health pages inside the block. Raises `StartupError`."""
     urls = (*config.listen_client_urls, *config.listen_metrics_urls)
     tls = None
     if any(url.tls for url in urls):
         tls = resolve_client_tls(config.client_tls, directory, urls, logger)
-    pages = HealthPages(_Leaderless(), Metrics(config.metrics).health, logger)
+    pages = HealthPages(_Leaderless(reason), Metrics(config.metrics).health, logger)
     server = HttpServer(Router(pages.routes(), logger), tls, logger)
     try:
         for url in urls:
@@ -41,16 +43,23 @@ async def health_pages(config: Config, directory: Path, logger: Logger) -> Async
         await server.stop()
 
 
-@asynccontextmanager
-async def admin_socket(
+def admin_socket(
     directory: Path, missing: Callable[[], Mapping[str, str]], logger: Logger
-) -> AsyncIterator[None]:
+) -> AbstractAsyncContextManager[None]:
     """Refuse every admin call with an error that lists the missing members."""
 
     def refusal() -> str:
         waited_for = "; ".join(f"{member}: {reason}" for member, reason in missing().items())
         return f"{NOT_BEGUN}; this member is {_REASON}: {waited_for}"
 
+    return refusing_socket(directory, refusal, logger)
+
+
+@asynccontextmanager
+async def refusing_socket(
+    directory: Path, refusal: Callable[[], str], logger: Logger
+) -> AsyncIterator[None]:
+    """Refuse every admin call inside the block."""
     server = AdminServer(directory / SOCKET_NAME, (), logger, refusal)
     await server.start()
     try:
@@ -61,6 +70,9 @@ async def admin_socket(
 
 class _Leaderless:
     """The health of a member that has no cluster yet."""
+
+    def __init__(self, reason: str) -> None:
+        self._reason = reason
 
     async def linearizable_read(self) -> None:
         raise ClusterHasNoLeader
@@ -75,7 +87,7 @@ class _Leaderless:
         return False
 
     def why_leaderless(self) -> str:
-        return _REASON
+        return self._reason
 
     def is_learner(self) -> bool:
         return False

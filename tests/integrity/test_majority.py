@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from kvshim.integrity.majority import EQUAL, UNKNOWN_MEMBER, Disagreement, find_disagreement
+from kvshim.integrity.majority import (
+    EQUAL,
+    UNKNOWN_MEMBER,
+    Disagreement,
+    find_disagreement,
+    is_outvoted,
+)
 
 NOBODY = frozenset({UNKNOWN_MEMBER})
 
@@ -38,3 +44,25 @@ def test_find_disagreement_follows_the_majority(
 
 def test_find_disagreement_ignores_answers_of_former_members() -> None:
     assert find_disagreement({1: "A", 2: "A", 9: "B"}, [1, 2, 3]) == EQUAL
+
+
+@pytest.mark.parametrize(
+    ("values", "voters", "expected"),
+    [
+        ("BAA", 3, True),
+        ("BAAA-", 5, True),
+        ("AAA", 3, False),
+        ("-AA", 3, False),
+        ("BA-", 3, False),
+        ("BAA--", 5, False),
+        ("BAAB", 4, False),
+        ("BABAA", 3, False),
+        ("BCAAA", 5, False),
+    ],
+)
+def test_only_a_majority_of_all_voters_with_the_leader_outvotes(
+    values: str, voters: int, expected: bool
+) -> None:
+    """The first value is the member's, the second the leader's; standbys come last."""
+    answers = {member: value for member, value in enumerate(values) if value != "-"}
+    assert is_outvoted(answers, 0, 1, range(voters)) is expected

@@ -5,16 +5,15 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 
 from kvshim.admin.calls import MemberRequest
-from kvshim.errors import RequestTimedOut
 from kvshim.front_ends.cache import CacheDiscard
-from kvshim.integrity import polled_job, replacement
+from kvshim.integrity import polled_job
 from kvshim.integrity.majority import UNKNOWN_MEMBER
 from kvshim.integrity.repair import Repair
-from kvshim.integrity.replacement import StoreReplacement
 from kvshim.integrity.resync import RepairError
 from kvshim.membership.member_calls import MemberCalls
 from kvshim.membership.members import MemberRegistry
@@ -84,6 +83,7 @@ async def test_repair_refuses_a_spare() -> None:
     assert recorder.members == []
 
 
+@pytest.mark.virtual_time
 async def test_result_that_nobody_fetched_is_not_given_to_a_later_attempt(monkeypatch) -> None:
     monkeypatch.setattr(polled_job, "POLL_SECONDS", 0.01)
     runs: list[int] = []
@@ -102,6 +102,7 @@ async def test_result_that_nobody_fetched_is_not_given_to_a_later_attempt(monkey
     assert await job.poll("third", work) == 3
 
 
+@pytest.mark.virtual_time
 async def test_all_who_asked_while_a_job_ran_get_its_result(monkeypatch) -> None:
     monkeypatch.setattr(polled_job, "POLL_SECONDS", 0.001)
     may_end = asyncio.Event()
@@ -122,22 +123,14 @@ async def test_all_who_asked_while_a_job_ran_get_its_result(monkeypatch) -> None
     assert len(runs) == 2
 
 
-async def test_sole_member_raises_the_alarm_once_its_log_answers(monkeypatch) -> None:
-    monkeypatch.setattr(replacement, "ALARM_RETRY_SECONDS", 0.01)
-    refusals = [RequestTimedOut(), RequestTimedOut()]
-
-    async def raise_corrupt() -> None:
-        if refusals:
-            raise refusals.pop()
-
-    one: Any = object.__new__(StoreReplacement)
-    one._resync = SimpleNamespace(start=lambda _: False)
-    one._context = SimpleNamespace(
-        alarms=SimpleNamespace(own_corrupt=False),
-        proposals=SimpleNamespace(raise_corrupt=raise_corrupt),
-    )
-    await asyncio.wait_for(one.on_scrub_damage("a damaged row"), 5)
-    assert refusals == []
+@pytest.mark.virtual_time
+async def test_repair_of_a_stopped_member_fails_at_once(monkeypatch) -> None:
+    recorder, now = RepairRecorder(), asyncio.get_running_loop().time
+    monkeypatch.setattr(recorder, "call", AsyncMock(side_effect=ConnectionRefusedError("refused")))
+    began = now()
+    said = await recorder.ask("db")
+    assert now() - began < 2
+    assert says(said, wording("repair.not_responding", name="member db"))
 
 
 async def test_writer_tells_all_front_ends_though_one_does_not_answer() -> None:

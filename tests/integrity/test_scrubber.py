@@ -80,3 +80,22 @@ async def test_scrubber_reports_damage_in_each_pass(tmp_path):
     assert scrubbed.damage
     assert scrubbed.scrubber.damaged_total == len(scrubbed.damage)
     scrubbed.store.backend.close()
+
+
+async def test_scrubber_does_not_take_a_store_that_it_cannot_open_for_damaged(tmp_path):
+    path = tmp_path / "kv-1.db"
+    scrubbed = ScrubbedStore(path)
+    scrubbed.fill(10)
+    away = path.rename(tmp_path / "away")
+
+    async def step(scrub: Scrub) -> list[Damage]:
+        try:
+            return scrub.step()
+        finally:
+            if away.exists():
+                away.rename(path)
+
+    scrubbed.scrubber = Scrubber(scrubbed.store, step, scrubbed.on_damage, scrubbed.sleep)
+    await scrubbed.run()
+    assert (scrubbed.damage, scrubbed.scrubber.passes_total) == ([], 2)
+    scrubbed.store.backend.close()

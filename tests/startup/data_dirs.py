@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -18,6 +19,7 @@ from kvshim.apply.members import membership_of, store_members
 from kvshim.backend.datadir import DataDir
 from kvshim.cli.recover import run as recover
 from kvshim.config import Config, LoadedConfig, LogConfig, load
+from kvshim.errors import DataLost
 from kvshim.logs import Logger, open_logger
 from kvshim.membership.joined import Joined, Peer
 from kvshim.mvcc.store import Store
@@ -26,6 +28,7 @@ from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.certificates import key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
+from kvshim.startup.data_survey import advised
 from kvshim.startup.forming import Formation, form
 from kvshim.startup.import_staging import make_data
 from kvshim.startup.initial_members import InitialMembers
@@ -94,6 +97,9 @@ class Life:
             except BaseException:
                 life._close()
                 raise
+        except DataLost as finding:
+            with closing(life.directory):
+                raise advised(finding, life.directory, config) from None
         except BaseException:
             life.directory.close()
             raise

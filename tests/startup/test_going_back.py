@@ -74,10 +74,8 @@ WAYS = (restore_snapshot, import_store, recover_member, lose_database)
 
 
 def test_no_revision_repeats_in_any_sequence_of_going_back(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
     rng, now = random.Random(seed), NOW
     monkeypatch.setattr(time, "time", lambda: now)
     sources = [tmp_path / "kv-1.db"]

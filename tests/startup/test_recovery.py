@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import os
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -449,25 +449,18 @@ def test_recover_command_killed_at_any_file_call_can_be_finished(path: Path) -> 
     assert not list(path.glob("backups/*.unfinished"))
 
 
-def test_recover_command_keeps_the_time_of_the_last_write(
-    path: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("has_key", [True, False])
+def test_plan_says_when_it_makes_a_new_ca(
+    path: Path, capsys: pytest.CaptureFixture[str], *, has_key: bool
 ) -> None:
-    """Members are compared by that time. The killed node's last writes are in a WAL."""
-    make_member(tmp_path / "killed")
-    log = LogStorage.open(tmp_path / "killed" / "raft.db")
-    log.save_hard_state(HardState(Term(TERM + 1), MemberId(0), Index(COMMITTED)))
-    shutil.copytree(tmp_path / "killed", path)
-    log.close()
-    assert (path / "raft.db-wal").stat().st_size
-    for file in path.iterdir():
-        os.utime(file, (1_700_000_000, 1_700_000_000))
-    for _ in range(2):
-        with pytest.raises(KvshimError, match=pattern(wording("recover.no_terminal"))):
-            run(["--from-this-node", "--data-dir", str(path)])
-        assert says(
-            " ".join(capsys.readouterr().out.split()),
-            wording("recover.log_summary", written="2023-11-14T22:13:20Z…"),
-        )
+    make_member(path)
+    pki = Pki.of(path)
+    pki.found(OLD_CLUSTER, OWN, ["127.0.0.1"], time.time())
+    if not has_key:
+        pki.ca_key_file.unlink()
+    with pytest.raises(KvshimError, match=pattern(wording("recover.no_terminal"))):
+        run(["--from-this-node", "--data-dir", str(path)])
+    assert says(capsys.readouterr().out, wording("recover.new_ca")) != has_key
 
 
 def test_recover_command_shows_how_far_the_data_goes(

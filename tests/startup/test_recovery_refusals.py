@@ -37,15 +37,23 @@ async def test_recovery_refuses_a_log_without_its_store(tmp_path: Path) -> None:
 async def test_recovery_refuses_a_log_that_ends_before_the_store(tmp_path: Path) -> None:
     made = await formed(tmp_path / "data")
     shutil.copyfile(made.clean / "kv-1.db", made.early / "kv-1.db")
-    said = refused(made.early, StartupError)
+    said = refused(made.early, RecoverError)
     assert says(said, wording("recover.log_older_than_store", path=made.early / "raft.db"))
-    assert f"kvshim import {made.early / 'kv-1.db'}" in said
+    assert f"kvshim restore --from {made.early / 'kv-1.db'}" in said
 
 
 async def test_recovery_refuses_a_gap_between_store_and_log(tmp_path: Path) -> None:
     made = await cut(tmp_path / "data")
     shutil.copyfile(made.early / "kv-1.db", made.clean / "kv-1.db")
-    assert says(refused(made.clean, StartupError), wording("recover.store_older_than_log"))
+    assert says(refused(made.clean, RecoverError), wording("recover.store_older_than_log"))
+
+
+async def test_recovery_refuses_a_store_with_a_changed_value(tmp_path: Path) -> None:
+    store = (await formed(tmp_path / "data")).clean / "kv-1.db"
+    store.write_bytes(store.read_bytes().replace(b"value of", b"VALUE of"))
+    said = refused(store.parent, RecoverError)
+    assert "--accept-data-loss" in said
+    assert "--from-this-node" not in said
 
 
 async def test_recovery_refuses_a_removed_member(tmp_path: Path) -> None:

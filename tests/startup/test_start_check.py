@@ -6,11 +6,9 @@ no file.
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 import sqlite3
-import subprocess
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 
@@ -25,9 +23,10 @@ from kvshim.cli.recover import run as recover
 from kvshim.errors import KvshimError, StartupError
 from kvshim.mvcc.store import Store
 from kvshim.pki.files import Pki
+from raft.storage.summary import summarize
 from tests.startup.data_dirs import KEYS, KINDS, Life, Made, formed
+from tests.support.advice import commands_in, paste
 from tests.support.messages import pattern, says, wording
-from tests.support.program import KVSHIM
 
 ALL_DATA = "every key, and a vote"
 REFILLED = "every key, and no vote"
@@ -38,11 +37,12 @@ NO_LOG = wording(
     "data_dir.store_without_log", raft_name="raft.db", missing=wording("data_dir.log_file_missing")
 )
 OLD_LOG = (wording("data_dir.log_older_than_store"), wording("data_dir.log_older_than_last_run"))
+OLD_LOG_OF_TWO = wording("data_dir.log_damaged_of_two_voters")
 NO_STORE = wording("data_dir.store_missing")
 OTHER_WAL = wording("store.wal_of_another_file", wal="…-wal")
 OTHER_ENTRIES = wording("raft_log.entries_damaged", path="raft.db-entries", log_name="raft.db")
 LOST_TRANSACTIONS = wording("raft_log.transactions_lost", log_name="raft.db")
-IMPORT = "kvshim import …kv-1.db --data-dir NEW"
+IMPORT = "kvshim restore --from …kv-1.db --allow-missing --data-dir … --replace"
 OTHERS_STORE = wording("data_dir.store_of_another")
 
 # Each refusal holds one of these, which tell the operator to put the right files back.
@@ -116,7 +116,7 @@ WHEN_KILLED: Mapping[tuple[str, str], str | tuple[str, ...]] = {
     **{("kv", fate): OTHER_WAL for fate in ("older", "foreign", "another member's")},
     **{("raft.db", fate): OTHER_WAL for fate in ("foreign", "another member's")},
     # The WAL may have every page that differs.
-    ("raft.db", "older"): (*OLD_LOG, OTHER_ENTRIES, REFILLED, ALL_DATA),
+    ("raft.db", "older"): (*OLD_LOG, OLD_LOG_OF_TWO, OTHER_ENTRIES, REFILLED, ALL_DATA),
 }
 
 Making = Callable[[str, str], Awaitable[Made]]
@@ -168,6 +168,11 @@ async def outcome(path: Path, flags: tuple[str, ...], data: set[str]) -> str:
         assert found == data
         return REFILLED if awaits_refill else ALL_DATA
     after = {name: file.read_bytes() for name, file in files_of(path).items()}
+    if says(
+        refusal, wording("data_dir.log_rolled_back", path="raft.db", newer="the store")
+    ):  # it only records that it may not vote
+        assert after.pop("raft.db-wal").startswith(before.pop("raft.db-wal")[:32])
+        assert summarize(path / "raft.db").awaits_refill
     assert {name: after.get(name) for name in before} == before
     assert not any(after[name] for name in after.keys() - before.keys())
     assert says(refusal, *PUT_BACK), refusal
@@ -295,12 +300,12 @@ def with_damaged_log(source: Path, copy: Path, damage: str) -> Path:
 
 
 @pytest.mark.parametrize("damage", LOG_DAMAGES)
-async def test_member_of_several_with_a_damaged_log_is_told_to_join_anew(
+async def test_member_of_several_with_a_damaged_log_is_told_to_start_the_others(
     making: Making, tmp_path: Path, damage: str
 ) -> None:
     made = await making("home", "formed")
     path = with_damaged_log(made.clean, tmp_path / "data", damage)
-    assert (await outcome(path, made.flags, KEYS)).endswith(wording("data_dir.advice_rejoin"))
+    assert says(await outcome(path, made.flags, KEYS), wording("recover.start_others"))
 
 
 @pytest.mark.parametrize("damage", LOG_DAMAGES)
@@ -309,7 +314,7 @@ async def test_store_of_a_clean_stop_is_imported_beside_a_damaged_log(
 ) -> None:
     path = with_damaged_log((await making("home", "plain")).clean, tmp_path / "data", damage)
     assert re.search(
-        pattern(wording("data_dir.advice_import", loss="", command=IMPORT)),
+        pattern(IMPORT),
         await outcome(path, (), KEYS),
     )
     with pytest.raises(KvshimError, match=pattern(IMPORT)):
@@ -339,7 +344,7 @@ async def test_store_of_a_crash_is_not_imported_in_silence_beside_a_damaged_log(
 ) -> None:
     killed = (await making("home", "plain")).killed
     path = with_damaged_log(killed, tmp_path / "data", "no entries")
-    assert says(await outcome(path, (), KEYS), wording("import.may_lack_writes"))
+    assert says(await outcome(path, (), KEYS), wording("recover.may_lose"))
     with pytest.raises(KvshimError, match=pattern(wording("export.unclean_stop_import_instead"))):
         import_data([str(path / "kv-1.db"), "--data-dir", str(tmp_path / "new")])
 
@@ -355,13 +360,9 @@ async def test_advice_for_a_crashed_node_without_its_log_works_when_pasted(
         with pytest.raises(KvshimError) as refusal:
             recover(["--from-this-node", "--yes", "--data-dir", str(path)])
         advice = str(refusal.value)
-    paste(advice.rpartition(": ")[2], tmp_path)
-    assert await outcome(tmp_path / "NEW", (), KEYS) == ALL_DATA
-
-
-def paste(command: str, directory: Path) -> None:
-    environment = {"PATH": f"{KVSHIM.parent}:{os.environ['PATH']}"}
-    subprocess.run(command, shell=True, cwd=directory, env=environment, timeout=60, check=True)
+    (command,) = commands_in(advice)
+    paste(command)
+    assert await outcome(path, (), KEYS) == ALL_DATA
 
 
 async def test_key_of_a_failed_join_does_not_stop_a_member(making: Making, tmp_path: Path) -> None:

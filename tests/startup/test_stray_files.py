@@ -22,6 +22,7 @@ from kvshim.errors import StartupError
 from kvshim.pki.files import Pki
 from kvshim.startup.data_dir_facts import gather
 from kvshim.startup.start_check import DataDirContents, check_start, recover_command
+from raft.storage.summary import summarize
 from tests.startup.data_dirs import ISSUED_AT, KEYS, KINDS, Life, Made
 from tests.support.messages import pattern, says, wording
 
@@ -52,6 +53,17 @@ async def refusal(path: Path, *flags: str) -> str:
     with pytest.raises(StartupError) as refused:
         await Life.begin(path, *flags)
     assert contents(path) == before
+    return str(refused.value)
+
+
+async def rollback_refusal(path: Path, *flags: str) -> str:
+    """A refusal that only records that the member may not vote."""
+    file = path / "raft.db"
+    before, log = contents(path), summarize(file)
+    with pytest.raises(StartupError) as refused:
+        await Life.begin(path, *flags)
+    assert contents(path) == before | {str(file): file.read_bytes()}
+    assert summarize(file) == replace(log, awaits_refill=True)
     return str(refused.value)
 
 
@@ -151,7 +163,9 @@ async def test_only_a_sole_member_may_go_back_to_older_databases(
     assert await served(tmp_path / "plain") == set(sorted(KEYS)[:10])
     path = tmp_path / "formed"
     expected = wording("data_dir.log_older_than_last_run", path=path / "raft.db")
-    assert says(await refusal(path, *made["formed"].flags), expected)
+    assert says(
+        await rollback_refusal(path, *made["formed"].flags, "--self-repair=false"), expected
+    )
 
 
 def test_start_refuses_a_store_whose_last_entry_has_another_term(
@@ -185,8 +199,7 @@ async def test_damaged_log_is_kept_if_no_leader_could_refill_it(
 
     assert "raft.db-entries" in said
     if other == "voter":
-        assert says(said, wording("data_dir.log_damaged_of_two_voters", "kvshim recover"))
-    else:
-        assert says(said, wording("data_dir.advice_compare_standbys", "kvshim recover"))
-    # If the other member votes, it has every acknowledged write, and is the one to recover.
-    assert (recover_command(path) in said) == (other == "standby")
+        assert says(said, wording("data_dir.log_damaged_of_two_voters"))
+    # The other member may have every acknowledged write, so it comes first.
+    assert says(said, wording("recover.start_others", members=f"{second.id:x}"))
+    assert recover_command(path) in said
