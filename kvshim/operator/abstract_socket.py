@@ -24,6 +24,8 @@ from kvshim.files import write_text_durably
 
 ADDRESS_NAME: Final = "admin.json"
 
+_ONLY_LINUX: Final = "abstract sockets are only supported on Linux"
+
 _CREDENTIALS: Final = struct.Struct("iII")
 """`struct ucred`: process, user and group."""
 
@@ -40,7 +42,7 @@ class AbstractSocket:
     def create(cls, listener: socket.socket, directory: Path) -> Self:
         """Bind the listener, and write the file. Raises `OSError`, `StorageError`."""
         if sys.platform != "linux":
-            raise OSError(errno.ENOTSUP, "abstract sockets are only supported on Linux")
+            raise OSError(errno.ENOTSUP, _ONLY_LINUX)
         made = cls(f"kvshim-{secrets.token_hex(16)}", os.geteuid(), secrets.token_hex(32))
         listener.bind(f"\0{made.name}")
         write_text_durably(directory / ADDRESS_NAME, json.dumps(asdict(made)) + "\n")
@@ -74,6 +76,7 @@ class AbstractSocket:
 
 
 def _peer_uid(connection: socket.socket) -> int:
-    found = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    uid: int = _CREDENTIALS.unpack(found)[1]
-    return uid
+    if sys.platform == "linux":
+        found = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        return int(_CREDENTIALS.unpack(found)[1])
+    raise OSError(errno.ENOTSUP, _ONLY_LINUX)

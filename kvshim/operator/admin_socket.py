@@ -28,6 +28,7 @@ from kvshim.errors import KvshimError, RequestError, StorageError
 from kvshim.json_values import JsonObject, from_json, to_json
 from kvshim.logs import LogEvent, Logger
 from kvshim.operator.abstract_socket import ADDRESS_NAME, AbstractSocket
+from kvshim.shortage import is_shortage
 
 SOCKET_NAME: Final = "admin.sock"
 
@@ -189,6 +190,8 @@ class AdminServer:
         except (KvshimError, RequestError) as error:
             return {"error": str(error)}
         except Exception as error:
+            if is_shortage(error):
+                return {"error": f"the node cannot do this right now: {error}"}
             self._log.error(LogEvent.HANDLER_FAILED, method=f"admin {name}", error=repr(error))
             return {"error": "internal error: see the node's log for details"}
 
@@ -232,7 +235,7 @@ class AdminClient:
         except TimeoutError:
             raise NoAnswer(
                 f"the node on {self._path.parent} did not respond within {self._timeout_seconds:g} "
-                "seconds: check whether its process is suspended or overloaded"
+                "seconds: check whether its process is suspended, overloaded or out of descriptors"
             ) from None
         except OSError as error:
             reason = error.strerror or str(error)

@@ -78,10 +78,17 @@ def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> It
                 "fix the cause, then run `kvshim backup now`",
                 each.member_id,
             )
-        yield from _housekeeping_causes(each)
+        yield from _housekeeping_causes(each, holders.get(each.member_id, f"{each.member_id:x}"))
 
 
-def _housekeeping_causes(report: BackupReport) -> Iterator[Cause]:
+def cannot_take_over(member: str, member_id: int, reason: str) -> Cause:
+    """The key file or the credentials of a member that does not send no longer work."""
+    text = f"member {member} could not take over sending backups: {reason}"
+    advice = "fix this before the member that sends them stops"
+    return Cause("backup-failing", Severity.WARNING, text, advice, member_id)
+
+
+def _housekeeping_causes(report: BackupReport, name: str) -> Iterator[Cause]:
     member = report.member_id
     if report.not_deleted:
         yield Cause(
@@ -95,7 +102,7 @@ def _housekeeping_causes(report: BackupReport) -> Iterator[Cause]:
         yield Cause(
             "backup-key-changed",
             Severity.WARNING,
-            report.key_problem,
+            f"on {name}, {report.key_problem}",
             "check --backup-key-file; if you changed the key on purpose, keep the old key until "
             "its backups expire",
             member,

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final, Self
 
 from kvshim.backend.disk_reserve import DiskUsage
+from kvshim.text import printable, shell
 
 LAG_ENTRIES_MAX: Final = 5_000
 """A voter that lags more than this cannot immediately replace a lost voter in the quorum."""
@@ -26,6 +27,8 @@ class MemberFacts:
     """True if the member is reachable; None if it was not queried."""
     lag_entries: int | None = None
     """How far its log is behind the leader's; None if unknown."""
+    failure: str = ""
+    """Why it is unreachable, after its URL and a colon; empty if it is reached, or if unknown."""
     recovered_into: int = 0
     """The id of the new cluster that `kvshim recover` made from its data, without the other
     members; 0 if there is none."""
@@ -36,11 +39,13 @@ class MemberFacts:
     disk_hangs: bool = False
     awaits_refill: bool = False
     """True if its log was damaged, so that it does not vote."""
+    is_impaired: bool = False
+    """True if a cause says that it could not stand in for a failed voter."""
 
     @property
     def in_sync(self) -> bool:
         """True if the member can count towards the quorum immediately."""
-        if self.disk_hangs or self.awaits_refill:
+        if self.disk_hangs or self.awaits_refill or self.is_impaired:
             return False
         return self.reached is True and (self.lag_entries or 0) <= LAG_ENTRIES_MAX
 
@@ -100,6 +105,27 @@ class ClusterFacts:
     revision: int = 0
     stores: Sequence[StoreFacts] = ()
     voters_wanted: int = 3
+    has_own_ca: bool = False
+    """True if nodes join with tokens."""
+    behind_bad_links: frozenset[int] = frozenset()
+    """The members whose link with the leader is slow, or does not pass entries."""
+    observer_id: int = 0
+    """The member that has tried the read and the write, if it is known."""
+    tolerated_max: int | None = None
+    """A limit on the failures tolerated that the state of single members does not show."""
+
+    @property
+    def failures_tolerated(self) -> int:
+        """How many more voters are known to be dispensable."""
+        counted = Quorum.of(self.members).failures_tolerated if self.reads and self.writes else 0
+        return counted if self.tolerated_max is None else min(counted, self.tolerated_max)
+
+    @property
+    def needs_bad_links(self) -> bool:
+        """True if a write could be committed, but only over the links of `behind_bad_links`."""
+        bad, majority = self.behind_bad_links, Quorum.of(self.members).majority
+        alive = {m.id for m in self.members if m.votes and (m.reached or m.id in bad)}
+        return self.observer_id in bad or len(alive - bad) < majority <= len(alive)
 
     @property
     def on_front_ends(self) -> bool:
@@ -133,3 +159,9 @@ class Quorum:
     def failures_tolerated(self) -> int:
         """A lower bound on how many more voters can fail without losing quorum."""
         return max(0, self.in_sync - self.majority)
+
+
+def member_argument(name: str, member_id: int) -> str:
+    """A member in an advised command: its quoted name, or its id if the name cannot be typed."""
+    can_be_typed = name and printable(name) == name and not name.startswith("-")
+    return shell(name) if can_be_typed else f"{member_id:x}"

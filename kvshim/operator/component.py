@@ -16,12 +16,14 @@ from kvshim.membership.member_calls import STATUS
 from kvshim.membership.peers import Peers
 from kvshim.operator.admin_socket import SOCKET_NAME, AdminServer
 from kvshim.operator.diagnosis import one_way, runs_twice
-from kvshim.operator.disks import Disks
 from kvshim.operator.leader_changes import LeaderChangeLog
+from kvshim.operator.member_causes import crash_loop
 from kvshim.operator.membership_calls import handlers_without_ca, with_causes
 from kvshim.operator.newcomers import Newcomers
 from kvshim.operator.outage import Outage
+from kvshim.operator.self_check import SelfCheck
 from kvshim.operator.status import ClusterStatus, Reporter
+from kvshim.operator.survey import Survey
 from kvshim.pb.kvshim.member_pb2 import DiskTimes
 
 
@@ -34,6 +36,10 @@ class BackupReports(Protocol):
 
     def causes(self) -> Iterable[Cause]:
         """What is wrong with the backups."""
+        ...
+
+    def own_causes(self) -> Iterable[Cause]:
+        """What would keep this member from taking over the sending."""
         ...
 
 
@@ -51,7 +57,7 @@ class Operator:
         disk_times: Callable[[], DiskTimes],
         reporters: Iterable[Reporter],
     ) -> None:
-        """Also registers the handlers of the calls `STATUS` and `DISK_TIMES`.
+        """Also registers the handlers of `STATUS`, and of the calls of `Survey`.
 
         `reporters` return the causes that other components have found.
         """
@@ -62,10 +68,13 @@ class Operator:
         reporters = (
             # A member that gets its first snapshot sees all others as new: only the leader knows.
             lambda: newcomers.causes(peers.reached()) if context.leadership.leads else (),
+            lambda: [crash_loop(each.name, each.id) for each in membership.roles.crashing()],
             self._one_way_connections,
             outage.causes,
             self._duplicates,
             backups.causes,
+            backups.own_causes,
+            SelfCheck(context).causes,
             *reporters,
         )
         self.status = ClusterStatus(
@@ -74,7 +83,7 @@ class Operator:
             membership,
             reporters,
             backups.reports,
-            disks=Disks(context, peers, disk_times).gather,
+            survey=Survey(context, peers, disk_times),
         )
         peers.calls.answer(STATUS, self.status.handle)
         LeaderChangeLog(context.leadership, context.logger, self.status.leaderless)

@@ -8,6 +8,7 @@ from typing import Final
 
 from kvshim.admin.status import Cause, Severity
 from kvshim.operator.diagnosis import DATABASE_UNAVAILABLE, LOG_MOVES
+from kvshim.operator.member_causes import DATABASE_REFUSES
 
 _HIDDEN: Final = "database-hides"
 
@@ -48,11 +49,18 @@ def server_refuses(reason: str) -> Cause:
     """A server in the URL refuses new connections, although existing ones work."""
     advice = "fix this before that server is needed for a failover, or remove it from the URL"
     return Cause(
-        "database-refuses",
+        DATABASE_REFUSES,
         Severity.INFO,
         f"a PostgreSQL server is refusing new connections: {reason}",
         advice,
     )
+
+
+def locked_out(reason: str) -> Cause:
+    """The primary takes no new connection from this front end, although existing ones work."""
+    text = f"new connections to PostgreSQL fail, so writes stop when an open one closes: {reason}"
+    advice = "correct the password, the TLS files or the server's settings before anything restarts"
+    return Cause(DATABASE_REFUSES, Severity.WARNING, text, advice)
 
 
 def caches_set_aside(paths: Sequence[Path]) -> Cause:
@@ -95,6 +103,7 @@ def history_lost(sentence: str) -> Cause:
     """PostgreSQL lost entries, by a restore or a failover; `sentence` says what was found."""
     advice = (
         "unless you restored the database, check that only synchronous standbys can be promoted; "
-        "this warning remains until the front end restarts"
+        "this warning clears when you delete the preserved caches, or after an hour if there are "
+        "none"
     )
     return Cause("history-lost", Severity.WARNING, sentence, advice)

@@ -11,20 +11,18 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from kvshim.admin.status import Cause, Severity
-from kvshim.backend.disk_reserve import DiskUsage
+from kvshim.operator.alarm_causes import alarm_causes, store_causes
 from kvshim.operator.cluster_facts import (
     LAG_ENTRIES_MAX,
     ClusterFacts,
     MemberFacts,
     Quorum,
+    member_argument,
 )
-from kvshim.pb.etcd import rpc_pb2
-from kvshim.text import printable, shell
-from kvshim.upkeep.alarms import alarm_name
-from kvshim.upkeep.disk_space import is_critical, is_nearly_full
-
-QUOTA_WARN_SHARE: Final = 0.8
-"""Warn once this share of the quota is in use."""
+from kvshim.operator.leader_causes import missing_voters, no_leader, was_recovered, with_last_resort
+from kvshim.operator.link_causes import HELD_UP, LINK_CODES, with_link_advice
+from kvshim.operator.member_causes import CRASH_LOOP, NODE_WAITS, REFUSES_LEADER
+from kvshim.operator.tls_causes import tls_causes
 
 ONE_WAY: Final = "one-way"
 """The code of `one_way`: it replaces the cause that the member is unreachable."""
@@ -44,10 +42,6 @@ REHEARSAL_CODE: Final = "rehearsal"
 """The code of `rehearsal`: it replaces the advice to make backups."""
 
 _CHECK_MEMBER: Final = "check that it is running and that its peer address is reachable"
-
-_STILL_SERVED: Final = "only reads, deletes and compactions are allowed"
-
-_RECOVER: Final = "if a majority of voters is permanently lost, run `kvshim recover`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,23 +63,42 @@ class Diagnosis:
 def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
     """Diagnose a cluster from `facts`, and from causes that other modules have `reported`."""
     reported = tuple(reported)
-    explained = any(cause.code in EXPLAIN_FAILURES for cause in reported)
+    if any(cause.code in LINK_CODES for cause in reported):  # new connections fail on such links
+        reported = tuple(cause for cause in reported if cause.code not in (ONE_WAY, CRASH_LOOP))
+    explained = any(map(explains_failures, reported))
     causes = [
-        *(() if explained else quorum_causes(facts)),
-        *_alarm_causes(facts),
-        *_store_causes(facts),
+        *(cause for cause in reported if cause.code == "store-damaged"),  # explains the others
+        *tls_causes(facts.members),
+        *(_with_advice(cause, reported) for cause in quorum_causes(facts) if not explained),
+        *alarm_causes(facts),
+        *store_causes(facts),
         *_member_causes(facts, reported),
         *reported,
     ]
-    once = {(cause.code, cause.member_id, cause.text): cause for cause in causes}
-    order = list(Severity)
+    causes = with_last_resort(causes)
+    once: dict[tuple[str, int, str], Cause] = {}
+    for cause in sorted(causes, key=lambda cause: list(Severity).index(cause.severity)):
+        once.setdefault((cause.code, cause.member_id, cause.text), cause)
     refused = any(cause.severity is Severity.CRITICAL for cause in once.values())
     return Diagnosis(
         can_write=facts.reads and facts.writes and not refused,
         can_read=facts.reads,
-        failures_tolerated=Quorum.of(facts.members).failures_tolerated if facts.reads else 0,
-        causes=sorted(once.values(), key=lambda cause: order.index(cause.severity)),
+        failures_tolerated=facts.failures_tolerated,
+        causes=list(once.values()),
     )
+
+
+def _with_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
+    """A cause about the quorum, with the advice of a reported cause that explains it."""
+    for each in reported:
+        if (cause.code, each.code) == ("no-leader", REFUSES_LEADER):
+            return replace(cause, advice=each.sentence)
+    return with_link_advice(cause, reported)
+
+
+def explains_failures(cause: Cause) -> bool:
+    """Does the cause say why this member's requests fail? Those of other members are warnings."""
+    return cause.code in EXPLAIN_FAILURES and cause.severity is Severity.CRITICAL
 
 
 def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
@@ -94,7 +107,9 @@ def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
         yield from _writer_causes(facts)
         return
     quorum = Quorum.of(facts.members)
-    if not facts.reads:
+    if not facts.writes and facts.needs_bad_links:
+        yield HELD_UP
+    elif not facts.reads:
         yield _reads_fail(facts)
     elif not facts.writes:
         yield Cause(
@@ -111,60 +126,16 @@ def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
             "tolerate more failures than shown",
             "list all of them in --endpoints, or pass --cluster",
         )
-    elif quorum.failures_tolerated == 0 and quorum.in_sync < quorum.voters:
+    elif quorum.failures_tolerated == 0 and any(map(_is_missing, facts.members)):
         yield Cause(
             "last-majority",
             Severity.WARNING,
             "the cluster will lose quorum if one more voter fails",
-            _bring_back(facts.members) + _replace_lost(facts.members),
+            _bring_back(facts.members)
+            + _replace_lost(facts.members)
+            + _if_data_lost(facts, filter(_is_missing, facts.members)),
         )
     yield from _voter_count_causes(facts, quorum)
-
-
-def no_leader(members: Sequence[MemberFacts]) -> Cause:
-    """Why the cluster has no leader."""
-    if any(member.is_front_end for member in members):
-        advice = (
-            "another front end normally takes over within seconds; if not, check that PostgreSQL "
-            "is reachable"
-        )
-        return Cause("no-leader", Severity.CRITICAL, "no front end is acting as the writer", advice)
-    quorum = Quorum.of(members)
-    reached = f"{quorum.reached} of {quorum.voters} voters are reachable"
-    if quorum.reached + quorum.not_asked < quorum.majority:
-        text = f"no leader: {reached}, but quorum requires {quorum.majority}"
-        if recovered := next((member for member in members if member.recovered_into), None):
-            advice = (
-                "that cluster replaces this one: empty this node's data directory and join it to "
-                "the new cluster"
-            )
-            return Cause("no-quorum", Severity.CRITICAL, f"{text}; {_recovered(recovered)}", advice)
-        advice = f"start {_missing(members)}, or restore network connectivity; {_RECOVER}"
-        return Cause("no-quorum", Severity.CRITICAL, text, advice)
-    damaged = [member for member in members if member.votes and member.awaits_refill]
-    if quorum.reached + quorum.not_asked - len(damaged) < quorum.majority:
-        return _too_few_can_vote(members, damaged)
-    advice = (
-        "an election normally takes a second or two; if it takes longer, check the voters' logs"
-    )
-    text = "no leader" if quorum.not_asked else f"no leader, although {reached}"
-    return Cause("no-leader", Severity.CRITICAL, text, advice)
-
-
-def _too_few_can_vote(members: Sequence[MemberFacts], damaged: Sequence[MemberFacts]) -> Cause:
-    quorum = Quorum.of(members)
-    text = (
-        f"no leader: quorum requires {quorum.majority} votes, and {_missing(damaged)} cannot vote "
-        "because of a damaged Raft log"
-    )
-    advice = (
-        "stop all members, run `kvshim recover` on each to compare them, and recover from the one "
-        "with the longest log"
-    )
-    if quorum.voters - len(damaged) >= quorum.majority:
-        unreachable = _missing(member for member in members if not member.reached)
-        advice = f"start {unreachable}; if that is not possible, {advice}"
-    return Cause("no-quorum", Severity.CRITICAL, text, advice)
 
 
 def _reads_fail(facts: ClusterFacts) -> Cause:
@@ -208,145 +179,6 @@ def _voter_count_causes(facts: ClusterFacts, quorum: Quorum) -> Iterator[Cause]:
         yield Cause("even-voters", Severity.INFO, text, "use an odd number of voters")
 
 
-def _alarm_causes(facts: ClusterFacts) -> Iterator[Cause]:
-    members = {member.id: member for member in facts.members}
-    disks = {store.member_id: store.disk for store in facts.stores if not store.is_full}
-    if Quorum.of(facts.members).voters > 1:
-        disks = {}  # only a sole voter raises the alarm for its disk
-    for member_id, alarm in facts.alarms:
-        member, disk = members.get(member_id), disks.get(member_id)
-        name = member.display_name if member is not None else f"{member_id:x}"
-        unreachable = member is not None and member.reached is False
-        if member is not None and alarm == rpc_pb2.CORRUPT and (unreachable or member.is_spare):
-            yield _corrupt_unrepairable(member)
-        elif member_id and (member is None or unreachable):
-            text = (
-                f"{alarm_name(alarm)}: {name} is unreachable or was removed, but its alarm still "
-                "blocks writes"
-            )
-            advice = "the alarm will not clear automatically: run `etcdctl alarm disarm`"
-            yield Cause("alarm-left", Severity.CRITICAL, text, advice, member_id)
-        else:
-            alone = len(members) == 1
-            yield alarm_cause(alarm, name, member_id, facts.revision, alone=alone, disk=disk)
-
-
-def alarm_cause(
-    alarm: int,
-    member: str,
-    member_id: int,
-    revision: int,
-    *,
-    alone: bool,
-    disk: DiskUsage | None = None,
-) -> Cause:
-    """The cause for an alarm, given by etcd's number. `alone`: the member is the only one, so there
-    is no other store to repair it from. `disk` is a sole voter's, if it is known."""
-    match alarm:
-        case rpc_pb2.NOSPACE if disk is not None and is_critical(disk):
-            return _full_disk(member, member_id, disk)
-        case rpc_pb2.NOSPACE:
-            return _full_quota(member, member_id, revision)
-        case rpc_pb2.CORRUPT:
-            return _corrupt(member, member_id, alone=alone)
-        case _:
-            text = f"a client raised alarm {alarm} for {member}"
-            return Cause(
-                "alarm", Severity.WARNING, text, "run `etcdctl alarm disarm` to clear it", member_id
-            )
-
-
-def _full_quota(member: str, member_id: int, revision: int) -> Cause:
-    """A store has reached its quota, which raises the alarm NOSPACE."""
-    return Cause(
-        "nospace",
-        Severity.CRITICAL,
-        f"NOSPACE: the store of {member} has reached its quota, and {_STILL_SERVED}",
-        f"{_compact_advice(revision)}; the alarm clears automatically once 10% of the quota is "
-        "free. If that is not enough, find large keys with `kvshim du`, delete them and compact "
-        "again, or raise --quota-backend-bytes",
-        member_id,
-    )
-
-
-def _full_disk(member: str, member_id: int, disk: DiskUsage) -> Cause:
-    text = f"NOSPACE: the disk of {member} has {disk.free >> 20} MiB left, and {_STILL_SERVED}"
-    advice = "free up space on that disk; the alarm then clears automatically"
-    return Cause("nospace", Severity.CRITICAL, text, advice, member_id)
-
-
-def member_argument(name: str, member_id: int) -> str:
-    """A member in an advised command: its quoted name, or its id if the name cannot be typed."""
-    can_be_typed = name and printable(name) == name and not name.startswith("-")
-    return shell(name) if can_be_typed else f"{member_id:x}"
-
-
-def _compact_advice(revision: int) -> str:
-    """Advice: the command that drops all old versions of keys."""
-    return f"run `etcdctl compact {revision or '<revision>'}` to discard old revisions"
-
-
-def _corrupt(member: str, member_id: int, *, alone: bool) -> Cause:
-    text = (
-        f"CORRUPT: the store of {member} is damaged or inconsistent with other members, and writes "
-        "are rejected"
-    )
-    advice = f"run `kvshim repair --member {member_argument(member, member_id)}`"
-    if alone:
-        advice = "restore from a backup, or accept the data loss and run `etcdctl alarm disarm`"
-    elif not member_id:
-        text = "CORRUPT: members have inconsistent data, and writes are rejected"
-        advice = (
-            "decide which member has the wrong data, and run `kvshim repair --member` with its name"
-        )
-    return Cause("corrupt", Severity.CRITICAL, text, advice, member_id)
-
-
-def _corrupt_unrepairable(member: MemberFacts) -> Cause:
-    """The CORRUPT cause for a member that cannot be repaired now. Its store stays corrupt, so the
-    alarm must stay active until it is repaired or removed."""
-    name = member.display_name
-    remove = f"kvshim remove-node {member_argument(name, member.id)}"
-    cause = _corrupt(name, member.id, alone=False)
-    if member.is_spare:
-        advice = (
-            f"a spare cannot be repaired: run `{remove}`, then `etcdctl alarm disarm`, and empty "
-            "its data directory before it rejoins"
-        )
-    else:
-        advice = (
-            f"start {name}, then {cause.advice}; if it is permanently lost, run `{remove}`, then "
-            "`etcdctl alarm disarm`"
-        )
-    return replace(cause, advice=advice)
-
-
-def _store_causes(facts: ClusterFacts) -> Iterator[Cause]:
-    has_alarm = any(alarm == rpc_pb2.NOSPACE for _, alarm in facts.alarms)
-    for store in facts.stores:
-        if not has_alarm and store.is_full:
-            yield _full_quota(store.member, store.member_id, facts.revision)
-        elif not has_alarm and 0 < store.quota * QUOTA_WARN_SHARE <= store.in_use:
-            text = (
-                f"the store of {store.member} uses {store.in_use * 100 // store.quota}% of its "
-                f"{store.quota >> 20} MiB quota; writes are rejected at 100%"
-            )
-            advice = (
-                f"{_compact_advice(facts.revision)}, or raise --quota-backend-bytes; `kvshim du` "
-                "shows what takes the space"
-            )
-            yield Cause("quota-near", Severity.WARNING, text, advice, store.member_id)
-        if not has_alarm and store.disk is not None and is_nearly_full(store.disk):
-            left = store.disk.free >> 20
-            text = (
-                f"the disk of {store.member} has only {left} MiB left, and the member will exit if "
-                "it fills up"
-            )
-            yield Cause(
-                "disk-near", Severity.WARNING, text, "free up space on that disk", store.member_id
-            )
-
-
 def _member_causes(facts: ClusterFacts, reported: Iterable[Cause]) -> Iterator[Cause]:
     """The causes about members, without those that `quorum_causes` or `reported` covers."""
     covers_voters = not facts.reads or Quorum.of(facts.members).failures_tolerated == 0
@@ -363,7 +195,8 @@ def _member_causes(facts: ClusterFacts, reported: Iterable[Cause]) -> Iterator[C
             continue
         elif not member.reached and member.recovered_into and facts.reads:
             text = (
-                f"split brain: {_recovered(member)}, but this cluster is still serving clients too"
+                f"split brain: {was_recovered(member)}, but this cluster is still serving "
+                "clients too"
             )
             advice = (
                 "keep one cluster: stop the nodes of the other, empty their data directories and "
@@ -372,7 +205,8 @@ def _member_causes(facts: ClusterFacts, reported: Iterable[Cause]) -> Iterator[C
             yield Cause("recovered", Severity.WARNING, text, advice, member.id)
         elif not member.reached and not (member.votes and covers_voters):
             text = f"{name} is unreachable"
-            yield Cause("not-reached", Severity.WARNING, text, _CHECK_MEMBER, member.id)
+            advice = _CHECK_MEMBER + _if_data_lost(facts, [member])
+            yield Cause("not-reached", Severity.WARNING, text, advice, member.id)
         elif member.reached and member.votes and (member.lag_entries or 0) > LAG_ENTRIES_MAX:
             text = f"{name} is {member.lag_entries} entries behind the leader"
             advice = "it should catch up automatically; if not, check its disk and network"
@@ -434,7 +268,7 @@ def requests_stalled(member: str, member_id: int, behind: int, *, sees_leader: b
         reason = "it has lost contact with the leader, although other members have not"
         advice = f"restore connectivity between {name} and the leader"
     text = f"requests to {name} are stalled: {reason}"
-    return Cause("node-waits", Severity.WARNING, text, advice, member_id)
+    return Cause(NODE_WAITS, Severity.WARNING, text, advice, member_id)
 
 
 def no_data(member: str, member_id: int, voters: Iterable[str]) -> Cause:
@@ -449,24 +283,35 @@ def no_data(member: str, member_id: int, voters: Iterable[str]) -> Cause:
     )
 
 
-def certificate(text: str) -> Cause:
+def certificate(member: str, member_id: int, text: str) -> Cause:
     """A certificate expires soon, or cannot be read."""
     advice = (
         "`kvshim certs` lists the certificates that kvshim issues and renews automatically; renew "
         "any others manually"
     )
-    return Cause("certificate", Severity.WARNING, text, advice)
+    return Cause("certificate", Severity.WARNING, f"on {member}, {text}", advice, member_id)
 
 
-def _recovered(member: MemberFacts) -> str:
-    return f"{member.display_name} was recovered into a new cluster ({member.recovered_into:x})"
+def _is_missing(member: MemberFacts) -> bool:
+    """A voter that is merely impaired needs no bringing back: its own cause has the advice."""
+    return member.votes and not replace(member, is_impaired=False).in_sync
 
 
 def _bring_back(members: Sequence[MemberFacts]) -> str:
     """Advice about missing voters. A voter that was recovered elsewhere does not come back."""
-    if missing := _missing(member for member in members if not member.recovered_into):
+    if missing := missing_voters(m for m in members if _is_missing(m) and not m.recovered_into):
         return f"bring back {missing}: {_CHECK_MEMBER}"
     return "first decide which cluster to keep: this one, or the one that was recovered from it"
+
+
+def _if_data_lost(facts: ClusterFacts, members: Iterable[MemberFacts]) -> str:
+    """Advice on replacing those of the members that are unreachable."""
+    return "".join(
+        f"; if the data of {m.display_name} is lost, run `kvshim add-node --replace "
+        f"{member_argument(m.name, m.id)}`"
+        for m in members
+        if facts.has_own_ca and facts.reads and m.reached is False and not m.recovered_into
+    )
 
 
 def _replace_lost(members: Sequence[MemberFacts]) -> str:
@@ -479,9 +324,3 @@ def _replace_lost(members: Sequence[MemberFacts]) -> str:
         f"; if {name} is permanently lost and no standby takes over, run `kvshim remove-node "
         f"{member_argument(name, lost[0].id)}`"
     )
-
-
-def _missing(members: Iterable[MemberFacts]) -> str:
-    """The names of the voters that are not in sync, as a list in a sentence."""
-    names = [m.display_name for m in members if m.votes and not m.in_sync]
-    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))

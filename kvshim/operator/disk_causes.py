@@ -13,8 +13,8 @@ from raft.stalls import HANG_SECONDS
 WRITE_WARN_SECONDS: Final = 0.5
 """At this latency the cause becomes a warning: clients' writes take seconds."""
 
-_DISK_HANGS: Final = "disk-hangs"
-_LOG_DAMAGED: Final = "log-damaged"
+DISK_HANGS: Final = "disk-hangs"
+LOG_DAMAGED: Final = "log-damaged"
 _CHECK_DISK: Final = "check the disk and the kernel log of that machine"
 
 
@@ -26,11 +26,11 @@ def disk_causes(disks: Iterable[DiskFacts]) -> Iterator[Cause]:
                 f"the Raft log of {disk.member} was damaged, and has not yet been restored from a "
                 "leader"
             )
-            yield Cause(_LOG_DAMAGED, Severity.WARNING, text, _CHECK_DISK, disk.member_id)
+            yield Cause(LOG_DAMAGED, Severity.WARNING, text, _CHECK_DISK, disk.member_id)
         if disk.stalled_seconds >= HANG_SECONDS:
             waited = f"{disk.stalled_seconds:.0f} s"
             text = f"a disk write on {disk.member} has been stalled for {waited}"
-            yield Cause(_DISK_HANGS, Severity.WARNING, text, _CHECK_DISK, disk.member_id)
+            yield Cause(DISK_HANGS, Severity.WARNING, text, _CHECK_DISK, disk.member_id)
         elif disk.is_slow:
             severity = (
                 Severity.WARNING if disk.write_seconds >= WRITE_WARN_SECONDS else Severity.INFO
@@ -44,4 +44,4 @@ def disk_causes(disks: Iterable[DiskFacts]) -> Iterator[Cause]:
 def with_disk_state(member: MemberFacts, causes: Iterable[Cause]) -> MemberFacts:
     """The member with the disk state from these causes, which may exclude it from the quorum."""
     codes = {cause.code for cause in causes if cause.member_id == member.id}
-    return replace(member, disk_hangs=_DISK_HANGS in codes, awaits_refill=_LOG_DAMAGED in codes)
+    return replace(member, disk_hangs=DISK_HANGS in codes, awaits_refill=LOG_DAMAGED in codes)

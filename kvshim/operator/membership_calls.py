@@ -73,7 +73,15 @@ def _explained(handler: AdminHandler, causes: Causes) -> AdminHandler:
 def handlers_without_ca(registry: MemberRegistry) -> list[AdminHandler]:
     """The calls of `Admission.admin_handlers`, for a cluster without a CA of its own."""
 
-    async def add_node(_request: AddNodeRequest) -> AddNodeReply:
+    async def add_node(request: AddNodeRequest) -> AddNodeReply:
+        if request.replace:
+            old = find_member(registry.members, request.replace)
+            raise AdmissionRefused(
+                "this cluster was bootstrapped with peer flags, so it does not use join tokens: "
+                f"run `etcdctl member remove {old.id:x}` and `etcdctl member add NAME "
+                "--peer-urls=URL`, and start the node on an empty data directory with the flags "
+                "that it prints"
+            )
         raise AdmissionRefused(
             "this cluster was bootstrapped with peer flags such as --initial-cluster, so it does "
             "not use join tokens: run `etcdctl member add NAME --peer-urls=URL`, and start the new "

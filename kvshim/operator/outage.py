@@ -5,9 +5,11 @@ A Raft member has no such database, so its `Outage` never changes.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from kvshim.admin.status import Cause
 from kvshim.operator.database_causes import (
@@ -16,6 +18,9 @@ from kvshim.operator.database_causes import (
     history_lost,
     log_grows,
 )
+
+LOSS_SHOWN_SECONDS: Final = 3600.0
+"""A loss that has left nothing to recover is shown this long."""
 
 
 class Outage:
@@ -29,7 +34,7 @@ class Outage:
         self.reason = ""
         self.growth_reason = ""
         """Why the log in the database cannot be truncated; empty if it can."""
-        self._lost = ""
+        self._lost, self._lost_until = "", 0.0
         self._listeners: list[Callable[[], None]] = []
 
     def on_change(self, callback: Callable[[], None]) -> None:
@@ -45,16 +50,19 @@ class Outage:
 
     def lost_history(self, sentence: str) -> None:
         """Record that the database may lack acknowledged entries; `sentence` says why."""
-        self._lost = sentence
+        self._lost, self._lost_until = sentence, time.monotonic() + LOSS_SHOWN_SECONDS
 
     def causes(self) -> Sequence[Cause]:
         """The causes for `kvshim status`."""
         found = [database_unavailable(self.reason)] if self.reason else []
         if self.growth_reason:
             found.append(log_grows(self.growth_reason))
-        if self._lost:
-            found.append(history_lost(self._lost))
+        set_aside: Sequence[Path] = ()
         with suppress(OSError):
-            if set_aside := self._set_aside():
-                found.append(caches_set_aside(set_aside))
+            set_aside = self._set_aside()
+        if self._lost and (set_aside or time.monotonic() < self._lost_until):
+            found.append(history_lost(self._lost))
+        if set_aside:
+            self._lost_until = 0.0  # deleting them settles the loss
+            found.append(caches_set_aside(set_aside))
         return [*found, *self.limitations]

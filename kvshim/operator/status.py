@@ -1,16 +1,17 @@
 """The status of a cluster: whether it can write, its members, and how many of them may fail.
 
 `ClusterStatus` gathers the values that go through the admin socket to the `kvshim status`
-command. It tries a read and a write to find out whether they succeed. A follower asks the leader,
-because only the leader knows how far the other members' logs are. Event loop.
+command. It tries a read and a write to find out whether they succeed, and asks every member for its
+problems. Only the leader knows how far the other members' logs are. Event loop.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import replace
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, TypeAlias
 
 from kvshim.admin.calls import Empty
@@ -24,12 +25,13 @@ from kvshim.admin.status import (
     MemberView,
     NodeStatus,
     PeerStatus,
+    Severity,
 )
 from kvshim.backend.disk_reserve import DiskUsage, disk_usage
 from kvshim.backend.last_backup import last_backup
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT
-from kvshim.errors import RequestError
-from kvshim.joining.certificate_expiry import expiries, warnings
+from kvshim.errors import KvshimError, RequestError
+from kvshim.joining.certificate_expiry import Expiry, expiries, warnings
 from kvshim.membership.component import ClusterMembership
 from kvshim.membership.context import MemberContext
 from kvshim.membership.member_calls import STATUS
@@ -37,6 +39,15 @@ from kvshim.membership.peers import Peers
 from kvshim.operator.cluster_facts import DiskFacts
 from kvshim.operator.diagnosis import certificate, no_data, requests_stalled
 from kvshim.operator.disk_causes import disk_causes
+from kvshim.operator.link_causes import LINK_CODES
+from kvshim.operator.member_causes import (
+    NOT_PROVED,
+    as_warnings,
+    attributed,
+    impairments,
+    not_reported,
+    not_storing,
+)
 from kvshim.operator.status_values import (
     alarm_values,
     reaches_majority,
@@ -44,9 +55,10 @@ from kvshim.operator.status_values import (
     with_diagnosis,
     with_quorum,
 )
+from kvshim.operator.survey import Survey
+from kvshim.operator.write_proof import WriteProof, prove_write
+from kvshim.pki.files import Pki
 from kvshim.version import FORMAT_VERSION
-from raft.transport.options import CallRefused
-from raft.types import LogError
 
 TRY: Final = "try"
 """The request of `STATUS` that makes the called member try a linearizable read and a write."""
@@ -67,12 +79,41 @@ ASKED_WRITE_SECONDS_MAX: Final = 3.0
 ASK_SECONDS_MAX: Final = 4.0
 """The queried member tries a write, and must answer before the call times out."""
 
+PROOF_SECONDS_MAX: Final = 3.0
+"""How long a voter may take to store a committed write, unless disks are slow."""
+
+TOTAL_SECONDS_MAX: Final = 9.0
+"""The command gives up after 10 s."""
+
 FIRST_INDEX: Final = 1
 """The entry that represents a new cluster's initial members. It is committed without a vote."""
 
 
 Reporter: TypeAlias = Callable[[], Iterable[Cause]]
 """Called for each status; returns the problems that a component has found."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Probe:
+    """The outcome of a read and a write on this member, and on the other voters."""
+
+    reads_here: bool
+    writes_here: bool
+    answers: Mapping[int, PeerStatus]
+    leaders: PeerStatus | None
+    """The answer of the leader, or else of a voter that knows it; None on the leader."""
+    has_slow_disks: bool
+
+    @property
+    def reads(self) -> bool:
+        """Version 0.1 does not report whether it can read and write."""
+        return self.reads_here or (self.leaders is not None and self.leaders.reads is not False)
+
+    @property
+    def writes(self) -> bool:
+        if self.reads_here or self.leaders is None:
+            return self.writes_here
+        return self.reads and self.leaders.writes is not False
 
 
 class ClusterStatus:
@@ -86,7 +127,7 @@ class ClusterStatus:
         reporters: Iterable[Reporter],
         backups: Callable[[], Sequence[BackupReport]],
         *,
-        disks: Callable[[], Awaitable[Sequence[DiskFacts]]],
+        survey: Survey,
     ) -> None:
         """`backups` returns the reports of the members that run with --backup-to; only the leader
         has them.
@@ -94,34 +135,54 @@ class ClusterStatus:
         self._context = context
         self._peers = peers
         self._membership = membership
-        self._reporters = tuple(reporters)
+        self._reporters = (*reporters, self._certificate_causes)
         self._backups = backups
-        self._disks = disks
+        self._survey = survey
+        self._on_front_ends = bool(context.config.datastore_endpoint)
+        self._has_own_ca = Pki.of(context.data_dir).exists()
         self._now = asyncio.get_running_loop().time
 
     async def admin(self, _request: Empty) -> NodeStatus:
-        """The operator's call: this member's view, completed by the leader's if it answers."""
-        disks = await self._disks()
-        (reads_here, writes_here), other = await asyncio.gather(
-            self._try_here(disks), self._ask_for_view()
+        """The operator's call: this member's view, completed by those of the others."""
+        deadline, survey = self._now() + TOTAL_SECONDS_MAX, self._survey
+        disks = await survey.disks()
+        probe, clocks = await asyncio.gather(self._probe(disks), survey.clocks())
+        leaders = self._view() if probe.leaders is None else probe.leaders.view
+        unheard = {m.id for m in leaders.members if m.reached} - probe.answers.keys()
+        own, measured = self._reported(), [*clocks, *disk_causes(disks)]
+        proof, links, more = await asyncio.gather(
+            self._prove(probe, [*measured, *self._merged(probe, own, probe.answers)], deadline),
+            survey.links(),  # after the write, which may be what shows a fault
+            survey.ask(unheard, STATUS, ""),
         )
-        reads, writes = reads_here, writes_here
-        if other is not None and not reads_here:
-            # Version 0.1 does not report whether it can read and write.
-            reads = other.reads is not False
-            writes = reads and other.writes is not False
-        here = self._view()
-        status = self._node_status(here if other is None else _with_leaders_view(here, other.view))
-        reported = [
-            *self._reported(),
-            *(() if other is None else other.reported),
-            *map(certificate, status.warnings),
-            *disk_causes(disks),
-        ]
-        if reads and not reads_here and not self._membership.dataless.forwards:
-            reported.append(self._waiting_cause())
-        stores = (here,) if other is None else (here, other.view)
-        return with_diagnosis(status, reads=reads, writes=writes, stores=stores, reported=reported)
+        answers = {**probe.answers, **more}
+        view = here = self._view()
+        if proof is not None or probe.leaders is not None:
+            view = _with_leaders_view(here, leaders if proof is None else proof.view)
+        reported = [*measured, *self._merged(probe, own, answers), *links]
+        explained = impairments(reported)
+        symptoms = impairments(self._symptoms(probe, proof))
+        reported += (cause for member, cause in symptoms.items() if member not in explained)
+        reported += self._silent(view, unheard - more.keys(), reported)
+        is_proved = proof is not None or self._on_front_ends
+        if probe.writes and not is_proved:
+            reported.append(NOT_PROVED)
+        failing = {member for member, answer in answers.items() if _fails(answer)}
+        if self._on_front_ends:
+            failing |= {m.id for m in view.members} - probe.answers.keys() - {here.member_id}
+            failing |= {
+                m for m, a in answers.items() if a.writes is False or impairments(a.reported)
+            }
+        return with_diagnosis(
+            self._node_status(view),
+            reads=probe.reads,
+            writes=probe.writes,
+            stores=[here, *(each.view for each in answers.values())],
+            reported=reported,
+            failing=failing,
+            is_proved=is_proved,
+            has_own_ca=self._has_own_ca,
+        )
 
     async def handle(self, request: str) -> PeerStatus:
         """Answer another member."""
@@ -158,9 +219,23 @@ class ClusterStatus:
         causes = (await self.admin(Empty())).health.causes
         return causes[0] if causes else None
 
-    async def _try_here(self, disks: Sequence[DiskFacts]) -> tuple[bool, bool]:
+    async def _probe(self, disks: Sequence[DiskFacts]) -> _Probe:
+        registry, leader = self._context.registry, self._peers.leader_id()
+        voters = self._peers.reached() & {m.id for m in registry.members if not m.learner}
+        is_slow = any(disk.is_slow for disk in disks)
+        (reads, writes), answers = await asyncio.gather(
+            self._try_here(has_slow_disks=is_slow),
+            self._survey.ask({leader, *voters}, STATUS, TRY, ASK_SECONDS_MAX),
+        )
+        informed = (answers[m] for m in (leader, *answers) if m in answers)
+        leaders = next((each for each in informed if each.view.leader_id), None)
+        return _Probe(
+            reads, writes, answers, None if leader == registry.own_id else leaders, is_slow
+        )
+
+    async def _try_here(self, *, has_slow_disks: bool) -> tuple[bool, bool]:
         """Whether a read and a write succeed on this member."""
-        if self._context.leadership.has_leader and any(disk.is_slow for disk in disks):
+        if self._context.leadership.has_leader and has_slow_disks:
             reads, writes = await asyncio.gather(
                 self._can_read(SLOW_DISK_SECONDS_MAX), self._can_write(SLOW_DISK_SECONDS_MAX)
             )
@@ -181,43 +256,82 @@ class ClusterStatus:
             return False
         return await _succeeds(self._context.reader.confirmed(), seconds_max)
 
-    async def _ask_for_view(self) -> PeerStatus | None:
-        """The view of the leader, or of a voter that knows the leader if this member does not."""
-        own_id, leader = self._context.registry.own_id, self._peers.leader_id()
-        if leader == own_id:
+    async def _prove(
+        self, probe: _Probe, known: Sequence[Cause], deadline: float
+    ) -> WriteProof | None:
+        """Which voters have stored the write. Front ends store nothing: their own writes count."""
+        if self._on_front_ends or not probe.writes:
             return None
-        reached = self._peers.reached()
-        others = [m.id for m in self._context.registry.members if not m.learner and m.id in reached]
-        asked = [leader, *others] if leader else others
-        tries = [asyncio.create_task(self._ask(m)) for m in dict.fromkeys(asked) if m != own_id]
-        try:
-            for each in tries:
-                if (answer := await each) is not None and answer.view.leader_id:
-                    return answer
-        finally:
-            for each in tries:
-                each.cancel()
-        return None
+        left = deadline - self._now()
+        seconds = left if probe.has_slow_disks else min(left, PROOF_SECONDS_MAX)
+        ask = partial(self._leaders_view, probe.leaders.view.leader_id if probe.leaders else 0)
+        return await prove_write(ask, impairments(known).keys(), seconds)
 
-    async def _ask(self, member: int) -> PeerStatus | None:
-        try:
-            async with asyncio.timeout(ASK_SECONDS_MAX):
-                return await self._peers.calls.ask(member, STATUS, TRY)
-        except (OSError, CallRefused, LogError):
-            return None
+    async def _leaders_view(self, reported_leader: int) -> MemberView | None:
+        leader = self._peers.leader_id() or reported_leader
+        if leader == self._context.registry.own_id:
+            return self._view()
+        answers = await self._survey.ask([leader], STATUS, "", ASK_SECONDS_MAX)
+        return answers[leader].view if answers else None
+
+    def _merged(
+        self, probe: _Probe, own: Sequence[Cause], answers: Mapping[int, PeerStatus]
+    ) -> list[Cause]:
+        """What the components of this member and of the others have found."""
+        reports: dict[int, Sequence[Cause]] = {self._context.registry.own_id: own}
+        for member, answer in answers.items():
+            explains = answer is probe.leaders and not probe.writes_here
+            reports[member] = answer.reported if explains else as_warnings(answer.reported)
+        if self._on_front_ends:
+            return list(attributed(reports, self._survey.names()))
+        return [cause for causes in reports.values() for cause in causes]
+
+    def _symptoms(self, probe: _Probe, proof: WriteProof | None) -> Iterator[Cause]:
+        """The members that the probe has found stuck, in a cluster that serves."""
+        if probe.reads and not probe.reads_here and not self._membership.dataless.forwards:
+            yield _stalled(self._view())
+        if proof is not None:
+            yield from (not_storing(member.name, member.id) for member in proof.lacking)
+        if probe.writes and not probe.has_slow_disks:
+            for each in probe.answers.values():
+                if each.reads is False and not each.writes and not _fails(each):
+                    yield _stalled(each.view)
+
+    def _silent(self, view: MemberView, silent: set[int], known: Sequence[Cause]) -> list[Cause]:
+        """The members that run and have not answered. Only those connected to this one must."""
+        named = {cause.member_id for cause in known if cause.severity is not Severity.INFO}
+        silent = silent - named - {self._context.registry.own_id}
+        is_excused = self._on_front_ends or any(cause.code in LINK_CODES for cause in known)
+        connected = () if is_excused else self._peers.reached()
+        return [
+            not_reported(m.name, m.id, Severity.WARNING if m.id in connected else Severity.INFO)
+            for m in view.members
+            if m.reached and m.id in silent
+        ]
 
     def _reported(self) -> list[Cause]:
-        return [cause for report in self._reporters for cause in report()]
+        """A check that fails, for example on a damaged store, must not hide the others."""
+        found: list[Cause] = []
+        for report in self._reporters:
+            try:
+                found += report()
+            except (OSError, KvshimError) as error:
+                text, own_id = (
+                    f"{self._name} cannot check itself: {error}",
+                    self._context.registry.own_id,
+                )
+                found.append(Cause("check-failed", Severity.WARNING, text, "check its log", own_id))
+        return found
 
-    def _waiting_cause(self) -> Cause:
-        """The cause for a cluster that is serving while requests to this member are stalled."""
-        behind = max(0, self._context.log.status().commit_index - self._context.store.applied_index)
-        return requests_stalled(
-            self._name,
-            self._context.registry.own_id,
-            behind,
-            sees_leader=self._context.leadership.has_leader,
-        )
+    def _certificates(self) -> tuple[list[Expiry], list[str]]:
+        """This member's certificates, and what is wrong with them."""
+        served = self._context.served.current()
+        found = expiries(self._context.config, self._context.data_dir, served)
+        return found, [*warnings(found), *(each.failure for each in served if each.failure)]
+
+    def _certificate_causes(self) -> list[Cause]:
+        name, own_id = self._name or self._context.config.name, self._context.registry.own_id
+        return [certificate(name, own_id, text) for text in self._certificates()[1]]
 
     @property
     def _name(self) -> str:
@@ -225,8 +339,7 @@ class ClusterStatus:
 
     def _node_status(self, view: MemberView) -> NodeStatus:
         """Adds the values about this node that do not depend on the leader."""
-        data_dir = self._context.data_dir
-        found, backup = expiries(self._context.config, data_dir), last_backup(data_dir)
+        (found, problems), backup = self._certificates(), last_backup(self._context.data_dir)
         return NodeStatus(
             view,
             certificates=[
@@ -237,7 +350,7 @@ class ClusterStatus:
             if backup is None
             else LastBackup(_date(backup.taken_at), backup.kind, backup.path, backup.revision),
             backup_configured=self._context.config.backup is not None,
-            warnings=warnings(found),
+            warnings=problems,
         )
 
     def _view(self) -> MemberView:
@@ -322,6 +435,15 @@ def _with_leaders_view(own: MemberView, leaders: MemberView) -> MemberView:
         backups=own.backups if leaders.backups is None else leaders.backups,
         members=leaders.members,
     )
+
+
+def _fails(answer: PeerStatus) -> bool:
+    return any(cause.severity is Severity.CRITICAL for cause in answer.reported)
+
+
+def _stalled(view: MemberView) -> Cause:
+    behind = max(0, view.commit_index - view.applied_index)
+    return requests_stalled(view.name, view.member_id, behind, sees_leader=bool(view.leader_id))
 
 
 async def _succeeds(work: Awaitable[object], seconds: float) -> bool:

@@ -26,8 +26,15 @@ from kvshim.admin.status import (
 )
 from kvshim.backend.disk_reserve import DiskUsage
 from kvshim.operator.cluster_facts import ClusterFacts, MemberFacts, Quorum, StoreFacts
-from kvshim.operator.diagnosis import EXPLAIN_FAILURES, diagnose, no_leader, quorum_causes
+from kvshim.operator.diagnosis import (
+    diagnose,
+    explains_failures,
+    quorum_causes,
+)
 from kvshim.operator.disk_causes import with_disk_state
+from kvshim.operator.leader_causes import no_leader
+from kvshim.operator.link_causes import FAULTY_LINK_CODES, LINK_CODES
+from kvshim.operator.member_causes import impairments
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.upkeep.alarms import alarm_name
 
@@ -41,21 +48,38 @@ def with_diagnosis(
     writes: bool,
     stores: Iterable[MemberView | EndpointStatus] = (),
     reported: Iterable[Cause] = (),
+    failing: Iterable[int] = (),
+    is_proved: bool = True,
+    has_own_ca: bool = False,
 ) -> _Status:
     """`status` with its health and the state of its quorum.
 
     `reads` and `writes` are True if they have just succeeded. `stores` are the answers of members
     that describe their own store. `reported` are the causes that other modules report.
+    Members whose own requests are `failing` do not count as voters that may fail, and none does
+    unless it `is_proved` who has stored the write.
     """
     reported = tuple(reported)
     facts = _facts(status.view, reads=reads, writes=writes)
+    impaired = {*impairments(reported), *failing} if writes else ()
     facts = replace(
         facts,
-        members=[with_disk_state(member, reported) for member in facts.members],
+        members=[
+            replace(with_disk_state(member, reported), is_impaired=member.id in impaired)
+            for member in facts.members
+        ],
+        has_own_ca=has_own_ca,
+        tolerated_max=None if is_proved else 0,
         stores=[store for store in map(_store, stores) if store is not None],
+        behind_bad_links=frozenset(
+            c.member_id for c in reported if c.code in LINK_CODES and c.member_id
+        ),
     )
+    # A faulty link between two followers takes one of them out once the other leads.
+    if between := sum(c.code in FAULTY_LINK_CODES and not c.member_id for c in reported):
+        facts = replace(facts, tolerated_max=max(0, facts.failures_tolerated - between))
     found = diagnose(facts, reported)
-    quorum = _quorum(facts, [cause for cause in reported if cause.code in EXPLAIN_FAILURES])
+    quorum = _quorum(facts, list(filter(explains_failures, reported)))
     return replace(
         status,
         view=replace(status.view, quorum=quorum),
@@ -90,7 +114,7 @@ def _quorum(facts: ClusterFacts, explanations: Sequence[Cause] = ()) -> QuorumSt
     return QuorumStatus(
         voters=quorum.voters,
         majority=quorum.majority,
-        failures_tolerated=quorum.failures_tolerated if facts.reads else 0,
+        failures_tolerated=facts.failures_tolerated,
         voters_reached=quorum.reached,
         warnings=[cause.sentence for cause in dict.fromkeys(explanations or quorum_causes(facts))],
     )
@@ -107,7 +131,7 @@ def _facts(view: View, *, reads: bool, writes: bool) -> ClusterFacts:
     )
     if isinstance(view, ClientView):
         return facts
-    return replace(facts, voters_wanted=view.wanted.voters)
+    return replace(facts, voters_wanted=view.wanted.voters, observer_id=view.member_id)
 
 
 def _member(member: MemberSummary) -> MemberFacts:
@@ -117,6 +141,7 @@ def _member(member: MemberSummary) -> MemberFacts:
         votes=member.role in ("voter", FRONT_END),
         reached=member.reached,
         lag_entries=member.lag_entries,
+        failure=member.failure if isinstance(member, MemberStatus) else "",
         recovered_into=member.recovered_into if isinstance(member, MemberStatus) else 0,
         is_front_end=member.role == FRONT_END,
         is_spare=member.role == "spare",

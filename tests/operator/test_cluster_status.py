@@ -14,7 +14,7 @@ from kvshim.admin.calls import Empty
 from kvshim.admin.status import Cause, Severity
 from kvshim.backend.backend import Sizes
 from kvshim.config import LoadedConfig, load
-from kvshim.errors import ClusterHasNoLeader
+from kvshim.errors import ClusterHasNoLeader, StorageError
 from kvshim.json_values import to_json
 from kvshim.membership.cluster_version import ClusterVersion
 from kvshim.membership.context import MemberContext
@@ -22,24 +22,66 @@ from kvshim.membership.member_calls import MemberCalls
 from kvshim.membership.members import MemberRegistry
 from kvshim.operator import status as status_module
 from kvshim.operator.cluster_facts import DiskFacts
+from kvshim.operator.link_causes import link_causes
 from kvshim.operator.status import TRY, ClusterStatus
+from kvshim.operator.survey import Survey
 from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.proposals.leadership import Leadership
 from kvshim.upkeep.alarms import Alarms
 from kvshim.version import FORMAT_VERSION
-from tests.support.fake_log import ME, OTHER, Log
+from raft.transport.link_probe import LinkFault
+from tests.support.fake_log import ELECTION_SECONDS, ME, OTHER, Log
 from tests.support.messages import wording
 
 THIRD = 3
 UNREACHED = SimpleNamespace(failure="http://c:2380: no answer in time", recovered_into=0)
 
 
-class FakeMember:
-    """One of three voters, which the operator asks; the others answer with their `views`."""
+class FakeSurvey(Survey):
+    """Makes real calls for the status, and takes the rest from its member."""
 
-    def __init__(self) -> None:
-        self.log = Log()
+    def __init__(self, context: MemberContext, peers: Any, member: FakeMember) -> None:
+        self._context, self._peers, self._member = context, peers, member
+
+    async def disks(self) -> list[DiskFacts]:
+        return self._member.disks
+
+    async def links(self) -> list[Cause]:
+        return self._member.links
+
+    async def clocks(self) -> list[Cause]:
+        return []
+
+
+class LeadersLog(Log):
+    """Its followers are `lag` entries behind, or `stuck` at an index."""
+
+    def __init__(self, own_id: int) -> None:
+        super().__init__()
+        self.leadership = Leadership(own_id, ELECTION_SECONDS)
+        self.followers = set(self.voters) - {own_id}
+        self.stuck: dict[int, int] = {}
+        self.lag = 0
+
+    def status(self) -> Any:
+        self.commit_index += bool(self.lag)  # clients keep writing
+        status: Any = super().status()
+        status.last_index = last = self.commit_index
+        if self.leadership.leads:
+            status.matches = [(m, self.stuck.get(m, last - self.lag)) for m in self.followers]
+        return status
+
+
+class FakeMember:
+    """One of three voters. The `others` answer its calls, unless `views` has their answer."""
+
+    def __init__(self, own_id: int = ME) -> None:
+        self.log = LeadersLog(own_id)
         self.reached = {ME, OTHER, THIRD}
         self.views: dict[int, dict[str, Any]] = {}
+        self.others: dict[int, FakeMember] = {}
+        self.silent: set[int] = set()
+        self.links: list[Cause] = []
         self.disks: list[DiskFacts] = []
         self.reported: list[Cause] = []
         self.asked: list[int] = []
@@ -50,19 +92,17 @@ class FakeMember:
             announced=dict,
             reached=lambda: self.reached,
             transport=SimpleNamespace(status=lambda: {THIRD: UNREACHED}),
-            calls=MemberCalls(cast(Any, self), ME, lambda: self.log.leader_id),
+            calls=MemberCalls(cast(Any, self), own_id, lambda: self.log.leader_id),
         )
+        context = self._context(MemberRegistry(own_id, members, cast(Any, None)))
         self.status = ClusterStatus(
-            self._context(MemberRegistry(ME, members, cast(Any, None))),
+            context,
             cast(Any, peers),
             cast(Any, SimpleNamespace(held_numbers=lambda: None, dataless=self, alarms=tuple)),
             reporters=[lambda: self.reported],
             backups=tuple,
-            disks=self.gather_disks,
+            survey=FakeSurvey(context, peers, self),
         )
-
-    async def gather_disks(self) -> list[DiskFacts]:
-        return self.disks
 
     def _context(self, registry: MemberRegistry) -> MemberContext:
         loaded = load(["--quota-backend-bytes=-1"], {})
@@ -90,10 +130,11 @@ class FakeMember:
 
     async def call(self, member: int, _method: str, payload: bytes, _seconds: float) -> bytes:
         self.asked.append(member)
-        assert payload == b"try"
-        if member not in self.views:
-            await asyncio.sleep(60)
-        return json.dumps(self.views[member]).encode()
+        if member in self.silent or member not in self.reached:
+            raise TimeoutError
+        other = self.others.get(member) or FakeMember(member)
+        view = self.views.get(member) or await other.view_for_others(payload.decode())
+        return json.dumps(view).encode()
 
     async def read(self) -> None:
         if not self.reads:
@@ -102,6 +143,7 @@ class FakeMember:
     async def write(self) -> None:
         if not self.writes:
             await asyncio.sleep(60)
+        self.log.commit_index += 1
 
     async def view_for_others(self, request: str = TRY) -> dict[str, Any]:
         """The status that another member gets, as it arrives."""
@@ -118,18 +160,18 @@ class FakeMember:
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in (
         "READ_SECONDS_MAX",
-        "ASK_SECONDS_MAX",
         "WRITE_SECONDS_MAX",
         "ASKED_WRITE_SECONDS_MAX",
     ):
         monkeypatch.setattr(status_module, name, 0.05)
 
 
-async def test_status_of_a_leader_asks_no_other_member() -> None:
+async def test_status_of_a_leader_asks_each_member_once() -> None:
     node = FakeMember()
     node.log.lead(ME)
     found = await node.found()
-    assert (found.can_write, found.can_read, found.codes, node.asked) == (True, True, [], [])
+    assert (found.can_write, found.can_read, found.codes) == (True, True, [])
+    assert (found.quorum["failures_tolerated"], sorted(node.asked)) == (1, [OTHER, THIRD])
 
 
 async def test_status_with_a_hanging_disk_can_read_and_not_write() -> None:
@@ -175,7 +217,8 @@ async def test_status_without_contact_to_the_leader_asks_another_voter() -> None
     node.reads, node.reached = False, {ME, OTHER}
     node.views[OTHER] = view
     found = await node.found()
-    assert (found.can_write, found.codes) == (True, ["node-waits"])
+    assert (found.can_write, found.codes) == (True, ["node-waits", "not-proved", "not-reported"])
+    assert found.quorum["failures_tolerated"] == 0
     assert await node.status.obstacle(proposes=True) is not None
 
 
@@ -261,3 +304,106 @@ async def test_status_of_a_healthy_member_names_the_damaged_logs_that_prevent_an
     found = await member.found()
     assert found.codes == ["no-quorum", *["log-damaged"] * len(damaged)]
     assert found.causes[0]["advice"].startswith(advice)
+
+
+def three() -> list[FakeMember]:
+    """Members that answer each other. The first one leads."""
+    members = {each: FakeMember(each) for each in (ME, OTHER, THIRD)}
+    for member in members.values():
+        member.others = members
+        member.log.lead(ME)
+    return list(members.values())
+
+
+async def verdict(member: FakeMember) -> tuple[int, list[tuple[str, str]]]:
+    """How many voters may fail, and the warnings with their members."""
+    found = await member.found()
+    assert found.can_write
+    warned = [(c["code"], c["member_id"]) for c in found.causes if c["severity"] == "warning"]
+    return found.quorum["failures_tolerated"], warned
+
+
+async def test_status_does_not_count_a_close_voter_that_lacks_its_write() -> None:
+    members = leader, _, _ = three()
+    leader.log.stuck[THIRD] = leader.log.commit_index
+    assert await asyncio.gather(*map(verdict, members)) == [(0, [("not-storing", "3")])] * 3
+    leader.log.stuck.clear()
+    assert await asyncio.gather(*map(verdict, members)) == [(1, [])] * 3
+
+
+async def test_status_counts_the_voters_of_a_busy_cluster_that_are_never_level() -> None:
+    members = three()
+    members[0].log.lag = 5
+    for member in members:
+        assert await verdict(member) == (1, [])
+
+
+async def test_status_waits_longer_for_a_voter_with_a_slow_disk(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(status_module, "PROOF_SECONDS_MAX", 0.05)
+    leader, _, _ = three()
+    leader.disks = [DiskFacts(THIRD, "c", 0.2, 0.0)]
+    leader.log.stuck[THIRD] = 0
+    later = 4 * status_module.PROOF_SECONDS_MAX
+    asyncio.get_running_loop().call_later(later, leader.log.stuck.clear)
+    assert await verdict(leader) == (1, [])
+
+
+@pytest.mark.parametrize(
+    ("code", "tolerated"),
+    [("certificate", 1), ("repairing", 0), ("refuses-leader", 0), ("files-lost", 0)],
+)
+async def test_status_shows_a_followers_cause_on_every_member(code: str, tolerated: int) -> None:
+    members = three()
+    members[2].reported.append(Cause(code, Severity.WARNING, "about c", "fix it", THIRD))
+    for member in members:
+        assert await verdict(member) == (tolerated, [(code, "3")])
+
+
+async def test_status_shows_a_followers_disk_quota_and_failure_as_warnings() -> None:
+    leader, _, third = three()
+    third.reported.append(Cause("broken", Severity.CRITICAL, "c fails", "fix it", THIRD))
+    nearly_full = {"quota_bytes": 1_100_000, "disk_free_bytes": 1 << 20, "disk_bytes": 1 << 34}
+    leader.views[THIRD] = await third.view_for_others() | nearly_full
+    assert await verdict(leader) == (0, [("quota-near", "3"), ("disk-near", "3"), ("broken", "3")])
+
+
+async def test_status_does_not_count_a_follower_whose_requests_stall() -> None:
+    leader, _, third = three()
+    third.reads = third.writes = False
+    assert await verdict(leader) == (0, [("node-waits", "3")])
+
+
+@pytest.mark.parametrize("sender", [ME, OTHER])
+async def test_status_does_not_count_a_voter_behind_a_faulty_link(sender: int) -> None:
+    leader, _, _ = three()
+    fault = (sender, THIRD, LinkFault.LOSES_LARGE_PACKETS)
+    leader.links = list(link_causes([fault], {ME: "a", OTHER: "b", THIRD: "c"}, ME))
+    assert (await verdict(leader))[0] == 0
+
+
+async def test_status_warns_of_a_silent_member_only_if_it_is_connected() -> None:
+    _, follower, _ = three()
+    follower.silent = {THIRD}
+    assert await verdict(follower) == (1, [("not-reported", "3")])
+    follower.reached = {ME, OTHER}
+    found = await follower.found()
+    assert (found.healthy, found.codes) == (True, ["not-reported"])
+
+
+async def test_status_reports_a_check_that_fails() -> None:
+    def fail() -> Cause:
+        raise StorageError("disk I/O error")
+
+    leader, _, third = three()
+    third.reported = cast(Any, iter(fail, None))
+    assert await verdict(leader) == (1, [("check-failed", "3")])
+
+
+async def test_status_does_not_promise_an_election_while_a_voter_refuses_its_leader() -> None:
+    member = FakeMember()
+    member.reads = member.writes = False
+    member.reported.append(refusal := Cause("refuses-leader", Severity.WARNING, "a", "choose", ME))
+    found = await member.found()
+    assert (found.codes[0], found.causes[0]["advice"]) == ("no-leader", refusal.sentence)

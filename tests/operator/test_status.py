@@ -12,6 +12,7 @@ import pytest
 from kvshim.admin.status import NodeStatus
 from kvshim.backend.last_backup import BackupRecord, last_backup, record_backup
 from kvshim.cli.main import main
+from kvshim.cli.status_text import BACKUP_ADVICE, details
 from kvshim.config import Config, LoadedConfig, load
 from kvshim.joining.certificate_expiry import expiries, warnings
 from kvshim.json_values import from_json, to_json
@@ -158,3 +159,11 @@ def test_alarm_values_give_unnamed_alarms_by_number() -> None:
     texts = [cause.text for cause in found.health.causes]
     assert any("CORRUPT" in text for text in texts)
     assert any(says(text, wording("diagnosis.alarm_by_client", alarm="7…")) for text in texts)
+
+
+@pytest.mark.parametrize("reports", [[], [{"url": "/backups", "sends": True}]])
+def test_status_without_a_quorum_calls_the_backups_unknown(reports: list[object]) -> None:
+    values = {**OLDER, "leader_id": "", "backups": reports, "backup_configured": True}
+    assert says(details(from_json(NodeStatus, values))[-1], wording("status.restore_point_unknown"))
+    others_may_have_them = {**values, "backups": [], "backup_configured": False}
+    assert BACKUP_ADVICE not in details(from_json(NodeStatus, others_may_have_them))

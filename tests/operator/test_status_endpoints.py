@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
+
+import pytest
 
 from kvshim.cli.status_endpoints import ask_cluster
 from kvshim.pb.etcd import rpc_pb2
@@ -54,6 +57,7 @@ def test_status_endpoints_count_an_address_for_the_member_that_advertises_it() -
     """A spare has such an address: another member serves its clients."""
     urls = ("http://10.0.0.1:2379", "http://10.0.0.2:2379")
     known = members(*urls)
+    known[1].isLearner = True
     connections = Answering(answer(urls[0], 1, known), answer(urls[1], 1, known))
 
     found = ask_cluster(connections, urls, whole_cluster=False)  # type: ignore[arg-type]
@@ -67,3 +71,18 @@ def test_status_cluster_does_not_advise_the_option_that_was_given() -> None:
         found = ask_cluster(connections, [HERE], whole_cluster=is_given)  # type: ignore[arg-type]
         (cause,) = (each for each in found.health.causes if each.code == "not-asked")
         assert ("--cluster" in cause.advice) is not is_given
+
+
+@pytest.mark.parametrize("code", ["not-storing", "node-waits", "endpoint-strange"])
+def test_status_endpoints_count_only_voters_that_wrote(code: str) -> None:
+    urls = [f"http://10.0.0.{number}:2379" for number in (1, 2, 3)]
+    *good, bad = (answer(url, number, members(*urls)) for number, url in enumerate(urls, 1))
+    if code == "endpoint-strange":
+        bad.status.header.cluster_id = 8
+    else:
+        bad = replace(bad, reads=code != "node-waits", writes=False)
+
+    found = ask_cluster(Answering(*good, bad), urls, whole_cluster=False)  # type: ignore[arg-type]
+
+    assert found.view.quorum.failures_tolerated == 0
+    assert found.health.causes[-1].code == code

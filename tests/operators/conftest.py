@@ -18,7 +18,6 @@ SETUP_SECONDS_MAX = 300.0
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("operators")
     group.addoption("--operators-seconds", type=float, help="how long each kind of cluster suffers")
-    group.addoption("--operators-seed", type=int, help="try this seed alone")
     group.addoption("--operators-steps", help='take these steps instead: "kill a, start a"')
 
 
@@ -32,7 +31,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if here in item.path.parents:
             item.add_marker(pytest.mark.timeout(_seconds(config) + SETUP_SECONDS_MAX))
-            item.add_marker(pytest.mark.nightly(part="clusters"))
+            if not item.get_closest_marker("long"):
+                item.add_marker(pytest.mark.nightly(part="clusters"))
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Runs kvshim with a known fault, to prove that random operators find it.
+"""Runs kvshim with a known fault, to prove that random operators or a bad day reveal it.
 
 A process started by `program` replaces a function and then runs kvshim. Each fault is one that real
 operators met, and that has been fixed.
@@ -99,6 +99,53 @@ PLANTED = {
 }
 
 
+def sole_voter_ignores_damage() -> None:
+    from kvshim.integrity.self_repair import SelfRepair
+
+    SelfRepair.report = lambda *_: None
+
+
+def reachable_voters_count() -> None:
+    """The leader's status trusts every voter that it is connected to."""
+    from kvshim.operator import status
+
+    right = status.with_diagnosis
+    status.with_diagnosis = lambda found, **rest: right(
+        found, **{**rest, "reported": (), "failing": set()}
+    )
+
+
+def advice_ignores_backups() -> None:
+    from kvshim.operator.newest_data import Comparison, Origin
+
+    Comparison.choices = property(
+        lambda self: [each for each in self.candidates if each.origin is not Origin.BACKUPS][:1]
+    )
+
+
+def empty_node_ignores_backups() -> None:
+    from kvshim.backup.component import Backups
+
+    right = Backups.causes
+    Backups.causes = lambda self: [each for each in right(self) if each.code != "started-empty"]
+
+
+def unusable_store_is_refused() -> None:
+    from kvshim.startup import store_repair
+
+    store_repair.store_damage = lambda _: ""
+
+
+ON_BAD_DAYS = {
+    "bad-page-of-1": (sole_voter_ignores_damage, "no reads"),
+    "old-images-of-all-of-3": (reachable_voters_count, "no reads"),
+    "survivor-is-behind-of-3": (advice_ignores_backups, "lost"),
+    "reimaged-of-1": (empty_node_ignores_backups, "lost"),
+    "bad-header-of-3": (unusable_store_is_refused, "unhealed"),
+}
+"""For a bad day, a fault of 0.3.0 and the kind of failure that reveals it."""
+
+
 def program(name: str) -> tuple[str, ...]:
     """The command that starts kvshim with a fault."""
     return sys.executable, "-c", START.format(repository=str(REPOSITORY)), name
@@ -106,7 +153,9 @@ def program(name: str) -> tuple[str, ...]:
 
 def main() -> int:
     """Plant the fault that the first argument names, then run kvshim with the others."""
-    PLANTED[sys.argv.pop(1)].plant()
+    name = sys.argv.pop(1)
+    plant = PLANTED[name].plant if name in PLANTED else ON_BAD_DAYS[name][0]
+    plant()
     from kvshim.cli.main import main as kvshim
 
     return kvshim()

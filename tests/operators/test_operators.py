@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from itertools import count
 from pathlib import Path
-from random import SystemRandom
 
 import pytest
 
@@ -13,32 +12,31 @@ from tests.operators.model import Founding
 from tests.operators.shorten import shorten
 from tests.operators.step_sequence import RandomSteps, Replay, Story, play
 
-SEED = 1
-"""Seeds of the short form, which is the same in every run."""
-
 STEPS = 8
 STEPS_LONG = 20
 
 
 @pytest.mark.parametrize("founding", Founding, ids=lambda founding: founding.value)
 def test_random_operator_mistakes_lose_no_acknowledged_write(
-    founding: Founding, tmp_path: Path, operators_seconds: float, pytestconfig: pytest.Config
+    founding: Founding,
+    tmp_path: Path,
+    operators_seconds: float,
+    pytestconfig: pytest.Config,
+    seed: int,
 ) -> None:
     line = pytestconfig.getoption("--operators-steps", None)
-    seed = pytestconfig.getoption("--operators-seed", None)
     if line:
         _require_success(play(founding, tmp_path, Replay.of(line)), "as given")
-    elif seed is not None or not operators_seconds:
-        steps = STEPS if seed is None else STEPS_LONG
-        _require_success(_try(founding, tmp_path, seed or SEED, steps), f"seed {seed or SEED}")
+    elif not operators_seconds:
+        _require_success(_try(founding, tmp_path, seed, STEPS), f"seed {seed}")
     else:
-        _try_seeds(founding, tmp_path, operators_seconds)
+        _try_seeds(founding, tmp_path, operators_seconds, seed)
 
 
-def _try_seeds(founding: Founding, directory: Path, seconds: float) -> None:
+def _try_seeds(founding: Founding, directory: Path, seconds: float, first: int) -> None:
     until = time.monotonic() + seconds
     taken = 0
-    for seed in count(SystemRandom().randrange(1 << 32)):
+    for seed in count(first):
         story = _try(founding, directory / str(seed), seed, STEPS_LONG)
         if story.failure is not None:
             story = shorten(story, directory)
@@ -50,7 +48,7 @@ def _try_seeds(founding: Founding, directory: Path, seconds: float) -> None:
 
 
 def _try(founding: Founding, directory: Path, seed: int, steps: int) -> Story:
-    print(f"--operators-seed {seed}, {founding.value}:")
+    print(f"seed {seed}, {founding.value}:")
     return play(founding, directory, RandomSteps(seed, steps))
 
 

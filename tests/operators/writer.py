@@ -84,17 +84,17 @@ class Clients:
     def put(self, target: str, key: bytes, seconds: float = PUT_SECONDS_MAX) -> Promise:
         """Write a key. Raises `grpc.RpcError`."""
         begun = time.monotonic()
-        request = pb.PutRequest(key=key, value=key)
+        request = pb.PutRequest(key=key, value=key.upper())
         answer = self._call(target, "KV/Put", request, pb.PutResponse, seconds)
         return Promise(key, answer.header.revision, begun, target)
 
     def listed(self, target: str, *, serializable: bool) -> dict[bytes, int]:
-        """The revision of each key. Raises `grpc.RpcError`."""
+        """The revision of each key that has its value. Raises `grpc.RpcError`."""
         request = pb.RangeRequest(
-            key=PREFIX, range_end=prefix_end(PREFIX), serializable=serializable, keys_only=True
+            key=PREFIX, range_end=prefix_end(PREFIX), serializable=serializable
         )
         answer = self._call(target, "KV/Range", request, pb.RangeResponse, LIST_SECONDS_MAX)
-        return {kv.key: kv.mod_revision for kv in answer.kvs}
+        return {kv.key: kv.mod_revision for kv in answer.kvs if kv.value == kv.key.upper()}
 
     def members(self, target: str, *, linearizable: bool) -> Sequence[pb.Member]:
         """The member list. Raises `grpc.RpcError`."""

@@ -1,0 +1,64 @@
+"""The diagnosis of slow links, and of links that pass only small packets. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from kvshim.admin.status import Cause, Severity
+from raft.transport.link_probe import LinkFault
+
+_SLOW: Final = "link-slow"
+_STALLED: Final = "link-stalled"
+_LOSES_LARGE: Final = "link-loses-large-packets"
+FAULTY_LINK_CODES: Final = (_LOSES_LARGE, _STALLED)
+LINK_CODES: Final = (*FAULTY_LINK_CODES, _SLOW)
+
+HELD_UP: Final = Cause(
+    "writes-stuck",
+    Severity.CRITICAL,
+    "requests time out, because the network holds up the data between members",
+    "check the links between the members",
+)
+
+_GUESS_THAT_IT_IS_DOWN: Final = ("no-quorum", "last-majority")
+
+
+def link_causes(
+    faults: Iterable[tuple[int, int, LinkFault]], names: Mapping[int, str], leader_id: int
+) -> Iterator[Cause]:
+    """The causes for (sender, receiver, fault). A link of the leader has its other end's id.
+
+    TCP uses the lower MTU of both ends, so the advice names the end with more such links.
+    """
+    links = {(frozenset((a, b)), fault): (a, b) for a, b, fault in faults}
+    lossy = (ends for ends, fault in links if fault is LinkFault.LOSES_LARGE_PACKETS)
+    counts = Counter(member for ends in lossy for member in ends)
+    for (_, fault), (a, b) in links.items():
+        ends, follower = " and ".join(sorted((names[a], names[b]))), {a: b, b: a}.get(leader_id, 0)
+        match fault:
+            case LinkFault.SLOW:
+                text = f"the link between {ends} is slow: a transfer takes several seconds"
+                advice = "wait for the transfer; writes that time out meanwhile may still commit"
+                yield Cause(_SLOW, Severity.INFO, text, advice, follower)
+            case LinkFault.STALLED:
+                text = f"the link between {ends} passes heartbeats, but no new connections"
+                advice = "check the firewalls between the two machines, and their limits on files"
+                yield Cause(_STALLED, Severity.WARNING, text, advice, follower)
+            case LinkFault.LOSES_LARGE_PACKETS:
+                text = f"the link between {ends} passes small packets, but loses large ones"
+                name = names[b if counts[b] > counts[a] else a]
+                advice = (
+                    f"lower the MTU of the network interface or VPN of {name}, for example to 1280"
+                )
+                yield Cause(_LOSES_LARGE, Severity.WARNING, text, advice, follower)
+
+
+def with_link_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
+    """A cause about the quorum, with the advice for the faulty link that explains it."""
+    for link in (each for code in LINK_CODES for each in reported if each.code == code):
+        if cause == HELD_UP or (link.code == _LOSES_LARGE and cause.code in _GUESS_THAT_IT_IS_DOWN):
+            return replace(cause, advice=link.advice)
+    return cause
