@@ -1,0 +1,64 @@
+"""A node's part in notifications. Event loop.
+
+Without the flags, it only tells other members about its repairs, and loads nothing else of this
+package.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from kvshim.admin.calls import NOTIFY_TEST, AdminHandler, Empty, NotifyTestReply
+from kvshim.admin.status import Cause, NodeStatus
+from kvshim.backend.repairs import recorded_repairs
+from kvshim.errors import KvshimError
+from kvshim.json_values import to_json
+from kvshim.membership.context import MemberContext
+from kvshim.membership.member_calls import NOTIFIED, MemberCalls
+
+if TYPE_CHECKING:
+    from kvshim.notifications.notifier import Notifier
+
+
+class Notifications:
+    """Answers the call `NOTIFIED`, and runs the `Notifier` if the node has one."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        calls: MemberCalls,
+        status: Callable[[], Awaitable[NodeStatus]],
+    ) -> None:
+        self._context = context
+        self._notifier: Notifier | None = None
+        if context.config.notify is not None:
+            from kvshim.notifications import notifier
+
+            self._notifier = notifier.Notifier(context, context.config.notify, calls, status)
+        calls.answer(NOTIFIED, self._answer)
+
+    async def run(self) -> None:
+        """Work until cancelled."""
+        await (self._notifier.run() if self._notifier else asyncio.Event().wait())
+
+    def causes(self) -> Sequence[Cause]:
+        """Why messages or heartbeats cannot be sent."""
+        return self._notifier.causes() if self._notifier else ()
+
+    def admin_handlers(self) -> Sequence[AdminHandler]:
+        """The call of `kvshim notify test`."""
+        return (NOTIFY_TEST.answered_by(self._test),)
+
+    async def _test(self, _request: Empty) -> NotifyTestReply:
+        if self._notifier is None:
+            raise KvshimError(
+                "notifications are off: start the node with --notify-file or --heartbeat-url-file"
+            )
+        return await self._notifier.test()
+
+    async def _answer(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        repairs = await asyncio.to_thread(recorded_repairs, self._context.data_dir)
+        own = self._notifier.agreement.answer(request) if self._notifier else {}
+        return {**own, "repairs": [to_json(each) for each in repairs]}

@@ -1,0 +1,88 @@
+"""The text of notifications: what happened, what kvshim did, and what to do. Pure."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+import time
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from typing import Final
+
+from kvshim.admin.status import Cause, Health, Severity
+from kvshim.text import printable
+
+_SUMMARY_CHARACTERS_MAX: Final = 100
+
+_EXCEPTION: Final = re.compile(r"(Error(?=\()|Exception(?=\()|unexpectedly(?=:)).*", re.DOTALL)
+"""The details of an unexpected error, which may quote a stored key or value."""
+
+
+class Event(StrEnum):
+    """Why a message is sent. The value is part of its title."""
+
+    PROBLEM = "problem"
+    REMINDER = "reminder"
+    RESOLVED = "resolved"
+    REPAIRED = "repaired"
+    TEST = "test"
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """Plain text. `kind` is one of Apprise's types: info, success, warning or failure."""
+
+    title: str
+    body: str
+    kind: str
+
+
+def compose(event: Event, causes: Collection[Cause], action: str, sender: str) -> Message:
+    """One message about all `causes`. `action` is what kvshim did; a repair has its own."""
+    causes = [replace(cause, text=_EXCEPTION.sub(r"\1", cause.text)) for cause in causes]
+    ordered = sorted(causes, key=lambda cause: list(Severity).index(cause.severity))
+    worst, lines = ordered[0], []
+    if event is Event.RESOLVED:
+        kind = "success"
+        lines += [f"No longer the case: {cause.text}" for cause in ordered]
+        lines += [f"What kvshim did: {action}", "What to do: nothing more about this"]
+    elif event is Event.REPAIRED:
+        kind = "info"
+        lines += [f"What happened: {worst.text}", f"What kvshim did: {worst.advice}"]
+        lines += ["What to do: nothing now; if it happens again, check that machine's disk"]
+    else:
+        kind = "failure" if worst.severity is Severity.CRITICAL else "warning"
+        advice = dict.fromkeys(cause.advice or "run `kvshim status`" for cause in ordered)
+        lines += [f"What happened: {cause.text}" for cause in ordered]
+        lines += [f"What kvshim did: {action}", *(f"What to do: {each}" for each in advice)]
+    summary = textwrap.shorten(printable(worst.text), _SUMMARY_CHARACTERS_MAX, placeholder="...")
+    more = f" (and {len(ordered) - 1} more)" if len(ordered) > 1 else ""
+    body = "\n".join(map(printable, [*lines, "", sender]))
+    return Message(f"kvshim {event}: {summary}{more}", body, kind)
+
+
+def trial_message(sender: str) -> Message:
+    """The message of `kvshim notify test`, and of a member that checks a URL which has failed."""
+    body = f"Notifications reach you. There is nothing to do.\n\n{printable(sender)}"
+    return Message(f"kvshim {Event.TEST}: notifications work", body, "info")
+
+
+def action_of(health: Health) -> str:
+    """What a running member does in this state."""
+    if health.can_write:
+        return "it is serving reads and writes"
+    if health.can_read:
+        return "it has stopped accepting writes, and still serves reads"
+    return "this member has stopped serving reads and writes, and keeps trying to resume"
+
+
+def signature(name: str, host: str, now: float, cluster_id: int = 0) -> str:
+    """The last line of a message."""
+    cluster = f", cluster {cluster_id:x}" if cluster_id else ""
+    return f"From {name} on {host}{cluster}, at {utc(now)}"
+
+
+def utc(seconds: float) -> str:
+    """A Unix time, to the minute."""
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(seconds))

@@ -1,0 +1,121 @@
+"""Notifications of a node that does not serve: it exits with an error, or waits at its start.
+
+It has no status and no peers, so it sends for itself. Once it serves again, its `Notifier` finds
+the problem in the ledger, and ends it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from kvshim.admin.status import Cause, Severity
+from kvshim.backend.datadir import InUse
+from kvshim.config.model import NotifyConfig
+from kvshim.errors import BEFORE_ADVICE, KvshimError, MemberRemoved, MemberRetired, StorageError
+from kvshim.logs import LogEvent, Logger
+from kvshim.notifications.containment import contained
+from kvshim.notifications.delivery import Recipients
+from kvshim.notifications.ledger import OWN, Entry
+from kvshim.notifications.ledger_file import load_ledger, save_ledger
+from kvshim.notifications.messages import compose, signature
+from kvshim.notifications.problems import Observation
+from kvshim.notifications.schedule import Schedule
+from kvshim.text import shell
+
+SEND_SECONDS_MAX: Final = 15.0
+"""The node's exit waits for this. systemd allows a stop 20 s."""
+
+_FAILED_ATTEMPT: Final = f"{OWN}attempt"
+_KEY_WORDS: Final = 8
+
+_CONTAINER_START_SECONDS: Final = 120.0
+"""kubeadm's startup probe kills a member that is not ready after four minutes."""
+
+
+def start_delay(config: NotifyConfig) -> float:
+    """The delay for a node that has not served since its start."""
+    return min(config.delay_s, _CONTAINER_START_SECONDS) if _is_container() else config.delay_s
+
+
+def _is_container() -> bool:
+    return os.getpid() == 1
+
+
+@dataclass(frozen=True, slots=True)
+class LoneSender:
+    """Sends for one node."""
+
+    config: NotifyConfig
+    name: str
+    data_dir: Path
+
+    def report_exit(self, error: KvshimError) -> Sequence[str]:
+        """Send at once, since nothing may restart the node. Returns the failures. Main thread."""
+        if isinstance(error, InUse | MemberRemoved):  # it runs already, or is meant to be gone
+            return ()
+        if not isinstance(error, MemberRetired | StorageError) and self._restarts_during_boot():
+            return ()
+        reason, _, steps = str(error).partition(BEFORE_ADVICE)
+        if isinstance(error, StorageError):
+            text, action = f"{self.name} has stopped", "it exited to protect the data"
+        else:
+            text, action = f"{self.name} refuses to start", "it exited without serving clients"
+        advice = "do what the error says, then start the node; its log has the details"
+        if steps:
+            advice = f"if that cannot be fixed, {steps}"
+        if _is_container():
+            advice += "; to run commands, see docs/containers.md or docs/kubeadm-recovery.md"
+        problem = Cause("not-serving", Severity.CRITICAL, f"{text}: {reason}", advice)
+        # Another error has other advice. Numbers and paths may differ at each start.
+        words = [word for word in reason.split() if word.strip(":,;").isalpha()][:_KEY_WORDS]
+        try:
+            return asyncio.run(self._send(" ".join(words), problem, action))
+        except (OSError, RuntimeError) as shortage:  # of descriptors or threads
+            return [str(shortage)]
+
+    async def report_long_start(self, phase: Callable[[], str], logger: Logger) -> None:
+        """Send after the delay, and then daily, until cancelled. Event loop."""
+        advice = f"run `kvshim status --data-dir {shell(self.data_dir)}` there, and read its log"
+        while True:
+            await asyncio.sleep(start_delay(self.config))
+            text = f"{self.name} has not finished starting: {phase()}"
+            problem = Cause("not-serving", Severity.CRITICAL, text, advice)
+            with contained(logger):
+                for failure in await self._send("starting", problem, "it keeps waiting"):
+                    logger.warn(LogEvent.NOTIFY_FAILED, error=failure)
+
+    def _restarts_during_boot(self) -> bool:
+        """A service or a container is started again, and its address or disk may only be late."""
+        is_supervised = "NOTIFY_SOCKET" in os.environ or _is_container()
+        return is_supervised and time.monotonic() < self.config.delay_s  # counts from the boot
+
+    async def _send(self, key: str, problem: Cause, action: str) -> Sequence[str]:
+        if self.config.file is None:
+            return ()
+        now, schedule = (
+            time.time(),
+            Schedule(0, await asyncio.to_thread(load_ledger, self.data_dir)),
+        )
+        schedule.observe(Observation({OWN + key: problem}, has_quorum=False), 0)
+        notice, last = next(schedule.due(now, {}), None), schedule.ledger.get(_FAILED_ATTEMPT)
+        if notice is None or (last and abs(now - last.sent_at) < self.config.delay_s):
+            return ()
+        attempt = Entry(last.version + 1 if last else 1, now)
+        schedule.record({_FAILED_ATTEMPT: attempt})
+        if not await asyncio.to_thread(save_ledger, self.data_dir, schedule.ledger):
+            return ["every restart would repeat it: make the data directory or /dev/shm writable"]
+        sender = signature(self.name, socket.gethostname(), now)
+        recipients = Recipients(self.config.file, seconds_max=SEND_SECONDS_MAX)
+        outcome = await recipients.send(compose(notice.event, notice.causes, action, sender))
+        if outcome.reached:
+            cleared = replace(attempt, version=attempt.version + 1, sent_at=-self.config.delay_s)
+            schedule.record({**notice.entries, _FAILED_ATTEMPT: cleared})
+            await asyncio.to_thread(save_ledger, self.data_dir, schedule.ledger)
+        return outcome.failures

@@ -1,0 +1,44 @@
+"""Turns a status into problems with keys, which stay the same while their texts change. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+
+from kvshim.admin.status import Cause, NodeStatus, Severity
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """The problems of one moment, by key."""
+
+    problems: Mapping[str, Cause] = field(default_factory=dict)
+    has_quorum: bool = True
+    unreachable: frozenset[int] = frozenset()
+
+    def would_show(self, problem: Cause) -> bool:
+        """False if the problem may only be hidden by a worse one."""
+        return self.has_quorum and problem.member_id not in self.unreachable
+
+
+def observation_of(status: NodeStatus) -> Observation:
+    """The warnings and critical causes of a status. Those with the same key are joined."""
+    problems: dict[str, Cause] = {}
+    for cause in _causes(status):
+        key = f"{cause.code}/{cause.member_id:x}"
+        first = problems.get(key)
+        problems[key] = replace(first, text=f"{first.text}; {cause.text}") if first else cause
+    unreachable = frozenset(member.id for member in status.view.members if not member.reached)
+    return Observation(problems, status.health.can_read, unreachable)
+
+
+def _causes(status: NodeStatus) -> Iterator[Cause]:
+    missing = [each for each in status.view.members if each.role == "voter" and not each.reached]
+    for cause in status.health.causes:
+        if cause.code == "last-majority" and missing:
+            # It lasts for a whole rolling reboot, although each member is only away briefly.
+            for member in missing:
+                text = f"{member.name or f'{member.id:x}'} is unreachable, and {cause.text}"
+                yield replace(cause, code="not-reached", text=text, member_id=member.id)
+        elif cause.severity is not Severity.INFO:
+            yield cause

@@ -1,0 +1,132 @@
+"""Decides which messages are due. Pure: the caller passes the time, and does the sending.
+
+A problem begins when it has been seen for the delay in total, without a pause of that length. It
+ends when no member has seen it for the delay. Each relapse within a day makes that wait four times
+as long, so a flapping problem soon stays open.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from kvshim.admin.status import Cause, Severity
+from kvshim.notifications.ledger import Entry, Ledger, merged
+from kvshim.notifications.messages import Event
+from kvshim.notifications.problems import Observation
+
+DAY_SECONDS: Final = 86400.0
+RELAPSES_MAX: Final = 4
+
+
+@dataclass(frozen=True, slots=True)
+class Notice:
+    """A message that is due, and the ledger's new entries once it has been sent."""
+
+    event: Event
+    causes: Collection[Cause]
+    entries: Ledger
+
+
+@dataclass(slots=True)
+class _Sighting:
+    problem: Cause
+    version: int
+    """Of its entry in the ledger, when it was last seen."""
+    seen_seconds: float = 0.0
+    absent_seconds: float = 0.0
+
+
+class Schedule:
+    """One member's observations, and its copy of the ledger."""
+
+    def __init__(
+        self, delay_seconds: float, ledger: Ledger, start_seconds: float = math.inf
+    ) -> None:
+        """`start_seconds` limits the delay of critical problems until the node first has none."""
+        self.ledger = ledger
+        self.current = Observation()
+        self._delay_seconds = delay_seconds
+        self._critical_seconds = min(delay_seconds, start_seconds)
+        self._sightings: dict[str, _Sighting] = {}
+        self._quiet_seconds: dict[str, float] = {}
+
+    def record(self, entries: Ledger) -> None:
+        """Note what this member or another has sent."""
+        self.ledger = merged(self.ledger, entries)
+
+    def observe(self, found: Observation, seconds: float) -> None:
+        """Take an observation that was made `seconds` after the previous one."""
+        self.current = found
+        if all(each.severity is not Severity.CRITICAL for each in found.problems.values()):
+            self._critical_seconds = self._delay_seconds
+        for key, sighting in list(self._sightings.items()):
+            sighting.absent_seconds += seconds
+            if key in found.problems:
+                sighting.seen_seconds += seconds
+            elif self._is_over(key, sighting):
+                del self._sightings[key]
+        for key, problem in found.problems.items():
+            seen = self._sightings[key].seen_seconds if key in self._sightings else 0.0
+            self._sightings[key] = _Sighting(problem, self._version(key), seen)
+        self._quiet_seconds = {
+            key: self._quiet_seconds.get(key, -seconds) + seconds
+            for key, problem in self._open().items()
+            if key not in found.problems and found.would_show(problem)
+        }
+
+    def keep_open(self, keys: Collection[str]) -> None:
+        """Another member still sees these problems."""
+        for key in keys:
+            self._quiet_seconds.pop(key, None)
+
+    def due(self, now: float, repairs: Mapping[str, Cause]) -> Iterator[Notice]:
+        """The messages to send at this Unix time. They stay due until they are recorded."""
+        opened = self._open()
+        begun = {key: s.problem for key, s in self._sightings.items() if self._is_news(key, s)}
+        if begun:
+            yield self._notice(Event.PROBLEM, begun, now)
+        for key, repair in repairs.items():
+            if key not in self.ledger:
+                yield Notice(Event.REPAIRED, [repair], {key: Entry(1, now)})
+        if ended := {key: problem for key, problem in opened.items() if self._has_ended(key)}:
+            yield self._notice(Event.RESOLVED, ended, now)
+        lasting = {k: p for k, p in self.current.problems.items() if k in opened and k not in begun}
+        if any(abs(now - self.ledger[key].sent_at) >= DAY_SECONDS for key in lasting):
+            yield self._notice(Event.REMINDER, lasting, now)
+
+    def _is_news(self, key: str, sighting: _Sighting) -> bool:
+        is_critical = sighting.problem.severity is Severity.CRITICAL
+        delay = self._critical_seconds if is_critical else self._delay_seconds
+        if sighting.seen_seconds < delay or sighting.version != self._version(key):
+            return False
+        told = self._open().get(key)
+        return told is None or (is_critical and told.severity is not Severity.CRITICAL)
+
+    def _is_over(self, key: str, sighting: _Sighting) -> bool:
+        """A problem that could not be sent while it lasted is sent afterwards."""
+        return sighting.absent_seconds >= self._delay_seconds and not self._is_news(key, sighting)
+
+    def _has_ended(self, key: str) -> bool:
+        needed = min(DAY_SECONDS, self._delay_seconds * 4.0 ** self.ledger[key].relapses)
+        return key in self._quiet_seconds and self._quiet_seconds[key] >= needed
+
+    def _notice(self, event: Event, problems: Mapping[str, Cause], now: float) -> Notice:
+        entries = {}
+        for key, problem in problems.items():
+            last = self.ledger.get(key)
+            entry = Entry(self._version(key) + 1, now, None if event is Event.RESOLVED else problem)
+            if last is not None and last.problem is not None:
+                entry = replace(entry, relapses=last.relapses)
+            elif last is not None and abs(now - last.sent_at) < DAY_SECONDS:
+                entry = replace(entry, relapses=min(RELAPSES_MAX, last.relapses + 1))
+            entries[key] = entry
+        return Notice(event, list(problems.values()), entries)
+
+    def _open(self) -> dict[str, Cause]:
+        return {key: entry.problem for key, entry in self.ledger.items() if entry.problem}
+
+    def _version(self, key: str) -> int:
+        return self.ledger[key].version if key in self.ledger else 0

@@ -1,0 +1,223 @@
+"""Three members' notifiers over simulated days. Status, member calls and delivery are simulated."""
+
+import asyncio
+import json
+from contextlib import suppress
+from functools import partial
+from types import SimpleNamespace as Fake
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from kvshim.admin.status import Cause, Health, Severity
+from kvshim.backend.repairs import Part, begin_repair, end_repair
+from kvshim.config.model import NotifyConfig
+from kvshim.notifications import ledger_file, notifier
+from kvshim.notifications.component import Notifications
+from kvshim.notifications.delivery import Recipients
+from tests.support.receiver import Received
+
+pytestmark = pytest.mark.virtual_time
+
+MINUTE, HOUR = 60, 3600
+IDS = (1, 2, 3)
+DISK = Cause("disk-near", Severity.WARNING, "disk-text", "disk-advice", 2)
+
+
+class Site:
+    def __init__(self, directory):
+        self.directory = directory
+        self.urls, self.beat = directory / "urls", directory / "beat"
+        self.urls.write_text("first\nsecond\n")
+        self.beat.write_text("beat\n")
+        self.received = {"first": [], "second": [], "beat": []}
+        self.causes, self.only_on = [], {}
+        self.isolated, self.dead_urls, self.attempts = set(), set(), 0
+        self.tasks, self.handlers, self.parts = {}, {}, {}
+        self.logger = Mock()
+
+    def events(self, url="first", text=""):
+        return [each.event for each in self.received[url] if text in each.body]
+
+    def start(self, *members, urls=None):
+        for member in members:
+            data_dir = self.directory / str(member)
+            data_dir.mkdir(exist_ok=True)
+            (data_dir / "raft.db").touch()
+            config = NotifyConfig(urls or self.urls, self.beat if member == 1 else None, 300)
+            context = Fake(
+                config=Fake(name=f"m{member}", notify=config),
+                data_dir=data_dir,
+                cluster_id=7,
+                registry=Fake(own_id=member, members=[Fake(id=m, name=f"m{m}") for m in IDS]),
+                leadership=AsyncMock(),
+                logger=self.logger,
+            )
+            calls = Mock(ask=partial(self._ask, member))
+            self.parts[member] = Notifications(context, calls, partial(self._status, member))
+            self.handlers[member] = calls.answer.call_args.args[1]
+            self.tasks[member] = asyncio.create_task(self.parts[member].run())
+
+    async def stop(self, *members):
+        for member in members:
+            self.tasks[member].cancel()
+            with suppress(asyncio.CancelledError):
+                await self.tasks.pop(member)
+
+    async def show(self, seconds, *causes):
+        self.causes = causes
+        await asyncio.sleep(seconds)
+
+    async def deliver(self, urls, message):
+        if message is None:
+            return dict.fromkeys(urls, "")
+        await asyncio.sleep(2)
+        self.attempts += bool(self.dead_urls & set(urls))
+        for url in set(urls) - self.dead_urls:
+            self.received[url].append(Received(message.title, message.body))
+        return {url: "down" * (url in self.dead_urls) for url in urls}
+
+    def _reached(self, member):
+        return {m for m in self.tasks if (m in self.isolated) == (member in self.isolated)}
+
+    async def _ask(self, caller, member, _call, request, _seconds):
+        await asyncio.sleep(0.01)
+        if member not in self._reached(caller):
+            raise ConnectionError
+        return await self.handlers[member](json.loads(json.dumps(request)))
+
+    async def _status(self, member):
+        reached = self._reached(member)
+        causes = [each for each in self.causes if each.member_id in reached]
+        causes += self.only_on.get(member, [])
+        if len(reached) == 1:
+            causes = [Cause("no-quorum", Severity.CRITICAL, "quorum-text")]
+        elif len(reached) == 2:
+            causes.append(Cause("last-majority", Severity.WARNING, "majority-text"))
+        members = [Fake(id=m, name=f"m{m}", role="voter", reached=m in reached) for m in IDS]
+        serves = len(reached) > 1
+        return Fake(view=Fake(members=members), health=Health(serves, serves, not causes, causes))
+
+
+@pytest.fixture
+async def site(tmp_path, monkeypatch):
+    async def inline(function, *arguments):
+        return function(*arguments)
+
+    made = Site(tmp_path)
+    monkeypatch.setattr(asyncio, "to_thread", inline)
+    monkeypatch.setattr(notifier, "time", asyncio.get_running_loop())
+    monkeypatch.setattr(Recipients, "_run_worker", made.deliver)
+    made.start(*IDS)
+    yield made
+    await made.stop(*made.tasks)
+    made.logger.error.assert_not_called()
+
+
+async def test_cluster_sends_begin_daily_reminder_and_end_once(site, monkeypatch):
+    writes = Mock(wraps=ledger_file.write_atomically)
+    monkeypatch.setattr(ledger_file, "write_atomically", writes)
+    await site.show(4 * MINUTE, DISK, Cause("hint", Severity.INFO, "hint-text", "", 1))
+    assert not site.events()
+    await asyncio.sleep(25 * HOUR)
+    await site.show(HOUR)
+    assert site.events() == site.events("second") == ["problem", "reminder", "resolved"]
+    assert site.events(text="disk-advice") == ["problem", "reminder"]
+    assert not site.events(text="hint-text")
+    assert writes.call_count == 3 * len(IDS)
+
+
+async def test_rolling_reboot_without_pauses_sends_nothing(site):
+    for member in IDS:
+        await site.stop(member)
+        await asyncio.sleep(4.5 * MINUTE)
+        site.start(member)
+    await asyncio.sleep(HOUR)
+    assert not site.events()
+
+
+async def test_power_cuts_do_not_repeat_a_problem_or_a_repair(site):
+    begin_repair(site.directory / "3", Part.STORE, "bad page")
+    await site.show(10 * MINUTE, DISK)
+    assert site.events() == ["problem"]
+    end_repair(site.directory / "3", Part.STORE, "copied")
+    for _ in range(5):
+        await site.stop(*IDS)
+        site.start(*IDS)
+        await asyncio.sleep(10 * MINUTE)
+    assert site.events() == ["problem", "repaired"]
+
+
+@pytest.mark.parametrize(("minutes", "count"), [(1, 1), (10, 3), (30, 5)])
+async def test_flapping_problem_is_sent_and_then_stays_open(site, minutes, count):
+    for _ in range(120 // minutes):
+        await site.show(minutes * MINUTE, DISK)
+        await site.show(minutes * MINUTE)
+    assert len(site.events()) == count
+    await asyncio.sleep(1.5 * HOUR)
+    assert site.events()[count:] == ["resolved"]
+
+
+async def test_warning_that_becomes_critical_is_sent_again(site):
+    worse = Cause(DISK.code, Severity.CRITICAL, "worse", "", DISK.member_id)
+    for cause in (DISK, worse, DISK, worse):
+        await site.show(10 * MINUTE, cause)
+    assert site.events() == ["problem", "problem"]
+
+
+async def test_problem_that_one_member_sees_is_not_ended_by_the_others(site):
+    site.only_on[3] = [DISK]
+    await asyncio.sleep(HOUR)
+    assert site.events() == ["problem"]
+
+
+async def test_problem_that_a_worse_one_hides_is_not_ended(site):
+    await site.show(10 * MINUTE, DISK)
+    for member in (2, 3):
+        await site.stop(member)
+        await asyncio.sleep(HOUR)
+    assert site.events() == ["problem"] * 3
+
+
+async def test_both_sides_of_a_partition_send_and_the_minority_stops_its_heartbeat(site):
+    await asyncio.sleep(10.5 * MINUTE)
+    assert len(site.received["beat"]) == 11
+    site.isolated = {1}
+    await asyncio.sleep(HOUR)
+    assert len(site.received["beat"]) == 11
+    site.isolated = set()
+    await asyncio.sleep(HOUR)
+    assert len(site.received["beat"]) == 71
+    for text in ("quorum-text", "majority-text"):
+        assert site.events(text=text) == ["problem", "resolved"]
+
+
+async def test_dead_url_gets_its_messages_later_and_the_other_no_copies(site):
+    site.dead_urls = {"second"}
+    await site.show(HOUR, DISK)
+    await site.show(HOUR)
+    assert [cause.code for cause in site.parts[1].causes()] == ["notify-failed"]
+    assert site.attempts < 20
+    site.dead_urls = set()
+    await asyncio.sleep(HOUR)
+    assert site.events() == site.events("second") == ["problem", "resolved"]
+    assert not site.parts[1].causes()
+
+
+async def test_problem_that_ended_while_nothing_could_be_sent_is_sent_afterwards(site):
+    site.dead_urls = {"first", "second"}
+    await site.show(HOUR, DISK)
+    await site.show(HOUR)
+    site.dead_urls = set()
+    await asyncio.sleep(HOUR)
+    assert site.events(text="disk-text") == ["problem", "resolved"]
+    assert not any(part.causes() for part in site.parts.values())
+
+
+async def test_another_member_sends_for_one_that_cannot(site, tmp_path):
+    await site.stop(1)
+    (tmp_path / "other").write_text("dead")
+    site.dead_urls = {"dead"}
+    site.start(1, urls=tmp_path / "other")
+    await site.show(10 * MINUTE, DISK)
+    assert site.events() == ["problem"]
