@@ -15,6 +15,7 @@ from typing import IO, Final
 from kvshim.backend.backend import Backend
 from kvshim.backend.disk_reserve import require_space
 from kvshim.backend.files import remove_database
+from kvshim.backend.options import SCRATCH
 from kvshim.backup import catalog
 from kvshim.backup.catalog import FullBackup, Timeline
 from kvshim.backup.change_recorder import ChangeRecorder
@@ -82,7 +83,7 @@ class BackupReader:
                 await catalog.with_full_backups(destination, timeline)  # raises on an outage
                 return str(error)
             begin = self._indexes.seek(0, os.SEEK_END)
-            with closing(Store(Backend.open(path))) as store:
+            with closing(Store(Backend.open(path, SCRATCH))) as store:
                 recorder = ChangeRecorder(store, self._append)
                 replayed = await replay_changes(
                     destination,

@@ -22,13 +22,14 @@ from kvshim.backup.histories import History, read_histories, replaced_by
 from kvshim.backup.index_format import CREATED, DELETED, IndexBlockValues, IndexReader
 from kvshim.backup.opening import open_to_read
 from kvshim.backup.restore_selection import BackupNotFound, choose_lineage
-from kvshim.backup.restore_target import newest_target, target_at
+from kvshim.backup.restore_target import Target, TimeSeenTwice, newest_target, target_at
 from kvshim.errors import StorageError
 from kvshim.files import rename_unsynced
 from kvshim.inspection.backup_reader import BackupReader
 from kvshim.inspection.backup_segments import Segment, Segments, read_segments
 from kvshim.inspection.scratch import scratch_dir
 from kvshim.inspection.source import (
+    AmbiguousTime,
     Change,
     Edit,
     Moment,
@@ -103,8 +104,16 @@ class BackupsSource:
     def moment_at(self, time_ms: int) -> Moment:
         try:
             target = self._run(target_at(self._destination, self._lineage, self._keys, time_ms))
+        except TimeSeenTwice as error:
+            revisions = sorted({self._moment_of_target(each).revision for each in error.targets})
+            if len(revisions) > 1:
+                raise AmbiguousTime(time_ms, revisions) from None
+            target = error.targets[-1]
         except BackupNotFound as error:
             raise NotKept(str(error)) from None
+        return self._moment_of_target(target)
+
+    def _moment_of_target(self, target: Target) -> Moment:
         if target.missing:
             raise NotKept(f"{target.missing}: {self._kept()}")
         for segment in reversed(self._segments.all):

@@ -13,10 +13,9 @@ from kvshim.inspection.periods import NOT_GIVEN, When, Window
 from kvshim.inspection.source import Change, Edit, Reach, Selection, consistently
 from kvshim.kubernetes import diff
 from kvshim.kubernetes.keys import Name, parse_key, resource_prefix
+from kvshim.kubernetes.noise import COMPACTOR_KEY, ROUTINE_RESOURCES, is_noise
 
 DEFAULT_WINDOW_MS: Final = 24 * 3_600_000
-_ROUTINE_RESOURCES: Final = ("events", "leases", "masterleases", "peerserverleases")
-_COMPACTOR_KEY: Final = b"compact_rev_key"
 
 
 class Action(StrEnum):
@@ -37,7 +36,7 @@ class HistoryQuery:
     """Include Events and Leases, even if the target does not name them. They bury all else."""
     with_diffs: bool = False
     without_status: bool = False
-    """Leave out changes of `status` alone."""
+    """Leave out status updates and heartbeats."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +111,7 @@ def describe(inspector: Inspector, edit: Edit, *, with_diff: bool) -> HistoryRow
     shown = (new, old) if with_diff or action is Action.MODIFIED else ()
     warning = next((each.warning for each in shown if each is not None and each.warning), "")
     name = parse_key(change.key, inspector.prefix)
-    is_status_only = diff.is_status_only(old, new)
+    is_status_only = is_noise(old, new)
     return HistoryRow(change, name, action, manager, summary, tuple(lines), warning, is_status_only)
 
 
@@ -123,7 +122,7 @@ class WithoutRoutine:
         self.omitted = False
         self.selection = self._all = query.target.selection
         self._routine = tuple(
-            resource_prefix(each, prefix=inspector.prefix) for each in _ROUTINE_RESOURCES
+            resource_prefix(each, prefix=inspector.prefix) for each in ROUTINE_RESOURCES
         )
         name = query.target.name
         if not (query.with_routine or name.resource or name.name):
@@ -132,6 +131,6 @@ class WithoutRoutine:
     def _accepts(self, key: bytes) -> bool:
         if not self._all.contains(key):
             return False
-        is_routine = key.startswith(self._routine) or key == _COMPACTOR_KEY
+        is_routine = key.startswith(self._routine) or key == COMPACTOR_KEY
         self.omitted |= is_routine
         return not is_routine

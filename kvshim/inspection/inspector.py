@@ -103,7 +103,7 @@ class Inspector:
             return self._decoding.prefix
         source = self.store or self.source
         try:
-            if _first_key(source, Selection.of_prefix(DEFAULT_PREFIX + b"/")):
+            if _first_key(source, Selection.of_prefix(resource_prefix("namespaces"))):
                 return DEFAULT_PREFIX
             marker = _first_key(source, Selection(accepts=lambda key: key.endswith(PREFIX_MARKER)))
         except KvshimError:
@@ -131,7 +131,7 @@ class Inspector:
         """
         wanted = since
         if not since.given and through.time_ms is not None:
-            wanted = When(time_ms=through.time_ms - default_ms)
+            wanted = When(time_ms=through.time_ms - default_ms, is_default=True)
         if self.store is not None:
             reach = self.store.reach()
             if reach.has(through.revision) and _covers(reach, wanted):

@@ -10,6 +10,7 @@ from typing import Final
 from kvshim.errors import KvshimError
 from kvshim.inspection.backups_source import BackupsSource
 from kvshim.inspection.source import (
+    AmbiguousTime,
     Change,
     Edit,
     Moment,
@@ -69,6 +70,8 @@ class JoinedSource:
     def moment_at(self, time_ms: int) -> Moment:
         try:
             return self._store.moment_at(time_ms)
+        except AmbiguousTime:
+            raise
         except NotKept as error:
             moment = self._require_backups(error).moment_at(time_ms)
         return self.moment_of(moment.revision) if moment.revision > self._oldest else moment

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from bisect import bisect_left
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
@@ -11,7 +12,9 @@ from typing import Final
 from kvshim.backend.files import wal_of
 from kvshim.backend.member_file import read_member
 from kvshim.backend.paged_reader import PagedReader, store_in
+from kvshim.backup.times import STEP_BACK_MS_MAX
 from kvshim.errors import KvshimError
+from kvshim.inspection.source import AmbiguousTime
 from kvshim.upkeep.times_file import PRECISION_MS, TimeNote, TimesFile
 
 _NOTE_SECONDS: Final = 1.5
@@ -36,7 +39,10 @@ class NotedTimes:
         self._read_up_to(revision)
         at = bisect_left(self._notes, revision, key=lambda note: note.revision)
         if at == len(self._notes):
-            return _now_ms() if self._is_noting() else None
+            if not self._is_noting():
+                return None
+            now_ms = _now_ms()
+            return now_ms + 1000 - (now_ms - self._notes[-1].time_ms) % 1000  # of the next note
         note = self._notes[at]
         return note.time_ms if note.is_precise and revision > note.from_revision else None
 
@@ -45,20 +51,31 @@ class NotedTimes:
         self._read_up_to(newest)
         if not self._notes:
             return None
+        by_era: dict[int, int] = {}
+        for era, revision in self._revisions_at(time_ms):
+            by_era.setdefault(era, revision)
+        if len(revisions := sorted(set(by_era.values()))) > 1:
+            raise AmbiguousTime(time_ms, revisions)
         last = self._notes[-1]
-        if time_ms >= last.time_ms:
-            return last.revision if last.revision >= newest or self._is_noting() else None
-        until_ms: int | None = None  # of the note after this one: until when its revision lasted
-        from_revision = 0
+        if time_ms >= last.time_ms and last.revision < newest and not self._is_noting():
+            return None
+        return revisions[0] if revisions else None
+
+    def _revisions_at(self, time_ms: int) -> Iterator[tuple[int, int]]:
+        """Each revision of a time, newest first, after how often the clock went back since."""
+        era, last = 0, self._notes[-1]
+        # Of the note after this one: which revision it followed, and until when that lasted.
+        from_revision, until_ms = last.revision, max(time_ms, last.time_ms)
         for note in reversed(self._notes):
-            if until_ms is None or from_revision != note.revision:  # a note was lost
+            era += until_ms < note.time_ms - STEP_BACK_MS_MAX
+            if from_revision != note.revision:  # a note was lost
                 until_ms = note.time_ms
             if note.time_ms <= time_ms <= until_ms:
-                return note.revision
+                yield era, note.revision
             if note.is_precise and note.since_ms <= time_ms < note.time_ms:
-                return note.from_revision
+                yield era, note.from_revision
+            era += note.time_ms < note.since_ms - STEP_BACK_MS_MAX
             until_ms, from_revision = note.since_ms, note.from_revision
-        return None
 
     def _is_noting(self) -> bool:
         """Is the last note so recent that any later revision is of the present?"""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from kvshim.inspection.source import Moment, NotKept, Reach, Source
+from kvshim.inspection.source import AmbiguousTime, Moment, NotKept, Reach, Source
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,6 +14,8 @@ class When:
 
     time_ms: int | None = None
     revision: int | None = None
+    is_default: bool = False
+    """The user did not name the time. If a clock showed it twice, a window begins at the first."""
 
     @property
     def given(self) -> bool:
@@ -60,14 +62,19 @@ class Window:
 def window_of(source: Source, reach: Reach, since: When, through: Moment) -> Window:
     """As much of the period from `since` as the source has; without `since`, all that it has.
 
-    Raises `NotKept` for a time if the source knows no times.
+    Raises `NotKept` for a time if the source knows no times, or has it twice.
     """
     after, is_clipped = reach.oldest, False
     if since.given:
         try:
             after = since.resolve(source)
+        except AmbiguousTime as error:
+            if not since.is_default:
+                raise
+            return window_of(source, reach, When(revision=error.revisions[0]), through)
         except NotKept:
-            if since.time_ms is not None and reach.newest.time_ms is None:
+            ends = (end for each in reach.periods for end in (each.first, each.last))
+            if since.time_ms is not None and all(end.time_ms is None for end in ends):
                 raise
             later = [each.first for each in reach.periods if not _is_before(each.last, since)]
             after = later[0] if later else reach.newest

@@ -7,13 +7,13 @@ compaction can remove what is being read: see `consistently`. Times are Unix tim
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final, NamedTuple, Protocol, TypeVar
 
-from kvshim.backup.times import format_time
+from kvshim.backup.times import format_start, format_time
 from kvshim.errors import KvshimError
 from kvshim.errors import Outdated as Outdated  # noqa: PLC0414 - part of this interface
 from kvshim.types import KeyRange, KeyValue
@@ -36,6 +36,18 @@ class NotKept(KvshimError):
     """The source does not have this revision or time. The message says what it has."""
 
 
+class AmbiguousTime(NotKept):
+    """A clock showed the time more than once, at these `revisions`, oldest first."""
+
+    def __init__(self, time_ms: int, revisions: Sequence[int]) -> None:
+        super().__init__(
+            f"a clock went back, so it showed {format_time(time_ms)} at the revisions"
+            f" {' and '.join(map(str, revisions))}: instead of the time, pass one of these with"
+            " --revision or --since-revision"
+        )
+        self.revisions = revisions
+
+
 class Moment(NamedTuple):
     """A revision, and the time of its commit if that is known."""
 
@@ -43,7 +55,7 @@ class Moment(NamedTuple):
     time_ms: int | None = None
 
     def __str__(self) -> str:
-        time = "" if self.time_ms is None else f" ({format_time(self.time_ms)})"
+        time = "" if self.time_ms is None else f" ({format_start(self.time_ms)})"
         return f"revision {self.revision}{time}"
 
 
@@ -198,7 +210,7 @@ class Times(Protocol):
         """When a revision was committed, to about a second; None if unknown."""
 
     def revision_at(self, time_ms: int) -> int | None:
-        """The revision that was current at a time; None if unknown."""
+        """The revision that was current at a time; None if unknown. Raises `AmbiguousTime`."""
 
 
 def consistently(compute: Callable[[], _T]) -> _T:

@@ -52,6 +52,7 @@ class StoreSource:
         `notes` is called by each `reach`, before the store is read. Raises `KvshimError`.
         """
         self._find: Callable[[], Path] = (lambda: path) if isinstance(path, Path) else path
+        self.is_of_node = not isinstance(path, Path)
         self._times = times or _UnknownTimes()
         self._origin = origin
         self._notes = notes

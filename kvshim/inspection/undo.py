@@ -1,34 +1,50 @@
-"""Finds the moment that an undo returns to, and reads the objects for its plan."""
+"""Reads an incident for its plan: the selection, its dependents, and the deletions near it."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
+from itertools import chain
 from typing import Final
 
-from kvshim.errors import KvshimError
 from kvshim.inspection.inspector import BadName, Inspector, Target
 from kvshim.inspection.periods import NOT_GIVEN, When
-from kvshim.inspection.source import Moment, NotKept, Reach, Selection, Source, consistently
+from kvshim.inspection.removals import Removal, Removals
+from kvshim.inspection.source import (
+    Moment,
+    NotKept,
+    Outdated,
+    Reach,
+    Selection,
+    Source,
+    State,
+    consistently,
+)
+from kvshim.inspection.undo_moment import CHANGE, DELETION, OnsetSearch
+from kvshim.inspection.undo_moment import CannotUndo as CannotUndo  # noqa: PLC0414 - raised here
+from kvshim.inspection.undo_scope import Scope
+from kvshim.kubernetes.helm import record_status, recorded_in
 from kvshim.kubernetes.keys import Name, make_key, parse_key
-from kvshim.kubernetes.manifests import essence, is_terminating
-from kvshim.kubernetes.undo import Objects, Plan, plan_many, plan_one, plan_replace
+from kvshim.kubernetes.lifecycle import (
+    CONTAINERS,
+    dependence_on,
+    dependents,
+    has_finished,
+    is_leaving,
+    left_to_controller,
+    may_be_work,
+    true_conditions,
+)
+from kvshim.kubernetes.manifests import is_terminating, items
+from kvshim.kubernetes.paths import lookup
+from kvshim.kubernetes.plan import Cluster, Plan
+from kvshim.kubernetes.undo import Incident, name_list, plan_incident
 from kvshim.kubernetes.values import Format, Value
 from kvshim.text import shell
 
-_JUST_BEFORE_MS: Final = 60_000
-"""`kubectl delete -f` and `helm uninstall` may delete objects shortly before their namespace."""
-_SHORT_LIVED: Final = (
-    *("events", "pods", "leases", "jobs", "replicasets", "controllerrevisions", "endpointslices"),
-    *("endpoints", "namespaces"),
-)
-"""Their deletions are routine, or follow that of another object."""
-
-
-class CannotUndo(KvshimError):
-    """The message says why, and what to do instead."""
+_WITH_VOLUMES: Final = ("statefulsets", "persistentvolumeclaims")
+"""Read even if they still exist, so that the plan names the claims that an owner will find."""
 
 
 class Existing(Enum):
@@ -41,7 +57,7 @@ class Existing(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Undo:
-    name: Name
+    scope: Scope
     reach: Reach
     moment: Moment
     before: str
@@ -51,202 +67,279 @@ class Undo:
 
 def plan_undo(
     inspector: Inspector,
-    target: Target,
+    selected: Scope | Target,
     when: When = NOT_GIVEN,
     existing: Existing = Existing.LEAVE_OUT,
 ) -> Undo:
-    """How to return an object, a namespace or a resource to a moment. Raises `KvshimError`.
+    """How to return a selection and its dependents to a moment. Raises `KvshimError`.
 
-    Without a moment, it is the one before the deletion, or before the last change that was not only
-    to the status. The manifests show Secrets, whatever the inspector's decoder does.
+    Without a moment, it is the one before the removal began, or before the last change that was not
+    only to the status. The manifests show Secrets, whatever the inspector's decoder does.
     """
-    name = target.name
-    if not name.resource and not name.namespace:
-        raise BadName(
-            f"{name} is not a Kubernetes object: to restore a key, write the output of"
-            f" `kvshim show {shell(name)} --raw --revision N` with etcdctl"
-        )
-    if not name.resource or (name.resource == "namespaces" and name.name):
-        name = Name("namespaces", "", name.name or name.namespace)
-        target = inspector.select("", name.name)
-    elif not name.name and not when.given and existing is Existing.LEAVE_OUT:
-        raise BadName(f"{name} is not a single object: add its name, or pass --at or --revision")
-    elif name.resource == "namespaces":
-        raise BadName("undo takes one namespace at a time: add its name, as in namespaces/shop")
-    return consistently(_Planner(inspector, name, target, when, existing).run)
+    scope = selected if isinstance(selected, Scope) else Scope((selected,))
+    for name in scope.names:
+        if name.name and not name.resource:
+            raise BadName(
+                f"{name} is not a Kubernetes object: to restore a key, write the output of"
+                f" `kvshim show {shell(name)} --raw --revision N` with etcdctl"
+            )
+        if not (name.name or when.given or scope.labels or existing is Existing.INCLUDE):
+            raise BadName(
+                f"{name} is not a single object: add its name, or pass --at or --revision"
+            )
+    return consistently(lambda: _Planner(inspector, scope, existing).run(when))
 
 
-@dataclass(frozen=True, slots=True)
 class _Planner:
-    inspector: Inspector
-    name: Name
-    target: Target
-    when: When
-    existing: Existing
+    """A source holds one state at a time, so the past is read in one go."""
 
-    @property
-    def _is_namespace(self) -> bool:
-        return self.name.resource == "namespaces"
+    def __init__(self, inspector: Inspector, scope: Scope, existing: Existing) -> None:
+        self._inspector = inspector
+        self._scope = scope
+        self._existing = existing
+        self._prefix = inspector.prefix
+        self._decoder = inspector.decoder.showing_secrets()
+        self._nearest = inspector.store or inspector.source
+        self._newest = self._nearest.reach().newest.revision
 
-    def run(self) -> Undo:
-        nearest = self.inspector.store or self.inspector.source
-        newest = nearest.reach().newest.revision
-        stored = nearest.state(newest).get(self._key(self.name)) if self.name.name else None
-        if self.existing is Existing.LEAVE_OUT:
-            self._refuse_during_deletion(self._objects(nearest, newest))
-        before = ""
-        if self.when.given or (
-            self.existing is Existing.INCLUDE and (stored or not self.name.name)
-        ):
-            source, _, moment = self.inspector.locate(self.when)
-        else:
-            source, moment, before = self._find_moment(stored.value if stored else None, newest)
-
-        # A source holds one state at a time, so the past is read before the present is opened.
-        past = {
-            name: each.value
-            for each in source.state(moment.revision).objects(self.target.selection)
-            if (name := parse_key(each.key, self.inspector.prefix)).resource
-            if not each.lease or name == self.name
-        }
-        if not past or (self.name.name and self.name not in past):
+    def run(self, when: When) -> Undo:
+        scope, event = self._scope, ""
+        if self._existing is Existing.LEAVE_OUT:
+            self._refuse_during_deletion()
+        gone = any(name.name and not self._present(name) for name in scope.names)
+        if not when.given and (gone or self._existing is Existing.LEAVE_OUT):
+            onset, event = OnsetSearch(self._inspector, scope, self._newest).find()
+            when = When(revision=onset.revision - 1)
+        source, reach, moment = self._inspector.locate(when)
+        past = self._read_past(source, moment)
+        cluster = self._cluster(source, moment, past)
+        selected = [name for name, value in past.items() if scope.selects(name, value.content)]
+        absent = [name for name in scope.names if name.name and name not in past]
+        if scope.window is None and (absent or not selected):
+            name = absent[0] if absent else scope
+            words = absent[:1] or [each for each in scope.names if each.resource][:1] or ["-A"]
             problem = (
-                f"{self.name} did not exist at {moment}: look for it with"
-                f" `kvshim history {shell(self.name)}`"
+                f"{name} did not exist at {moment}: look for it with"
+                f" `kvshim history {shell(*words)}`"
             )
-            raise CannotUndo(source.reach().with_notes(problem))
-        plan = self._plan(past, self._objects(nearest, newest))
-        if self._is_namespace and before:
-            plan.warnings += self._deleted_just_before(source, moment)
-        return Undo(self.name, source.reach(), moment, before, plan)
+            raise CannotUndo(reach.with_notes(problem))
+        incident = self._incident(source, moment, past, selected)
+        plan = plan_incident(incident, cluster)
+        self._report_doubts(plan, incident, past)
+        if event != CHANGE and scope.window is None:
+            self._report_nearby(plan, incident, source, moment, event)
+        return Undo(scope, source.reach(), moment, event, plan)
 
-    def _plan(self, stored: dict[Name, bytes], present: Objects) -> Plan:
-        def past(name: Name) -> Value | None:
-            return self._decode(name, stored[name]) if name in stored else None
+    def _read_past(self, source: Source, moment: Moment) -> dict[Name, Value]:
+        """What may be selected, and what may depend on that and is no longer the same object."""
+        scope, past = self._scope, {}
+        ranges = self._ranges(source, moment)
+        surviving = {
+            each.key
+            for keys in (ranges if self._existing is Existing.LEAVE_OUT else ())
+            for each in self._now().entries(keys)
+            if each.create_revision <= moment.revision
+        }
+        state = source.state(moment.revision)
+        for entry in chain.from_iterable(map(state.entries, ranges)):
+            name = parse_key(entry.key, self._prefix)
+            if (entry.lease or name.resource in ("", "events")) and name not in scope.named:
+                continue
+            is_near, is_gone = scope.is_near(name), entry.key not in surviving
+            if (
+                (is_near and (is_gone or name.resource in _WITH_VOLUMES))
+                or (scope.release and (is_near or is_gone))
+                or (scope.covers(name) and (scope.window is None or name in scope.window))
+            ):
+                past[name] = self._decoder.decode(entry.key, state.value(entry.revision, entry.sub))
+        return past
 
-        def current(name: Name) -> Value | None:
-            return present(name) if self.existing is Existing.LEAVE_OUT else None
+    def _ranges(self, source: Source, moment: Moment) -> list[Selection]:
+        """Where to look. The store's history is short and has no gaps, so it saves a full scan."""
+        scope, keys = self._scope, Selection.of_prefix(self._prefix + b"/")
+        is_wide = any(name.resource in ("", "namespaces") for name in scope.names) or scope.release
+        if is_wide or source is not self._inspector.store or self._existing is Existing.INCLUDE:
+            return [keys]
+        deleted = {e.key for e in source.changes(keys, moment.revision, self._newest) if e.deleted}
+        near = (key for key in sorted(deleted) if scope.is_near(parse_key(key, self._prefix)))
+        targets = (*scope.targets, *map(self._inspector.select, _WITH_VOLUMES))
+        return [*(each.selection for each in targets), *map(Selection.of_key, near)]
 
-        old = past(self.name)
-        if old is not None and not self._is_namespace:
-            if (now := current(self.name)) is not None:
-                return plan_replace(self.name, old, now)
-            return plan_one(self.name, old, present)
-        plan = plan_many(stored, past, present, lambda name: current(name) is not None)
-        if old is not None and is_terminating(old.content):
-            plan.problems.append(
-                f"{self.name}: its deletion had begun at that moment, so objects may be missing"
+    def _cluster(self, source: Source, moment: Moment, past: Collection[Name]) -> Cluster:
+        def read(state: State, resource: str) -> Iterator[tuple[Name, Value]]:
+            keys = Selection.of_prefix(make_key(Name(resource, "", ""), self._prefix))
+            for each in state.objects(keys):
+                yield parse_key(each.key, self._prefix), self._decoder.decode(each.key, each.value)
+
+        store, volumes = self._inspector.store, {}
+        if any(name.resource == "persistentvolumeclaims" for name in past):
+            volumes = dict(read(source.state(moment.revision), "persistentvolumes"))
+        is_live = store is not None and store.is_of_node and self._existing is Existing.LEAVE_OUT
+        return Cluster(self._present, volumes, lambda: read(self._now(), "services"), is_live)
+
+    def _incident(
+        self, source: Source, moment: Moment, past: dict[Name, Value], selected: list[Name]
+    ) -> Incident:
+        scope = self._scope
+        roots = [
+            name
+            for name in selected
+            if not scope.exclusions_of(name)
+            if scope.window is None or not self._current(name)
+            if name.resource not in CONTAINERS
+            or (name in scope.named and not scope.labels)
+            or not self._current(name)
+        ]
+        owners = dependents(roots, past)
+        objects = {name: past[name] for name in (*selected, *owners)}
+        current = {name: now for name in objects if (now := self._current(name))}
+        excluded = set(filter(scope.exclusions_of, objects))
+        work = {
+            name
+            for name in filter(may_be_work, objects.keys() - current.keys())
+            if name in scope.named or not left_to_controller(name, past[name].content, past.get)
+        }
+        closed = []
+        for namespace in {Name("namespaces", "", each.namespace) for each in objects}:
+            now, returns = self._present(namespace), namespace in objects.keys() - excluded
+            if namespace.name and (is_terminating(now.content) if now else not returns):
+                closed.append(namespace.name)
+        return Incident(
+            objects,
+            current,
+            moment.revision,
+            owners,
+            named=scope.named,
+            reverted=scope.window or (),
+            excluded=excluded,
+            finished_later=set(self._finished_later(source, moment, work)) if work else (),
+            reinstalled={name for name in objects if self._is_reinstalled(name, moment)},
+            closed_namespaces=closed if self._existing is Existing.LEAVE_OUT else (),
+        )
+
+    def _is_reinstalled(self, name: Name, moment: Moment) -> bool:
+        if not recorded_in(name):
+            return False
+        first = name._replace(name=f"{name.name.rpartition('.')[0]}.v1")
+        stored = self._now().get(make_key(first, self._prefix))
+        return stored is not None and stored.create_revision > moment.revision
+
+    def _finished_later(
+        self, source: Source, moment: Moment, work: Collection[Name]
+    ) -> Iterator[Name]:
+        """By the last version before each removal: a Pod also ends because it is deleted."""
+        removals = Removals(self._inspector, work.__contains__)
+        for name, _, value in removals.between(source, moment.revision, self._newest):
+            if has_finished(name, value.content):
+                yield name
+        for name in work:
+            if (now := self._present(name)) and has_finished(name, now.content):
+                yield name
+
+    def _report_doubts(self, plan: Plan, incident: Incident, past: dict[Name, Value]) -> None:
+        scope = self._scope
+        used = {
+            each
+            for name in (*incident.excluded, *(scope.window or ()))
+            for each in scope.exclusions_of(name)
+        }
+        if unused := name_list(set(scope.excluded) - used):
+            plan.warnings.insert(0, f"--exclude matches nothing in this undo: {unused}.")
+        if scope.labels or scope.release or any("." in each.resource for each in incident.objects):
+            plan.problems += (
+                f"{name}, which may belong to it: {value.warning}"
+                for name, value in past.items()
+                if value.format is Format.ENCRYPTED and name not in incident.objects
+                if scope.is_near(name) and not (scope.exclusions_of(name) or self._current(name))
             )
-        return plan
 
-    def _refuse_during_deletion(self, present: Objects) -> None:
+    def _report_nearby(
+        self, plan: Plan, incident: Incident, source: Source, moment: Moment, event: str
+    ) -> None:
+        scope, objects = self._scope, incident.objects
+        homes = {*scope.namespaces, *(name.namespace for name in objects)} - {""}
+        removals = Removals(
+            self._inspector, lambda n: not (n.namespace and homes) or n.namespace in homes
+        )
+        leaving = [name for name, value in objects.items() if is_leaving(value.content)]
+
+        def is_lacking(each: Removal) -> bool:
+            is_absent = each.name not in objects or each.name in leaving
+            return is_absent and not scope.exclusions_of(each.name)
+
+        def belongs(each: Removal) -> bool:
+            return is_lacking(each) and (
+                scope.selects(each.name, each.value.content) or is_dependent(each.name, each.value)
+            )
+
+        is_dependent = dependence_on({} if scope.labels else objects)
+        near = removals.before(moment, is_lacking, leaving) if event == DELETION else []
+        timed = moment.time_ms is not None
+        if earlier := {each.name: each.began.revision for each in near if belongs(each)}:
+            span, names = "in the minute" if timed else "shortly", name_list(earlier)
+            plan.warnings.append(
+                f"Deleted {span} before, and so not included: {names}. To include them, pass"
+                f" --revision {min(earlier.values()) - 1}."
+            )
+        near += removals.after(source, moment, self._newest)
+        if others := {each.name for each in near if not self._present(each.name)} - {
+            *earlier,
+            *objects,
+        }:
+            span = "within a minute of it" if timed else "around that revision"
+            plan.notes.append(f"Deleted {span}, and not included: {name_list(others)}.")
+        neighbours = [each for each in near if each.name in others and each.name.namespace in homes]
+        records = (e.name for e in neighbours if record_status(e.value.content) == "deployed")
+        if release := next(filter(None, map(recorded_in, records)), None):
+            words = shell("--release", release.name, "-n", release.namespace)
+            plan.notes.append(f"To undo a `helm uninstall`, run `kvshim undo {words}`.")
+        elif neighbours and event == DELETION and len(homes) == 1:
+            revision = min(moment.revision, *(each.began.revision - 1 for each in neighbours))
+            words = shell("-n", *homes, "--revision", revision)
+            plan.notes.append(f"For all that the namespace lost, run `kvshim undo {words}`.")
+
+    def _refuse_during_deletion(self) -> None:
         """What is created in a terminating namespace is refused, or deleted with it."""
-        namespace = Name("namespaces", "", self.name.namespace)
-        for name in (each for each in (namespace, self.name) if each.name):
-            value = present(name)
+        scope = self._scope
+        namespaces = [Name("namespaces", "", each) for each in sorted(scope.namespaces) if each]
+        for name in (*namespaces, *sorted(scope.named)):
+            value = self._present(name)
             if value is not None and is_terminating(value.content):
+                blockers = name_list(self._blockers(name, value)) or "its controller"
                 raise CannotUndo(
                     f"{name} is still being deleted: wait until it is gone, and check its"
-                    " finalizers if it stays"
+                    f" finalizers if it stays. It waits for {blockers}"
                 )
-            if value is None and name == namespace:
+            if value is None and name in namespaces and name not in scope.names:
                 raise CannotUndo(
                     f"there is no namespace {name.name}: create it, or bring it back with"
                     f" `kvshim undo {shell(name)}`"
                 )
 
-    def _find_moment(self, current: bytes | None, newest: int) -> tuple[Source, Moment, str]:
-        """Asks the store first, since backups may be slow or unreachable."""
-        store = self.inspector.store
-        if store is not None and (found := self._search(store, current, newest)):
-            return store, *found
-        source = self.inspector.source
-        source.reach()  # a source keeps to its last reach
-        if source is not store and (found := self._search(source, current, newest)):
-            return source, *found
-        reach = source.reach()  # the search may have found gaps
-        since = f"since {reach.oldest}, as far as {reach.origin} can tell"
-        if current is None:
-            problem = (
-                f"{self.name} does not exist, and its deletion did not begin {since}: check the"
-                " name, or pass an older backup in --from"
-            )
-        elif self._is_namespace:
-            problem = (
-                f"{self.name} exists, and was not deleted {since}: pass --at for objects that were"
-                " deleted in it, or --include-existing for all"
-            )
-        else:
-            problem = (
-                f"{self.name} exists, and was not changed {since}: pass --include-existing for its"
-                " manifest"
-            )
-        gaps = (f"History has a gap from {last} to {first}." for last, first in reach.gaps)
-        raise CannotUndo(" ".join([f"{problem}.", *gaps, *reach.notes]))
-
-    def _search(
-        self, source: Source, current: bytes | None, newest: int
-    ) -> tuple[Moment, str] | None:
-        """The last moment at which the object was not terminating, and differed from now."""
-        keys = Selection.of_key(self._key(self.name))
-        wanted = None if current is None or self._is_namespace else essence(self._object(current))
-        expected, deleted = current, False
-        for change, before, after in source.edits(source.changes(keys, 0, newest)):
-            if after != expected:
-                raise CannotUndo(
-                    f"{self.name} changed during a gap in the history, after"
-                    f" {Moment(change.revision, change.time_ms)}: choose a moment with --at or"
-                    " --revision; `kvshim history` shows the gaps"
-                )
-            expected, deleted = before, deleted or change.deleted
-            if before is None or (self._is_namespace and not deleted):
-                continue
-            old = self._object(before)
-            if not is_terminating(old) and essence(old) != wanted:
-                event = "its deletion" if deleted else "its last change"
-                return source.moment_of(change.revision - 1), event
-        return None
-
-    def _deleted_just_before(self, source: Source, moment: Moment) -> Iterator[str]:
-        if moment.time_ms is None:
+    def _blockers(self, name: Name, value: Value) -> Iterator[str]:
+        yield from (f"the finalizer {e}" for e in items(value.content, "metadata", "finalizers"))
+        if name.resource not in CONTAINERS:
             return
-        periods = source.reach().periods
-        start = max(
-            each.first.revision for each in periods if each.first.revision <= moment.revision
-        )
-        with suppress(NotKept):
-            start = max(start, source.moment_at(moment.time_ms - _JUST_BEFORE_MS).revision)
-        deleted = {
-            name: change.revision  # they come newest first, so the earliest stays
-            for change in source.changes(self.target.selection, start, moment.revision)
-            if change.deleted
-            if (name := parse_key(change.key, self.inspector.prefix)).resource not in _SHORT_LIVED
-        }
-        if deleted:
-            name, revision = min(deleted.items(), key=lambda each: each[1])
-            more = f" and {len(deleted) - 1} more" if len(deleted) > 1 else ""
-            yield (
-                f"Deleted in the minute before, and so not included: {name}{more}. To include"
-                f" them, pass --revision {revision - 1}."
-            )
+        for condition in true_conditions(value.content):
+            if str(lookup(condition, ("type",))).endswith("Failure"):
+                yield f"the end of this error ({lookup(condition, ('message',))})"
+        words = ("", name.name) if name.resource == "namespaces" else (name.name,)
+        for each in self._now().objects(self._inspector.select(*words).selection):
+            inside = parse_key(each.key, self._prefix)
+            if inside != name and not each.lease:
+                content = self._decoder.decode(each.key, each.value).content
+                finalizers = name_list(items(content, "metadata", "finalizers"))
+                yield f"{inside} ({finalizers})" if finalizers else str(inside)
 
-    def _objects(self, source: Source, revision: int) -> Objects:
-        state = source.state(revision)
+    def _now(self) -> State:
+        try:
+            return self._nearest.state(self._newest)
+        except NotKept as error:
+            raise Outdated(f"{error}: try again") from None
 
-        def get(name: Name) -> Value | None:
-            stored = state.get(self._key(name))
-            return None if stored is None else self._decode(name, stored.value)
+    def _present(self, name: Name) -> Value | None:
+        stored = self._now().get(make_key(name, self._prefix))
+        return None if stored is None else self._decoder.decode(stored.key, stored.value)
 
-        return get
-
-    def _object(self, stored: bytes) -> dict[str, object]:
-        value = self._decode(self.name, stored)
-        if value.format is not Format.OBJECT:
-            raise CannotUndo(f"{self.name}: {value.warning or 'not a Kubernetes object'}")
-        return dict(value.content)
-
-    def _decode(self, name: Name, stored: bytes) -> Value:
-        return self.inspector.decoder.showing_secrets().decode(self._key(name), stored)
-
-    def _key(self, name: Name) -> bytes:
-        return make_key(name, self.inspector.prefix)
+    def _current(self, name: Name) -> Value | None:
+        return self._present(name) if self._existing is Existing.LEAVE_OUT else None

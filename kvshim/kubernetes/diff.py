@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from kvshim.kubernetes.masking import Hidden
 from kvshim.kubernetes.paths import Path, format_path, lookup
-from kvshim.kubernetes.render import as_text
+from kvshim.kubernetes.render import as_text, to_yaml
 from kvshim.kubernetes.values import Format, Value
 from kvshim.text import printable
 
@@ -72,17 +72,11 @@ def summary(old: Value | None, new: Value | None) -> str:
     return printable(f"{first.path}: " * bool(first.steps) + _describe(first) + more)
 
 
-def is_status_only(old: Value | None, new: Value | None) -> bool:
-    """Whether an object's status has changed, and certainly nothing else but bookkeeping."""
-    if any(each is None or each.format is not Format.OBJECT or each.warning for each in (old, new)):
-        return False
-    return {change.steps[0] for change in changes(old, new)} == {"status"}
-
-
 def unified(old: Value | None, new: Value | None) -> list[str]:
     """The printable lines of a unified diff, without file names. Empty if nothing changed."""
     before, after = _content(old), _content(new)
-    return list(_hunks(_lines(old, before), _lines(new, _mark_hidden(before, after))))
+    known: dict[str, str] = {}
+    return list(_hunks(_lines(old, before, known), _lines(new, _mark_hidden(before, after), known)))
 
 
 def manager(old: Value | None, new: Value | None) -> str:
@@ -200,8 +194,13 @@ def _mark_hidden(old: object, new: object) -> object:
     return new
 
 
-def _lines(value: Value | None, content: object) -> list[str]:
-    return as_text(replace(value, content=content)).split("\n")[:-1] if value else []
+def _lines(value: Value | None, content: object, known: dict[str, str]) -> list[str]:
+    """Writing YAML is most of a diff's cost, so both sides share their equal top-level fields."""
+    if not (content and isinstance(content, dict)):
+        return as_text(replace(value, content=content)).split("\n")[:-1] if value else []
+    fields = {json.dumps(each): each for each in sorted(content.items())}
+    known |= {text: to_yaml(dict([fields[text]])) for text in fields.keys() - known}
+    return "".join(known[text] for text in fields).split("\n")[:-1]
 
 
 def _hunks(old: list[str], new: list[str]) -> Iterator[str]:

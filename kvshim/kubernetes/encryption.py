@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from kvshim.kubernetes import cbor
 from kvshim.kubernetes.paths import lookup
 
 ENCRYPTED: Final = b"k8s:enc:"
@@ -70,13 +71,13 @@ class EncryptionConfig:
 
     def decrypt(self, key: bytes, value: bytes) -> bytes:
         """The plain value of an etcd key. Raises `CannotDecrypt`."""
-        from cryptography.exceptions import InvalidSignature, InvalidTag
+        from cryptography.exceptions import InvalidTag
 
         candidates = [each for each in self.keys if value.startswith(each.prefix)]
         for each in candidates:
             try:
                 return _PROVIDERS[each.provider](each.secret, value[len(each.prefix) :], key)
-            except (InvalidSignature, InvalidTag, ValueError):
+            except (InvalidTag, ValueError):
                 continue
         if candidates:
             raise CannotDecrypt("the key of that name in --encryption-config does not decrypt it")
@@ -126,22 +127,19 @@ def _aescbc(secret: bytes, data: bytes, _: bytes) -> bytes:
     plain = unpadder.update(decryptor.update(data[16:]) + decryptor.finalize())
     plain += unpadder.finalize()
     # One wrong key in 256 gives valid padding, so check that the result begins like an object.
-    if not plain.startswith((b"k8s\0", b'{"')):
+    if not plain.startswith((b"k8s\0", b'{"', cbor.MAGIC)):
         raise ValueError("wrong key")
     return plain
 
 
 def _secretbox(secret: bytes, data: bytes, _: bytes) -> bytes:
-    from cryptography.hazmat.primitives.poly1305 import Poly1305
+    from nacl.exceptions import CryptoError
+    from nacl.secret import SecretBox
 
-    from kvshim.kubernetes.xsalsa20 import key_stream
-
-    nonce, tag, ciphertext = data[:24], data[24:40], data[40:]
-    if len(tag) < 16:
-        raise ValueError("truncated")
-    Poly1305.verify_tag(key_stream(secret, nonce, 32), ciphertext, tag)
-    stream = key_stream(secret, nonce, 32 + len(ciphertext))[32:]
-    return (int.from_bytes(ciphertext) ^ int.from_bytes(stream)).to_bytes(len(ciphertext))
+    try:
+        return SecretBox(secret).decrypt(data)
+    except CryptoError:
+        raise ValueError("wrong key") from None
 
 
 _PROVIDERS: Final[dict[str, Callable[[bytes, bytes, bytes], bytes]]] = {

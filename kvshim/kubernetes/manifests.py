@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import re
 from typing import Any, Final
 
 from kvshim.kubernetes.paths import Path, lookup
@@ -14,6 +15,13 @@ _ANNOTATIONS: Final = ("metadata", "annotations")
 _COUNTERS: Final = ("deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation")
 _JOB_LABELS: Final = ("controller-uid", "batch.kubernetes.io/controller-uid")
 _BOUND: Final = ("pv.kubernetes.io/bind-completed", "pv.kubernetes.io/bound-by-controller")
+_LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+_OWN_FINALIZER: Final = re.compile(r"orphan$|foregroundDeletion$|([^/]*\.)?(kubernetes|k8s)\.io\b")
+"""Kubernetes sets these itself where they are due."""
+
+
+class Refused(Exception):
+    """An API server would refuse the object. The message follows its name, and says what to do."""
 
 
 def essence(content: Manifest) -> Manifest:
@@ -26,12 +34,14 @@ def essence(content: Manifest) -> Manifest:
     remove(manifest, _ANNOTATIONS, *_COUNTERS)
     if manifest["apiVersion"] == "apiregistration.k8s.io/v1beta1":
         manifest["apiVersion"] = "apiregistration.k8s.io/v1"  # the same fields, and still served
+    elif manifest["apiVersion"] == "apiextensions.k8s.io/v1beta1":
+        _convert_definition(manifest)
     return manifest
 
 
 def for_create(resource: str, content: Manifest) -> Manifest:
     """The manifest of a new object. Whatever refers to the UID of the old one is removed."""
-    manifest = essence(content)
+    manifest = _writable(content, [])
     match resource:
         case "jobs" if not lookup(content, ("spec", "manualSelector")):
             remove(manifest, ("spec",), "selector")
@@ -57,15 +67,29 @@ def for_replace(old: Manifest, present: Manifest) -> Manifest:
 
     It keeps the present owners and finalizers, which `kubectl replace` would otherwise remove.
     """
-    manifest = essence(old)
-    metadata = present.get("metadata", {})
-    for name in metadata.keys() & {"ownerReferences", "finalizers"}:
-        manifest["metadata"][name] = metadata[name]
+    manifest = _writable(old, items(present, "metadata", "finalizers"))
+    if owners := items(present, "metadata", "ownerReferences"):
+        manifest["metadata"]["ownerReferences"] = owners
     for name in _COUNTERS:
         counter = lookup(present, (*_ANNOTATIONS, name))
         if counter and isinstance(kept := manifest["metadata"].setdefault("annotations", {}), dict):
             kept[name] = counter
     return manifest
+
+
+def applied_metadata(content: Manifest) -> Manifest:
+    """What tells the next apply which fields are its own; empty if the object was never applied.
+
+    Only a patch can bring it back. `kubectl create` and `replace` set the annotation to the whole
+    object, and the API server gives them every field that they write.
+    """
+    metadata: Manifest = {}
+    if last := lookup(content, (*_ANNOTATIONS, _LAST_APPLIED)):
+        metadata["annotations"] = {_LAST_APPLIED: last}
+    entries = items(content, "metadata", "managedFields")
+    if any(last or lookup(each, ("operation",)) == "Apply" for each in entries):
+        metadata["managedFields"] = entries
+    return metadata
 
 
 def is_account_token(secret: Manifest) -> bool:
@@ -90,6 +114,40 @@ def remove(manifest: Manifest, path: Path, *names: str) -> None:
             parent.pop(name, None)
         if not parent:
             del lookup(manifest, path[:-1])[path[-1]]
+
+
+def _writable(content: Manifest, finalizers: list[str]) -> Manifest:
+    manifest = essence(content)
+    remove(manifest, _ANNOTATIONS, _LAST_APPLIED)
+    old = [each for each in items(content, "metadata", "finalizers") if each not in finalizers]
+    if kept := finalizers + [each for each in old if not _OWN_FINALIZER.match(str(each))]:
+        manifest["metadata"]["finalizers"] = kept
+    return manifest
+
+
+def _convert_definition(manifest: Manifest) -> None:
+    """Definitions are stored as v1beta1, which has once what all versions share."""
+    manifest["apiVersion"] = "apiextensions.k8s.io/v1"
+    spec = manifest.get("spec")
+    _rename(spec, "validation", "schema")
+    shared = ("schema", "subresources", "additionalPrinterColumns", "selectableFields")
+    for version in items(spec, "versions"):
+        if isinstance(spec, dict) and isinstance(version, dict):
+            version.update({name: spec[name] for name in shared if name in spec})
+        for column in items(version, "additionalPrinterColumns"):
+            _rename(column, "JSONPath", "jsonPath")
+    remove(manifest, ("spec",), "version", *shared)
+    conversion = lookup(spec, ("conversion",))
+    if lookup(conversion, ("webhookClientConfig",)):
+        conversion["webhook"] = {
+            "clientConfig": conversion.pop("webhookClientConfig"),
+            "conversionReviewVersions": conversion.pop("conversionReviewVersions", None),
+        }
+
+
+def _rename(parent: object, old: str, new: str) -> None:
+    if isinstance(parent, dict) and old in parent:
+        parent[new] = parent.pop(old)
 
 
 def _was_scheduled(pod: Manifest) -> bool:

@@ -1,94 +1,50 @@
-"""Plans how kubectl brings objects back. docs/undo.md has the rules, and why raw writes fail.
-
-The plan only describes: manifests, the commands that apply them, and what does not come back.
-"""
+"""Decides which objects of an incident come back, and says why. docs/undo.md has the rules."""
 
 from __future__ import annotations
 
-import json
-from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
-from typing import Final
+from typing import Any, Final
 
-from kvshim.kubernetes.diff import unified
+from kvshim.kubernetes.helm import is_uninstalled, recorded_in
 from kvshim.kubernetes.keys import Name
-from kvshim.kubernetes.manifests import (
-    Manifest,
-    essence,
-    for_create,
-    for_replace,
-    is_account_token,
-    is_terminating,
-    items,
-    remove,
+from kvshim.kubernetes.lifecycle import (
+    CONTAINERS,
+    STATE,
+    has_finished,
+    is_leaving,
+    left_to_controller,
+    uid_of,
 )
-from kvshim.kubernetes.masking import mask_secret
+from kvshim.kubernetes.manifests import Manifest, essence, is_terminating, items, remove
 from kvshim.kubernetes.paths import lookup
-from kvshim.kubernetes.render import to_yaml
+from kvshim.kubernetes.plan import Cluster, LeftOut, Objects, Plan
+from kvshim.kubernetes.restoring import create, finish, patch_default_account, revert
+from kvshim.kubernetes.steps import order
 from kvshim.kubernetes.values import Format, Value
+from kvshim.kubernetes.volumes import offer_old_volume
 
-Objects = Callable[[Name], Value | None]
-"""The objects of one moment, with their Secrets shown."""
-
-_FIRST: Final = (
-    *("namespaces", "serviceaccounts", "roles", "rolebindings", "secrets", "configmaps"),
-    *("persistentvolumes", "persistentvolumeclaims", "services", "networkpolicies"),
-)
-# A Pod is refused until a controller has made its account, and everything that a new quota counts
-# until a controller has filled in the quota's status.
-_LAST: Final = ("pods", "resourcequotas")
-
-_MADE_BY: Final = {
-    "pods": ("ReplicaSet", "StatefulSet", "DaemonSet", "Job", "ReplicationController", "Node"),
-    "replicasets": ("Deployment",),
-    "controllerrevisions": ("StatefulSet", "DaemonSet"),
-    "jobs": ("CronJob",),
-    "endpointslices": ("Service", "Endpoints"),
-}
-"""By resource, the kinds of owner for which a built-in controller makes it."""
-_BUILT_IN: Final = ("v1", "apps/v1", "batch/v1", "batch/v1beta1")
+_NAMES_MAX: Final = 30
 
 
-class LeftOut(StrEnum):
-    """Why an object is not in the manifests. The value follows a number."""
-
-    EXISTS = "still existing"
-    RECREATED = "that controllers create again"
-    FINISHED = "finished"
-    TERMINATING = "already being deleted"
-
-
-@dataclass(slots=True)
-class Plan:
-    verb: str
-    """kubectl's command for the manifests: `create` or `replace`."""
-    manifests: dict[Name, Manifest] = field(default_factory=dict)
-    """In the order in which they are applied."""
-    before: list[list[str]] = field(default_factory=list)
-    """Commands to run before the manifests are applied, as arguments."""
-    after: list[list[str]] = field(default_factory=list)
-    left_out: Counter[LeftOut] = field(default_factory=Counter)
-    diff: list[str] = field(default_factory=list)
-    """What `replace` will change, with Secrets hidden."""
-    problems: list[str] = field(default_factory=list)
-    """Objects that are missing from the manifests or incomplete, each with its reason."""
-    warnings: list[str] = field(default_factory=list)
-    """Data that is lost, and other results that the user may not want."""
-    notes: list[str] = field(default_factory=list)
-
-    def commands(self, file: str) -> list[list[str]]:
-        """All that the user runs, in order, once the manifests are in `file`."""
-        apply = [["kubectl", self.verb, "-f", file]] if self.manifests else []
-        return [*self.before, *apply, *self.after]
-
-    def yaml(self) -> str:
-        return "---\n".join(map(to_yaml, self.manifests.values()))
-
-    @property
-    def has_secrets(self) -> bool:
-        return any(manifest["kind"] == "Secret" for manifest in self.manifests.values())
+@dataclass(frozen=True, slots=True)
+class Incident:
+    objects: Mapping[Name, Value]
+    """The selection and its dependents, as they were at `revision`."""
+    current: Mapping[Name, Value]
+    """Those that have their names now."""
+    revision: int = 0
+    owners: Mapping[Name, Name] = field(default_factory=dict)
+    """What each dependent belongs to."""
+    named: Collection[Name] = ()
+    reverted: Collection[Name] = ()
+    """Besides the named objects, these get their old content back."""
+    excluded: Collection[Name] = ()
+    finished_later: Collection[Name] = ()
+    reinstalled: Collection[Name] = ()
+    """Records of releases that began again. Helm would take an old revision 3 for the newest."""
+    closed_namespaces: Collection[str] = ()
+    """They are terminating, or are gone and do not come back."""
 
 
 def undo_command(name: Name, revision: int | None = None) -> list[str]:
@@ -97,178 +53,155 @@ def undo_command(name: Name, revision: int | None = None) -> list[str]:
     return ["kvshim", "undo", str(name), *moment, "-o", "undo.yaml"]
 
 
-def plan_many(
-    names: Iterable[Name], past: Objects, present: Objects, exists: Callable[[Name], bool]
-) -> Plan:
-    """Create those of `names` that are missing, and that Kubernetes does not create itself."""
-    plan = Plan("create")
-    for name in sorted(names, key=_order):
-        if name.resource == "events":
-            continue
-        if exists(name):
-            plan.left_out[LeftOut.EXISTS] += 1
-        elif (value := past(name)) is None:
-            continue
-        elif reason := _reason_to_leave_out(name, value.content, past):
-            plan.left_out[reason] += 1
-            if (name.resource, name.name) == ("serviceaccounts", "default"):
-                _patch_default_account(plan, name, value)
+def plan_incident(incident: Incident, cluster: Cluster) -> Plan:
+    plan = Plan()
+    for name in sorted(incident.objects, key=order):
+        if name in incident.excluded:
+            plan.left_out[name] = LeftOut.EXCLUDED
+        elif name in incident.current:
+            _plan_existing(plan, incident, name, cluster)
         else:
-            _create(plan, name, value, present)
+            _plan_missing(plan, incident, name, cluster)
+    finish(plan, cluster)
+    _warn(plan, incident)
     return plan
 
 
-def plan_one(name: Name, old: Value, present: Objects) -> Plan:
-    """Create an object that the user has named, even one that `plan_many` would leave out."""
-    plan = Plan("create")
-    _create(plan, name, old, present)
-    match _reason_to_leave_out(name, old.content, present):
-        case LeftOut.FINISHED:
-            plan.warnings.append(f"{name} had finished, and will run again.")
-        case LeftOut.RECREATED:
-            plan.warnings.append(f"A controller manages {name}, and may replace or delete it.")
-    return plan
+def intent(content: Manifest) -> Manifest:
+    """What users decide about an object. `kubectl cordon` is followed by a controller's taint."""
+    return essence(_with_conditions(content, []))
 
 
-def plan_replace(name: Name, old: Value, current: Value) -> Plan:
-    """Give an existing object its old content. Without a difference, there is no manifest."""
-    plan = Plan("replace")
-    if not (_is_usable(plan, name, old) and _is_usable(plan, name, current)):
-        return plan
-    before, after = essence(current.content), essence(old.content)
-    if before != after:
-        plan.manifests[name] = for_replace(old.content, current.content)
-        if name.resource == "secrets" or "Secret" in (before["kind"], after["kind"]):
-            mask_secret(before)
-            mask_secret(after)
-        plan.diff = unified(replace(current, content=before), replace(old, content=after))
-        if owners := _owners(current.content):
-            plan.warnings.append(
-                f"{name} belongs to {owners}, whose controller may change it back."
-            )
-    plan.problems = list(dict.fromkeys(plan.problems))
-    return plan
+def name_list(names: Iterable[object]) -> str:
+    texts = sorted(set(map(str, names)))
+    more = len(texts) - _NAMES_MAX
+    return ", ".join(texts[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
-def _order(name: Name) -> tuple[int, Name]:
-    order = (*_FIRST, "", *_LAST)
-    return order.index(name.resource if name.resource in order else ""), name
-
-
-def _reason_to_leave_out(name: Name, content: object, past: Objects) -> LeftOut | None:
-    if is_terminating(content) and name.resource != "namespaces":
-        return LeftOut.TERMINATING
-    if _is_recreated(name, content, past):
-        return LeftOut.RECREATED
-    ended = any(
-        lookup(each, ("type",)) in ("Complete", "Failed") and lookup(each, ("status",)) == "True"
-        for each in items(content, "status", "conditions")
-    )
-    if name.resource == "pods":
-        ended = lookup(content, ("status", "phase")) in ("Succeeded", "Failed")
-    return LeftOut.FINISHED if ended and name.resource in ("jobs", "pods") else None
-
-
-def _is_recreated(name: Name, content: object, past: Objects) -> bool:
-    match name:
-        case ("serviceaccounts", _, "default") | ("configmaps", _, "kube-root-ca.crt"):
-            return True
-        case ("leases", _, _):
-            return True
-        case ("endpoints", _, _):  # those of a Service without a selector are written by hand
-            service = past(name._replace(resource="services"))
-            return bool(service and lookup(service.content, ("spec", "selector")))
-    kinds = ("Pod", *_MADE_BY.get(name.resource, ()))  # what a Pod owned is of no use to a new one
-    return any(
-        lookup(owner, ("apiVersion",)) in _BUILT_IN and lookup(owner, ("kind",)) in kinds
-        for owner in items(content, "metadata", "ownerReferences")
-    )
-
-
-def _is_usable(plan: Plan, name: Name, value: Value) -> bool:
-    """Whether a manifest can be made. An incomplete one is better than none, and is reported."""
-    if name.resource == "customresourcedefinitions":
-        plan.problems.append(
-            f"{name}: it is stored as v1beta1, which API servers no longer accept; "
-            "install it again from its source"
+def _plan_missing(plan: Plan, incident: Incident, name: Name, cluster: Cluster) -> None:
+    old = incident.objects[name]
+    reason = _reason_to_leave_out(incident, name, cluster.present)
+    if reason and name not in incident.named:
+        plan.left_out[name] = reason
+        if (name.resource, name.name) == ("serviceaccounts", "default"):
+            patch_default_account(plan, name, old)
+        return
+    if name.namespace in incident.closed_namespaces:
+        plan.problems.append(f"{name}: its namespace was deleted; bring that back first")
+        return
+    create(plan, name, old, cluster)
+    owner = incident.owners.get(name)
+    plan.reasons[name] = f"deleted, and belonged to {owner}" if owner else "deleted"
+    if reason is LeftOut.FINISHED:
+        plan.warnings.append(f"{name} had finished, and will run again.")
+    elif reason in (LeftOut.RECREATED, LeftOut.OPERATED):
+        plan.warnings.append(f"A controller manages {name}, and may replace or delete it.")
+    elif name.resource in ("jobs", "pods"):
+        plan.warnings.append(
+            f"{name} is not known to have finished, and starts from the beginning. To prevent"
+            " that, pass it in --exclude."
         )
-        return False
-    if value.warning or value.format is not Format.OBJECT:
-        plan.problems.append(f"{name}: {value.warning or 'not a Kubernetes object'}")
-    return value.format is Format.OBJECT
+    if is_leaving(old.content) and name.resource in CONTAINERS:
+        plan.problems.append(
+            f"{name}: its deletion had begun at that moment, so objects may be missing"
+        )
 
 
-def _create(plan: Plan, name: Name, value: Value, present: Objects) -> None:
-    if not _is_usable(plan, name, value):
-        return
-    manifest = plan.manifests[name] = for_create(name.resource, value.content)
-    if owners := _owners(value.content):
-        plan.notes.append(f"{name} comes back without its owner, {owners}.")
-    if name.resource == "persistentvolumeclaims":
-        _bind_claim(plan, name, manifest, present)
-    elif name.resource == "secrets" and is_account_token(manifest):
-        plan.warnings.append(f"{name} gets a new token: give it to whoever used the old one.")
-    elif "." in name.resource and not present(Name("customresourcedefinitions", "", name.resource)):
-        warning = f"The definition of {name.resource} is gone: install it first."
-        if warning not in plan.warnings:
-            plan.warnings.append(warning)
+def _reason_to_leave_out(incident: Incident, name: Name, present: Objects) -> LeftOut | None:
+    content = incident.objects[name].content
+    if name in incident.finished_later or has_finished(name, content):
+        return LeftOut.FINISHED
+    if is_leaving(content) and name.resource != "namespaces":
+        return LeftOut.TERMINATING
+    if name in incident.reinstalled:
+        return LeftOut.REINSTALLED
+    return left_to_controller(name, content, lambda n: incident.objects.get(n) or present(n))
 
 
-def _owners(content: object) -> str:
-    owners = items(content, "metadata", "ownerReferences")
-    return ", ".join(f"{lookup(each, ('kind',))} {lookup(each, ('name',))}" for each in owners)
-
-
-def _bind_claim(plan: Plan, name: Name, claim: Manifest, present: Objects) -> None:
-    """A released volume remembers the UID of its claim, and binds to no other."""
-    volume_name = lookup(claim, ("spec", "volumeName"))
-    if not isinstance(volume_name, str):
-        return
-    key = Name("persistentvolumes", "", volume_name)
-    volume = present(key)
-    if volume is not None and volume.format is not Format.OBJECT:
-        plan.problems.append(f"{key}, the volume of {name}: {volume.warning}")
-        return
-    reference = lookup(volume and volume.content, ("spec", "claimRef"))
-    holder = [lookup(reference, (part,)) for part in ("namespace", "name")]
-    if volume is None or is_terminating(volume.content):
-        fate = "was deleted"
-    elif reference and holder != [name.namespace, name.name]:
-        fate = f"now belongs to {holder[0]}/{holder[1]}"
+def _plan_existing(plan: Plan, incident: Incident, name: Name, cluster: Cluster) -> None:
+    old, now = incident.objects[name], incident.current[name]
+    is_another = _is_another(old, now)
+    managed = left_to_controller(name, old.content, cluster.present)
+    if name in incident.named:
+        is_wanted = not (is_another and name.resource == "namespaces")
     else:
-        if uid := lookup(reference, ("uid",)):
-            path = "/spec/claimRef/uid"
-            patch = [{"op": "test", "path": path, "value": uid}, {"op": "remove", "path": path}]
-            plan.before.append(_patch(key, "json", patch))
-        if lookup(volume.content, ("spec", "persistentVolumeReclaimPolicy")) != "Retain":
-            plan.warnings.append(
-                f"The volume {volume_name} of {name} does not have the reclaim policy Retain: "
-                "its data may be deleted already."
+        is_wanted = name in incident.reverted or is_uninstalled(now.content)
+        is_wanted &= not (is_another or managed)
+    if is_terminating(now.content):
+        if reason := _reason_to_leave_out(incident, name, cluster.present):
+            plan.left_out[name] = reason
+        else:
+            finalizers = name_list(items(now.content, "metadata", "finalizers")) or "its shutdown"
+            plan.problems.append(
+                f"{name}: its deletion waits for {finalizers}; run undo again once it is gone"
             )
-        return
-    remove(claim, ("spec",), "volumeName")
-    remove(claim, ("metadata", "annotations"), "volume.kubernetes.io/selected-node")
-    plan.warnings.insert(
-        0,
-        f"The data of {name} does not come back: its volume {volume_name} {fate}. "
-        "The claim asks for a new volume.",
-    )
+    elif is_wanted and differs(old, now):
+        if old.format is Format.OBJECT:
+            old = replace(old, content=_with_conditions(old.content, _conditions(now.content)))
+        revert(plan, name, old, now, cluster)
+        plan.reasons[name] = "replaces an object with another UID" if is_another else "changed"
+    elif is_another:
+        plan.left_out[name] = managed or LeftOut.REPLACED
+        if name.resource == "persistentvolumeclaims" and not managed:
+            offer_old_volume(plan, name, old.content, now.content, cluster)
+    else:
+        is_changed = not managed and old.digest != now.digest and differs(old, now)
+        plan.left_out[name] = LeftOut.CHANGED if is_changed else LeftOut.EXISTS
 
 
-def _patch_default_account(plan: Plan, name: Name, value: Value) -> None:
-    """A controller creates this account with the namespace, but not what was added to it."""
-    if not _is_usable(plan, name, value):
-        return
-    patch = essence(value.content)
-    remove(patch, (), "apiVersion", "kind", "secrets")
-    remove(patch, ("metadata",), "name", "namespace")
-    if patch:
-        plan.after.append(_patch(name, "merge", patch))
-        plan.notes.append(f"{name} had its own settings: restart Pods that start before its patch.")
+def _warn(plan: Plan, incident: Incident) -> None:
+    def left_out(reason: LeftOut) -> list[Name]:
+        return [name for name, each in plan.left_out.items() if each is reason]
+
+    old, now = incident.objects, incident.current
+    others = [name for name in left_out(LeftOut.REPLACED) if name.resource in STATE]
+    if names := name_list(n for n in others if differs(old[n], now[n]) and not recorded_in(n)):
+        plan.warnings.append(
+            f"Created again since, with other data or another volume: {names}. To get the old one"
+            f" back, undo it by name with --revision {incident.revision}."
+        )
+    if names := name_list(n for n in left_out(LeftOut.TERMINATING) if n.resource in STATE):
+        plan.warnings.append(
+            f"Already being deleted at that moment, and so left out: {names}. To get one back,"
+            " undo it by name, without a moment."
+        )
+    if names := name_list(n for n in left_out(LeftOut.FINISHED) if "." in n.resource):
+        plan.warnings.append(
+            f"Left out because their status looks like that of finished work: {names}. To get one"
+            " back, undo it by name."
+        )
+    if names := name_list(n.resource for n in plan.manifests if "." in n.resource and n not in now):
+        plan.warnings.append(
+            f"kvshim cannot know what an operator does with {names}: it sees new objects, and may"
+            " repeat their work."
+        )
 
 
-def _patch(name: Name, kind: str, patch: object) -> list[str]:
-    namespace = [f"--namespace={name.namespace}"] if name.namespace else []
-    text = json.dumps(patch, separators=(",", ":"))
-    target = f"{name.resource}/{name.name}"
-    return ["kubectl", "patch", target, *namespace, f"--type={kind}", "-p", text]
+def _is_another(old: Value, now: Value) -> bool:
+    return len({uid_of(old.content), uid_of(now.content)} - {""}) == 2
+
+
+def differs(old: Value, now: Value) -> bool:
+    if any(each.warning or each.format is not Format.OBJECT for each in (old, now)):
+        return True
+    return intent(old.content) != intent(now.content)
+
+
+def _conditions(node: object) -> list[Any]:
+    """The taints that a controller sets and removes. An old one could evict a node's Pods."""
+    taints = items(node, "spec", "taints")
+    return [each for each in taints if _is_condition(str(lookup(each, ("key",))))]
+
+
+def _is_condition(key: str) -> bool:
+    return key.startswith("node.kubernetes.io/") and not key.endswith("/out-of-service")
+
+
+def _with_conditions(content: Manifest, conditions: list[Any]) -> Manifest:
+    if (content["apiVersion"], content["kind"]) != ("v1", "Node"):
+        return content
+    own = [each for each in items(content, "spec", "taints") if each not in _conditions(content)]
+    node = {**content, "spec": {**content.get("spec", {}), "taints": own + conditions}}
+    if not own + conditions:
+        remove(node, ("spec",), "taints")
+    return node

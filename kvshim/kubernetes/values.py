@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
 from typing import Any
 
-from kvshim.kubernetes import protobuf
+from kvshim.kubernetes import cbor, protobuf
 from kvshim.kubernetes.encryption import ENCRYPTED, CannotDecrypt, EncryptionConfig, describe
 from kvshim.kubernetes.keys import DEFAULT_PREFIX, resource_prefix
 from kvshim.kubernetes.masking import hide, mask_secret
@@ -19,7 +19,7 @@ from kvshim.kubernetes.table import table
 
 class Format(StrEnum):
     OBJECT = auto()
-    """A Kubernetes object, stored as protobuf or as JSON. The content is a dict."""
+    """A Kubernetes object, stored as protobuf, JSON or CBOR. The content is a dict."""
     JSON = auto()
     """Any other JSON object or array."""
     TEXT = auto()
@@ -105,12 +105,16 @@ class Decoder:
 
 
 def _parse(value: bytes) -> tuple[Format, Any, str]:
+    if value.startswith(cbor.MAGIC):
+        try:
+            value = cbor.to_json(value)
+        except ValueError:
+            return _damaged(value)
     if value.startswith(protobuf.MAGIC):
         try:
             content, unknown = protobuf.to_object(protobuf.unwrap(value))
         except protobuf.DAMAGE:
-            warning = "damaged: it begins like a Kubernetes object, but cannot be decoded"
-            return Format.BYTES, base64.b64encode(value).decode(), warning
+            return _damaged(value)
         return Format.OBJECT, content, _unknown_warning(unknown) if unknown else ""
     if value[:64].lstrip().startswith((b"{", b"[")):
         try:
@@ -127,6 +131,11 @@ def _parse(value: bytes) -> tuple[Format, Any, str]:
     return Format.BYTES, base64.b64encode(value).decode(), ""
 
 
+def _damaged(value: bytes) -> tuple[Format, str, str]:
+    warning = "damaged: it begins like a Kubernetes object, but cannot be decoded"
+    return Format.BYTES, base64.b64encode(value).decode(), warning
+
+
 def _is_object(content: object) -> bool:
     return (
         isinstance(content, dict)
@@ -140,7 +149,7 @@ def _names_secret(value: bytes) -> bool:
     """Whether a value that is not a valid object was a Secret, under whatever key."""
     if value.startswith(protobuf.MAGIC):
         return b"Secret" in value[:32]
-    return b'"kind":"Secret"' in value
+    return (b"Secret" if value.startswith(cbor.MAGIC) else b'"kind":"Secret"') in value
 
 
 def _unknown_warning(unknown: list[str]) -> str:

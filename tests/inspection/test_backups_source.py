@@ -17,6 +17,7 @@ from kvshim.backup.index_format import IndexName, IndexWriter
 from kvshim.backup.markers import Gap, HistoryId, Mark, Owner, Predecessor
 from kvshim.backup.names import PRUNED, FullBackupName
 from kvshim.backup.restore_selection import BackupNotFound, SeveralClusters
+from kvshim.backup.times import format_start
 from kvshim.cli.main import STOPPED_CODE
 from kvshim.errors import KvshimError, Outdated, StorageError
 from kvshim.inspection import backup_reader
@@ -30,6 +31,7 @@ from tests.inspection.support import SECONDS_MAX, files_in
 from tests.inspection.watched_cluster import WatchedSource, backed_up_cluster, history_of
 from tests.support.backups import BEGIN_MS, CLUSTER
 from tests.support.messages import says, wording
+from tests.support.seeds import seeds
 
 KEY, OTHER_KEY = (str(pyrage.x25519.Identity.generate()) for _ in range(2))
 
@@ -62,7 +64,7 @@ def content_of(source, revision):
     return {each.key: each.value for each in source.state(revision).objects(Selection())}
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_history_equals_what_a_watcher_saw(tmp_path, monkeypatch, opened, reads, seed):
     secrets = (KEY,) if seed == 2 else ()
     monkeypatch.setattr(index_format, "BLOCK_BYTES", 4000)
@@ -189,6 +191,22 @@ def test_missing_and_damaged_files_are_gaps(written, opened):
         opened().state(at[60])
     with pytest.raises(NotKept):
         opened().moment_at(written.moments[5].time_ms)
+
+
+def test_diff_names_a_gap_between_two_times_and_undo_refuses_it(written, kvshim, tmp_path):
+    changes_file(written, 31).unlink()
+    since, until = (written.moments[n] for n in (1, 9))
+    window = f"--since={format_start(since.time_ms)}", f"--until={format_start(until.time_ms)}"
+    done, at = kvshim("diff", *window, f"--from={tmp_path}/place", "-o", "json"), written.revisions
+    found = done.json["window"]
+    assert found["after"]["revision"] == at[since.index]
+    assert (found["through"]["revision"], found["complete"]) == (at[until.index], False)
+    assert says(
+        done.err, wording("inspect.gap", last=f"revision {at[30]} …", first=f"revision {at[70]} …")
+    )
+    refused = kvshim("undo", *window, f"--from={tmp_path}/place")
+    assert (refused.code, refused.out) == (1, "")
+    assert says(refused.err, wording("undo.window_gap", revision=at[70]))
 
 
 def test_damaged_full_backup_is_a_gap_up_to_the_next(written, opened):
@@ -321,6 +339,7 @@ def test_rebuilt_store_is_private_and_needs_free_space(written, opened, tmp_path
 STOPPED_IN_A_REPLAY = """
 import os, signal, sys
 from kvshim.backup.change_recorder import ChangeRecorder
+from kvshim.backup.times import format_start
 from kvshim.cli.main import main
 
 def stop(_):

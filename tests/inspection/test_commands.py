@@ -214,8 +214,29 @@ def test_raw_bytes_go_to_a_pipe_but_not_to_a_terminal(data_dir, kvshim, monkeypa
     assert kvshim("show", "foo", "--raw")[:2] == (2, "")
 
 
-def test_another_prefix_of_the_api_server_is_found(tmp_path, kvshim):
-    keys = [b"/kubernetes.io/namespaces/kube-system", b"/kubernetes.io/pods/shop/a"]
+@pytest.mark.usefixtures("data_dir")
+def test_an_empty_history_says_if_its_object_is_unknown(kvshim):
+    assert "web?" in kvshim("history", "deploy/wbe", "-n", "shop").err
+    assert "deployments/shop/web?" in kvshim("history", "deploy/web", "-n", "other").err
+    assert "?" not in kvshim("history", "deploy/web", "-n", "shop", "--since-revision=5").err
+
+
+@pytest.mark.parametrize("command", [["du", "--from"], ["backup", "list"], ["backup", "verify"]])
+def test_the_default_directory_does_not_matter_beside_a_source(
+    command, tmp_path, kvshim, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    Path("source").mkdir()
+    alone = kvshim(*command, "source")
+    Path("default.kvshim").mkdir()
+    monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != "default.kvshim")
+    assert kvshim(*command, "source") == alone
+    assert "sudo" in kvshim(*(word for word in command if word != "--from")).err
+
+
+@pytest.mark.parametrize("prefix", [b"/kubernetes.io", b"/registry/prod"])
+def test_another_prefix_of_the_api_server_is_found(tmp_path, kvshim, prefix):
+    keys = [prefix + b"/namespaces/kube-system", prefix + b"/pods/shop/a"]
     directory = write_store(tmp_path / "data", [(key, pod("shop", "a", "node-1")) for key in keys])
     assert "node-1" in kvshim("show", "pods/shop/a", "--data-dir", directory).out
 
@@ -225,8 +246,15 @@ READ_ALL = [
     ["du", "-o", "json"],
     ["history", "--diff", "--all", "--limit=0"],
     ["history", "--diff", "--all", "--limit=0", "-o", "json"],
+    ["diff", "--diff", "--all", "--since-revision=1"],
+    ["diff", "--diff", "--all", "--since-revision=1", "-o", "json"],
     *(
-        ["sql", "SELECT *, field(object), field(object, 'data') FROM objects", "-o", form]
+        [
+            "sql",
+            "SELECT *, field(object), field(object, 'data'), object->'data' FROM objects",
+            "-o",
+            form,
+        ]
         for form in ("table", "csv", "json")
     ),
 ]
@@ -238,8 +266,9 @@ def test_no_secret_appears_unasked_and_no_file_changes(data_dir, kvshim):
     passwords += [base64.b64encode(each.encode()).decode() for each in passwords]
     shown = ["show", "secret/db", "-n", "shop"]
     by_field = ["sql", "SELECT field(object, 'data.password') FROM objects"]
+    changed = ["diff", "--diff", "--since-revision=7"]
 
-    for command in (*READ_ALL, by_field, shown, [*shown, "-o", "json"]):
+    for command in (*READ_ALL, changed, by_field, shown, [*shown, "-o", "json"]):
         done = kvshim(*command)
         assert done.code == 0, done.err
         assert [each for each in passwords if each in done.out + done.err] == [], command

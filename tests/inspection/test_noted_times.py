@@ -9,8 +9,10 @@ import pytest
 from kvshim.backend.backend import Backend
 from kvshim.backend.member_file import MemberNote, write_member
 from kvshim.inspection.noted_times import NotedTimes
+from kvshim.inspection.source import AmbiguousTime
 from kvshim.mvcc.store import Store
 from kvshim.upkeep.times_file import TimeNote, TimesFile
+from tests.inspection.support import write_store
 from tests.support.waiting import wait_until
 
 
@@ -91,9 +93,42 @@ def test_notes_of_revisions_that_were_used_again_are_ignored(tmp_path, note):
     assert revisions_at(times, 150, 250) == [None, 10]
 
 
-def test_clock_that_was_set_back_gives_the_newer_revision(tmp_path, note):
+def test_time_that_a_clock_showed_twice_is_refused_with_both_revisions(tmp_path, note):
     note(100, 1, 101, 10)
     note(200, 10, 201, 20)
     note(201, 20, 150, 30)
     note(300, 30, 301, 50)
-    assert revisions_at(NotedTimes(tmp_path), 120, 160, 250) == [10, 30, 30]
+    assert revisions_at(NotedTimes(tmp_path), 120, 250) == [10, 30]
+    with pytest.raises(AmbiguousTime) as caught:
+        revisions_at(NotedTimes(tmp_path), 160)
+    assert caught.value.revisions == [10, 30]
+
+
+def test_clock_that_went_back_in_a_quiet_period_is_noticed(tmp_path, note):
+    note(100, 1, 101, 10)
+    note(200, 10, 201, 20)
+    note(149, 20, 150, 50)
+    with pytest.raises(AmbiguousTime) as caught:
+        revisions_at(NotedTimes(tmp_path), 160)
+    assert caught.value.revisions == [10, 50]
+
+
+def test_small_correction_of_the_clock_gives_the_newer_revision(tmp_path, note):
+    note(100, 1, 101, 10)
+    note(200, 10, 201, 20)
+    note(201, 20, 199, 50)
+    assert revisions_at(NotedTimes(tmp_path), 198, 200) == [10, 50]
+
+
+def test_a_printed_time_selects_the_version_that_it_stands_beside(tmp_path, kvshim):
+    write_store(tmp_path, [(b"/key", b"%d" % revision) for revision in (2, 3, 4)])
+    write_member(tmp_path, MemberNote(cluster_id=7, generation=1))
+    for revision in (2, 3, 4):
+        at_ms = 1_700_000_000_300 + 1000 * revision
+        TimesFile(tmp_path, 7).append(TimeNote(at_ms - 1000, revision - 1, at_ms, revision))
+    key = ("/key", "--data-dir", tmp_path)
+
+    times = [row.split()[1] for row in kvshim("history", *key).out.splitlines()[1:]]
+
+    assert times == [row["time"] for row in kvshim("history", *key, "-o", "json").json["changes"]]
+    assert [kvshim("show", *key, "--at", each).out.strip() for each in times] == ["2", "3", "4"]

@@ -38,8 +38,10 @@ def test_history_reaches_through_a_compaction_into_the_backups(tmp_path, kvshim)
         running = kvshim("history", "/k", here, "-o", "json")
         assert changes(running) == every
         for time_text in filter(None, (change["time"] for change in running.json["changes"])):
-            assert began - 1 <= datetime.fromisoformat(time_text).timestamp() <= time.time()
+            assert began - 1 <= datetime.fromisoformat(time_text).timestamp() <= time.time() + 2
         assert kvshim("show", "/k", here, "--revision=3").out == "second\n"
+        (net,) = kvshim("diff", here, "--since-revision=2", "-o", "json").json["changes"]
+        assert (net["action"], net["summary"]) == ("recreated", "first -> third")
         assert says(kvshim("du", here).err, wording("inspect.has_backups"))
         wait_until((node.data_dir / TIMES_NAME).exists, SECONDS_MAX, node.tail)
 

@@ -1,6 +1,7 @@
 """Times and gaps: which window an answer has, and when the backups are opened."""
 
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -115,3 +116,12 @@ def test_a_window_says_what_it_lacks(since, after, is_clipped, gaps, hours):
 
     assert (window.after, window.is_clipped, len(window.gaps)) == (at(after), is_clipped, gaps)
     assert window.minutes == (hours * 60 or None)
+
+
+def test_a_window_is_clipped_if_only_the_newest_revision_has_no_time():
+    """As after a restore, before the first write."""
+    restored = Moment(1000)
+    reach = Reach((Period(at(5), at(9)), Period(restored, restored)), "the backups")
+    source = Mock(moment_at=Mock(side_effect=NotKept("too early")))
+    window = window_of(source, reach, When(time_ms=HOUR), restored)
+    assert (window.after, window.is_clipped) == (at(5), True)

@@ -143,3 +143,19 @@ def test_the_time_limit_does_not_wait_for_one_long_call(monkeypatch):
 
     assert ended.wait(60)
     assert read == []
+
+
+@pytest.mark.parametrize(
+    "column",
+    [
+        "object->>'$.spec.nodeName'",
+        "o.object -> 'spec' ->> 'nodeName'",
+        "JSON_EXTRACT( object, '$.spec.nodeName')",
+        "(SELECT value FROM json_tree(o.object) WHERE key = 'nodeName')",
+        "(SELECT object ->> 'nodeName' FROM (SELECT field(o.object, 'spec') AS object))",
+    ],
+)
+def test_the_json_operators_and_functions_take_an_object(kvshim, column):
+    text = f"SELECT {column}, 'object->' FROM objects o WHERE name = 'b'"
+    found = kvshim("sql", text, "-o", "json").json
+    assert (found["columns"][0], found["rows"]) == (column, [["n2", "object->"]])

@@ -17,6 +17,7 @@ from kvshim.types import KeyRange
 from tests.exchange.support import change, compact, open_store
 from tests.inspection.support import files_in
 from tests.mvcc.conftest import Driver
+from tests.support.seeds import seeds
 
 KEYS = [b"a", b"a\x00", b"ab", b"b", b"b/1", b"b/2", b"c", b"\xff", b"\xff\xff"]
 SELECTIONS = [
@@ -64,7 +65,7 @@ def random_load(driver, rng):
             driver.upkeep()
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_states_and_changes_equal_the_model(tmp_path, seed):
     with closing(Driver(tmp_path / "kv-1.db")) as driver:
         random_load(driver, random.Random(seed))

@@ -79,7 +79,9 @@ def test_a_namespace_returns_to_before_its_deletion_began(store, kvshim, tmp_pat
     assert "aHVudGVyMg==" in file.read_text()
     assert file.stat().st_mode & 0o777 == 0o600
     assert "revision 6" in done.err
-    assert commands(done) == [["kubectl", "create", "-f", "my shop.yaml"]]
+    create, patch = commands(done)
+    assert create == ["kubectl", "create", "-f", "my shop.yaml"]
+    assert "--patch-file=my shop.yaml.d/1-fields.json" in patch
     assert not says(done.out + done.err, "hunter2", "aHVudGVyMg==")
     assert files_in(data_dir) == before
 
@@ -176,7 +178,7 @@ def test_objects_deleted_in_the_minute_before_their_namespace_are_named(store):
     (warning,) = plan_from(
         StoreSource(data_dir / "kv-1.db", EveryTwentySeconds()), "ns/shop"
     ).warnings
-    named = wording("undo.just_before", name="deployments/shop/web", more="", revision=10)
+    named = wording("undo.just_before", names="deployments/shop/web", revision=10)
     assert says(warning, named)
 
 

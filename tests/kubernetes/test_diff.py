@@ -3,6 +3,7 @@
 import pytest
 
 from kvshim.kubernetes.diff import changes, manager, summary, unified
+from kvshim.kubernetes.noise import is_noise
 from kvshim.kubernetes.values import Decoder
 from tests.kubernetes.stored import as_json, as_protobuf, field
 from tests.support.messages import wording
@@ -60,6 +61,17 @@ def test_a_change_in_an_unknown_field_is_not_called_unchanged():
     old, new = (decode(as_protobuf(pod, extra=field(99, number))) for number in (1, 2))
     assert changes(old, new) == []
     assert summary(old, new) != summary(old, old)
+    assert not is_noise(old, new)
+
+
+def test_noise_is_status_heartbeats_and_bookkeeping_of_objects():
+    beat = {"control-plane.alpha.kubernetes.io/leader": LATER}
+    assert is_noise(widget(1, "old"), widget(1, "new", annotations=beat, generation=2))
+    assert not is_noise(widget(1, "old"), widget(2, "new"))
+    assert not is_noise(widget(), widget(annotations=beat | {"note": "mine"}))
+    assert not is_noise(widget(), None)
+    assert not is_noise(secret("YQ=="), secret("Yg=="))
+    assert not is_noise(decode(b'{"status":1}'), decode(b'{"status":2}'))
 
 
 def test_unified_diff_has_context_and_no_bookkeeping():

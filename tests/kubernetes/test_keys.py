@@ -1,7 +1,7 @@
 """Keys, and names as people type them."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kvshim.kubernetes.keys import Name, make_key, parse_key, resource_prefix
@@ -41,7 +41,6 @@ def test_other_keys_keep_their_text(key):
     assert parse_key(key.encode()) == ("", "", key)
 
 
-@settings(derandomize=True)
 @given(
     st.lists(st.sampled_from([b"services", b"specs", b"nodes", b"a.b", b"x", b".", b"", b"\xff"]))
 )

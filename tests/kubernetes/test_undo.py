@@ -5,7 +5,9 @@ import json
 import pytest
 
 from kvshim.kubernetes.keys import Name, make_key
-from kvshim.kubernetes.undo import LeftOut, plan_many, plan_one, plan_replace
+from kvshim.kubernetes.plan import Cluster, LeftOut
+from kvshim.kubernetes.steps import steps_of
+from kvshim.kubernetes.undo import Incident, plan_incident
 from kvshim.kubernetes.values import Decoder, Secrets
 from tests.kubernetes.stored import as_json, as_protobuf, field
 from tests.support.messages import says, wording
@@ -24,15 +26,30 @@ def owned_by(kind, api_version="apps/v1"):
     }
 
 
+def crd(resource):
+    return Name("customresourcedefinitions", "", resource)
+
+
+def definition(**spec):
+    versions = [{"name": "v1", "served": True, "storage": True}]
+    spec = {"versions": versions, "validation": {"openAPIV3Schema": {"type": "object"}}} | spec
+    return {"apiVersion": "apiextensions.k8s.io/v1beta1", "spec": spec}
+
+
 def value(content):
     if isinstance(content, dict):
         content = as_json({"apiVersion": "v1", "kind": "Any", "metadata": {}} | content)
     return Decoder(secrets=Secrets.SHOW).decode(make_key(shop("any")), content)
 
 
-def plan(past, present=()):
+def plan(past, present=(), named=()):
+    present = {crd(n.resource): definition() for n in past if "." in n.resource} | dict(present)
     past, present = ({n: value(each) for n, each in dict(d).items()} for d in (past, present))
-    return plan_many(past, past.get, present.get, present.__contains__)
+    return plan_incident(Incident(past, present, named=named), Cluster(present.get))
+
+
+def plan_replace(name, old, now):
+    return plan_incident(Incident({name: old}, {name: now}, named=[name]), Cluster({name: now}.get))
 
 
 def manifest(resource, content):
@@ -64,14 +81,14 @@ def manifest(resource, content):
 )
 def test_what_kubernetes_makes_again_or_has_finished_is_left_out(name, content, reason):
     made = plan({name: content})
-    assert made.left_out == ({reason: 1} if reason else {})
+    assert made.left_out == ({name: reason} if reason else {})
     assert list(made.manifests) == ([] if reason else [name])
-    assert list(plan_one(name, value(content), {}.get).manifests) == [name]
+    assert list(plan({name: content}, named=[name]).manifests) == [name]
 
 
-def test_existing_objects_and_events_are_left_out():
-    made = plan({shop("secrets"): {}, shop("events"): {}}, {shop("secrets"): {}})
-    assert (made.manifests, made.left_out) == ({}, {LeftOut.EXISTS: 1})
+def test_existing_objects_are_left_out():
+    made = plan({shop("secrets"): {}}, {shop("secrets"): {}})
+    assert (made.manifests, made.left_out) == ({}, {shop("secrets"): LeftOut.EXISTS})
 
 
 def test_endpoints_come_back_only_if_their_service_has_no_selector():
@@ -89,7 +106,7 @@ def test_objects_come_after_what_they_need():
 
 def test_system_fields_are_removed_and_a_lost_owner_is_named():
     kept = {"name": "a", "namespace": "shop", "labels": {"a": "b"}}
-    system = {"uid": "1", "generation": 2, "creationTimestamp": "x", "finalizers": ["f"]}
+    system = {"uid": "1", "generation": 2, "creationTimestamp": "x", "finalizers": ["orphan"]}
     system |= {"managedFields": [{}], "annotations": {"deployment.kubernetes.io/revision": "3"}}
     content = {"metadata": kept | system | owned_by("Widget")["metadata"], "spec": 1, "status": 2}
     assert manifest("deployments", content) == {"metadata": kept, "spec": 1}
@@ -124,7 +141,7 @@ def test_the_token_of_an_account_is_issued_again():
 def test_settings_of_the_default_account_are_patched_in_afterwards():
     settings = {"imagePullSecrets": [{"name": "registry"}]}
     content = settings | {"metadata": {"name": "default", "uid": "1"}}
-    (command,) = plan({shop("serviceaccounts", "default"): content}).after
+    _, command = plan({shop("serviceaccounts", "default"): content}).after
     assert json.loads(command[-1]) == settings
     assert plan({shop("serviceaccounts", "default"): {"metadata": {"name": "default"}}}).after == []
 
@@ -135,16 +152,15 @@ def plan_claim(volume):
     return plan({CLAIM: claim}, {VOLUME: {"spec": volume}} if volume else {})
 
 
-@pytest.mark.parametrize("policy", ["Retain", "Delete"])
-def test_a_released_volume_is_freed_before_its_claim_is_created(policy):
+def test_a_released_volume_is_freed_before_its_claim_is_created():
     reference = {"namespace": "shop", "name": "data", "uid": "old"}
-    made = plan_claim({"claimRef": reference, "persistentVolumeReclaimPolicy": policy})
+    made = plan_claim({"claimRef": reference, "persistentVolumeReclaimPolicy": "Retain"})
     assert made.manifests[CLAIM]["metadata"] == {}
     assert made.manifests[CLAIM]["spec"]["volumeName"] == "pv"
-    patch, create = made.commands("f")
+    patch, create = steps_of(made, "f").commands
     assert [step["op"] for step in json.loads(patch[-1])] == ["test", "remove"]
     assert create == ["kubectl", "create", "-f", "f"]
-    assert bool(made.warnings) == (policy == "Delete")
+    assert not made.warnings
 
 
 @pytest.mark.parametrize(
@@ -163,15 +179,6 @@ def test_what_cannot_be_printed_in_full_is_a_problem():
     made = plan(past | {shop("customresourcedefinitions"): {}})
     assert list(made.manifests) == [shop("configmaps")]
     assert len(made.problems) == 4
-
-
-def test_a_missing_definition_is_said_once():
-    past = {shop("widgets.example.com", name): {} for name in "ab"}
-    assert len(plan(past).warnings) == 1
-    assert (
-        plan(past, {Name("customresourcedefinitions", "", "widgets.example.com"): {}}).warnings
-        == []
-    )
 
 
 def test_a_replaced_object_keeps_its_present_owners_and_its_diff_hides_secrets():

@@ -159,7 +159,7 @@ def test_an_odd_value_is_shown_without_control_characters(stored, form):
     assert printable(shown) == shown
 
 
-@settings(max_examples=60, derandomize=True)
+@settings(max_examples=60)
 @given(st.integers(0, len(as_protobuf(POD))), st.binary(max_size=3), st.integers(0, 3))
 def test_a_damaged_object_never_raises(position, inserted, removed):
     stored = as_protobuf(POD)

@@ -1,0 +1,1 @@
+"""`kvshim undo` under a real API server, controllers, kubectl and Helm."""

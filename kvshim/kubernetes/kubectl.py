@@ -1,0 +1,42 @@
+"""Command lines for kubectl, as words."""
+
+from __future__ import annotations
+
+import json
+from enum import StrEnum
+
+from kvshim.kubernetes.keys import Name
+from kvshim.text import shell
+
+Command = list[str]
+
+
+class Join(StrEnum):
+    """The only words that the shell interprets."""
+
+    PIPE = "|"
+    OR = "||"
+
+
+def line(command: Command) -> str:
+    return " ".join(word if isinstance(word, Join) else shell(word) for word in command)
+
+
+def kubectl(verb: str, name: Name, *flags: str) -> Command:
+    namespace = [f"--namespace={name.namespace}"] if name.namespace else []
+    return ["kubectl", verb, f"{name.resource}/{name.name}", *namespace, *flags]
+
+
+def patch(name: Name, change: object) -> Command:
+    kind = "json" if isinstance(change, list) else "merge"
+    return kubectl("patch", name, f"--type={kind}", "-p", compact(change))
+
+
+def versioned(name: Name, api_version: str) -> Name:
+    """Without a version, kubectl takes the preferred one, which may need a conversion webhook."""
+    version = api_version.rpartition("/")[2]
+    return name._replace(resource=name.resource.replace(".", f".{version}.", 1))
+
+
+def compact(content: object) -> str:
+    return json.dumps(content, separators=(",", ":"))
