@@ -96,6 +96,8 @@ class _Story:
         self.writes.sort(key=lambda write: write[0])
 
     def _install(self) -> None:
+        custom = Name("customresourcedefinitions", "", "certificates.cert-manager.io")
+        self._create(custom, "helm", objects.definition(custom.name))
         for node in _NODES:
             status = {"capacity": {"cpu": "4", "memory": "8Gi"}, "heartbeatTime": self._now()}
             self._create(Name("nodes", "", node), "kubelet", {"status": status})

@@ -12,6 +12,7 @@ Object = dict[str, Any]
 _KINDS: Final = {
     "certificates.cert-manager.io": ("cert-manager.io/v1", "Certificate"),
     "configmaps": ("v1", "ConfigMap"),
+    "customresourcedefinitions": ("apiextensions.k8s.io/v1", "CustomResourceDefinition"),
     "deployments": ("apps/v1", "Deployment"),
     "events": ("v1", "Event"),
     "jobs": ("batch/v1", "Job"),
@@ -57,6 +58,13 @@ def workload(app: str, version: str, replicas: int) -> Object:
     template = {"metadata": {"labels": {"app": app}}, "spec": pod_spec(app, version)}
     spec = {"replicas": replicas, "selector": {"matchLabels": {"app": app}}, "template": template}
     return {"spec": spec, "status": {"readyReplicas": replicas}}
+
+
+def definition(resource: str) -> Object:
+    plural, _, group = resource.partition(".")
+    names = {"plural": plural, "kind": _KINDS[resource][1]}
+    versions = [{"name": "v1", "served": True, "storage": True}]
+    return {"spec": {"group": group, "names": names, "scope": "Namespaced", "versions": versions}}
 
 
 def service(app: str, address: str) -> Object:

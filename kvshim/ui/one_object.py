@@ -2,27 +2,23 @@
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 from typing import Final
 
 from kvshim.inspection.history import describe
 from kvshim.inspection.inspector import Inspector, Target
 from kvshim.inspection.lookup import NotFound
-from kvshim.inspection.periods import NOT_GIVEN, When
+from kvshim.inspection.periods import When
 from kvshim.inspection.source import Edit, Moment, Selection, consistently
 from kvshim.json_values import JsonObject
-from kvshim.kubernetes import diff
-from kvshim.kubernetes.keys import Name, make_key, parse_key
-from kvshim.kubernetes.manifests import is_terminating
+from kvshim.kubernetes.keys import Name, parse_key
 from kvshim.kubernetes.render import as_text
-from kvshim.kubernetes.undo import undo_command
 from kvshim.kubernetes.values import Format
 from kvshim.text import shell
 from kvshim.ui.parameters import BadParameter, Parameters
 from kvshim.ui.shapes import change_json, label, name_json
+from kvshim.ui.undo_offer import Offer, offer_undo
 
 LINES_MAX: Final = 5000
 CHARACTERS_MAX: Final = 500_000
@@ -37,14 +33,25 @@ class OneObject:
 
     def answer(self, asked: Parameters) -> JsonObject:
         """The change of a key at the revision `change`; without one, the key at a moment."""
-        if not (key := asked.key()):
-            raise BadParameter("the URL names no key")
-        target = Target(parse_key(key, self._inspector.prefix), Selection.of_key(key), key)
+        target, key = self._target(asked)
         if (revision := asked.number("change")) is None:
             found = consistently(lambda: self._version(target, key, asked.when()))
         else:
             found = consistently(lambda: self._change(target, key, revision))
+            found["undo"] = None if asked.flag("without_undo") else self.undo(asked)["undo"]
         return {**name_json(target.name), **found}
+
+    def undo(self, asked: Parameters) -> JsonObject:
+        """The command for a change, or its obstacles. Planning may have to rebuild a store."""
+        target, _ = self._target(asked)
+        if (revision := asked.number("change")) is None:
+            raise BadParameter("the URL names no change")
+        return consistently(lambda: self._undo(target.name, self._edit(target, revision)))
+
+    def _target(self, asked: Parameters) -> tuple[Target, bytes]:
+        if not (key := asked.key()):
+            raise BadParameter("the URL names no key")
+        return Target(parse_key(key, self._inspector.prefix), Selection.of_key(key), key), key
 
     def _version(self, target: Target, key: bytes, when: When) -> JsonObject:
         source, _, moment = self._inspector.locate(when)
@@ -53,10 +60,7 @@ class OneObject:
         return {"moment": moment._asdict(), "value": value, "change": None, "undo": None}
 
     def _change(self, target: Target, key: bytes, revision: int) -> JsonObject:
-        moment = self._inspector.locate(When(revision=revision))[2]
-        edit = next(iter(self._edits(key, revision - 1, moment)), None)
-        if edit is None:
-            raise NotFound(f"no change of {target.name} at {moment} is known: it may be compacted")
+        edit = self._edit(target, revision)
         row = describe(self._inspector, edit, with_diff=True)
         value = None
         if edit.after is not None:
@@ -64,16 +68,17 @@ class OneObject:
         elif edit.before is not None:
             value = self._value(target, key, edit.before, revision - 1)
         return {
-            "moment": moment._asdict(),
+            "moment": Moment(revision, edit.change.time_ms)._asdict(),
             "value": value,
             "change": {**change_json(row), "diff": _clipped(row.diff)},
-            "undo": None if edit.before is None else self._undo(target.name, edit),
         }
 
-    def _edits(self, key: bytes, after: int, through: Moment) -> Iterable[Edit]:
-        source, _, window = self._inspector.window(When(revision=max(after, 1)), through, 0)
-        keys = Selection.of_key(key)
-        return source.edits(source.changes(keys, window.after.revision, through.revision))
+    def _edit(self, target: Target, revision: int) -> Edit:
+        moment = self._inspector.locate(When(revision=revision))[2]
+        source, _, window = self._inspector.window(When(revision=max(revision - 1, 1)), moment, 0)
+        for edit in source.edits(source.changes(target.selection, window.after.revision, revision)):
+            return edit
+        raise NotFound(f"no change of {target.name} at {moment} is known: it may be compacted")
 
     def _value(self, target: Target, key: bytes, stored: bytes, revision: int) -> JsonObject:
         value = self._inspector.decoder.decode(key, stored)
@@ -89,63 +94,15 @@ class OneObject:
             "command": self._show(target.name, key, revision),
         }
 
-    def _undo(self, name: Name, edit: Edit) -> JsonObject | None:
-        """The command, and what it does: `revert`, `recreate`, `raw`, or as `_undo_namespace`."""
-        change = edit.change
-        if not name.resource:
-            show = self._show(name, change.key, change.revision - 1, "--raw")
-            return {"kind": "raw", "command": f"{show} > value.bin"} if show else None
-        if self._changes_only_status(edit):
-            return None
-        namespace = Name("namespaces", "", name.namespace)
-        if name.namespace and not self._exists(namespace):
-            return self._undo_namespace(namespace, self._before_deletion_began(edit))
-        kind = "revert" if self._exists(name) else "recreate"
-        if name.resource == "namespaces" and self._is_last_deletion(edit):
-            # Without a revision, `undo` also names what was deleted shortly before the namespace.
-            return {"kind": kind, "command": self._command(undo_command(name))}
-        revision = self._before_deletion_began(edit)
-        return {"kind": kind, "command": self._command(undo_command(name, revision))}
-
-    def _undo_namespace(self, namespace: Name, revision: int) -> JsonObject:
-        """`namespace` undoes its deletion. That would not undo a change which was `earlier`."""
-        key, newest = make_key(namespace, self._inspector.prefix), self._inspector.locate(NOT_GIVEN)
-        following = deque(self._edits(key, revision, newest[2]), maxlen=1)
-        if following and following[0].before and not self._was_terminating(following[0]):
-            return {"kind": "earlier", "command": self._command(undo_command(namespace, revision))}
-        return {"kind": "namespace", "command": self._command(undo_command(namespace))}
-
-    def _changes_only_status(self, edit: Edit) -> bool:
-        """Controllers own the status, so no manifest can put it back."""
-        if edit.before is None or edit.after is None:
-            return False
-        decode = partial(self._inspector.decoder.decode, edit.change.key)
-        changed = diff.changes(decode(edit.before), decode(edit.after))
-        return {each.steps[:1] for each in changed} == {("status",)}
-
-    def _is_last_deletion(self, edit: Edit) -> bool:
-        newest = self._inspector.locate(NOT_GIVEN)[2]
-        later = self._edits(edit.change.key, edit.change.revision, newest)
-        return edit.change.deleted and next(iter(later), None) is None
-
-    def _before_deletion_began(self, edit: Edit) -> int:
-        """The revision before this change, or an earlier one if the object was terminating."""
-        key, revision = edit.change.key, edit.change.revision - 1
-        if self._was_terminating(edit):
-            for earlier in self._edits(key, 0, Moment(revision)):
-                revision = earlier.change.revision - 1
-                if not self._was_terminating(earlier):
-                    break
-        return revision
-
-    def _was_terminating(self, edit: Edit) -> bool:
-        if edit.before is None:
-            return False
-        return is_terminating(self._inspector.decoder.decode(edit.change.key, edit.before).content)
-
-    def _exists(self, name: Name) -> bool:
-        source, _, newest = self._inspector.locate(NOT_GIVEN)
-        return source.state(newest.revision).get(make_key(name, self._inspector.prefix)) is not None
+    def _undo(self, name: Name, edit: Edit) -> JsonObject:
+        offer, undo = offer_undo(self._inspector, edit) if name.resource else Offer(), None
+        if offer.arguments:
+            command = self._command(["kvshim", "undo", *offer.arguments, "-o", "undo.yaml"])
+            undo = {"kind": offer.kind, "command": command, "manifests": offer.manifests}
+        elif not name.resource and edit.before is not None:
+            show = self._show(name, edit.change.key, edit.change.revision - 1, "--raw")
+            undo = {"kind": "raw", "command": f"{show} > value.bin"} if show else None
+        return {"undo": undo, "obstacles": list(map(label, offer.obstacles))}
 
     def _show(self, name: Name, key: bytes, revision: int, *options: str) -> str | None:
         """None for a key that no command line can hold, or that would be read as an option."""

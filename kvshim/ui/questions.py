@@ -3,23 +3,38 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvshim.inspection.activity import activity
-from kvshim.inspection.history import HistoryQuery, history
-from kvshim.inspection.inspector import Inspector, Target
+from kvshim.inspection.history import HistoryQuery
+from kvshim.inspection.inspector import BadName, Inspector, Target
 from kvshim.inspection.periods import NOT_GIVEN, When
-from kvshim.inspection.source import Selection
+from kvshim.inspection.source import Selection, consistently
 from kvshim.inspection.usage import By, Order, Usage, UsageQuery, usage
 from kvshim.json_values import JsonObject
 from kvshim.kubernetes.keys import Name, parse_key, resource_prefix
+from kvshim.ui.change_list import ChangeList
 from kvshim.ui.parameters import Parameters, key_parameter
-from kvshim.ui.shapes import change_json, label, reach_json, window_json
+from kvshim.ui.shapes import label, reach_json, window_json
 
 USAGE_ROWS: Final = 200
 CHANGES_MAX: Final = 800
 _BUCKETS: Final = 120
+
+
+class _Word(NamedTuple):
+    """A word of a search. One such as `deploy/web` also has a resource, and the rest."""
+
+    text: str
+    resource: str = ""
+    rest: str = ""
+
+    def matches(self, name: Name) -> bool:
+        if self.resource and name.resource == self.resource:
+            return self.rest in f"{name.namespace}/{name.name}".lower()
+        return self.text in str(name).lower()
 
 
 class Questions:
@@ -63,21 +78,18 @@ class Questions:
 
     def changes(self, asked: Parameters) -> JsonObject:
         limit = asked.number("limit", CHANGES_MAX) or CHANGES_MAX
-        query = replace(self._history_query(asked), until=asked.when(), limit=limit)
-        found = history(self._inspector, query)
-        return {
-            "changes": [change_json(row) for row in reversed(found.rows)],
-            "has_more": found.has_more,
-            "omitted_routine": found.omitted_routine,
-            "window": window_json(found.window),
-        }
+        query = replace(
+            self._history_query(asked), until=asked.when(), without_status=asked.flag("quiet")
+        )
+        folds = asked.flag("fold") and not query.target.name.resource
+        return consistently(lambda: ChangeList(self._inspector, query, folds=folds).read(limit))
 
     def _history_query(self, asked: Parameters) -> HistoryQuery:
         """`span` is in seconds before the newest change. Without it, or times, it is everything."""
         since = When(revision=1)
         newest_ms = self._inspector.locate(NOT_GIVEN)[2].time_ms
         if (span := asked.number("span")) is not None and newest_ms is not None:
-            since = When(time_ms=max(newest_ms - span * 1000, 0))
+            since = When(time_ms=max(newest_ms - span * 1000, 0), is_default=True)
         return HistoryQuery(
             self._target(asked),
             since,
@@ -91,7 +103,7 @@ class Questions:
         if key := asked.key():
             return Target(parse_key(key, prefix), Selection.of_key(key), key)
         resource, namespace = asked.text("resource"), asked.text("namespace")
-        words = asked.text("q").lower().split()
+        words = [self._word(each) for each in asked.text("q").lower().split()]
         within = inspector.select("", namespace).selection
         keys, is_folder = within.keys, resource.endswith("/")
         if is_folder:
@@ -106,10 +118,17 @@ class Questions:
             if not words and not is_folder:
                 return True
             name = parse_key(key, prefix)
-            text = str(name).lower()
-            return not (is_folder and name.resource) and all(word in text for word in words)
+            return not (is_folder and name.resource) and all(word.matches(name) for word in words)
 
-        return Target(Name(resource, namespace, ""), Selection(keys, accepts))
+        named = resource or max((word.resource for word in words), default="")
+        return Target(Name(named, namespace, ""), Selection(keys, accepts))
+
+    def _word(self, text: str) -> _Word:
+        first, slash, rest = text.partition("/")
+        if first and slash:
+            with suppress(BadName):
+                return _Word(text, self._inspector.select(first).name.resource, rest)
+        return _Word(text)
 
 
 def _usage_json(row: Usage) -> JsonObject:

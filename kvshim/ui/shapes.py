@@ -54,4 +54,5 @@ def change_json(row: HistoryRow) -> JsonObject:
         "manager": label(row.manager),
         "summary": label(row.summary),
         "warning": label(row.warning),
+        "is_status_only": row.is_status_only,
     }

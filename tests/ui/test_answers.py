@@ -67,6 +67,11 @@ def test_filters_narrow_the_changes_and_their_histogram_alike(ui):
         ({"namespace": "other"}, []),
         ({"resource": "/odd/", "q": "empty"}, ["/odd/empty", "/odd/empty"]),
         ({"deleted": 1}, ["gone"]),
+        ({"q": "deploy/we"}, ["web", "web"]),
+        ({"q": "Deployment.apps/shop/web"}, ["web", "web"]),
+        ({"q": "shop/web"}, ["web", "web"]),
+        ({"q": "cm/web"}, []),
+        ({"q": "lease/"}, ["leader"]),
         ({"q": "leader"}, []),
         ({"q": "leader", "routine": 1}, ["leader"]),
     ]:
@@ -128,8 +133,8 @@ def test_undo_returns_to_before_a_deletion_began_and_skips_the_status(tmp_path):
             return OneObject(inspector, []).answer(asked)["undo"]
 
         assert undo(kept, 4) is None
-        assert undo(kept, 7)["command"] == "kvshim undo pods/kept/a --revision 4 -o undo.yaml"
-        assert undo(lost, 9)["command"] == "kvshim undo namespaces/lost -o undo.yaml"
+        assert undo(kept, 7)["command"] == "kvshim undo pods/kept/a -o undo.yaml"
+        assert undo(lost, 9) is None  # its namespace is in no version
 
 
 def test_undo_brings_back_an_object_that_was_deleted_before_its_namespace(
@@ -162,7 +167,14 @@ def test_undo_brings_back_an_object_that_was_deleted_before_its_namespace(
 
 def all_about_the_secret(ui):
     answers = [ui.get("object", key=SECRET, **more) for more in ({}, {"change": 5}, {"change": 6})]
-    return json.dumps([*answers, ui.get("changes"), ui.get("usage", by="key")])
+    return json.dumps(
+        [
+            *answers,
+            ui.get("undo", key=SECRET, change=6),
+            ui.get("changes"),
+            ui.get("usage", by="key"),
+        ]
+    )
 
 
 def test_secrets_are_hidden_unless_the_command_line_asks(ui, shop, tmp_path):

@@ -6,6 +6,7 @@ import shlex
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from datetime import UTC, datetime
 from urllib.parse import quote, urlencode
 
 import grpc
@@ -13,13 +14,15 @@ import pytest
 import yaml
 
 from kvshim.backup.folder import Folder
-from tests.inspection.support import deployment
+from kvshim.cli.time_option import parse_time
+from tests.inspection.support import deployment, write_store
 from tests.inspection.watched_cluster import WatchedSource
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.ui.browser import CHROMIUM, chromium, new_page, settle, sign_in
+from tests.ui.incidents import config, removed_namespace
 from tests.ui.support import MARKUP, ODD_VALUES, PASSWORDS, SECRET, WEB, namespace, running_ui
 
 pytestmark = [
@@ -109,12 +112,13 @@ def test_each_view_has_a_url_that_survives_back_and_reload(page, demo, expect):
 def test_the_keyboard_finds_a_deleted_namespace_and_copies_its_undo(page, demo, expect):
     sign_in(page, demo)
     page.keyboard.press("/")
-    page.keyboard.type("namespaces staging\n")
+    page.keyboard.type("ns/staging\n")
     expect(page.locator(ROWS)).to_have_count(2)
     page.keyboard.press("d")
     expect(page.locator(ROWS)).to_have_count(1)
     page.keyboard.press("j")
     expect(page.locator("#object h2")).to_have_text("staging")
+    expect(page.locator("#copy-undo")).to_be_visible()
 
     page.keyboard.press("c")
 
@@ -148,6 +152,59 @@ def test_the_slider_shows_the_changes_and_contents_of_an_earlier_moment(page, de
     expect(slider).to_have_value("120")
 
 
+def test_changes_come_first_and_status_updates_on_request(page, demo, expect):
+    sign_in(page, demo)
+    expect(page.locator(ROWS).nth(9)).to_be_in_viewport()
+    expect(page.locator("#changes")).not_to_contain_text("status.")
+    page.keyboard.press("s")
+    expect(page.locator("#changes")).to_contain_text("status.")
+
+
+def test_a_deleted_namespace_unfolds_to_names_that_are_not_cut(page, tmp_path, expect):
+    names = [f"grafana-dashboard-k8s-resources-{n}-workloads-by-namespace" for n in range(200)]
+    with running_ui(tmp_path, "--data-dir", write_store(tmp_path, removed_namespace(names))) as ui:
+        sign_in(page, ui, "?deleted=1&by=key")
+        expect(page.locator(ROWS)).to_have_text([re.compile("namespaces/shop.*200")])
+        page.click(ROWS)
+        expect(page.locator(ROWS)).to_have_count(201)
+        for width in (360, 1440):
+            page.set_viewport_size({"width": width, "height": 900})
+            assert overflow(page) == []
+        page.click(ROWS)
+        expect(page.locator(ROWS)).to_have_count(1)
+
+
+def test_the_diff_has_the_room_and_folds_kubectls_copy(page, tmp_path, expect):
+    def applied(level):
+        copy = f'{{"apiVersion":"v1","data":{{"level":"{level}"}}}}\n'
+        annotations = {"kubectl.kubernetes.io/last-applied-configuration": copy}
+        return config("a", data={"level": level}, metadata={"annotations": annotations})
+
+    data_dir = write_store(tmp_path, [applied("info"), applied("debug")])
+    with running_ui(tmp_path, "--data-dir", data_dir) as ui:
+        sign_in(page, ui)
+        page.click(ROWS)
+        expect(page.locator(".line.added:visible")).to_have_text(["level: debug"])
+        assert page.locator(".code").bounding_box()["width"] > page.viewport_size["width"] / 2
+        page.click(".fold summary")
+        expect(page.locator(".line.added:visible")).to_have_count(2)
+        expect(page.locator("#undo")).to_contain_text("namespaces/shop")  # which never existed
+        expect(page.locator("#copy-undo")).to_have_count(0)
+
+
+@pytest.mark.parametrize("zone", ["UTC", "Asia/Kolkata", "America/New_York"])
+def test_a_time_has_its_zone_and_includes_its_change_when_pasted(browser, demo, zone):
+    page, now = new_page(browser, timezone_id=zone), datetime(2026, 7, 1, 12, tzinfo=UTC)
+    page.clock.set_fixed_time(now)
+    sign_in(page, demo)
+    assert re.search(r"(UTC|[+-]\d\d:\d\d)$", page.text_content(f"{ROWS} .when"))
+    for days in (0, 1, 150, 400):
+        seconds = now.timestamp() - days * 86_400 - 60
+        shown = page.evaluate(f"import('/format.js').then(it => it.time({seconds * 1000 - 600}))")
+        assert parse_time(shown, now).timestamp() == seconds, shown
+    page.context.close()
+
+
 def test_themes_follow_the_system_until_one_is_chosen(page, demo, expect):
     light, dark = "rgb(244, 245, 248)", "rgb(14, 17, 23)"
     sign_in(page, demo)
@@ -161,7 +218,7 @@ def test_themes_follow_the_system_until_one_is_chosen(page, demo, expect):
 
 def overflow(page):
     """The parts that are wider than their space."""
-    parts = "html, .top, main > .card, #panel:not([hidden])"
+    parts = "html, .top, main > .card, #panel:not([hidden]), .name"
     wide = "all => all.filter(it => it.scrollWidth > it.clientWidth).map(it => it.className)"
     return page.eval_on_selector_all(parts, wide)
 
@@ -282,6 +339,7 @@ def test_a_namespace_that_was_deleted_and_compacted_is_found_in_the_backups(page
         with running_ui(tmp_path, "--data-dir", node.data_dir) as ui:
             sign_in(page, ui, "?deleted=1")
             expect(page.locator("#reach")).to_contain_text("backups")
+            page.click(f"{ROWS}:has-text('namespaces/shop')")
             page.click(f"{ROWS}:has-text('deployments/shop/web')")
             expect(page.locator("#object .code")).to_contain_text("image: web:1")
             expect(page.locator("#versions .change")).to_have_count(2)

@@ -5,7 +5,7 @@ import { openNeighbour, showChanges } from "./changes.js";
 import { byId, fill, h, sentence } from "./dom.js";
 import { ZONE } from "./format.js";
 import { showHealth } from "./health.js";
-import { CLOSED, showObject } from "./object.js";
+import { CLOSED, showObject, showUndo } from "./object.js";
 import { go, link, NEWEST, onRoute, route } from "./route.js";
 import { showReach, showTimeline, step } from "./timeline.js";
 import { showUsage } from "./usage.js";
@@ -24,15 +24,15 @@ async function render() {
   if (!typing) search.value = now.q ?? "";
   if (!now.key) document.title = [now.resource, now.namespace, "kvshim"].filter(Boolean).join(" · ");
   fill(byId("filters"), filters(now));
-  // The server answers one question at a time, and those about changes may need the backups.
-  await Promise.all([showObject(now), showUsage(now)]);
-  for (const show of [() => showReach(about), showChanges, showTimeline]) {
+  // The server answers one question at a time, so the slower ones come last.
+  await showObject(now);
+  for (const show of [showChanges, () => showReach(about), showTimeline, showUsage, showUndo]) {
     if (own === rendered) await show(now);
   }
 }
 
 const filters = (now) =>
-  Object.entries({ resource: "Resource", namespace: "Namespace", q: "Name contains" })
+  Object.entries({ resource: "Resource", namespace: "Namespace", q: "Search" })
     .filter(([name]) => now[name])
     .map(([name, text]) => link(".chip", { [name]: null, by: null }, { title: "Remove this filter" },
       h("span.muted", null, text), now[name]));
@@ -73,6 +73,7 @@ const KEYS = {
   k: () => openNeighbour(-1),
   n: () => go(NEWEST),
   r: refresh,
+  s: () => go({ status: route().status ? null : "1" }),
   t: switchTheme,
   y: () => route().change && go({ tab: route().tab ? null : "yaml" }),
   Escape: () => go(CLOSED),

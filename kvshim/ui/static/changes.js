@@ -2,7 +2,7 @@
 
 import { Part } from "./api.js";
 import { byId, fill, h, notice } from "./dom.js";
-import { clock, day, fullName, moment, time, utc } from "./format.js";
+import { clock, count, day, moment, plural, time, utc, zone } from "./format.js";
 import { go, link, NEWEST, route, when } from "./route.js";
 
 export const SPANS = { "15m": 900, "1h": 3600, "6h": 21_600, "24h": 86_400, "7d": 604_800, all: Infinity };
@@ -29,7 +29,7 @@ export function whichChanges(now) {
 }
 
 export function showChanges(now) {
-  const parameters = { ...whichChanges(now), ...when(now) };
+  const parameters = { ...whichChanges(now), ...when(now), quiet: !now.status && 1, fold: 1 };
   if (listed !== JSON.stringify(parameters)) limit = ROWS;
   listed = JSON.stringify(parameters);
   drawOptions(now);
@@ -38,7 +38,8 @@ export function showChanges(now) {
 
 /** Opens the change that is this many rows below the open one. */
 export function openNeighbour(rows) {
-  const changes = part.answer?.changes.filter((change) => change.key) ?? [];
+  const changes = (part.answer?.changes ?? [])
+    .flatMap((change) => [change, ...shownMembers(change, route())]).filter((change) => change.key);
   const index = changes.findIndex((change) => isOpen(change, route()));
   const next = changes[index < 0 ? 0 : index + rows];
   if (!next) return;
@@ -69,9 +70,10 @@ function drawOptions(now) {
     : now.revision && `revision ${now.revision}`;
   fill(byId("change-options"),
     toggle("deleted", "Only deletions"),
+    toggle("status", "Status updates"),
     !now.resource && toggle("routine", "Events and Leases"),
     !chosen && h("span.chosen.muted", null,
-      h("span.key.size", null, "writes"), h("span.key.deletions", null, "deletions")),
+      h("span.key.size", null, "writes, with status"), h("span.key.deletions", null, "deletions")),
     chosen && h("span.chosen", null,
       link("", { sizes: now.sizes ? null : "then" }, { "data-id": "sizes" },
         now.sizes ? "Show the newest contents" : "Show contents at this moment"),
@@ -79,26 +81,54 @@ function drawOptions(now) {
         `Up to ${chosen}`)));
 }
 
-function draw({ changes, has_more: hasMore, omitted_routine: omitted, window: period }) {
+function draw({ changes, unread, omitted_routine: routine, omitted_status: status, window: period }) {
+  const omitted = [status && plural(status, "status update"), routine && "Events and Leases"]
+    .filter(Boolean).join(", ");
   const now = route();
   const gaps = [...period.gaps];
   const rows = changes.map((change) => {
     const passed = [];
     while (gaps.length && gaps.at(-1)[0].revision >= change.revision) passed.push(gaps.pop());
-    return [passed.map(gapNotice), changeRow(change, now, name(change))];
+    return [passed.map(gapNotice), change.members ? removal(change, now) : changeRow(change, now, name(change))];
   });
-  fill(part.element, rows, hasMore ? more(now) : [gaps.reverse().map(gapNotice), end(changes, period, omitted, now)]);
+  const passed = gaps.filter(([last]) => last.revision >= (unread?.revision ?? 0)).reverse();
+  fill(part.element, rows, passed.map(gapNotice),
+    unread ? more(unread, omitted, now) : end(changes, period, omitted, now));
 }
 
-function more(now) {
-  if (limit >= ROWS_MAX) {
-    return h("p.end", null, `These are the newest ${ROWS_MAX}. For older ones, move the slider or search.`);
-  }
+const isUnfolded = (change, now) => now.open === String(change.revision);
+
+const shownMembers = (change, now) => (isUnfolded(change, now) && change.members || [])
+  .toSorted((a, b) => a.resource.localeCompare(b.resource) || a.name.localeCompare(b.name));
+
+/** A deleted namespace is one row, which unfolds to the objects that were deleted with it. */
+function removal(change, now) {
+  const counts = Object.entries(change.counts).sort();
+  const total = counts.reduce((sum, [, number]) => sum + number, 0);
+  const summary = change.action === "deleted" ? "deleted" : "being deleted";
+  if (!total) return changeRow({ ...change, summary }, now, name(change));
+  const unfolded = isUnfolded(change, now);
+  const folds = unfolded && (isOpen(change, now) || !now.key);
+  const row = changeRow(
+    { ...change, action: "deleted", manager: "", summary: `${summary}, with ${plural(total, "object")}` },
+    now, name(change), folds ? { open: null, key: null, change: null } : { open: change.revision });
+  row.setAttribute("aria-expanded", unfolded);
+  return [row, unfolded && h("div.members", null,
+    h("nav.counts", { "aria-label": "Resources" }, counts.map(([resource, number]) =>
+      link("", { resource, namespace: change.name, deleted: "1" }, null, h("strong", null, count(number)), " ", resource))),
+    shownMembers(change, now).map((member) => changeRow(member, now, name(member))),
+    total > change.members.length && h("p.end", null,
+      `${count(total - change.members.length)} more: choose a resource above.`))];
+}
+
+function more(unread, omitted, now) {
+  const read = `Listed back to ${moment(unread)}${omitted && `, without ${omitted}`}.`;
+  if (limit >= ROWS_MAX) return h("p.end", null, read, " For older changes, move the slider or search.");
   const onclick = () => {
     limit *= 2;
     showChanges(now);
   };
-  return h("button.more", { onclick, "data-id": "more" }, "Show older changes");
+  return [h("p.end", null, read), h("button.more", { onclick, "data-id": "more" }, "Show older changes")];
 }
 
 function end(changes, period, omitted, now) {
@@ -110,32 +140,32 @@ function end(changes, period, omitted, now) {
   return h(`p.end${changes.length ? "" : ".empty"}`, null,
     `No ${kind} ${period.gaps.length ? "are known " : ""}`,
     now.at || now.revision ? `from ${since} to ${moment(period.through)}` : `since ${since}`,
-    omitted ? ", not counting Events and Leases. " : ". ",
+    omitted ? `, not counting ${omitted}. ` : ". ",
     period.is_clipped && "Earlier changes are not known. ",
     !isAll && link("", { span: "all" }, null, "Search all history"));
 }
 
 const name = (change) =>
-  h("span.name", { title: fullName(change) },
+  h("span.name", null,
     h("span.muted", null, [change.resource, change.namespace].map((each) => each && `${each}/`)),
-    change.name);
+    h("span", null, change.name));
 
 /** One change as a link to it. `subject` is the cell with its name, if that is needed. */
-export function changeRow(change, now, subject) {
+export function changeRow(change, now, subject, alsoSets = {}) {
   const { revision, time_ms: ms, action, manager, warning } = change;
-  const summary = change.summary.replace(" -> ", " → ");
+  const summary = change.summary.replace(" -> ", " → ").replace(/ more\)$/, "\u00a0more)");
   const cells = [
     h("span.when", { title: `Revision ${revision}${ms === null ? "" : `, ${utc(ms)}`}` },
-      ms === null ? `rev ${revision}` : [day(ms) && h("span.day", null, day(ms)), clock(ms)]),
+      ms === null ? `rev ${revision}` : [day(ms) && h("span.day", null, day(ms)), clock(ms), h("span.zone", null, " ", zone(ms))]),
     h(`span.mark.${action}`, { role: "img", "aria-label": action }),
     subject,
-    h(`span.summary.${action}${summary.startsWith("status.") ? ".muted" : ""}`, { title: warning || summary },
+    h(`span.summary.${action}${change.is_status_only && action === "modified" ? ".muted" : ""}`, { title: warning || summary },
       warning && h("span.badge.warning", null, "incomplete"), shortened(summary)),
     h("span.manager", { title: manager }, manager),
   ];
   if (!change.key) return h("div.change", { title: "This key is too long to open" }, cells);
   const attributes = { "aria-current": isOpen(change, now) && "true", "data-id": `${revision} ${change.key}` };
-  return link(".change", { key: change.key, change: revision }, attributes, cells);
+  return link(".change", { key: change.key, change: revision, ...alsoSets }, attributes, cells);
 }
 
 /** Drops the start of a long path, and of values that share it, as images do their registry. */

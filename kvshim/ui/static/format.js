@@ -1,4 +1,4 @@
-// Numbers and times as text. Times are in the browser's zone.
+// Numbers and times as text. Times are in the browser's zone, and can be pasted into `--at`.
 
 export const count = (number) => number.toLocaleString("en-US");
 
@@ -27,19 +27,27 @@ export const ago = (ms) => `${duration(Date.now() - ms)} ago`;
 
 const CLOCK = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const DAY = new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric" });
+const ISO_DAY = new Intl.DateTimeFormat("sv-SE");
+const OFFSET = new Intl.DateTimeFormat("en-US", { timeZoneName: "longOffset" });
 
 export const ZONE = CLOCK.resolvedOptions().timeZone;
 
-export const clock = (ms) => CLOCK.format(ms);
+/** Rounds up, so that `--at` with a change's time includes the change. */
+const second = (ms) => Math.ceil(ms / 1000) * 1000;
+
+export const clock = (ms) => CLOCK.format(second(ms));
+
+/** `UTC`, or the offset at that time, such as `+01:00`. */
+export const zone = (ms) => OFFSET.format(second(ms)).split("GMT")[1].replace("+00:00", "") || "UTC";
 
 /** The date; empty for today. */
 export function day(ms) {
-  const [then, now] = [new Date(ms), new Date()];
+  const [then, now] = [new Date(second(ms)), new Date()];
   if (then.toDateString() === now.toDateString()) return "";
-  return DAY.format(ms) + (then.getFullYear() === now.getFullYear() ? "" : ` ${then.getFullYear()}`);
+  return (then.getFullYear() === now.getFullYear() ? DAY : ISO_DAY).format(then);
 }
 
-export const time = (ms) => `${day(ms)} ${clock(ms)}`.trim();
+export const time = (ms) => `${day(ms)} ${clock(ms)} ${zone(ms)}`.trim();
 
 export const utc = (ms) => new Date(ms).toISOString().replace(".000", "");
 

@@ -84,8 +84,9 @@ function backups(status) {
     const verified = newest("proved_ms") ? `verified ${ago(newest("proved_ms"))}` : "not verified yet";
     return tile("Restore point", ago(newest("sent_ms")), verified);
   }
-  if (reports.length) return tile("Backups", "None yet", "continuous backups are on");
+  if (reports.length) return tile("Backups", "Unknown", "continuous backups are on");
   if (hasFrontEnds(status)) return tile("Backups", "In PostgreSQL", "not checked by kvshim");
+  if (!status.leader_id) return tile("Backups", "Unknown", "the cluster has no leader");
   const last = status.last_backup;
   return tile("Backups", last ? ago(Date.parse(last.taken_at)) : "None",
     "no continuous backups");

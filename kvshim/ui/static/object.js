@@ -3,10 +3,12 @@
 import { Part } from "./api.js";
 import { changeRow, spanOf, whichChanges, windowNotices } from "./changes.js";
 import { byId, capital, fill, h, notice, sentence } from "./dom.js";
-import { bytes, fullName, moment, time } from "./format.js";
+import { bytes, fullName, moment, plural, time } from "./format.js";
 import { link, route, segments, when } from "./route.js";
 
 const VERSIONS = 50;
+const PASSING_MS = 200;
+const LAST_APPLIED = "    kubectl.kubernetes.io/last-applied-configuration:";
 const FORMATS = { object: "YAML", json: "YAML", text: "Text", bytes: "Bytes", encrypted: "Value" };
 const UNDO = {
   revert: ["Undo this change",
@@ -16,6 +18,9 @@ const UNDO = {
     "The namespace no longer exists. This writes manifests for it and its objects."],
   earlier: ["Bring it back with its namespace",
     "The namespace no longer exists. This writes manifests for all of it, as it was before this change."],
+  definition: ["Bring back its definition", "It was deleted with its CRD. This writes manifests for all of that."],
+  release: ["Bring back its Helm release", "The release was uninstalled. This writes manifests for all of it."],
+  owner: ["Bring back its owner", "It was deleted with its owner. This writes manifests for that and its dependents."],
   raw: ["Save the previous value",
     "This is not a Kubernetes object, so write the file back with etcdctl."],
 };
@@ -23,15 +28,21 @@ const UNDO = {
 export const CLOSED = { key: null, change: null, tab: null };
 
 const part = new Part(byId("object"), "object", draw);
+const undoPart = new Part(byId("undo"), "undo", drawUndo);
 const versions = new Part(byId("versions"), "changes", drawVersions);
 let openKey = null;
+let openChange = null;
 let drawn = {};
 
 export function showObject(now) {
   const panel = byId("panel");
   const hadFocus = panel.contains(document.activeElement);
   panel.hidden = !now.key;
+  // The columns change their widths, and the chosen row must stay in view.
+  const row = now.key ? document.activeElement.closest("main a") : document.querySelector("#changes [aria-current]");
   byId("page").classList.toggle("with-panel", Boolean(now.key));
+  byId("page").classList.toggle("contents-first", Boolean(now.key) && !now.change);
+  if (Boolean(now.key) !== Boolean(openKey)) row?.scrollIntoView({ block: "nearest" });
   if (now.key !== openKey) {
     if (!now.key || !openKey) fill(part.element);
     fill(versions.element);
@@ -39,11 +50,29 @@ export function showObject(now) {
     if (now.key && !openKey) panel.focus({ preventScroll: true });
     if (!now.key && hadFocus) returnFocus(openKey);
   }
-  openKey = now.key;
+  if (now.key !== openKey || now.change !== openChange) {
+    undoPart.forget();
+    fill(undoPart.element);
+  }
+  [openKey, openChange] = [now.key, now.change];
   if (!now.key) return part.forget();
   const { key, change } = now;
-  part.show({ key, change, ...(!change && now.sizes && when(now)) });
-  versions.show({ key, span: whichChanges(now).span, limit: VERSIONS });
+  part.show({ key, change, without_undo: 1, ...(!change && now.sizes && when(now)) });
+  versions.show({ key, span: whichChanges(now).span, quiet: !now.status && 1, limit: VERSIONS });
+}
+
+/** The server plans the undo first, which may need the backups. So not while `j` is passing by. */
+export async function showUndo({ key, change }) {
+  await new Promise((resolve) => setTimeout(resolve, PASSING_MS));
+  if (key && change && key === openKey && change === openChange) await undoPart.show({ key, change });
+}
+
+function drawUndo({ undo, obstacles }) {
+  fill(undoPart.element,
+    undo && [h("h3", null, UNDO[undo.kind][0]),
+      undo.manifests > 1 && h("span.badge.info", null, plural(undo.manifests, "object")),
+      h("p.muted", null, UNDO[undo.kind][1], " It does not change the cluster."), command(undo.command, "copy-undo")],
+    obstacles.length > 0 && [h("h3", null, "No undo command"), obstacles.map((each) => h("p.muted", null, sentence(each)))]);
 }
 
 function returnFocus(key) {
@@ -54,7 +83,7 @@ function returnFocus(key) {
 }
 
 function draw(found) {
-  const { change, value, undo } = found;
+  const { change, value } = found;
   const showsDiff = Boolean(change) && (route().tab !== "yaml" || !value);
   if (drawn.found === found && drawn.showsDiff === showsDiff && drawn.body.isConnected) return;
   const warning = change?.warning || value?.warning;
@@ -67,13 +96,11 @@ function draw(found) {
   drawn = { found, showsDiff, body };
   document.title = `${fullName(found)} · kvshim`;
   fill(part.element,
-    h("header", null, place(found), h("h2", null, found.name), facts(found)),
+    h("header", null, place(found), h("h2", null, found.name),
+      h("div.tabs", null, facts(found),
+        value && h("span.muted", null, change?.action === "deleted" && "last version, ", bytes(value.size)),
+        h("nav.segments", { "aria-label": "View" }, segments(tabs)))),
     warning && notice("warning", sentence(capital(warning))),
-    undo && h("div.undo", null, h("h3", null, UNDO[undo.kind][0]), command(undo.command, "copy-undo"),
-      h("p.muted", null, UNDO[undo.kind][1], " It does not change the cluster.")),
-    tabs.length > 0 && h("div.tabs", null, h("nav.segments", { "aria-label": "View" }, segments(tabs)),
-      value && h("span.muted", null,
-        change?.action === "deleted" && "last version, ", `${bytes(value.size)} stored`)),
     body,
     (showsDiff ? change.diff : value?.text)?.is_clipped && notice("warning",
       "This is only the beginning. ", value?.command && ["For the whole value:", command(value.command)]));
@@ -111,31 +138,53 @@ const block = (kind, lines) => h(`div.code.${kind}`, { tabindex: 0, role: "regio
 
 function text({ format, text: { lines } }) {
   if (!lines.length || (lines.length === 1 && !lines[0])) return h("p.empty", null, "The value is empty.");
-  return block(format, lines.map((line, index) =>
-    h("div.line", { "data-number": index + 1 }, h("span", null, FORMATS[format] === "YAML" ? yaml(line) : line))));
+  return block(format, folded(lines, lines.map((line, index) =>
+    h("div.line", { "data-number": index + 1 }, h("span", null, FORMATS[format] === "YAML" ? yaml(line) : line)))));
 }
 
 function diff({ diff: { lines }, summary }) {
   if (!lines.length) return h("p.empty", null, `No diff: ${summary}.`);
   const kinds = { "+": "added", "-": "removed", "@": "hunk" };
-  return block("diff", lines.map((line, index) => {
+  const others = counterparts(lines);
+  return block("diff", folded(lines.map((line) => line.slice(1)), lines.map((line, index) => {
     const [sign, rest] = [line[0], line.slice(1)];
     if (sign === "@") return index > 0 && h("div.line.hunk", { "data-number": "⋯" }, h("span"));
-    const content = emphasized(rest, counterpart(lines, index)) ?? yaml(rest);
+    const content = emphasized(rest, others[index]) ?? yaml(rest);
     return h(`div.line.${kinds[sign] ?? ""}`, { "data-number": sign }, h("span", null, content));
-  }));
+  })));
 }
 
-/** The other side of a line that was replaced by exactly one line. */
-function counterpart(lines, index) {
-  const first = lines[index][0] === "-" ? index : index - 1;
-  const signs = [-1, 0, 1, 2].map((offset) => lines[first + offset]?.[0] ?? " ").join("");
-  return /^[^-]-\+[^+]$/.test(signs) ? lines[first === index ? index + 1 : first].slice(1) : null;
+/** Folds kubectl's copy of the manifest, which repeats each change on one long line. */
+function folded(lines, rows) {
+  // A hunk may begin with the copy, after the line with its name.
+  const start = lines.findIndex((line, index) => line.startsWith(LAST_APPLIED)
+    || (line.startsWith('      {"apiVersion":') && lines[index - 1]?.startsWith("@ ")));
+  if (start < 0) return rows;
+  let end = start + 1;
+  while (lines[end]?.startsWith("      ") || lines[end]?.startsWith(LAST_APPLIED)) end++;
+  const inside = rows.slice(start, end);
+  if (!lines.slice(start, end).join().includes("{")) return rows; // hidden, or not in the hunk
+  const signs = ["added", "removed"].filter((kind) => inside.some((row) => row.matches(`.${kind}`)));
+  return rows.toSpliced(start, end - start, h("details.fold", null,
+    h("summary.line", null, h("span", null, LAST_APPLIED, " ",
+      h("span.badge.neutral", null, signs.length > 1 ? "changed" : signs[0] ?? "folded"))), inside));
+}
+
+/** By index, the other side of each line in a run that was replaced by as many lines. */
+function counterparts(lines) {
+  const others = [];
+  for (const { 1: removed, 2: added, index } of lines.map((line) => line[0]).join("").matchAll(/(-+)(\+*)/g)) {
+    if (removed.length !== added.length) continue;
+    for (let old = index; old < index + added.length; old++) {
+      [others[old], others[old + added.length]] = [lines[old + added.length].slice(1), lines[old].slice(1)];
+    }
+  }
+  return others;
 }
 
 /** Marks the words in which a line differs from its other side. */
 function emphasized(line, other) {
-  if (other === null) return null;
+  if (other === undefined) return null;
   const [own, theirs] = [line, other].map((each) => each.split(/\b/));
   const shorter = Math.min(own.length, theirs.length);
   let [head, tail] = [0, 0];
@@ -150,7 +199,7 @@ function yaml(line) {
   return found ? [found[1], h("span.field", null, found[2], ":"), found[3]] : line;
 }
 
-function drawVersions({ changes, has_more: hasMore, window: period }) {
+function drawVersions({ changes, has_more: hasMore, omitted_status: hidden, window: period }) {
   const now = route();
   const since = period.after.revision === 1 ? "since the first write" : `since ${moment(period.after)}`;
   const mayGoFurther = !hasMore && spanOf(now) !== "all" && !period.is_clipped
@@ -158,7 +207,8 @@ function drawVersions({ changes, has_more: hasMore, window: period }) {
   const list = versions.element.querySelector(".list");
   fill(versions.element,
     h("header", null, h("h3", null, "Changes of this object"),
-      h("span.muted", null, hasMore ? `the newest ${VERSIONS}` : `${changes.length || "none"} ${since}`),
+      h("span.muted", null, hasMore ? `the newest ${changes.length}` : `${changes.length || "none"} ${since}`),
+      hidden > 0 && link("", { status: "1" }, null, `Show ${plural(hidden, "status update")}`),
       mayGoFurther && link("", { span: "all" }, null, "All history")),
     h("div.list", null, changes.map((change) => changeRow(change, now)), !hasMore && windowNotices(period)));
   versions.element.querySelector(".list").scrollTop = list?.scrollTop ?? 0;

@@ -1,7 +1,7 @@
 // The URL is the page's whole state:
 //   resource, namespace, q   which keys        by, rows        the charts
 //   span, deleted, routine   which changes     at, revision    the slider; with sizes=then, the charts
-//   key, change, tab         the open object
+//   status, open             their rows        key, change, tab   the open object
 
 import { h } from "./dom.js";
 

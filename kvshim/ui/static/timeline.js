@@ -105,7 +105,7 @@ function build(activity) {
 function mark(activity, bar) {
   const { slider, bars, cursor } = drawn;
   const [number, deleted] = [activity.changes[bar - 1], activity.deletions[bar - 1]];
-  const counted = number ? ` · ${plural(number, "change")}${deleted ? `, ${deleted} deleted` : ""}` : "";
+  const counted = number ? ` · ${plural(number, "write")}${deleted ? `, ${deleted} deleted` : ""}` : "";
   const text = bar === bars.length ? "Newest" : labelOf(activity, positionOf(activity, bar)) + counted;
   bars.forEach((each, index) => each.classList.toggle("later", index >= bar));
   cursor.style.setProperty("--at", bar / bars.length);
