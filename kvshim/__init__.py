@@ -1,3 +1,3 @@
 """kvshim: an etcd v3 server whose store is SQLite, replicated by Raft."""
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"

@@ -6,6 +6,24 @@ import os
 import sys
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Final
+
+_OWN_PYTHON: Final = os.path.realpath(sys.executable)
+"""The file that `sys.executable` led to when this process started."""
+
+
+def python_replaced() -> str:
+    """A message if this process's Python has been removed or replaced by another; else empty.
+
+    That explains a child or an import that fails. It is no failure by itself: the Debian package
+    has libraries for several versions.
+    """
+    if os.path.realpath(sys.executable) == _OWN_PYTHON and os.path.exists(_OWN_PYTHON):
+        return ""
+    return (
+        f"Python ({sys.executable}) was replaced or removed while this node was running: reinstall"
+        " kvshim for the new Python, then restart the node"
+    )
 
 
 def python_command(module: str) -> list[str]:

@@ -391,6 +391,15 @@ class DeadlineExceeded(RequestError):
     code, text = Code.DEADLINE_EXCEEDED, "context deadline exceeded"
 
 
+class OutOfResources(RequestError):
+    """The call needs a thread or a library that the node cannot get right now."""
+
+    code = Code.UNAVAILABLE
+
+    def __init__(self, cause: OSError) -> None:
+        super().__init__(f"etcdserver: temporarily out of resources: {cause.strerror}")
+
+
 class InternalError(RequestError):
     """A bug in kvshim, as the client sees it. The log has the details."""
 
@@ -437,6 +446,21 @@ class StartupError(KvshimError):
     """The node cannot start. The text says what is wrong and what to do. Nothing was changed."""
 
 
+BEFORE_ADVICE = ". If that cannot be fixed, "
+"""Separates the finding of a `DataLost` from its advice."""
+
+
+class DataLost(StartupError):
+    """Part of a member's data is missing or damaged.
+
+    The text has the finding, and how to undo it. `startup.data_survey` adds what else can be done.
+    """
+
+
+class UnusableStore(StartupError):
+    """A store cannot be opened because its file is damaged."""
+
+
 class MemberRetired(StartupError):
     """This data can never rejoin its cluster.
 
@@ -463,3 +487,7 @@ class Outdated(KvshimError):
 
 class CorruptStore(StorageError):
     """The store's file is damaged. A cluster's member gets a new copy from the leader."""
+
+
+class StoreNotOpened(StorageError):
+    """SQLite could not open a file of the store. That says nothing about its content."""

@@ -24,6 +24,7 @@ from kvshim.text import shell
 
 EXTRAS: Final = {
     "backup": ("obstore>=0.12,<0.13", "pyrage>=1.4,<2"),
+    "notify": ("apprise>=2.4,<3",),
     "postgres": ("psycopg[binary]>=3.2,<4",),
 }
 """The optional dependencies, as in pyproject.toml."""
@@ -60,7 +61,7 @@ def collector_paused(name: str) -> Iterator[None]:
         gc.enable()
 
 
-def install_advice(extra: Literal["backup", "postgres"]) -> str:
+def install_advice(extra: Literal["backup", "notify", "postgres"]) -> str:
     """How to add optional libraries to this installation.
 
     The command names the libraries and not `kvshim[extra]`: that name is not ours on PyPI.

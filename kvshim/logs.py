@@ -19,10 +19,13 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeAlias, cast
 
+from kvshim.child_process import python_replaced
 from kvshim.config import ConfigError, LogConfig, LogFormat, Url
+from kvshim.errors import CorruptStore
 from kvshim.log_console import console_line
 from kvshim.log_output import Descriptor, Destination, QueuedOutput
 from kvshim.logrotate import RotatingFile
+from kvshim.shortage import is_shortage
 from kvshim.text import printable, printable_json
 
 FINISH_SECONDS_MAX: Final = 1.0
@@ -48,6 +51,7 @@ class LogEvent(StrEnum):
     SETTINGS_IGNORED = "settings ignored because of the config file"
     VARIABLE_UNRECOGNIZED = "unrecognized environment variable"
     KEY_UNRECOGNIZED = "unrecognized key in the config file"
+    FILE_REPAIRED = "repaired a damaged note or certificate"
     FOREIGN_FILES = "found invalid file under data directory"
     NO_ADMIN_SOCKET = "cannot create the admin socket"
     CERTIFICATE_CREATED = "created cert file"
@@ -114,6 +118,7 @@ class LogEvent(StrEnum):
     MEMBER_REMOVED = "the member has been permanently removed from the cluster"
     JOIN_ADMITTED = "node joined"
     JOIN_REFUSED = "refused a joining node"
+    PEER_CERTIFICATES_NOT_RECORDED = "cannot record the certificates of peers"
     CERTIFICATE_RENEWED = "renewed the member's certificate"
     CERTIFICATE_NOT_RENEWED = "cannot renew the member's certificate"
     CLIENT_CA_KNOWN = "admits clients with certificates of the cluster"
@@ -122,6 +127,7 @@ class LogEvent(StrEnum):
     LOGIN_REFUSED = "invalid authentication was requested"
 
     ACCEPT_FAILED = "cannot accept connections"
+    WORK_POSTPONED = "work postponed by a shortage"
     CONNECTION_REJECTED = "rejected connection on client endpoint"
     LIMIT_REACHED = "client limit reached"
     CLIENT_CERTIFICATE_EXPIRES = "client certificate expires soon"
@@ -134,15 +140,24 @@ class LogEvent(StrEnum):
     LOG_END_UNVERIFIED = "cannot verify the end of a log in the old format"
     LOG_DAMAGED = "the log is damaged: not voting until a leader has refilled it"
     LOG_REFILLED = "the log is refilled: voting again"
+    GAVE_WAY = "stepped down: entries do not reach a quorum"
     DAMAGE_FOUND = "stored data is damaged"
     MEMBERS_DIFFER = "members hold different data"
+    STORE_UNUSABLE = "the store is unusable; looking for a copy"
+    STORE_REPAIRED = "replaced the unusable store"
+    STORE_NOT_SHARED = "cannot send the store to a damaged member"
     RESYNC_STARTED = "replacing the store by the leader's"
     RESYNC_DONE = "replaced the store by the leader's"
     RESYNC_FAILED = "could not replace the store"
+    NOTIFIED = "sent a notification"
+    NOTIFY_FAILED = "cannot send a notification"
     BACKUP_TIMELINE = "backups begin with a full copy"
     BACKUP_COPIED = "sent a full copy of the store"
     BACKUP_NOT_PROVED = "a backup could not be proved"
     BACKUP_FAILED = "cannot send backups"
+    ROLLED_BACK = "the backups show that this node was rolled back; raised the revision"
+    ROLLBACK_UNCHECKED = "starting without comparing the data with the backups"
+    BACKUPS_LEFT_BEHIND = "found backups with data that this cluster lacks"
     BACKUP_WELL = "backups are sent again"
     BACKUP_IN_THE_CLEAR = "backups are not encrypted"
     BACKUP_BESIDE_DATA = "backups lie on the disk of the data"
@@ -317,7 +332,13 @@ def _format_exception(_: str, fields: MutableMapping[str, Any]) -> MutableMappin
     if info is True:
         info = sys.exc_info()
     error = info[1] if isinstance(info, tuple) else info
-    if isinstance(error, BaseException):
+    if isinstance(error, BaseException) and is_shortage(error):
+        fields["exception"] = str(error)  # not a bug, and formatting a traceback opens files
+    elif isinstance(error, CorruptStore):
+        fields["exception"] = str(error)
+    elif isinstance(error, ImportError) and (reason := python_replaced()):
+        fields["exception"] = reason
+    elif isinstance(error, BaseException):
         fields["exception"] = "".join(traceback.format_exception(error)).removesuffix("\n")
     return fields
 

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import NoReturn
 
+from kvshim.shortage import is_shortage, report_shortage
+
 
 async def run_periodically(
     step: Callable[[], Awaitable[object]],
@@ -17,12 +19,17 @@ async def run_periodically(
 ) -> NoReturn:
     """Call `step` at once, at each `next_tick`, and when `wake()` returns, until cancelled.
 
-    An error of a type in `retry_on` ends only its step; any other error is raised. `wake` is
-    awaited between steps, so it has to remember what happens during a step.
+    A shortage, or an error of a type in `retry_on`, ends only its step; any other error is raised.
+    `wake` is awaited between steps, so it has to remember what happens during a step.
     """
     while True:
-        with suppress(*retry_on):
-            await step()
+        try:
+            with suppress(*retry_on):
+                await step()
+        except Exception as error:
+            if not is_shortage(error):
+                raise
+            report_shortage(asyncio.get_running_loop(), error)
         await next_tick(every_seconds, wake)
 
 

@@ -34,7 +34,7 @@ class SlicedBody:
 
 
 class EncodedResponse:
-    """KV's response to a write, encoded by the thread that applied it; the server adds the header.
+    """A response in pieces: a large one of a watch, or a write's, whose header the server adds.
 
     `revision` is the header's revision. The concatenated `pieces` are the fields after the header.
     """
@@ -93,7 +93,7 @@ class BidiCall(Call, Protocol):
         Raises `asyncio.CancelledError` in the handler when the client is gone.
         """
 
-    async def send(self, reply: Message | bytes) -> None:
+    async def send(self, reply: Message | EncodedResponse | bytes) -> None:
         """Send one response message, waiting while the client's window is closed."""
 
     def flush(self) -> None:

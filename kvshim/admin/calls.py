@@ -70,6 +70,17 @@ class CommitReply:
 COMMIT: Final = AdminCall("commit", Empty, CommitReply)
 """Commits the store's open transaction, so that another process reads all that was applied."""
 
+
+@dataclass(frozen=True, slots=True)
+class NotifyTestReply:
+    """A sentence for each URL, which names its line in the file."""
+
+    done: tuple[str, ...]
+    failures: tuple[str, ...]
+
+
+NOTIFY_TEST: Final = AdminCall("notify-test", Empty, NotifyTestReply)
+
 # -- members
 
 
@@ -81,6 +92,8 @@ class AddNodeRequest:
     """The id or name of a member that needs a new certificate; empty for a new member."""
     address: str = ""
     """HOST[:PORT], at which the first node of a cluster starts to listen for peers."""
+    replace: str = ""
+    """The id or name of a lost member, whose place the new one takes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,3 +223,13 @@ class PruneReply:
 
 
 BACKUP_PRUNE: Final = AdminCall("backup-prune", PruneRequest, PruneReply)
+
+
+@dataclass(frozen=True, slots=True)
+class DismissReply:
+    """The clusters whose backups no longer cause a warning."""
+
+    clusters: Sequence[str]
+
+
+BACKUP_DISMISS: Final = AdminCall("backup-dismiss", Empty, DismissReply)

@@ -26,6 +26,7 @@ from kvshim.errors import (
     AuthNotEnabled,
     InvalidAuthToken,
     NoPasswordUser,
+    OutOfResources,
     RequestError,
     TooManyLogins,
     UserEmpty,
@@ -34,6 +35,7 @@ from kvshim.logs import LogEvent, Logger
 from kvshim.pb.kvshim.command_pb2 import LoginResponse
 from kvshim.reads.reader import Reader
 from kvshim.rpc import Call
+from kvshim.threads import start_pool
 
 if TYPE_CHECKING:
     from kvshim.auth.signed_tokens import SignedTokens
@@ -77,12 +79,14 @@ class Authenticator:
 
             self._signed = SignedTokens(config.signed)
         self._by_certificate = by_certificate
-        self._hashers = ThreadPoolExecutor(HASH_THREADS, "password", _lower_priority)
+        self._hashers: ThreadPoolExecutor | None = None
+        """Started for the first password: most clusters have none."""
         self._hashing = 0
 
     def stop(self) -> None:
         """Stop the threads that hash."""
-        self._hashers.shutdown(wait=False, cancel_futures=True)
+        if self._hashers is not None:
+            self._hashers.shutdown(wait=False, cancel_futures=True)
 
     # --- callers -------------------------------------------------------------------------------
 
@@ -177,7 +181,11 @@ class Authenticator:
             raise TooManyLogins
         self._hashing += 1
         try:
+            if self._hashers is None:
+                self._hashers = start_pool(HASH_THREADS, "password", _lower_priority)
             return await asyncio.get_running_loop().run_in_executor(self._hashers, work)
+        except OSError as error:  # the first password starts the threads, and loads bcrypt
+            raise OutOfResources(error) from error
         finally:
             self._hashing -= 1
 

@@ -18,6 +18,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.reads.reader import Reader
 from kvshim.rpc import Bidi, BidiCall, Call, Method, Reply, Unary
 from kvshim.types import LeaseID
+from raft.aio.futures import retrieve_error
 
 
 class LeaseService:
@@ -86,7 +87,7 @@ class LeaseService:
     async def _keep_alive(self, call: BidiCall) -> None:
         queue = RenewalQueue()
         reading = asyncio.create_task(queue.fill(call))
-        reading.add_done_callback(_retrieve_error)
+        reading.add_done_callback(retrieve_error)
         try:
             while leases := await queue.take():
                 while leases:
@@ -129,9 +130,3 @@ class LeaseService:
         """All leases, in order of expiry."""
         statuses = [rpc_pb2.LeaseStatus(ID=lease) for lease in self._lessor.leases()]
         return rpc_pb2.LeaseLeasesResponse(header=self._headers.make(), leases=statuses)
-
-
-def _retrieve_error(reading: asyncio.Task[None]) -> None:
-    """Keep asyncio from logging a read error of a stream that has failed for another reason."""
-    if not reading.cancelled():
-        reading.exception()

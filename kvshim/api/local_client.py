@@ -14,7 +14,16 @@ from google.protobuf.message import Message
 
 from kvshim.errors import Code, DeadlineExceeded, RequestError, RevisionCompacted
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
-from kvshim.rpc import Bidi, BidiHandler, Call, Method, SlicedBody, Unary, reader_of
+from kvshim.rpc import (
+    Bidi,
+    BidiHandler,
+    Call,
+    EncodedResponse,
+    Method,
+    SlicedBody,
+    Unary,
+    reader_of,
+)
 
 _M = TypeVar("_M", bound=Message)
 
@@ -133,7 +142,8 @@ class _WatchCall:
     async def receive(self) -> Message | None:
         return self._requests.pop() if self._requests else None
 
-    async def send(self, reply: Message | bytes) -> None:
+    async def send(self, reply: Message | EncodedResponse | bytes) -> None:
+        reply = reply.encode() if isinstance(reply, EncodedResponse) else reply
         data = reply if isinstance(reply, bytes) else reply.SerializeToString()
         await self.responses.put(rpc_pb2.WatchResponse.FromString(data))
 

@@ -1,7 +1,8 @@
-"""etcdserverpb.Maintenance: status, alarms, hashes, snapshots, and a no-op Defragment."""
+"""etcdserverpb.Maintenance: status, alarms, hashes, snapshots, and defragmentation."""
 
 from __future__ import annotations
 
+import asyncio
 import re
 import time
 from collections.abc import AsyncIterator, Callable
@@ -114,7 +115,8 @@ class MaintenanceService:
         return await self._proposals.propose(Command("alarm", request), rpc_pb2.AlarmResponse, call)
 
     async def defragment(self, _request: rpc_pb2.DefragmentRequest, _call: Call) -> Reply:
-        """Do nothing: free pages return to the disk by themselves."""
+        """Return all free pages to the disk. Requests are served meanwhile."""
+        await asyncio.wrap_future(self._store.vacuum.request(0))
         return rpc_pb2.DefragmentResponse()
 
     async def hash(self, _request: rpc_pb2.HashRequest, _call: Call) -> Reply:

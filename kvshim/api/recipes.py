@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from kvshim.api.local_client import LocalClient
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.rpc import Call
+from raft.aio.futures import shielded
 
 T = TypeVar("T")
 
@@ -36,7 +37,7 @@ async def run_to_completion(change: Coroutine[Any, Any, T]) -> T:
     """
     task = asyncio.ensure_future(change)
     try:
-        return await asyncio.shield(task)
+        return await shielded(task)
     except asyncio.CancelledError:
         outcome = await task
         this = asyncio.current_task()

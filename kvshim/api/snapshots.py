@@ -19,6 +19,7 @@ from typing import BinaryIO, Final, TypeVar, cast
 
 from kvshim.backend.disk_reserve import disk_usage
 from kvshim.backend.last_backup import BackupRecord, record_backup
+from kvshim.child_process import python_replaced
 from kvshim.errors import (
     CorruptStore,
     RevisionCompacted,
@@ -30,6 +31,7 @@ from kvshim.exchange.export import Export
 from kvshim.logs import LogEvent, Logger
 from kvshim.mvcc.store import Store
 from kvshim.reads.reader import Reader
+from raft.aio.futures import shielded
 
 _T = TypeVar("_T")
 
@@ -99,6 +101,8 @@ class Snapshots:
             raise SnapshotFailed(str(error)) from error
         except OSError as error:
             raise SnapshotFailed(error.strerror or str(error)) from error
+        except ImportError as error:
+            raise SnapshotFailed(python_replaced() or str(error)) from error
         finally:
             if file is None:
                 self._ended()
@@ -180,7 +184,7 @@ class _TemporaryFile:
             )
         working = asyncio.ensure_future(self._reader.on_thread(function))
         self._working = cast("asyncio.Future[object]", working)
-        return await asyncio.shield(working)
+        return await shielded(working)
 
     def wait_for_client(self) -> None:
         """Start the timer for a piece that is about to be sent."""

@@ -11,6 +11,7 @@ import click
 
 from kvshim.admin.calls import ADD_NODE, AddNodeRequest
 from kvshim.cli.admin_options import (
+    CommandUsageError,
     data_dir_option,
     data_dir_to_change,
     node_at,
@@ -18,6 +19,7 @@ from kvshim.cli.admin_options import (
 )
 from kvshim.cli.output import say
 from kvshim.config.url import is_local
+from kvshim.errors import KvshimError
 
 
 def run(arguments: Sequence[str]) -> int:
@@ -34,22 +36,37 @@ def run(arguments: Sequence[str]) -> int:
     " the member was down.",
 )
 @click.option(
+    "--replace",
+    metavar="MEMBER",
+    help="Issue a token for a machine that takes the place of this member (ID or name), which is"
+    " down and has lost its data. Nothing changes until that machine joins.",
+)
+@click.option(
     "--address",
     metavar="HOST[:PORT]",
     default="",
     help="Address at which other nodes reach this one; applies when the first node is added."
     " Default: the address of the default route, port 2380.",
 )
-def _add_node(data_dir: Path, renew: str, address: str) -> None:
+def _add_node(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
     """Print the command that joins another machine to this cluster.
 
     Run this on a voter. The command contains a secret token, which admits one node and expires
     after 15 minutes.
     """
-    answer = node_at(data_dir_to_change(data_dir)).call(ADD_NODE, AddNodeRequest(renew, address))
+    if replace is not None and (renew or not replace):
+        raise CommandUsageError("--replace needs a member, and cannot be used with --renew")
+    request = AddNodeRequest(renew, address, replace or "")
+    answer = node_at(data_dir_to_change(data_dir)).call(ADD_NODE, request)
+    if replace and " --replace=" not in answer.command:
+        raise KvshimError(
+            "the running node is too old for --replace: restart it with this version of kvshim"
+        )
     say(answer.command)
     minutes = max(1, round((answer.expires_ms / 1000 - time.time()) / 60))
     where = "on that member, with its --data-dir" if renew else "on the node to add"
+    if replace:
+        where = "on the replacing machine, with --install-service or the node's usual flags"
     _hint(f"Run it {where}. The token can be used once, within {minutes} minutes.")
     if is_local(answer.address):
         _hint(

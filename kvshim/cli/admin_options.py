@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import TypeVar
 
 import click
 
@@ -16,6 +17,8 @@ from kvshim.config.normalize import expand_path, resolve_data_dir
 from kvshim.errors import KvshimError
 from kvshim.operator.admin_socket import SOCKET_NAME, AdminClient, owners_of
 from kvshim.text import shell
+
+_Command = TypeVar("_Command", bound=Callable[..., object])
 
 CALL_SECONDS_MAX = 30.0
 _MISTAKEN_VARIABLE = "KVSHIM_DATA_DIR"
@@ -108,17 +111,28 @@ def _default_data_dir() -> Path:
     return of_service if of_service.exists() else default
 
 
-data_dir_option = click.option(
-    "--data-dir",
-    envvar="ETCD_DATA_DIR",
-    type=DataDirPath(),
-    callback=_check_data_dir,
-    default=_default_data_dir,
-    metavar="DIR",
-    show_default="ETCD_DATA_DIR, the container's data directory, ./NAME.kvshim, or the service's"
-    f" ({SERVICE_DATA_DIR})",
-    help="Data directory of the local node.",
-)
+def data_dir_unless(other: str) -> Callable[[_Command], _Command]:
+    """The option --data-dir, whose default does not matter if the parameter `other` is given."""
+
+    def check(context: click.Context, parameter: click.Parameter, directory: Path) -> Path:
+        if context.get_parameter_source(other) is click.core.ParameterSource.COMMANDLINE:
+            return directory
+        return _check_data_dir(context, parameter, directory)
+
+    return click.option(
+        "--data-dir",
+        envvar="ETCD_DATA_DIR",
+        type=DataDirPath(),
+        callback=check,
+        default=_default_data_dir,
+        metavar="DIR",
+        show_default="ETCD_DATA_DIR, the container's data directory, ./NAME.kvshim, or the"
+        f" service's ({SERVICE_DATA_DIR})",
+        help="Data directory of the local node.",
+    )
+
+
+data_dir_option = data_dir_unless("")
 
 output_option = click.option(
     "-o", "--output", type=click.Choice(["table", "json"]), default="table", help="Output format."

@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from kvshim.admin.calls import (
+    BACKUP_DISMISS,
     BACKUP_NOW,
     BACKUP_PRUNE,
     BACKUP_SETTINGS,
@@ -22,6 +23,7 @@ from kvshim.cli.admin_options import (
     data_dir_option,
     data_dir_to_change,
     data_dir_to_read,
+    data_dir_unless,
     node_at,
     output_option,
     run_command,
@@ -63,7 +65,7 @@ def _backup() -> None:
 @cluster_option
 @output_option
 @key_file_option
-@data_dir_option
+@data_dir_unless("url")
 def _list(
     *, url: str | None, cluster: str, output: str, key_files: Sequence[Path], data_dir: Path
 ) -> int:
@@ -83,7 +85,7 @@ def _list(
 @cluster_option
 @output_option
 @key_file_option
-@data_dir_option
+@data_dir_unless("url")
 def _verify(
     *,
     url: str | None,
@@ -130,12 +132,26 @@ def _now(pin: str | None, data_dir: Path) -> int:
 @click.argument("name")
 @click.argument("url", required=False)
 @cluster_option
-@data_dir_option
+@data_dir_unless("url")
 def _unpin(name: str, url: str | None, cluster: str, data_dir: Path) -> int:
     """Remove the pin that `kvshim backup now --pin NAME` set, so that the backup can expire."""
     pin = check_pin(name)
     source = BackupSource.of(url, (), lambda: data_dir_to_change(data_dir))
     return run_cancellable(backup_prune.unpin(source, cluster, pin))
+
+
+@_backup.command("dismiss")
+@data_dir_option
+def _dismiss(data_dir: Path) -> None:
+    """Keep the present data of a cluster that started empty or was rolled back.
+
+    This ends the warning about the earlier backups, which can still be restored.
+    """
+    done = node_at(data_dir_to_change(data_dir), NODE_SECONDS_MAX).call(BACKUP_DISMISS, Empty())
+    for label in done.clusters:
+        say(f"Dismissed the warning about cluster {label}. Its backups are kept.")
+    if not done.clusters:
+        say("There is no warning to dismiss.")
 
 
 @_backup.command("prune")
@@ -148,7 +164,7 @@ def _unpin(name: str, url: str | None, cluster: str, data_dir: Path) -> int:
     is_flag=True,
     help="With --cluster: delete even if no restored cluster has replaced it.",
 )
-@data_dir_option
+@data_dir_unless("url")
 def _prune(
     *, url: str | None, cluster: str, dry_run: bool, yes: bool, force: bool, data_dir: Path
 ) -> int:

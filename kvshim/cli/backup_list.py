@@ -138,7 +138,7 @@ def _gap(before: _Period, after: _Period) -> str:
     """The line about a gap. Empty after a single restore point, whose own line implies the gap."""
     gap_ms = _ms(after.start) - _ms(before.end)
     if gap_ms < -2 * PRECISION_MS:
-        return "the clock went backwards here: where the periods overlap, --at uses the one below"
+        return "the clock went backwards here: where the periods overlap, --at needs --occurrence"
     if gap_ms <= PRECISION_MS or before.start == before.end:
         return ""
     return f"gap of {gap_ms // 1000} s: nothing between {before.end} and {after.start}"

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
@@ -11,17 +13,23 @@ from typing import Final, Self
 import click
 
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
+from kvshim.backup.catalog import clusters
 from kvshim.backup.destinations import Destination, DestinationError, path_of, redacted_url
 from kvshim.backup.encryption import Keyring, read_secrets
 from kvshim.backup.folder import ID_NAME
 from kvshim.backup.histories import History
 from kvshim.backup.names import PIN_NAME, cluster_named
-from kvshim.backup.opening import open_destination
+from kvshim.backup.opening import open_destination, open_to_read
 from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refuse_unreadable
+from kvshim.cli.service_variables import service_data_dir, service_variables
 from kvshim.config.backup_url import check_backup_url
 from kvshim.operator.admin_socket import NoAnswer
+from kvshim.text import shell
 
 _KEY_VARIABLE: Final = "KVSHIM_BACKUP_KEY_FILE"
+_CLOUD_PREFIXES: Final = ("AWS_", "AZURE_", "GOOGLE_")
+_INSIDE: Final = re.compile(r"(.+)/[0-9a-f]{16}(/[0-9]{6}-[0-9T.]+Z(/.*)?)?/?")
+_SUBFOLDERS_MAX: Final = 20
 _CLUSTER: Final = re.compile(r"[0-9a-f]{1,16}(-[0-9a-f]{8})?")
 
 
@@ -120,8 +128,43 @@ async def open_backups(url: str) -> Destination:
             raise CommandUsageError(f"{redacted_url(url)} cannot be used: {reason}") from None
     elif not holds_backups(folder):
         found = "contains no kvshim backups" if folder.exists() else "does not exist"
-        raise DestinationError(f"{folder} {found}")
+        raise DestinationError(f"{folder} {found}{await nearby_backups(str(folder.absolute()))}")
     return await open_destination(url)
+
+
+def destination_above(url: str) -> str:
+    """The destination, if `url` is named like a part of a cluster's backups; else empty."""
+    found = _INSIDE.fullmatch(url)
+    return found[1] if found else ""
+
+
+async def nearby_backups(url: str) -> str:
+    """A clause that names the backups above `url` or one folder below it; empty without any."""
+    above, found = destination_above(url), []
+    with suppress(DestinationError):
+        if above and await clusters(await open_to_read(above)):
+            found.append(above)
+        destination = await open_to_read(url)
+        for name in (await destination.folders())[:_SUBFOLDERS_MAX]:
+            with suppress(DestinationError):  # such as lost+found
+                if any(cluster_named(each[:-1]) for each in await destination.folders(name)):
+                    found.append(f"{url.rstrip('/')}/{name[:-1]}")
+    return f": did you mean {' or '.join(map(shell, found))}?" if found else ""
+
+
+def use_service_credentials(data_dir: Path) -> None:
+    """For the service's data directory, take its object store settings, unless some are set."""
+    if data_dir.resolve() != service_data_dir().resolve():
+        return
+    for prefix in _CLOUD_PREFIXES:
+        if not any(name.startswith(prefix) for name in os.environ):
+            os.environ.update(
+                {
+                    name: text
+                    for name, text in service_variables().items()
+                    if name.startswith(prefix)
+                }
+            )
 
 
 def keys_in(key_files: Iterable[Path]) -> Keyring:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field
-from pathlib import Path
 
 from kvshim.backup.destinations import Destination, DestinationError, ProgressCallback
 from kvshim.backup.encryption import Keyring
@@ -20,6 +18,7 @@ from kvshim.cli.backup_source import BackupSource, open_backups
 from kvshim.cli.output import say, say_json
 from kvshim.cli.progress import progress_bar
 from kvshim.errors import KvshimError
+from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +48,7 @@ async def verify(source: BackupSource, keys: Keyring, options: VerifyOptions) ->
     """Returns the exit code. Raises `KvshimError`, unless the output is JSON."""
     results: list[_Result] = []
     error = None
+    remove_leftovers()
     try:
         destination = await open_backups(source.url)
         found = await read_histories(destination)
@@ -107,13 +107,13 @@ async def _verify_history(
     options: VerifyOptions,
     result: _Result,
 ) -> None:
-    with tempfile.TemporaryDirectory(prefix="kvshim-verify-") as folder, ExitStack() as bars:
+    with scratch_dir() as folder, ExitStack() as bars:
 
         def bar(what: str) -> ProgressCallback:
             bars.close()
             return bars.enter_context(progress_bar(what))
 
-        verification = Verification(destination, history, keys, Path(folder), bar)
+        verification = Verification(destination, history, keys, folder, bar)
         for problem in await verification.missing():
             _report_problem(problem, options, result)
         async for each in verification.every() if options.every else verification.newest():

@@ -29,8 +29,9 @@ from kvshim.cli.missing_certs import why_none
 from kvshim.cli.output import say
 from kvshim.errors import KvshimError
 from kvshim.files import write_atomically
-from kvshim.pki.certificates import CA_VALIDITY, PkiError, inspect, key_pem, new_key
+from kvshim.pki.certificates import PkiError, inspect, key_pem, new_key
 from kvshim.pki.client_ca import CLIENT_VALIDITY, ClientAuthority
+from kvshim.pki.clock import is_set
 from kvshim.pki.files import Pki, certificate_in
 from kvshim.text import printable_json, shell
 
@@ -39,6 +40,7 @@ _CERTIFICATE: Final = "client.crt"
 _KEY: Final = "client.key"
 _NAMES: Final = (_CA, _CERTIFICATE, _KEY)
 _PLACEHOLDER_URL: Final = "https://HOST:2379"
+_DAYS_MAX: Final = 20 * 365
 _ASK_SECONDS_MAX: Final = 5.0
 
 
@@ -64,7 +66,7 @@ def run(arguments: Sequence[str]) -> int:
 )
 @click.option(
     "--days",
-    type=click.IntRange(1, CA_VALIDITY.days),
+    type=click.IntRange(1, _DAYS_MAX),
     default=CLIENT_VALIDITY.days,
     show_default=True,
     help="Validity in days.",
@@ -90,6 +92,8 @@ def _client(folder: Path, name: str, days: int, data_dir: Path) -> None:
     _write(folder / _CERTIFICATE, ssl.DER_cert_to_PEM_cert(certificate).encode())
     until = time.strftime("%Y-%m-%d", time.gmtime(inspect(certificate).not_after))
     say(f"Issued a certificate for {name}, valid until {until}.", "")
+    if not is_set(time.time()):
+        say("Warning: this machine's clock is not set. Set it, and run this command again.", "")
     servers = _servers(data_dir)
     say(*_settings(folder, servers or [_PLACEHOLDER_URL]))
     if not servers:

@@ -81,6 +81,13 @@ GROUPS: Final = {
             "kvshim certs client --into /etc/kubernetes/pki/kvshim",
             "kvshim certs client --into alice --name alice --days 90",
         )),
+        Command("notify", "notify", "Test notifications", (
+            "kvshim notify test",
+        )),
+        Command("notify test", "notify", "Send a test message, and call the heartbeat URL", (
+            "kvshim notify test",
+            "kvshim notify test --notify-file /etc/kvshim/notify.urls",
+        )),
         Command("install-service", "service", "Run the node as a systemd service", (
             "kvshim install-service",
             "kvshim install-service --backup-to=/mnt/nas/kvshim",
@@ -105,6 +112,9 @@ GROUPS: Final = {
         )),
         Command("backup unpin", "backup", "Let a pinned backup expire", (
             "kvshim backup unpin before-upgrade",
+        )),
+        Command("backup dismiss", "backup", "End the warning about an earlier cluster's backups", (
+            "kvshim backup dismiss",
         )),
         Command("backup prune", "backup", "Delete expired backups, or those of an old cluster", (
             "kvshim backup prune --dry-run",
@@ -140,6 +150,11 @@ GROUPS: Final = {
             "kvshim history namespaces --deleted --since 7d",
             "kvshim history --prefix /service/batman/",
         )),
+        Command("diff", "diff", "Show what differs between two moments", (
+            "kvshim diff --since 1h",
+            "kvshim diff -n shop --since 2h --until 1h --diff",
+            "kvshim diff deployments --since 1d --from s3://backups/prod -o json",
+        )),
         Command("show", "show", "Show an object as it is, or as it was", (
             "kvshim show deploy/web -n shop",
             "kvshim show configmaps/shop/settings --at '2h ago'",
@@ -154,6 +169,7 @@ GROUPS: Final = {
             "kvshim undo namespaces/shop -o shop.yaml",
             "kvshim undo deploy/web -n shop -o web.yaml",
             "kvshim undo -n shop --at '10m ago' -o shop.yaml",
+            "kvshim undo -n shop --since 30m -o shop.yaml",
             "kvshim undo ns/shop --from snapshot.db --include-existing -o shop.yaml",
         )),
         Command("ui", "ui", "Show health, sizes and changes in a browser", (

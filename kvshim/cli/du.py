@@ -21,7 +21,7 @@ from kvshim.cli.source_options import (
     source_options,
     target_of,
 )
-from kvshim.inspection.namespaces import namespace_hint
+from kvshim.inspection.mistyped import name_hint
 from kvshim.inspection.periods import When
 from kvshim.inspection.usage import By, Order, Usage, UsageQuery, UsageReport, usage
 
@@ -77,7 +77,7 @@ def _du(
         report = usage(inspector, UsageQuery(target, grouping, Order(sort), limit, when, since))
         refuse_reversed(since, when, report.window.through)
         window = report.window
-        more = [] if report.rows else namespace_hint(inspector, target.name.namespace, window)
+        more = [] if report.rows else name_hint(inspector, target, window)
     if output == "json":
         say_json(_json(report, grouping))
     else:

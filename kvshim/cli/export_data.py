@@ -87,7 +87,7 @@ def _write(store: Store, path: Path) -> tuple[int, int]:
     try:
         with create_private(part) as file, progress_bar("Writing") as advance:
             export = Export(store, file)
-            total = store.backend.sizes().db_bytes
+            total = store.backend.bytes_in_use
             while export.step():
                 advance(file.tell(), total)
             export.close()

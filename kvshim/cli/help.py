@@ -78,7 +78,6 @@ def _is_brief() -> bool:
 def _overview() -> Iterator[str]:
     yield "Usage: kvshim [flags]      start an etcd v3 server; it takes etcd's flags"
     yield "       kvshim COMMAND ...  run one of these commands"
-    yield ""
     for group, commands in GROUPS.items():
         listed = (
             each for each in commands if each.name in subcommands() and each.name not in _MORE

@@ -7,7 +7,7 @@ from typing import Final
 
 import click
 
-from kvshim.backup.times import format_time
+from kvshim.backup.times import format_start
 from kvshim.cli.admin_options import output_option, run_command
 from kvshim.cli.output import Style, say, say_json, table
 from kvshim.cli.reach_text import moment_json, reach_json, say_reach, window_json, window_warnings
@@ -24,12 +24,12 @@ from kvshim.cli.source_options import (
     target_of,
 )
 from kvshim.inspection.history import History, HistoryQuery, HistoryRow, history
-from kvshim.inspection.namespaces import namespace_hint
+from kvshim.inspection.mistyped import name_hint
 from kvshim.inspection.periods import When
 from kvshim.inspection.source import Moment
 from kvshim.kubernetes.values import Secrets
 
-_DIFF_STYLES: Final = {r"^    \+.*": Style.GREEN, r"^    -.*": Style.RED, r"^    @@.*": Style.CYAN}
+DIFF_STYLES: Final = {r"^    \+.*": Style.GREEN, r"^    -.*": Style.RED, r"^    @@.*": Style.CYAN}
 
 
 def run(arguments: Sequence[str]) -> int:
@@ -42,7 +42,7 @@ def run(arguments: Sequence[str]) -> int:
 @click.option("--diff", is_flag=True, help="Print a diff below each change.")
 @click.option("--deleted", is_flag=True, help="Only deletions.")
 @click.option("--all", "everything", is_flag=True, help="Include Events and Leases.")
-@click.option("--no-status", is_flag=True, help="Leave out changes of an object's status alone.")
+@click.option("--no-status", is_flag=True, help="Leave out status updates and heartbeats.")
 @limit_option(50)
 @since_options
 @moment_options
@@ -79,11 +79,11 @@ def _history(
             HistoryQuery(target, since, when, limit, deleted, everything, diff, no_status),
         )
         refuse_reversed(since, when, found.window.through)
-        hint = [] if found.rows else namespace_hint(inspector, target.name.namespace, found.window)
+        hint = [] if found.rows else name_hint(inspector, target, found.window)
     if output == "json":
         say_json(_json(found, with_diffs=diff))
     elif found.rows:
-        say(*_lines(found.rows, with_names=target.key is None), styles=_DIFF_STYLES if diff else {})
+        say(*_lines(found.rows, with_names=target.key is None), styles=DIFF_STYLES if diff else {})
     kind = "deletions" if deleted else "changes"
     subject = kind.capitalize() if found.rows else f"No {kind}"
     if str(target.name):
@@ -99,7 +99,7 @@ def _lines(rows: Sequence[HistoryRow], *, with_names: bool) -> Iterator[str]:
     cells = [["REVISION", "TIME", "OBJECT", "MANAGER", "CHANGE"]]
     for row in rows:
         revision, time_ms = row.change.revision, row.change.time_ms
-        time = "-" if time_ms is None else format_time(time_ms)
+        time = "-" if time_ms is None else format_start(time_ms)
         cells.append([str(revision), time, str(row.name), row.manager or "-", row.summary])
     header, *lines = table([each if with_names else each[:2] + each[3:] for each in cells])
     yield header

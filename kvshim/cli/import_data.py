@@ -25,6 +25,7 @@ from kvshim.cli.admin_options import (
     refuse_unreadable,
     run_command,
 )
+from kvshim.cli.import_advice import refuse_backups, warn_of_newer_data
 from kvshim.cli.import_url import is_url, url_argument, url_from_file, url_from_variable
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
@@ -150,6 +151,8 @@ def _import(
             )
         _import_table(url, data_dir, bump_revision)
     elif source is not None:
+        refuse_backups(Path(source), data_dir)
+        warn_of_newer_data(Path(source))
         import_file(
             Path(source), data_dir, skip_hash_check=skip_hash_check, bump_revision=bump_revision
         )
@@ -199,13 +202,21 @@ def import_file(
     skip_hash_check: bool = False,
     bump_revision: int | None = None,
     finish: Callable[[Store], None] = lambda _store: None,
+    accepts_loss: bool = False,
 ) -> None:
     """Make a new data directory from a file or a directory, and print a report.
 
     `finish` may change the store before a node can start on it. Raises `KvshimError`.
     """
     _print_report(
-        load_file(source, data_dir, bump_revision, finish, skip_hash_check=skip_hash_check)
+        load_file(
+            source,
+            data_dir,
+            bump_revision,
+            finish,
+            skip_hash_check=skip_hash_check,
+            accepts_loss=accepts_loss,
+        )
     )
 
 
@@ -216,11 +227,14 @@ def load_file(
     finish: Callable[[Store], None] = lambda _store: None,
     *,
     skip_hash_check: bool,
+    accepts_loss: bool = False,
 ) -> _Imported:
     """Like `import_file`, without the report."""
     packed = source
 
     def fill(store: Store, _scratch: Path) -> _Imported:
+        if is_store(source) and not accepts_loss:
+            check_log_beside(source, store)
         lost = _from_file(source, store, skip_hash_check=skip_hash_check)
         finish(store)
         return _bump(store, bump_revision, lost)
@@ -265,7 +279,6 @@ def _print_report(imported: _Imported) -> None:
 
 def _from_file(source: Path, store: Store, *, skip_hash_check: bool) -> str:
     if is_store(source):
-        check_log_beside(source, store)
         versions = summary(store).versions
         with store.read() as view:
             predecessors = predecessors_after(view, int(time.time() * 1000))

@@ -10,6 +10,7 @@ from __future__ import annotations
 import getpass
 import os
 import platform
+import re
 import socket
 import sys
 from collections.abc import Callable, MutableMapping, Sequence
@@ -28,10 +29,19 @@ from kvshim.config.arguments import parse_arguments
 from kvshim.config.decoding import decoded
 from kvshim.config.environment import as_flags, given_variables
 from kvshim.config.joiner_flags import advertised
-from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
-from kvshim.joining.joiner import JoinRefused, Newcomer, calls_before_joining, join, url_of
+from kvshim.config.own_host import is_own_host
+from kvshim.config.url import ANYWHERE, Scheme, Url, parse_url, parse_urls
+from kvshim.joining.joiner import (
+    JoinRefused,
+    Newcomer,
+    TokenUnusable,
+    calls_before_joining,
+    join,
+    url_of,
+)
 from kvshim.membership.joined import Joined
 from kvshim.membership.own_address import PEER_PORT
+from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
@@ -45,6 +55,12 @@ SYNTAX = Syntax(
     " process list. Running the command again is safe.",
     (
         Option(("--token-file",), "Read the token from this file.", "FILE"),
+        Option(
+            ("--replace",),
+            "Take the place of this member, and move its files aside. `kvshim add-node --replace`"
+            " prints this option.",
+            "ID",
+        ),
         Option(("--install-service",), "Start the node as a systemd service. Needs root."),
         Option(("--no-start",), "Join, and print the command that starts the node."),
     ),
@@ -64,6 +80,7 @@ class _JoinOptions:
     starts: bool
     installs: bool
     flags: tuple[str, ...]
+    replaces: int
 
 
 def run(arguments: Sequence[str]) -> int:
@@ -72,6 +89,8 @@ def run(arguments: Sequence[str]) -> int:
     flags = _with_environment(options.flags, os.environ)
     if options.installs:
         flags = service.with_service_settings(flags)
+    elif options.replaces:
+        _refuse_beside_service(flags)
     options = replace(options, flags=_with_advertised_urls(options.address, flags))
     loaded = load(options.flags, os.environ, joins=True)
     if not isinstance(loaded, LoadedConfig):
@@ -81,7 +100,14 @@ def run(arguments: Sequence[str]) -> int:
         service.check(config.data_dir)
     token = JoinToken.parse(_token_text(options))
     newcomer = _newcomer(config, options.address)
-    joined = _join(config.data_dir, options.address, token, newcomer)
+    try:
+        joined = _join(config, options, token, newcomer)
+    except TokenUnusable as error:
+        # This may be a container's command, years later. A running member renews without a token.
+        if options.installs or not options.starts or not Pki.of(config.data_dir).exists():
+            raise
+        say(f"Warning: the token did not renew this node's certificate: {error}", file=sys.stderr)
+        joined = None
     if joined is None:
         say("This node has already joined that cluster.", file=sys.stderr)
         joined = Joined.load(config.data_dir)
@@ -97,6 +123,16 @@ def run(arguments: Sequence[str]) -> int:
     return 0
 
 
+def _refuse_beside_service(flags: Sequence[str]) -> None:
+    """A replacement in the default directory would leave the service without its member."""
+    given = parse_arguments(flags).settings.given
+    if not given("data-dir") and not given("config-file") and service.is_installed():
+        raise CommandUsageError(
+            "kvshim runs as a service on this machine: run `systemctl stop kvshim`, then this"
+            " command with --install-service; or pass --data-dir"
+        )
+
+
 def _with_environment(flags: Sequence[str], environ: MutableMapping[str, str]) -> list[str]:
     """Convert variables to flags, because a later start may have a different environment."""
     given = as_flags(flags, environ)
@@ -107,7 +143,7 @@ def _with_environment(flags: Sequence[str], environ: MutableMapping[str, str]) -
 
 def _parse(arguments: Sequence[str]) -> _JoinOptions:
     address, token_file, starts, installs, flags = "", "", True, False, []
-    rest = list(arguments)
+    rest, replaces = list(arguments), 0
     if rest and not rest[0].startswith("-"):
         address = rest.pop(0)
     while "#" in address and rest and not rest[0].startswith("-"):
@@ -119,6 +155,8 @@ def _parse(arguments: Sequence[str]) -> _JoinOptions:
             if not equals and not rest:
                 raise CommandUsageError("--token-file needs a value")
             token_file = value if equals else rest.pop(0)
+        elif name == "--replace":
+            replaces = _member_id(value if equals or not rest else rest.pop(0))
         elif argument == "--no-start":
             starts = False
         elif argument == "--install-service":
@@ -135,7 +173,16 @@ def _parse(arguments: Sequence[str]) -> _JoinOptions:
     if installs and not starts:
         raise CommandUsageError("--install-service and --no-start cannot be used together")
     url_of(address)
-    return _JoinOptions(address, token, token_file, starts, installs, tuple(flags))
+    return _JoinOptions(address, token, token_file, starts, installs, tuple(flags), replaces)
+
+
+def _member_id(text: str) -> int:
+    if not re.fullmatch("[1-9a-f][0-9a-f]{0,15}", text):
+        raise CommandUsageError(
+            "--replace needs a member ID: run `kvshim add-node --replace NAME` on a voter to get"
+            " the full command"
+        )
+    return int(text, 16)
 
 
 def _token_text(options: _JoinOptions) -> str:
@@ -207,6 +254,19 @@ def _newcomer(config: Config, address: str) -> Newcomer:
     )
 
 
+def _in_place_of(old: Member, newcomer: Newcomer, config: Config) -> Newcomer:
+    """Take over what no flag sets: name, failure domain, and addresses that this machine has."""
+    hosts = [parse_url(url).host for url in old.peer_urls]
+    is_given = config.peer_urls_given or config.advertise_peer_urls_given
+    keeps_urls = not is_given and all(map(is_own_host, hosts))
+    return replace(
+        newcomer,
+        name=old.name if old.name and config.name == "default" else newcomer.name,
+        peer_urls=tuple(old.peer_urls) if keeps_urls else newcomer.peer_urls,
+        failure_domain=newcomer.failure_domain or old.failure_domain,
+    )
+
+
 def _own_host(address: str) -> str:
     """The address by which this machine reaches the cluster. Nothing is sent."""
     url = url_of(address)
@@ -255,22 +315,38 @@ def _listen_url(url: Url) -> Url:
     return url
 
 
-def _join(data_dir: Path, address: str, token: JoinToken, newcomer: Newcomer) -> Joined | None:
+def _join(
+    config: Config, options: _JoinOptions, token: JoinToken, newcomer: Newcomer
+) -> Joined | None:
     from kvshim.backend.datadir import DataDir, InUse
+    from kvshim.startup.replaced_member import take_place
 
+    data_dir, address = config.data_dir, options.address
+    lock = service.open_between_starts if options.installs else DataDir.open
     try:
-        directory = DataDir.open(data_dir)  # locks out a node, or a second join
+        directory = lock(data_dir)  # locks out a node, or a second join
     except InUse:
         if not Pki.of(data_dir).exists():
             raise
         raise JoinRefused(
             f"a node is already running on {data_dir} as a cluster member: see kvshim status"
+            + (", and stop that node if it is the one to replace" if options.replaces else "")
         ) from None
     calls = calls_before_joining(data_dir)
     try:
+        if options.replaces:
+            place = run_cancellable(take_place(data_dir, address, token, options.replaces, calls))
+            if place.old_files is not None:
+                say(
+                    f"Moved the old member's files to {place.old_files}: delete them once"
+                    " `kvshim status` says OK.",
+                    file=sys.stderr,
+                )
+            if place.member is not None:
+                newcomer = _in_place_of(place.member, newcomer, config)
         return run_cancellable(join(data_dir, address, token, newcomer, calls))
     except JoinRefused as refusal:
-        if Pki.of(data_dir).exists():
+        if Pki.of(data_dir).exists() or options.replaces:
             raise
         raise JoinRefused(
             f"{refusal}; if this node has joined before, check that its disk is mounted:"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 
-from kvshim.backup.times import format_time
+from kvshim.backup.times import format_start
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.output import say
 from kvshim.cli.source_options import Where
@@ -36,7 +36,7 @@ def window_warnings(window: Window) -> Iterator[str]:
 
 
 def moment_json(moment: Moment) -> dict[str, object]:
-    time = None if moment.time_ms is None else format_time(moment.time_ms)
+    time = None if moment.time_ms is None else format_start(moment.time_ms)
     return {"revision": moment.revision, "time": time}
 
 

@@ -2,20 +2,22 @@
 
 The command runs on a stopped member. It prints the member's state and what may be lost, asks for
 confirmation, and makes a new single-member cluster (`kvshim.startup.recovery`). Without the flag it
-only prints the state.
+compares the member with the others and with the backups (`kvshim.operator.newest_data`).
 """
 
 from __future__ import annotations
 
 import sys
 import textwrap
-import time
 from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
 from kvshim.backend.datadir import RAFT_NAME, DataDir
+from kvshim.backend.member_file import CACHE, MEMBER_NAME
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
     CommandUsageError,
@@ -24,18 +26,22 @@ from kvshim.cli.admin_options import (
     data_dir_to_change,
     run_command,
 )
+from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.output import say
-from kvshim.errors import StartupError
+from kvshim.cli.service_variables import service_data_dir, service_variables
+from kvshim.errors import DataLost, StartupError
+from kvshim.operator.newest_data import ACCEPT_LOSS, Comparison, End, Origin
+from kvshim.operator.node_setup import NodeSetup
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.startup.data_dir_facts import DataDirFacts, gather
+from kvshim.startup.data_survey import compare_now, with_advice
+from kvshim.startup.local_data import LocalData, read_local
 from kvshim.startup.offline_member import (
     OfflineMember,
     RecoverError,
     is_listening,
-    preserving_log_mtime,
     read_offline_member,
-    refuse_without_log,
 )
 from kvshim.startup.recovery import (
     BACKUPS_NAME,
@@ -44,10 +50,12 @@ from kvshim.startup.recovery import (
     finish,
     record_lost_wal,
     recover,
+    store_damage,
     unfinished,
+    why_new_ca,
 )
 from kvshim.startup.recovery_plan import RecoveryPlan
-from kvshim.startup.start_check import recover_command
+from kvshim.startup.start_check import check_start, recover_command
 from kvshim.text import printable, shell
 
 
@@ -72,83 +80,160 @@ def run(arguments: Sequence[str]) -> int:
     help="Create a new CA. Use this if the lost voters, which hold the old CA's key, may be"
     " compromised.",
 )
+@click.option(
+    ACCEPT_LOSS, is_flag=True, help="Recover even if a member or the backups have newer data."
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def _recover(
-    from_this_node: bool,  # noqa: FBT001
+    *,
+    from_this_node: bool,
     data_dir: Path,
     backup_dir: Path | None,
-    new_ca: bool,  # noqa: FBT001
-    yes: bool,  # noqa: FBT001
+    new_ca: bool,
+    accept_data_loss: bool,
+    yes: bool,
 ) -> None:
     """Create a new single-member cluster from this node, after quorum is permanently lost.
 
-    Without --from-this-node, only show how recent this node's data is.
+    Without --from-this-node, only compare this node, the members that answer and the backups, and
+    show what each would lose, with its command.
 
     If a majority of the voters can still be started, start them instead. Stop this node first. An
     interrupted recovery can safely be run again.
     """
-    if not from_this_node and (yes or new_ca or backup_dir):
+    if not from_this_node and (yes or new_ca or backup_dir or accept_data_loss):
         raise CommandUsageError(
-            "--yes, --new-ca and --backup-dir apply only to kvshim recover --from-this-node"
+            "--yes, --new-ca, --backup-dir and --accept-data-loss apply only to kvshim recover"
+            " --from-this-node"
         )
-    if not (data_dir_to_change(data_dir) / RAFT_NAME).exists():
-        raise RecoverError(f"{data_dir} contains no kvshim data: check --data-dir")
-    directory = _open_stopped(data_dir)
-    try:
-        facts, found = _inspect(directory)
+    data_dir = data_dir_to_change(data_dir)
+    if not any((data_dir / name).exists() for name in (RAFT_NAME, MEMBER_NAME)):
+        raise RecoverError(
+            f"{data_dir} contains no kvshim data: check --data-dir{_if_service_lost(data_dir)}"
+        )
+    use_service_credentials(data_dir)
+    with closing(_open_stopped(data_dir)) as directory:
+        facts = gather(directory)
+        if (plan := unfinished(facts)) is not None:
+            _resume(directory, plan, finishes=from_this_node)
+            return
+        found, local = _inspect(directory, facts, accepts_loss=accept_data_loss)
+        compared = compare_now(local, NodeSetup.recorded(data_dir))
         if not from_this_node:
-            _show(facts, found)
+            _show(facts, found, compared)
             return
-        if isinstance(found, RecoveryPlan):
-            say("Resuming an interrupted recovery; the new cluster is already committed.")
-            finish(directory, found, _print_wrapped)
-            _print_next_steps(data_dir, has_own_ca=Pki.of(data_dir).exists())
-            return
+        if isinstance(found, DataLost):
+            raise RecoverError(with_advice(found, compared))
+        if not accept_data_loss:
+            _refuse_if_behind(compared)
+        for clause in compared.unchecked:
+            say(f"Warning: {clause}.")
         if _is_sole_member(facts, found) and not new_ca:
             _recover_sole_member(directory, facts, found, yes=yes)
             return
-        for line in (*_description(found), *_consequences(found), *_loss_lines(facts)):
+        ca = why_new_ca(Pki.of(data_dir), requested=new_ca) if found.has_own_ca else ""
+        for line in (*_description(found), *_consequences(found, ca), *_loss_lines(facts)):
             _print_wrapped(line)
         _confirm(yes=yes)
-        if facts.lost_wal is not None:
-            check_store_intact(directory)
         backups = backup_dir or data_dir / BACKUPS_NAME
         recover(directory, found, backups, _print_wrapped, new_ca=new_ca)
-    finally:
-        directory.close()
     _print_next_steps(data_dir, has_own_ca=found.has_own_ca, others=bool(found.others))
 
 
-def _inspect(directory: DataDir) -> tuple[DataDirFacts, OfflineMember | RecoveryPlan]:
-    """The state of the member's data, or the recovery that was interrupted here."""
-    with preserving_log_mtime(directory) as written:
-        facts = gather(directory)
-        if facts.log_damage:
-            refuse_without_log(directory, facts.note, facts.log_damage)
-        if (plan := unfinished(facts)) is not None:
-            return facts, plan
-        record_lost_wal(directory, facts)
-        return facts, read_offline_member(directory, written)
-
-
-def _show(facts: DataDirFacts, found: OfflineMember | RecoveryPlan) -> None:
-    """Print the state, to compare it with that of the other remaining members."""
-    command = recover_command(facts.path)
-    if isinstance(found, RecoveryPlan):
-        say(f"A recovery was interrupted here. To finish it: {command}")
-        return
-    for line in (*_description(found), *_loss_lines(facts)):
-        _print_wrapped(line)
-    if _is_sole_member(facts, found) and facts.lost_wal is None:
-        say("This node is the only member, so there is nothing to recover. Start it.")
-        return
-    if not found.others:
-        say(f"Nothing was changed. To recover from this node: {command}")
-        return
-    say(
-        "Nothing was changed. Compare this output with that of the other surviving members.",
-        f"To recover from this node: {command}",
+def _if_service_lost(data_dir: Path) -> str:
+    """Advice for the service's empty directory. Only its settings are left to name the backups."""
+    variables = service_variables()
+    if not variables or data_dir.resolve() != service_data_dir().resolve():
+        return ""
+    advice = (
+        ", and that its disk is mounted. If the data is lost, replace this member with kvshim"
+        " add-node --replace NAME on a voter"
     )
+    if not (url := variables.get("KVSHIM_BACKUP_TO")):
+        return advice
+    setup = NodeSetup(url, variables.get("KVSHIM_BACKUP_KEY_FILE", ""))
+    here = setup.machine(data_dir)
+    restore = here.kvshim("restore", *setup.restore_options(data_dir, ()))
+    return f"{advice}. If no other member is left, {here.run(restore)}"
+
+
+def _resume(directory: DataDir, plan: RecoveryPlan, *, finishes: bool) -> None:
+    if not finishes:
+        say(f"A recovery was interrupted here. To finish it: {recover_command(directory.path)}")
+        return
+    say("Resuming an interrupted recovery; the new cluster is already committed.")
+    finish(directory, plan, _print_wrapped)
+    _print_next_steps(directory.path, has_own_ca=Pki.of(directory.path).exists())
+
+
+def _inspect(
+    directory: DataDir, facts: DataDirFacts, *, accepts_loss: bool
+) -> tuple[OfflineMember | DataLost, LocalData]:
+    """The member's state, or why it cannot be recovered; and what is usable of its data."""
+    record_lost_wal(directory, facts)
+    found: OfflineMember | DataLost
+    try:
+        found = _read_member(directory, facts)
+    except DataLost as finding:
+        found = finding
+    local = read_local(replace(gather(directory), lost_wal=None))  # the loss is recorded now
+    if isinstance(found, DataLost):
+        return found, replace(local, is_recoverable=False)
+    path = directory.generation_path(found.generation)
+    if not accepts_loss and (damage := store_damage(path)):
+        found = DataLost(f"{path} is corrupt ({damage}), and is used only with {ACCEPT_LOSS}")
+        return found, replace(local, end=None, store=None, is_recoverable=False)
+    end = End(found.last_term, found.last_index)
+    can_start = not found.damage and not facts.note.move and _may_start(facts)
+    return found, replace(local, end=end, is_recoverable=True, can_start=can_start)
+
+
+def _read_member(directory: DataDir, facts: DataDirFacts) -> OfflineMember:
+    """Raises `DataLost` if the member cannot be recovered."""
+    if facts.note.began == CACHE:
+        raise RecoverError(f"{facts.path} is the cache of a front end: see docs/front-ends.md")
+    if facts.log_damage or not facts.log_exists:
+        raise DataLost(facts.log_damage or f"{directory.raft_path} is missing")
+    if facts.log and isinstance(store := facts.stores.get(facts.log.generation), str):
+        raise DataLost(store)
+    found = read_offline_member(directory)
+    if facts.lost_wal is not None:
+        check_store_intact(directory)
+    return found
+
+
+def _may_start(facts: DataDirFacts) -> bool:
+    try:
+        check_start(facts)
+    except DataLost:
+        return False
+    except StartupError:
+        pass  # no data is lost, and the start says what to do
+    return True
+
+
+def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: Comparison) -> None:
+    if isinstance(found, DataLost):
+        say(f"Found: {found}.")
+    else:
+        for line in (*_description(found), *_loss_lines(facts)):
+            _print_wrapped(line)
+    if compared.candidates:
+        say("Candidates:", *compared.lines())
+    if compared.silent:
+        say("Nothing was changed. Compare this output with that of the other surviving members.")
+    say(f"Advice: {compared.advice()}")
+    if isinstance(found, DataLost):
+        raise RecoverError("this node's own data cannot be recovered; nothing was changed")
+
+
+def _refuse_if_behind(compared: Comparison) -> None:
+    own = next(each for each in compared.candidates if each.origin is Origin.THIS_NODE)
+    if ahead := compared.ahead_of(own):
+        raise RecoverError(
+            f"this node lacks data of {' and '.join(each.title for each in ahead)}, so nothing was "
+            f"changed. Pass {ACCEPT_LOSS} to discard that data; otherwise {compared.advice()}"
+        )
 
 
 def _is_sole_member(facts: DataDirFacts, found: OfflineMember) -> bool:
@@ -199,13 +284,9 @@ def _open_stopped(data_dir: Path) -> DataDir:
 
 def _description(found: OfflineMember) -> Iterator[str]:
     own = found.member
-    written = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(found.log_written))
     role = "standby (learner)" if own.learner else "voter"
     yield f"Found: member {_named(own)}, {role}, of the cluster {found.cluster_id:x}."
-    yield (
-        f"  Its log ends at entry {found.last_index} of term {found.last_term}, last written"
-        f" {written}."
-    )
+    yield (f"  Its log ends at entry {found.last_index} of term {found.last_term}.")
     yield (
         f"  Its store has applied entries up to {found.applied_index}, revision {found.revision};"
         f" entries up to {found.committed_index} are known to be committed."
@@ -213,11 +294,6 @@ def _description(found: OfflineMember) -> Iterator[str]:
     if found.damage:
         yield f"  {found.damage}."
         yield f"  Acknowledged writes after entry {found.last_index} may be lost."
-        if found.others:
-            yield (
-                "  Run `kvshim recover` on the other members too, and recover from the one with the"
-                " longest log."
-            )
     if found.others:
         yield "  The other members:"
     answering = 0
@@ -229,20 +305,14 @@ def _description(found: OfflineMember) -> Iterator[str]:
             f"    {_named(other)}, {kind}, {','.join(other.peer_urls) or 'no address'}:"
             f" {'STILL REACHABLE' if answer else 'no answer'}"
         )
-    if answering and not found.damage:
-        yield ""
+    if answering:
         yield (
             "Warning: other members are reachable. If a majority of the voters can be started, do"
             " that instead and lose nothing. Otherwise stop them before you continue."
         )
-    elif answering:
-        yield (
-            "Warning: other members are reachable. Stop them and compare their logs before you"
-            " continue."
-        )
 
 
-def _consequences(found: OfflineMember) -> Iterator[str]:
+def _consequences(found: OfflineMember, why_ca: str) -> Iterator[str]:
     """The consequences of recovering from this member alone."""
     yield ""
     if found.others:
@@ -267,6 +337,8 @@ def _consequences(found: OfflineMember) -> Iterator[str]:
         "  - The revision is raised and all earlier ones are compacted, so that none is used"
         " twice. Watchers must list again."
     )
+    if why_ca:
+        yield (f"  - A new CA is created, {why_ca}. Clients of --client-tls need new certificates.")
     if found.others:
         yield (
             "Never restart the other members with their old data: a majority of them would run the"

@@ -29,7 +29,8 @@ def run(arguments: Sequence[str]) -> int:
 def _remove_node(member: str, data_dir: Path) -> None:
     """Remove a member by its ID or name. The member does not have to be running.
 
-    Its ID is never reused. To add the machine again, empty its data directory and rejoin it.
+    Its ID is never reused. The only voter first hands over to a standby. To bring back a machine
+    that has lost its data, use `kvshim add-node --replace` instead.
     """
     before = read_member(data_dir_to_change(data_dir))
     try:

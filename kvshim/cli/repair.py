@@ -1,4 +1,4 @@
-"""`kvshim repair`: replaces a member's store by the leader's, and compares it with the others."""
+"""`kvshim repair`: replaces a member's store, and compares it with the others."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ def run(arguments: Sequence[str]) -> int:
 def _repair(member: str, data_dir: Path) -> None:
     """Replace a running member's store with the leader's, and compare it with the other members.
 
-    If they match, the member's CORRUPT alarm is cleared. Repairing a healthy member is safe.
+    If they match, the member's CORRUPT alarm is cleared. Repairing a healthy member is safe. A sole
+    voter takes its standby's store, or rebuilds its own from its backups and its log.
     """
     client = node_at(data_dir_to_change(data_dir), REPAIR_SECONDS_MAX)
     found = client.call(REPAIR, MemberRequest(member))
@@ -52,7 +53,7 @@ def _repair(member: str, data_dir: Path) -> None:
             f" match the other members at revision {found.revision}: {others}"
         )
     say(
-        f"Member {found.member:x} now has the leader's store, and matches the other members at"
+        f"Member {found.member:x} now has a new store, and matches the other members at"
         f" revision {found.revision}."
     )
     if found.unanswered:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from pathlib import Path
 
 import click
@@ -21,6 +21,7 @@ from kvshim.cli.admin_options import CommandUsageError, DataDirPath, run_command
 from kvshim.cli.backup_source import (
     folder_of,
     holds_backups,
+    use_service_credentials,
 )
 from kvshim.cli.become_node import become_node
 from kvshim.cli.cancellation import run_cancellable
@@ -54,6 +55,7 @@ from kvshim.config.own_host import own_host
 from kvshim.config.url import Url, parse_url, parse_urls
 from kvshim.membership.own_address import peer_url
 from kvshim.startup.import_staging import check_unoccupied
+from kvshim.startup.replacing import replacing
 from kvshim.startup.restored_member import (
     NewMember,
     OldCluster,
@@ -79,6 +81,13 @@ def run(arguments: Sequence[str]) -> int:
     " compressed), or the kv-*.db file of a data directory.",
 )
 @click.option("--data-dir", type=DataDirPath(), metavar="DIR", help="Data directory to create.")
+@click.option(
+    "--replace",
+    "replaces",
+    is_flag=True,
+    help="Replace the data of a stopped node in --data-dir. Its files are kept in"
+    " <data-dir>/backups.",
+)
 @choice_options
 @click.option(
     "--address",
@@ -99,6 +108,7 @@ def _restore(
     *,
     source: str,
     data_dir: Path | None,
+    replaces: bool,
     choice: Choice,
     address: str,
     dry_run: bool,
@@ -118,8 +128,16 @@ def _restore(
         )
     if data_dir is None and not dry_run:
         raise CommandUsageError("missing --data-dir: pass a new directory to restore into")
+    if replaces and start:
+        raise CommandUsageError(
+            "--replace with --start would discard the data at every restart: omit --start"
+        )
+    if replaces and rehearse:
+        raise CommandUsageError("a rehearsal never replaces data: omit --replace")
     if data_dir is not None:
-        check_unoccupied(data_dir)
+        if not replaces:
+            check_unoccupied(data_dir)
+        use_service_credentials(data_dir)
         folder = folder_of(source)
         if folder is not None and data_dir.resolve().is_relative_to(folder.resolve()):
             raise CommandUsageError(
@@ -140,17 +158,19 @@ def _restore(
     if rehearse:
         node = _rehearse(source, file, choice, own_address, rehearsal_flags(flags, data_dir))
         say(*start_lines(node, starts=start), *rehearsal_lines(node))
-    elif file is not None:
-        node = as_sole_member(given_flags(flags, data_dir, starts=start))
-        _restore_snapshot(file, node, starts=start)
+        return _start(node) if start else 0
+    node = as_sole_member(given_flags(flags, data_dir, starts=start))
+    target = replacing(data_dir, say) if replaces else nullcontext(node.config.data_dir)
+    if file is not None:
+        with target as path:
+            import_data.import_file(file, path, accepts_loss=choice.point.allow_missing)
+        _say_snapshot_steps(node, starts=start)
     else:
-        node = as_sole_member(given_flags(flags, data_dir, starts=start))
-        node = _restore_backup(source, choice, own_address, node, starts=start)
+        node = _restore_backup(source, choice, own_address, node, target, starts=start)
     return _start(node) if start else 0
 
 
-def _restore_snapshot(file: Path, node: NodeFlags, *, starts: bool) -> None:
-    import_data.import_file(file, node.config.data_dir)
+def _say_snapshot_steps(node: NodeFlags, *, starts: bool) -> None:
     if is_under_kubeadm(node, OldCluster(), starts=starts):
         say(*kubeadm_lines(node))
         return
@@ -161,13 +181,20 @@ def _restore_snapshot(file: Path, node: NodeFlags, *, starts: bool) -> None:
 
 
 def _restore_backup(
-    source: str, choice: Choice, address: Url | None, node: NodeFlags, *, starts: bool
+    source: str,
+    choice: Choice,
+    address: Url | None,
+    node: NodeFlags,
+    target: AbstractContextManager[Path],
+    *,
+    starts: bool,
 ) -> NodeFlags:
     """Restore, print the next steps, and return the node's complete flags."""
     address = _peer_address(node, address, lambda: peer_url(own_host()))
     new = NewMember(address, needs_own_ca(node.config), rehearsal=False)
     node = node.completed(_backup_settings(source, choice.key_file))
-    made = run_cancellable(_make_member(source, node.config.data_dir, choice, new))
+    with target as path:
+        made = run_cancellable(_make_member(source, path, choice, new))
     if is_under_kubeadm(node, made.old, starts=starts):
         say(*kubeadm_lines(node))
         return node

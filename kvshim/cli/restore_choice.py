@@ -14,7 +14,8 @@ from typing import Final
 import click
 
 from kvshim.backup.restore_plan import RebuiltStore, RestorePlan, RestorePoint, plan_restore
-from kvshim.backup.restore_selection import SeveralClusters
+from kvshim.backup.restore_selection import BackupNotFound, SeveralClusters
+from kvshim.backup.restore_target import TimeSeenTwice
 from kvshim.backup.times import format_moment
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.backup_source import (
@@ -22,6 +23,7 @@ from kvshim.cli.backup_source import (
     cluster_option,
     key_file_option,
     keys_in,
+    nearby_backups,
     open_backups,
 )
 from kvshim.cli.output import say
@@ -47,15 +49,19 @@ class Choice:
     @property
     def selects(self) -> bool:
         """Whether an option was given that makes no sense for a snapshot."""
-        return self.point != RestorePoint()
+        return self.point != RestorePoint(allow_missing=self.point.allow_missing)
 
     async def plan(self, source: str) -> RestorePlan:
         """Find the files to restore in the destination `source`. Raises `KvshimError`."""
         keys = keys_in(self.key_files)
         try:
             return await plan_restore(await open_backups(source), self.point, keys)
-        except SeveralClusters as error:
+        except (SeveralClusters, TimeSeenTwice) as error:
             say("Candidates:", *(f"  {line}" for line in error.candidates), file=sys.stderr)
+            raise
+        except BackupNotFound as error:
+            if nearby := await nearby_backups(source):
+                raise BackupNotFound(f"{error}{nearby}") from None
             raise
 
 
@@ -68,6 +74,12 @@ def choice_options(command: Callable[..., int]) -> Callable[..., int]:
         help="Point in time to restore, such as 2026-12-22T10:42:00Z, 10:42+01:00 or '10m ago'.",
     )
     @click.option(
+        "--occurrence",
+        type=click.IntRange(min=1),
+        metavar="N",
+        help="If a clock showed the time of --at more than once: 1 for the first, and so on.",
+    )
+    @click.option(
         "--revision", type=click.IntRange(min=1), help="Revision to restore, instead of a time."
     )
     @click.option(
@@ -77,13 +89,15 @@ def choice_options(command: Callable[..., int]) -> Callable[..., int]:
     @click.option(
         "--allow-missing",
         is_flag=True,
-        help="Accept an older state if the backups have a gap or are damaged.",
+        help="Accept an older state if the backups have a gap or are damaged, or a kv-*.db"
+        " without the writes that are only in its log.",
     )
     @key_file_option
     @functools.wraps(command)
     def with_choice(
         *,
         at: str | None,
+        occurrence: int | None,
         revision: int | None,
         pin: str | None,
         cluster: str,
@@ -93,8 +107,10 @@ def choice_options(command: Callable[..., int]) -> Callable[..., int]:
     ) -> int:
         if sum(each is not None for each in (at, revision, pin)) > 1:
             raise CommandUsageError("pass only one of --at, --revision and --pin")
+        if occurrence is not None and at is None:
+            raise CommandUsageError("--occurrence needs --at")
         time_ms = None if at is None else _time_ms(at)
-        point = RestorePoint(time_ms, revision, cluster, check_pin(pin), allow_missing)
+        point = RestorePoint(time_ms, revision, cluster, check_pin(pin), allow_missing, occurrence)
         return command(choice=Choice(point, key_files), **others)
 
     return with_choice

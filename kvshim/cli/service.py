@@ -20,12 +20,13 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import STATUS, Empty
-from kvshim.backend.datadir import unrelated_files
+from kvshim.backend.datadir import DataDir, InUse, unrelated_files
 from kvshim.backend.member_file import REHEARSED, read_member
 from kvshim.cli import systemd
 from kvshim.cli.admin_options import node_at
 from kvshim.cli.commands import Syntax
 from kvshim.cli.output import say
+from kvshim.cli.service_urls import share_url_files, unusable_url_files
 from kvshim.cli.service_variables import (
     SERVICE_DATA_DIR,
     VARIABLES,
@@ -73,6 +74,9 @@ START_SECONDS: Final = 15.0
 
 START_SECONDS_MAX: Final = 300.0
 
+_FAILED_START_SECONDS_MAX: Final = 90.0
+"""A node looks for a copy of its store for a minute before it exits."""
+
 
 class _Start(Enum):
     """How far the service got."""
@@ -90,6 +94,8 @@ def run(arguments: Sequence[str]) -> int:
         raise UsageError("pass --help or --version without install-service")
     data_dir = loaded.config.data_dir
     check(data_dir)
+    if failures := unusable_url_files(parse_arguments(arguments).settings.texts):
+        raise ServiceError("; ".join(failures))
     has_file = parse_arguments(flags).settings.given("config-file")
     if not _holds_data(data_dir) and not has_file and "name" not in loaded.given:
         flags.append(f"--name={platform.node() or loaded.config.name}")
@@ -158,8 +164,8 @@ def _check_data_dir(data_dir: Path) -> None:
             f"the service has its data in {before}: to move it, stop the service, move the"
             f" directory to {data_dir}, and run this again"
         )
-    note = read_member(data_dir)
-    if before != data_dir and is_installed() and note is not None and note.began == REHEARSED:
+    note = read_member(data_dir) if before != data_dir and is_installed() else None
+    if note is not None and note.began == REHEARSED:
         raise ServiceError(
             f"{data_dir} holds a restore rehearsal, which must not replace the service's node: run"
             " kvshim directly to start it"
@@ -178,6 +184,24 @@ def _check_data_dir(data_dir: Path) -> None:
     os.umask(mask)
 
 
+def open_between_starts(data_dir: Path) -> DataDir:
+    """`DataDir.open` for a node that systemd keeps restarting. Each start locks the directory.
+
+    Stopping the service would harm a healthy member, if this is the wrong machine.
+    """
+    deadline = None
+    while True:
+        try:
+            return DataDir.open(data_dir)
+        except InUse:
+            if not systemd.is_starting() or (deadline and time.monotonic() > deadline):
+                raise
+        if deadline is None:
+            deadline = time.monotonic() + _FAILED_START_SECONDS_MAX
+            say("Waiting for the kvshim service, which is trying to start.", file=sys.stderr)
+        time.sleep(0.2)
+
+
 def install(flags: Sequence[str], data_dir: Path) -> None:
     """Write the files, give the data to the service's user, and start the service.
 
@@ -191,6 +215,7 @@ def install(flags: Sequence[str], data_dir: Path) -> None:
     drop_in = _drop_in_sections(data_dir.absolute(), user, texts.get("backup-to", ""))
     before = systemd.ServiceState.now()
     try:
+        texts |= share_url_files(texts, USER, _service_may_read)
         systemd.stop()
         systemd.write_unit()
         systemd.write(systemd.DROP_IN, "".join(drop_in))
@@ -228,6 +253,8 @@ def install(flags: Sequence[str], data_dir: Path) -> None:
                 f"the service is installed, but still starting after {START_SECONDS_MAX:g} seconds:"
                 f" see journalctl -u kvshim{'' if has_data else f', and {again}'}"
             )
+    for failure in unusable_url_files(texts):  # as on a joining node, which inherits the flags
+        say(f"Warning: {failure}; correct that, then run kvshim install-service", file=sys.stderr)
     if _lacks_backups(flags, data_dir):
         say(BACKUP_ADVICE)
 
@@ -317,13 +344,18 @@ def _make_user() -> None:
 def _user_for(texts: Mapping[str, str]) -> str:
     """The service's user: root if only root may read a key in the settings, such as kubeadm's."""
     for name, path in texts.items():
-        if name.endswith("-file") and os.path.exists(path) and not _may_read(path):
+        is_key = name.endswith("-file") and name not in systemd.URL_COPIES
+        if is_key and os.path.exists(path) and not _may_read(path):
             say(
                 f"The service runs as root, because the user {USER} cannot read {path}.",
                 file=sys.stderr,
             )
             return "root"
     return USER
+
+
+def _service_may_read(path: Path) -> bool:
+    return not _is_hidden(path) and not _is_hidden(path.resolve()) and _may_read(str(path))
 
 
 def _may_read(path: str) -> bool:

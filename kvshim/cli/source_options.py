@@ -20,8 +20,8 @@ from kvshim.backup.times import format_time
 from kvshim.cli.admin_options import (
     CommandUsageError,
     FilePath,
-    data_dir_option,
     data_dir_to_read,
+    data_dir_unless,
     refuse_unreadable,
 )
 from kvshim.cli.backup_source import cluster_option, folder_of, holds_backups, key_file_option
@@ -107,7 +107,7 @@ class Where:
 def source_options(command: Callable[..., int]) -> Callable[..., int]:
     """Add the options that say what to read; `command` receives them as `where`."""
 
-    @data_dir_option
+    @data_dir_unless("source")
     @click.option(
         "--from",
         "source",
@@ -203,6 +203,12 @@ since_options = _when_options(
     ("--since-revision", "Only changes after this revision."),
 )
 
+until_options = _when_options(
+    "until",
+    ("--until", "Only changes up to this time. Default: now."),
+    ("--until-revision", "Only changes up to and including this revision."),
+)
+
 show_secrets_option = click.option(
     "--show-secrets",
     "secrets",
@@ -216,13 +222,14 @@ prefix_option = click.option(
 )
 
 
-def name_options(*, required: bool) -> Callable[[Callable[..., int]], Callable[..., int]]:
-    """NAME, -n and -A as kubectl takes them; the command receives `name` and `namespace`."""
+def name_options(
+    *, required: bool, several: bool = False
+) -> Callable[[Callable[..., int]], Callable[..., int]]:
+    """NAME, -n and -A as kubectl takes them; the command receives `name(s)` and `namespace`."""
+    metavar = ("NAME" if required else "[NAME]") + "..." * several
 
     def add(command: Callable[..., int]) -> Callable[..., int]:
-        @click.argument(
-            "words", nargs=-1, required=required, metavar="NAME" if required else "[NAME]"
-        )
+        @click.argument("words", nargs=-1, required=required, metavar=metavar)
         @click.option("-n", "--namespace", metavar="NAME", default="", help="Kubernetes namespace.")
         @click.option(
             "-A",
@@ -232,18 +239,23 @@ def name_options(*, required: bool) -> Callable[[Callable[..., int]], Callable[.
         )
         @functools.wraps(command)
         def with_name(*, words: Sequence[str], all_namespaces: bool, **others: object) -> int:
-            name = "/".join(words)
+            names = list(words)
+            if len(words) > 1 and "/" not in "".join(words):
+                names = [f"{words[0]}/{each}" for each in words[1:]]
             if len(words) > 1 and others.get("prefix"):
                 raise CommandUsageError("--prefix takes one NAME: quote it if it has spaces")
-            if len(words) > 1 and (name.count("/") > 1 or not all(words)):
+            if len(words) > 1 and ((len(names) > 1 and not several) or not all(words)):
                 raise CommandUsageError("pass only one NAME, as in deploy/web or deploy web")
             if all_namespaces and others["namespace"]:
                 raise CommandUsageError("pass only one of --namespace and --all-namespaces")
-            if all_namespaces and name.rstrip("/").count("/") == 1:  # it would mean `default`
-                raise CommandUsageError(
-                    f"{name} is a single object: omit -A, and pass its namespace in -n"
-                )
-            return command(name=name, **others)
+            for name in names:
+                if all_namespaces and name.rstrip("/").count("/") == 1:  # it would mean `default`
+                    raise CommandUsageError(
+                        f"{name} is a single object: omit -A, and pass its namespace in -n"
+                    )
+            if several:
+                return command(names=names, **others)
+            return command(name="".join(names), **others)
 
         return with_name
 

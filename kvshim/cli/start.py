@@ -6,10 +6,14 @@ Runs on the main thread without an event loop. `run_node` owns everything after 
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import assert_never
 
 from kvshim.cli.banner import banner
+from kvshim.cli.output import say
 from kvshim.config import (
     Config,
     HelpWanted,
@@ -21,6 +25,10 @@ from kvshim.config import (
     VersionWanted,
     load,
 )
+from kvshim.config.build import build_data_dir
+from kvshim.config.build_notify import build_notify
+from kvshim.config.load import unchecked_settings
+from kvshim.config.model import NotifyConfig
 from kvshim.errors import KvshimError, MemberRemoved, StorageError
 from kvshim.lazy import collector_paused
 from kvshim.logs import LogEvent, NodeLog
@@ -48,7 +56,11 @@ _SET_BY_KUBEADM = (
 
 def run(arguments: Sequence[str]) -> int:
     """Start a node with etcd's flags and serve until it is stopped. Returns the exit code."""
-    outcome = load(arguments, os.environ)
+    try:
+        outcome = load(arguments, os.environ)
+    except KvshimError as error:
+        _report_refused_settings(arguments, error)
+        raise
     match outcome:
         case HelpWanted():
             from kvshim.cli import help as help_
@@ -106,7 +118,28 @@ def _start(
         if not isinstance(error, StorageError):  # that error is logged where it occurs
             as_etcd = {"etcd": LogEvent.MEMBER_REMOVED} if isinstance(error, MemberRemoved) else {}
             log.logger.error(LogEvent.START_FAILED, error=str(error), **as_etcd)
+        for failure in _report_exit(config.notify, config.name, config.data_dir, error):
+            log.logger.warn(LogEvent.NOTIFY_FAILED, error=failure)
         raise
+
+
+def _report_refused_settings(arguments: Sequence[str], error: KvshimError) -> None:
+    """Settings that worked can be refused after a reboot, as when a disk is not mounted."""
+    with suppress(KvshimError):  # the settings of notifications are unusable too
+        settings = unchecked_settings(arguments, os.environ)
+        notify, name = build_notify(settings), settings.text("name")
+        for failure in _report_exit(notify, name, build_data_dir(settings), error):
+            say(f"Warning: {LogEvent.NOTIFY_FAILED}: {failure}", file=sys.stderr)
+
+
+def _report_exit(
+    notify: NotifyConfig | None, name: str, data_dir: Path, error: KvshimError
+) -> Sequence[str]:
+    if notify is None:
+        return ()
+    from kvshim.notifications.not_serving import LoneSender
+
+    return LoneSender(notify, name, data_dir).report_exit(error)
 
 
 def print_banner(config: Config, log: NodeLog) -> None:

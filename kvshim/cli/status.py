@@ -17,8 +17,8 @@ from kvshim.admin.calls import STATUS, Empty
 from kvshim.admin.status import NOT_DIAGNOSED, NodeStatus, Status
 from kvshim.cli.admin_options import (
     CommandUsageError,
-    data_dir_option,
     data_dir_to_read,
+    data_dir_unless,
     node_at,
     output_option,
     run_command,
@@ -27,7 +27,8 @@ from kvshim.cli.output import say, say_json
 from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import STYLES, check_line, lines
 from kvshim.json_values import to_json
-from kvshim.operator.admin_socket import AdminError
+from kvshim.operator.admin_socket import AdminError, NoAnswer
+from kvshim.text import shell
 
 CANNOT_WRITE: Final = 3
 NEEDS_ATTENTION: Final = 5
@@ -51,7 +52,7 @@ def run(arguments: Sequence[str]) -> int:
 
 
 @click.command("status")
-@data_dir_option
+@data_dir_unless("endpoints")
 @output_option
 @click.option("--watch", is_flag=True, help="Refresh every two seconds until interrupted.")
 @click.option(
@@ -102,7 +103,10 @@ def _status(
     with _open_source(data_dir, named, (cacert, cert, key, user), whole_cluster=cluster) as ask:
         if watch:
             _watch(ask, output)
-        found = ask()
+        try:
+            found = ask()
+        except NoAnswer as error:
+            raise NoAnswer(f"{error}{'' if named else _if_stopped(data_dir)}") from None
     if output == "json":
         say_json(to_json(found))
     elif check:
@@ -112,6 +116,14 @@ def _status(
     if not found.health.can_write:
         return CANNOT_WRITE
     return NEEDS_ATTENTION if check and not found.health.healthy else 0
+
+
+def _if_stopped(data_dir: Path) -> str:
+    """The comparison locks the directory, which would stop a node that is starting."""
+    if not (data_dir / "member.json").exists():
+        return ""
+    command = f"kvshim recover --data-dir {shell(data_dir)}"
+    return f"; if it cannot start, run `{command}` to find the newest data"
 
 
 @contextmanager

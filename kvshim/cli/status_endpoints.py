@@ -24,6 +24,7 @@ from kvshim.admin.status import (
 )
 from kvshim.operator.admin_socket import NoAnswer
 from kvshim.operator.diagnosis import requests_stalled
+from kvshim.operator.member_causes import not_storing
 from kvshim.operator.status_values import alarm_values, with_diagnosis
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.transport.grpcio_environment import prepare
@@ -123,7 +124,12 @@ def _member(
     """The values of one member. `reached` is None if no endpoint of the member was asked."""
     addresses = set(map(_host_port, member.clientURLs)) - shared.keys()
     own = [a for a in answers if a.member_id == member.ID or _host_port(a.endpoint) in addresses]
-    indexes = [answer.status.raftIndex for answer in own if not answer.error]
+    indexes = [
+        answer.status.raftIndex
+        for answer in own
+        if not answer.error and answer.cluster_id == newest.header.cluster_id
+        if answer.member_id == member.ID or member.isLearner  # another member answers for a spare
+    ]
     return MemberSummary(
         id=member.ID,
         name=member.name,
@@ -164,6 +170,7 @@ def _causes(answers: Sequence[Answer], newest: Answer) -> Iterator[Cause]:
         advice = "give each member a distinct, reachable address in --advertise-client-urls"
         yield Cause("shared-address", Severity.INFO, text, advice)
     names = {member.ID: member.name for member in newest.members}
+    written = {a.member_id for a in answers if a.writes and a.cluster_id == newest.cluster_id}
     for answer in answers:
         if answer.error:
             text = f"{answer.endpoint} did not respond: {answer.error}"
@@ -177,3 +184,5 @@ def _causes(answers: Sequence[Answer], newest: Answer) -> Iterator[Cause]:
             sees_leader = answer.status.leader != 0
             name = names.get(answer.member_id, "")
             yield requests_stalled(name, answer.member_id, behind, sees_leader=sees_leader)
+        elif written and answer.member_id not in written and not answer.status.isLearner:
+            yield not_storing(names.get(answer.member_id, ""), answer.member_id)

@@ -36,6 +36,8 @@ STYLES: Final = {
     r"^MEMBER  .*": Style.BOLD,
 }
 
+_NO_RESTORE_POINT: Final = "latest restore point unknown; `kvshim backup list` looks it up"
+
 _REACHED = {True: "yes", False: "no", None: "not asked"}
 _LABELS = {Severity.CRITICAL: "Problem", Severity.WARNING: "Warning", Severity.INFO: "Note"}
 
@@ -145,7 +147,11 @@ def _node_details(status: NodeStatus) -> Iterator[str]:
     backups = _one_for_each_destination(view.backups or ())
     if backups:
         yield from (_continuous_backups(each, view.members) for each in backups)
-    elif not _are_front_ends(view):  # front ends keep their data, and its backups, in the database
+    elif _are_front_ends(view):  # they keep their data, and its backups, in the database
+        return
+    elif (status.backup_configured or view.backups) and not _is_rehearsal(status):
+        yield f"Backups: {_NO_RESTORE_POINT}"
+    else:
         advises = _lacks_backups(status)
         if status.last_backup is not None or not advises:
             yield _last_backup(status.last_backup)
@@ -154,9 +160,13 @@ def _node_details(status: NodeStatus) -> Iterator[str]:
 
 
 def _lacks_backups(status: NodeStatus) -> bool:
-    """True if it is certain that no member has --backup-to. An older node does not report that."""
-    is_rehearsal = any(cause.code == REHEARSAL_CODE for cause in status.health.causes)
-    return status.backup_configured is False and not status.view.backups and not is_rehearsal
+    """True if it is certain that no member has --backup-to. Only a recent leader knows that."""
+    is_known = status.backup_configured is False and bool(status.view.leader_id)
+    return is_known and not status.view.backups and not _is_rehearsal(status)
+
+
+def _is_rehearsal(status: NodeStatus) -> bool:
+    return any(cause.code == REHEARSAL_CODE for cause in status.health.causes)
 
 
 def _store(store: MemberView | EndpointStatus, label: str) -> str:
@@ -188,7 +198,7 @@ def _continuous_backups(report: BackupReport, members: Sequence[MemberSummary]) 
     if report.sends:
         where += f" (sent by {names[0] if names else format(report.member_id, 'x')})"
     if not report.sent_ms:
-        return f"{where}: none yet"
+        return f"{where}: {_NO_RESTORE_POINT}"
     verified = f"last verified {_time(report.verified_ms)}" if report.verified_ms else ""
     return (
         f"{where}: latest restore point {_time(report.sent_ms)}, {verified or 'not verified yet'}"

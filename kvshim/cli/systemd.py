@@ -27,6 +27,12 @@ UNIT_FILE: Final = Path("/etc/systemd/system") / UNIT
 DROP_IN: Final = UNIT_FILE.with_name(f"{UNIT}.d") / "installed.conf"
 """Settings that the unit lacks. An operator's own drop-ins are other files."""
 
+URL_COPIES: Final = {
+    "notify-file": Path("/etc/kvshim-notify.urls"),
+    "heartbeat-url-file": Path("/etc/kvshim-heartbeat.url"),
+}
+"""By flag, the copy of a file of URLs that the service cannot access."""
+
 _PROGRAM: Final = "/usr/bin/kvshim"
 """The program in the unit, where the Debian package installs it."""
 
@@ -54,7 +60,12 @@ class ServiceState:
 
     @classmethod
     def now(cls) -> ServiceState:
-        kept = (VARIABLES, DROP_IN, *([UNIT_FILE] if UNIT_FILE.exists() else []))
+        kept = (
+            VARIABLES,
+            DROP_IN,
+            *URL_COPIES.values(),
+            *([UNIT_FILE] if UNIT_FILE.exists() else []),
+        )
         texts = {path: _content(path) for path in kept}
         return cls(texts, _property("User") or "root", _property("ActiveState") == "active")
 
@@ -82,6 +93,11 @@ def _content(path: Path) -> bytes | None:
 def is_known() -> bool:
     """Does systemd know the unit?"""
     return _systemctl("cat", UNIT).returncode == 0
+
+
+def is_starting() -> bool:
+    """Is the service not ready yet, or about to be restarted?"""
+    return _property("ActiveState") == "activating"
 
 
 def write_unit() -> None:

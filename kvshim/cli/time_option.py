@@ -1,8 +1,9 @@
-"""Parses a time as people write it: with its zone, or as an age. Pure."""
+"""Parses a time as people write it: with its zone, as an age, or as a program printed it."""
 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
 from typing import Final
 
@@ -14,16 +15,35 @@ _SPELLINGS: Final = re.compile(
 _AGO: Final = re.compile(r"\s*\bago$")
 _CLOCK: Final = re.compile(r"\d{1,2}:\d{2}(:\d{2}(\.\d+)?)?")
 _EXAMPLES: Final = "use a form such as 2026-12-22T10:42:00Z, 10:42+01:00 or '10m ago'"
+_WORDS: Final = {"now": "0s", "yesterday": "1d"}
+_WEEKDAY: Final = re.compile(r"^(Mon|Tue|Wed|Thu|Fri|Sat|Sun),? ")
+_ZONE: Final = re.compile(r" (?:([+-]\d\d(?::?\d\d)?)(?: [A-Z]{3,5}| [+-]\d+)?|([A-Z]{3,5}))\b")
+"""An offset or an abbreviation. Go, and so Helm, prints both."""
+_PRINTED: Final = tuple(
+    date.format(clock)
+    for date in ("%b %d {} %Y", "%d %b {} %Y", "%d %b %Y {}", "%Y-%m-%d {}")
+    for clock in ("%H:%M:%S", "%H:%M:%S.%f", "%I:%M:%S %p", "%H:%M")
+)
 
 
 def parse_time(text: str, now: datetime) -> datetime:
     """Parse a time or an age. Raises ValueError with a sentence."""
     text = " ".join(text.split())
-    if (age := _age(text.lower())) is not None:
+    if (age := _age(_WORDS.get(text.lower(), text.lower()))) is not None:
         try:
             return now - age
         except OverflowError:
             raise ValueError(f"{text} is too far in the past") from None
+    if re.fullmatch(r"@\d{1,11}(\.\d+)?", text):
+        return datetime.fromtimestamp(float(text[1:]), UTC)
+    day, _, clock = text.partition(" ")
+    if day.lower() in ("today", "yesterday") and _CLOCK.match(clock):
+        try:
+            found = parse_time(clock, now)
+        except ValueError as error:
+            raise ValueError(f"after {day}, {error}") from None
+        date = now.astimezone(found.tzinfo).date() - timedelta(days=day.lower() == "yesterday")
+        return datetime.combine(date, found.timetz())
     written = re.sub(r"\s*(?:utc|gmt|z)$", "Z", text, flags=re.IGNORECASE)
     written = re.sub(r"\s+([+-]\d{2}:?\d{2})$", r"\1", written)
     if _CLOCK.match(written):
@@ -31,11 +51,42 @@ def parse_time(text: str, now: datetime) -> datetime:
     try:
         found = datetime.fromisoformat(written)
     except ValueError:
-        raise ValueError(f"invalid time {text!r}: {_EXAMPLES}") from None
+        return _printed(text, now)
     if found.tzinfo is None:
         local = found.astimezone()
         raise ValueError(_without_zone(text, local.isoformat(), f"{found.isoformat()}Z"))
     return found
+
+
+def _printed(text: str, now: datetime) -> datetime:
+    """A time as date, Helm or the journal print it. Without a zone, they mean this machine's."""
+    zone = _ZONE.search(text)
+    offset, abbreviation = zone.groups() if zone else ("", "")
+    bare = re.sub(r"(\.\d{6})\d+", r"\1", _ZONE.sub("", _WEEKDAY.sub("", text), count=1))
+    if (found := _wall_clock(bare, now)) is None:
+        raise ValueError(f"invalid time {text!r}: {_EXAMPLES}")
+    if offset or abbreviation in ("UTC", "GMT"):
+        return datetime.fromisoformat(found.isoformat() + (offset or "Z"))
+    local = {found.replace(fold=fold).astimezone() for fold in (0, 1)}  # two when the clocks change
+    meant = [each for each in local if abbreviation in ("", each.tzname())]
+    if len(meant) != 1:
+        raise ValueError(
+            f"the time zone of {text!r} is ambiguous: write {found.isoformat()} followed by its"
+            " offset, such as +01:00"
+        )
+    return meant[0]
+
+
+def _wall_clock(text: str, now: datetime) -> datetime | None:
+    """The journal omits the year: it is the last one in which the day has begun."""
+    tomorrow = now.replace(tzinfo=None) + timedelta(days=1)
+    for year in ("", f" {tomorrow.year}", f" {tomorrow.year - 1}"):
+        for form in _PRINTED:
+            with suppress(ValueError):
+                found = datetime.strptime(text + year, form)
+                if not year or found <= tomorrow:
+                    return found
+    return None
 
 
 def _age(text: str) -> timedelta | None:

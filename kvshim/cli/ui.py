@@ -89,6 +89,7 @@ def _serve(
             "shows_secrets": secrets is Secrets.SHOW,
         }
         questions = Questions(inspector, worker.require_wanted)
+        one_object = OneObject(inspector, where.arguments())
         access = Access(lambda token: _say_next_link(bound, token))
         site = Site(
             access,
@@ -98,7 +99,8 @@ def _serve(
                 "reach": questions.reach,
                 "activity": questions.activity,
                 "changes": questions.changes,
-                "object": OneObject(inspector, where.arguments()).answer,
+                "object": one_object.answer,
+                "undo": one_object.undo,
             },
             reports={
                 "about": lambda: about,

@@ -14,6 +14,7 @@ from kvshim.config.backup_url import SECRETS, absolute_destination, check_backup
 from kvshim.config.build_auth import build_auth
 from kvshim.config.build_datastore import build_accept_server, build_endpoint, build_schema
 from kvshim.config.build_logs import build_logs
+from kvshim.config.build_notify import build_notify
 from kvshim.config.errors import ConfigError
 from kvshim.config.flag_tables import BY_NAME
 from kvshim.config.model import (
@@ -69,7 +70,7 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
     ping_after_s, answer_within_s = _keepalive(settings)
     return Config(
         name=name,
-        data_dir=_data_dir(settings),
+        data_dir=build_data_dir(settings),
         datastore_endpoint=build_endpoint(settings),
         datastore_schema=build_schema(settings),
         datastore_accept_server=build_accept_server(settings),
@@ -102,11 +103,13 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
         auto_compaction=_auto_compaction(settings),
         wal_bytes_max=settings.number("wal-bytes-max"),
         scrub_interval_s=max(SCRUB_INTERVAL_S_MIN, settings.seconds("scrub-interval")),
+        notify=build_notify(settings),
         backup=_backup(settings, notices),
         backup_retention=RetentionFlags(
             _retention_ms(settings, "backup-keep"), _retention_ms(settings, "backup-keep-daily")
         ),
         corrupt_check_time_s=max(0.0, settings.seconds("corrupt-check-time")),
+        self_repair=settings.flag("self-repair"),
         watch_progress_notify_interval_s=_progress_interval(settings, notices),
         warning_apply_duration_s=settings.seconds("warning-apply-duration"),
         warning_unary_request_duration_s=settings.seconds("warning-unary-request-duration") or 0.3,
@@ -325,7 +328,8 @@ def _validity_years(settings: Settings) -> int:
     return years
 
 
-def _data_dir(settings: Settings) -> Path:
+def build_data_dir(settings: Settings) -> Path:
+    """The given data directory, or the default for the node's name."""
     if value := settings.text("data-dir"):
         given = settings.as_given.get("data-dir", value)
         return resolve_data_dir(settings.spelled("data-dir"), given, value)

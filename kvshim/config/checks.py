@@ -379,14 +379,23 @@ def check_own_name(config: Config) -> None:
         )
 
 
+def restore_advice(config: Config, *flags: str) -> str:
+    """A sentence to append to the error of a member without data; empty without backups."""
+    if (backup := config.backup) is None:
+        return ""
+    key = ("--key-file", backup.key_file.absolute()) if backup.key_file else ()
+    options = ("--from", backup.url, *key, "--data-dir", config.data_dir.absolute(), *flags)
+    return f". If no other member is left, run `kvshim restore {shell(*options)}`"
+
+
 def _no_data_error(config: Config) -> str:
     """The error for a member without data that may not bootstrap a cluster and knows no others."""
     return (
         f"{config.data_dir} contains no data, and --initial-cluster-state=existing forbids creating"
-        " a new cluster: check that this member's disk is mounted. If its data is lost, remove the"
-        " member and add it again, with kvshim add-node, or with etcdctl member add and an"
+        " a new cluster: check that this member's disk is mounted. If its data is lost, replace"
+        " it with kvshim add-node --replace NAME, or remove it and use etcdctl member add and an"
         " --initial-cluster that lists all members"
-    )
+    ) + restore_advice(config)
 
 
 def _has_no_data(config: Config) -> bool:

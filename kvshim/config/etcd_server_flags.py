@@ -35,7 +35,7 @@ MEMBER: tuple[Flag, ...] = (
     ),
     Flag(
         _M, "election-timeout", Kind.UINT, "1000", _O,
-        "Milliseconds without a heartbeat before an election starts. If set, it is fixed. If not,"
+        "Milliseconds without a heartbeat before an election starts. Slow links extend it. Unset,"
         " elections start after 500, or later on slow disks, while request timeouts, leases and"
         " streams that require a leader use 1000. A higher value also extends the timeouts of peer"
         " connections.",

@@ -13,6 +13,7 @@ from kvshim.config.model import (
     AutoCompaction,
     CompactionMode,
     Config,
+    NotifyConfig,
     RetentionFlags,
     TlsVersion,
 )
@@ -29,6 +30,8 @@ def flags_for_joiner(config: Config) -> list[str]:
         if config.backup.key_file is not None:
             flags.append(f"--backup-key-file={config.backup.key_file.absolute()}")
         flags += retention_flags(config.backup_retention)
+    if config.notify is not None:
+        flags += _notify_flags(config.notify)
     return flags
 
 
@@ -112,6 +115,15 @@ def _interval_flags(config: Config) -> Iterator[str]:
     ):
         if seconds != Settings().seconds(name):
             yield f"--{name}={_duration(seconds)}"
+
+
+def _notify_flags(notify: NotifyConfig) -> Iterator[str]:
+    if notify.file is not None:
+        yield f"--notify-file={notify.file}"
+    if notify.heartbeat_file is not None:
+        yield f"--heartbeat-url-file={notify.heartbeat_file}"
+    if notify.delay_s != Settings().seconds("notify-delay"):
+        yield f"--notify-delay={_duration(notify.delay_s)}"
 
 
 def _duration(seconds: float) -> str:

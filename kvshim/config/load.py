@@ -63,6 +63,11 @@ def load(argv: Sequence[str], environ: Mapping[str, str], *, joins: bool = False
     return LoadedConfig(config, tuple(notices), settings.for_log())
 
 
+def unchecked_settings(argv: Sequence[str], environ: Mapping[str, str]) -> Settings:
+    """The settings as they were given. Raises as `load` does if they cannot be read."""
+    return _read_sources(parse_arguments(argv).settings, normalize_names(environ))[0]
+
+
 def _read_sources(
     settings: Settings, environ: Mapping[str, str]
 ) -> tuple[Settings, list[SettingWarning]]:

@@ -175,6 +175,20 @@ class BackupConfig:
 
 
 @dataclass(frozen=True, slots=True)
+class NotifyConfig:
+    """Settings of notifications. At least one of the files is given."""
+
+    file: Path | None
+    heartbeat_file: Path | None
+    delay_s: float
+
+    @property
+    def poll_s(self) -> float:
+        """The time between two checks of the cluster."""
+        return min(60.0, max(0.5, self.delay_s / 5))
+
+
+@dataclass(frozen=True, slots=True)
 class RetentionFlags:
     """This member's `--backup-keep` and `--backup-keep-daily`; None for one that is not given."""
 
@@ -251,11 +265,13 @@ class Config:
     auto_compaction: AutoCompaction | None
     wal_bytes_max: int
     scrub_interval_s: float
+    notify: NotifyConfig | None
     backup: BackupConfig | None
     backup_retention: RetentionFlags
     """Published also without `backup`. `apply.backup_retention` has the retention in force."""
     corrupt_check_time_s: float
     """0 selects an interval automatically, so that the check costs little."""
+    self_repair: bool
 
     watch_progress_notify_interval_s: float
     warning_apply_duration_s: float

@@ -130,7 +130,8 @@ def _check_not_compacted(view: ReadView, compact_revision: Revision) -> None:
     needs.
     """
     ((*_, target, cursor),) = view.rows(schema.READ_STATE, ())
-    if target > compact_revision and cursor > first_id(compact_revision):
+    has_begun = target > compact_revision and cursor > first_id(compact_revision)  # under 0.3.0
+    if has_begun or not view.is_intact(compact_revision):
         raise RevisionCompacted
 
 

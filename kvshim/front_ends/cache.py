@@ -12,6 +12,8 @@ from contextlib import suppress
 from typing import Final
 
 from kvshim.admin.calls import REPAIR, AdminHandler, MemberRequest, RepairReply
+from kvshim.admin.status import Cause
+from kvshim.component import Job
 from kvshim.errors import CorruptStore
 from kvshim.integrity.divergence import Divergence
 from kvshim.integrity.majority import UNKNOWN_MEMBER
@@ -33,6 +35,7 @@ class CacheDiscard:
     """
 
     is_replacing = False
+    is_damaged = False
     replaced_total = 0
 
     def __init__(
@@ -68,6 +71,18 @@ class CacheDiscard:
     async def on_scrub_damage(self, reason: str) -> None:
         """See `CorruptionHandler.on_scrub_damage`."""
         self._discard(reason)
+
+    def causes(self) -> Sequence[Cause]:
+        """See `CorruptionHandler.causes`."""
+        return ()
+
+    def jobs(self) -> Sequence[Job]:
+        """See `CorruptionHandler.jobs`."""
+        return ()
+
+    def starting_jobs(self) -> Sequence[Job]:
+        """See `CorruptionHandler.starting_jobs`."""
+        return ()
 
     async def stop(self) -> None:
         """See `CorruptionHandler.stop`: nothing runs in the background."""

@@ -32,6 +32,7 @@ from kvshim.operator.database_causes import (
     START_TIME_HIDDEN,
     SYSTEM_HIDDEN,
     TIMELINE_HIDDEN,
+    locked_out,
     missing_rights,
     server_refuses,
 )
@@ -207,7 +208,9 @@ class FrontEndNode:
         causes = [cause for is_hidden, cause in hidden if is_hidden]
         if notes.missing_rights:
             causes.append(missing_rights(notes.missing_rights))
-        causes += map(server_refuses, notes.refusals)
+        causes += (
+            [locked_out(notes.lockout)] if notes.lockout else map(server_refuses, notes.refusals)
+        )
         for cause in causes:
             if cause not in self._outage.limitations:
                 self._logger.warn(LogEvent.DATABASE_LIMITED, reason=cause.sentence)

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from google.protobuf.message import Message
 
+from kvshim.rpc import EncodedResponse
 from kvshim.transport.http_exchange import RequestLine
 
 METADATA = "grpc-metadata-"
@@ -50,7 +51,7 @@ class GatewayStream(GatewayCall):
         self,
         request: RequestLine,
         timeout_seconds: float | None,
-        send: Callable[[Message | bytes], Awaitable[None]],
+        send: Callable[[Message | EncodedResponse | bytes], Awaitable[None]],
     ) -> None:
         super().__init__(request, timeout_seconds)
         self._send = send
@@ -68,7 +69,7 @@ class GatewayStream(GatewayCall):
         self._has_ended = message is None
         return message
 
-    async def send(self, reply: Message | bytes) -> None:
+    async def send(self, reply: Message | EncodedResponse | bytes) -> None:
         await self._send(reply)
 
     def flush(self) -> None:

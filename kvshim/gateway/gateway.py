@@ -20,6 +20,7 @@ from kvshim.errors import (
     Code,
     DeadlineExceeded,
     InternalError,
+    OutOfResources,
     RequestError,
     ResponseTooLarge,
     ServerStopped,
@@ -34,6 +35,7 @@ from kvshim.metrics.calls import CallMetrics, MethodMetrics
 from kvshim.rpc import (
     AnyRequest,
     Bidi,
+    EncodedResponse,
     Method,
     Reply,
     ServerStream,
@@ -292,7 +294,7 @@ class _LineSender:
         self._method = method
         self._counts = counts
 
-    async def send(self, reply: Message | bytes) -> None:
+    async def send(self, reply: Message | EncodedResponse | bytes) -> None:
         data = encode(reply)
         exchange = self._exchange
         self._counts.message_sent(len(data))
@@ -350,7 +352,10 @@ async def _whole(reply: Reply, bytes_max: int) -> bytes:
 
 
 async def _converted(size: int, convert: Callable[[], T]) -> T:
-    return convert() if size <= ON_LOOP_BYTES_MAX else await asyncio.to_thread(convert)
+    try:
+        return convert() if size <= ON_LOOP_BYTES_MAX else await asyncio.to_thread(convert)
+    except OSError as error:  # the first conversion loads its library
+        raise OutOfResources(error) from error
 
 
 def _decoded(method: Method, data: bytes) -> Message:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
 from kvshim.http.routes import JSON, HttpRequest, HttpResponse, Routes, compact_json, ok_json
 from kvshim.metrics.registry import CONTENT_TYPE, Metrics
+
+GZIP_LEVEL = 6
+"""The default of zlib and of Go. Python's is the slowest level."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +46,14 @@ def debug_routes(read: Callable[[], Awaitable[Mapping[str, object]]]) -> Routes:
 
 
 def metrics_routes(metrics: Metrics) -> Routes:
-    async def page(_request: HttpRequest) -> HttpResponse:
+    def render(request: HttpRequest) -> HttpResponse:
+        body, headers = metrics.render(), {"Vary": "Accept-Encoding"}
+        if request.accepts_gzip:
+            body, headers["Content-Encoding"] = gzip.compress(body, GZIP_LEVEL, mtime=0), "gzip"
+        return HttpResponse(200, CONTENT_TYPE, body, headers)
+
+    async def page(request: HttpRequest) -> HttpResponse:
         # Rendering takes some ten milliseconds: too long for the event loop.
-        return HttpResponse(200, CONTENT_TYPE, await asyncio.to_thread(metrics.render))
+        return await asyncio.to_thread(render, request)
 
     return {"/metrics": page}

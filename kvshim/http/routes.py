@@ -27,13 +27,24 @@ class HttpRequest:
     method: str
     path: str
     query: Mapping[str, tuple[str, ...]]
+    accept_encoding: str = ""
 
     @classmethod
-    def of(cls, method: str, target: str) -> HttpRequest:
+    def of(cls, method: str, target: str, accept_encoding: str = "") -> HttpRequest:
         """Split a request target; ValueError if the query has too many fields."""
         path, _, query = target.partition("?")
         fields = parse_qs(query, keep_blank_values=True, max_num_fields=QUERY_FIELDS_MAX)
-        return cls(method, path, {name: tuple(values) for name, values in fields.items()})
+        by_name = {name: tuple(values) for name, values in fields.items()}
+        return cls(method, path, by_name, accept_encoding)
+
+    @property
+    def accepts_gzip(self) -> bool:
+        """Does Accept-Encoding name gzip, with a weight above 0 (RFC 9110, 12.5.3)?"""
+        for coding in self.accept_encoding.lower().split(","):
+            name, _, weight = coding.partition(";")
+            if name.strip() == "gzip":
+                return weight.strip().rstrip("0.") != "q="
+        return False
 
     def first(self, name: str) -> str:
         """The first value of a query field; empty without one."""

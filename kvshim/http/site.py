@@ -35,7 +35,9 @@ class Pages:
         """Answer one request; raises only ClientGone and cancellation."""
         line = exchange.request
         try:
-            request = HttpRequest.of(line.method, line.target)
+            request = HttpRequest.of(
+                line.method, line.target, line.headers.get("accept-encoding", "")
+            )
             async with asyncio.timeout(self._limits.request_seconds_max):
                 is_small = await _body_is_small(exchange, self._limits.body_bytes_max)
             if not is_small:

@@ -109,7 +109,7 @@ class ScrapeMetrics:
 def _network_bytes(name: str) -> float:
     """A counter of the process's network namespace; NaN if the system does not report it."""
     try:
-        lines = Path("/proc/self/net/netstat").read_text("ascii").splitlines()
+        lines = Path("/proc/self/net/netstat").read_bytes().decode().splitlines()
         names, values = (line.split() for line in lines if line.startswith("IpExt:"))
         return float(values[names.index(name)])
     except (OSError, ValueError):
@@ -123,7 +123,11 @@ def _address_space_max() -> float:
 
 
 def _descriptors_used() -> float:
-    return float(len(os.listdir("/proc/self/fd")))
+    """NaN on a system without /proc, and while no descriptor is left to count with."""
+    try:
+        return float(len(os.listdir("/proc/self/fd")))
+    except OSError:
+        return math.nan
 
 
 def _descriptors_limit() -> float:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, TypeAlias
 
-from kvshim.admin.calls import ROLES
+from kvshim.admin.calls import ROLES, Empty
 from kvshim.api.authenticator import Authenticator
 from kvshim.apply.hooks import ApplyHooks
 from kvshim.apply.machine import ApplyMachine
@@ -48,7 +48,9 @@ from kvshim.membership.removal import Removal
 from kvshim.metrics.registry import Metrics
 from kvshim.node.delivery import OutcomeDispatcher
 from kvshim.node.notify import is_service
+from kvshim.node.postponed_install import PostponedInstall
 from kvshim.node.reports import Reports
+from kvshim.notifications.component import Notifications
 from kvshim.operator.admin_socket import AdminServer
 from kvshim.operator.client_expiry import ClientExpiry
 from kvshim.operator.component import Operator
@@ -59,9 +61,11 @@ from kvshim.proposals.proposer import Proposer
 from kvshim.reads.reader import Reader
 from kvshim.startup.cluster_info import peer_options
 from kvshim.startup.own_log import Bootstrapped, OwnLog, OwnStorage
+from kvshim.startup.quorum_advice import QuorumAdvice
 from kvshim.startup.raft_log import bootstrap_member
 from kvshim.startup.storage import READER_THREADS
 from kvshim.startup.timing import raft_election_ms, request_timeout_seconds, with_scaled_timeouts
+from kvshim.threads import start_pool
 from kvshim.upkeep.alarms import Alarms
 from kvshim.upkeep.compactor import Compactor
 from kvshim.upkeep.component import Upkeep
@@ -108,8 +112,10 @@ class Components:
     integrity: Integrity
     upkeep: Upkeep
     backups: Backups
+    quorum_advice: QuorumAdvice
     move: LogMove
     operator: Operator
+    notifications: Notifications
     client_expiry: ClientExpiry
 
     def workers(self) -> Sequence[Component]:
@@ -121,7 +127,9 @@ class Components:
             self.joining,
             self.upkeep,
             self.backups,
+            self.quorum_advice,
             self.move,
+            self.notifications,
             self.client_expiry,
         )
 
@@ -161,6 +169,7 @@ class Components:
                 *self.integrity.corruption_handler.admin_handlers(),
                 *self.backups.admin_handlers(),
                 *self.joining.admin_handlers(),
+                *self.notifications.admin_handlers(),
             )
         )
 
@@ -205,7 +214,8 @@ async def build(
         stream_election_seconds=config.election_ms / 1000,
     )
     own_log = bootstrapped.open_log(_hooks(leadership, reports, on_fatal))
-    readers = ThreadPoolExecutor(READER_THREADS, thread_name_prefix="reader")
+    bootstrapped.storage.store.backend.open_readers()
+    readers = start_pool(READER_THREADS, "reader")
     context = _context(bootstrapped, own_log.handle, leadership, reports, readers)
     own_log.follow_version(context.version)
     disk = DiskSpace(data_dir.path, logger)
@@ -329,7 +339,10 @@ def _dispatcher(
 
 
 def _machine(
-    core: _Core, on_corrupt: Callable[[CorruptStore], bool], log_move_changed: asyncio.Event
+    core: _Core,
+    on_corrupt: Callable[[CorruptStore], bool],
+    log_move_changed: asyncio.Event,
+    postponed: PostponedInstall,
 ) -> ApplyMachine:
     context, storage, delivery, reports = core.context, core.storage, core.delivery, core.reports
     store = context.store
@@ -342,6 +355,7 @@ def _machine(
         on_log_move=partial(delivery.loop.call_soon_threadsafe, log_move_changed.set),
         on_corrupt=on_corrupt,
         on_fatal=delivery.on_fatal,
+        on_shortage=postponed.on_shortage,
         sync_seconds=reports.sync_seconds,
         is_awaited=context.proposer.awaits,
     )
@@ -372,7 +386,8 @@ def _assemble(core: _Core) -> Components:
         return corruption_handler.on_corrupt(error)
 
     log_move_changed = asyncio.Event()
-    machine = _machine(core, on_corrupt, log_move_changed)
+    postponed = PostponedInstall(context)
+    machine = _machine(core, on_corrupt, log_move_changed, postponed)
     removal = Removal(context.data_dir, context.cluster_id, context.registry, store, context.logger)
     tls = MemberTls(context)
     warn_of_ignored_flags(context)
@@ -381,20 +396,32 @@ def _assemble(core: _Core) -> Components:
     membership = ClusterMembership(context, peers)
     corruption_handler = core.own_log.corruption_handler(context, peers, machine)
     backups = Backups(context, peers, corruption_handler, core.storage)
+    quorum_advice = QuorumAdvice(
+        context, peers, core.own_log.awaits_refill, lambda: corruption_handler.is_damaged
+    )
     leases = Leases(context, peers, delivery.lessor, request_timeout_seconds(config.election_ms))
     outage.on_change(lambda: leases.primacy.interrupt(bool(outage.reason)))
     move = LogMove(
         context, peers, machine, outage, lambda: membership.dataless.forwards, wake=log_move_changed
     )
     client_expiry = ClientExpiry(config.name, context.registry.own_id, context.logger)
-    operator = Operator(
+    notifications = Notifications(context, peers.calls, lambda: operator.status.admin(Empty()))
+    operator: Operator = Operator(
         context,
         peers,
         membership,
         outage,
         backups,
         disk_times=partial(_disk_times, core),
-        reporters=(move.causes, core.own_log.peer_causes, client_expiry.causes),
+        reporters=(
+            move.causes,
+            quorum_advice.causes,
+            core.own_log.peer_causes,
+            client_expiry.causes,
+            notifications.causes,
+            postponed.causes,
+            corruption_handler.causes,
+        ),
     )
     now = delivery.loop.time
     compactor = Compactor(lambda: store.revision, context.proposals.compact, now)
@@ -428,10 +455,12 @@ def _assemble(core: _Core) -> Components:
         integrity=Integrity(
             context, peers, machine.rolling, corruption_handler, core.reports.damaged
         ),
-        upkeep=Upkeep(config, delivery.quota, core.disk, compactor, _time_notes(core)),
+        upkeep=Upkeep(config, store, delivery.quota, core.disk, compactor, times=_time_notes(core)),
         backups=backups,
+        quorum_advice=quorum_advice,
         move=move,
         operator=operator,
+        notifications=notifications,
         client_expiry=client_expiry,
     )
 
@@ -469,7 +498,9 @@ def _peers(core: _Core, removal: Removal, tls: MemberTls) -> Peers:
     context, own_log = core.context, core.own_log
     config, version = context.config, context.version
     options = (
-        own_log.transport or tls.options() or peer_options(config, context.data_dir, context.logger)
+        own_log.transport
+        or tls.options()
+        or peer_options(config, context.data_dir, context.logger, context.served)
     )
     return own_log.open_peers(
         context,
@@ -521,4 +552,5 @@ def _hooks(
         on_wal_released=reports.log_wal_released,
         on_conflict=reports.log_conflict,
         on_refilled=reports.log_refilled,
+        on_gave_way=reports.gave_way,
     )

@@ -28,4 +28,4 @@ async def debug_vars(
 
 
 def _resident_bytes() -> int:
-    return int(Path("/proc/self/statm").read_text("ascii").split()[1]) * getpagesize()
+    return int(Path("/proc/self/statm").read_bytes().split()[1]) * getpagesize()

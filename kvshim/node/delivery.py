@@ -16,7 +16,7 @@ from kvshim.leases.lessor import Lessor
 from kvshim.membership.cluster_version import ClusterVersion
 from kvshim.membership.members import MemberRegistry
 from kvshim.node.reports import Reports
-from kvshim.operator.diagnosis import alarm_cause
+from kvshim.operator.alarm_causes import alarm_cause
 from kvshim.proposals.proposer import Proposer
 from kvshim.reads.reader import Reader
 from kvshim.types import Revision

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from kvshim.errors import ClusterHasNoLeader
 from kvshim.node.components import Components
+from kvshim.pb.etcd import rpc_pb2
 
 PROBE_KEY = b"health"
 """A key that need not exist: reading it proves that reads work."""
@@ -38,8 +39,9 @@ class NodeHealth:
         self._parts.context.reader.read_on_loop(lambda view: view.get(PROBE_KEY))
 
     def alarms(self) -> list[int]:
-        """Types of the active alarms."""
-        return [alarm for _, alarm in self._parts.membership.alarms()]
+        """Types of the active alarms. Known damage counts as CORRUPT, even without the alarm."""
+        own = [rpc_pb2.CORRUPT] if self._parts.integrity.corruption_handler.is_damaged else []
+        return [*own, *(alarm for _, alarm in self._parts.membership.alarms())]
 
     def has_leader(self) -> bool:
         """True while a leader is known that can write."""

@@ -52,7 +52,9 @@ class Listeners:
         )
         tls = None
         if any(url.tls for url in urls):
-            tls = resolve_client_tls(config.client_tls, context.data_dir, urls, context.logger)
+            tls = resolve_client_tls(
+                config.client_tls, context.data_dir, urls, context.logger, context.served
+            )
         pages = _pages(parts)
         # As in etcd, only the client port shows the command line, and no port for metrics does.
         debug = debug_routes(partial(debug_vars, parts.own_log.debug_status))

@@ -54,7 +54,9 @@ def _wire_server(parts: Components) -> None:
     server.certificates.read_all_from(
         lambda: {
             (found.kind,): found.not_after
-            for found in expiries(parts.context.config, parts.context.data_dir)
+            for found in expiries(
+                parts.context.config, parts.context.data_dir, parts.context.served.current()
+            )
         }
     )
     server.client_certificates.read_all_from(parts.client_expiry.earliest_by_name)

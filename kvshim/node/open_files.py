@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from kvshim.config import Config
 from kvshim.logs import LogEvent, Logger
+from kvshim.shortage import POSTPONED
 from kvshim.transport.connection_limit import PROBES_MAX
 from kvshim.transport.http2.limits import Http2Limits
 
@@ -54,17 +55,27 @@ class LoopFailures:
     """The event loop's exception handler. It logs each error, which is a bug.
 
     Connections that the loop cannot accept, for lack of files or memory, get one line a minute.
+    So does work that a shortage postpones.
     """
 
     def __init__(self, logger: Logger) -> None:
         self._logger = logger
-        self._logged_at = -LOG_SECONDS_MIN
+        self._logged_at: dict[LogEvent, float] = {}
 
     def __call__(self, _loop: asyncio.AbstractEventLoop, context: Mapping[str, Any]) -> None:
         """See `asyncio.loop.set_exception_handler`."""
         error = context.get("exception")
-        if not isinstance(error, OSError) or error.errno not in _EXHAUSTED:
+        if context["message"] == POSTPONED:
+            if self._is_due(LogEvent.WORK_POSTPONED):
+                self._logger.error(LogEvent.WORK_POSTPONED, reason=str(error))
+        elif isinstance(error, OSError) and error.errno in _EXHAUSTED:
+            if self._is_due(LogEvent.ACCEPT_FAILED):
+                self._logger.error(LogEvent.ACCEPT_FAILED, reason=error.strerror)
+        else:
             self._logger.error(LogEvent.FAULT, where=context["message"], exc_info=error)
-        elif time.monotonic() - self._logged_at >= LOG_SECONDS_MIN:
-            self._logged_at = time.monotonic()
-            self._logger.error(LogEvent.ACCEPT_FAILED, reason=error.strerror)
+
+    def _is_due(self, event: LogEvent) -> bool:
+        if time.monotonic() - self._logged_at.get(event, -LOG_SECONDS_MIN) < LOG_SECONDS_MIN:
+            return False
+        self._logged_at[event] = time.monotonic()
+        return True

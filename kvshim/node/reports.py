@@ -79,6 +79,10 @@ class Reports:
         """The log thread has restored the entries that were lost to damage."""
         self.logger.info(LogEvent.LOG_REFILLED)
 
+    def gave_way(self) -> None:
+        """This member has stepped down, because it could not commit."""
+        self.logger.warn(LogEvent.GAVE_WAY)
+
     def applied(self, timing: BatchTiming) -> None:
         """A batch is applied; the thread that applied it."""
         self.metrics.apply.batch_seconds.observe(timing.seconds)

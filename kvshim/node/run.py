@@ -11,14 +11,14 @@ import gc
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 
 from kvshim.backend.datadir import DataDir
 from kvshim.component import Job, first_of
 from kvshim.config import Config
-from kvshim.errors import KvshimError, MemberRetired, StartupError, StorageError
+from kvshim.errors import DataLost, KvshimError, MemberRetired, StartupError, StorageError
 from kvshim.logs import LogEvent, Logger, NodeLog
 from kvshim.membership.duplicate_member import refuse_copy
 from kvshim.membership.removal import refuse_removed
@@ -31,7 +31,10 @@ from kvshim.node.notify import STOPPING, notify
 from kvshim.node.open_files import LoopFailures, raise_limit
 from kvshim.node.shutdown import Shutdown, unexpected_stop
 from kvshim.node.start_progress import StartProgress
+from kvshim.shortage import is_shortage
+from kvshim.startup.file_repair import repair_files
 from kvshim.startup.moved_log import follow_moved_log
+from kvshim.threads import start_pool
 from raft.aio.loop import new_event_loop
 from raft.aio.scheduler import CALLBACK_FAILED
 from raft.interface import LogError, UnexpectedLogError
@@ -41,6 +44,9 @@ DRAIN_SECONDS = 2.0
 
 PUBLISH_SECONDS_MAX = 1.0
 """How long a starting member waits for the others to learn its name before it serves clients."""
+
+WORKER_THREADS = 6
+"""For `asyncio.to_thread`: as many as asyncio allows on two cores. They mostly wait for files."""
 
 SWITCH_SECONDS = 0.0005
 """How long another thread may hold the interpreter while the event loop waits. Python's default of
@@ -55,17 +61,23 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
     Raises `KvshimError` with a message for the operator when it cannot start or continue.
     """
     raise_limit()
+    shutdown = Shutdown(log)
     data_dir = DataDir.open(config.data_dir, config.log.outputs)
     try:
         _warn_of_foreign_files(data_dir, log.logger)
+        repair_files(data_dir, config, log.logger)
         refuse_removed(data_dir.path)
         refuse_copy(data_dir.path)
-        shutdown, continues = Shutdown(log), True
+        continues = True
         while continues:
-            with asyncio.Runner(loop_factory=partial(new_event_loop, shutdown.abort)) as runner:
+            with _runner(shutdown) as runner:
                 continues = runner.run(_Run(config, data_dir, log, on_ready, shutdown).run())
             gc.unfreeze()
         return 0
+    except DataLost as finding:
+        from kvshim.startup.data_survey import advised
+
+        raise advised(finding, data_dir, config) from None
     except Exception as error:
         if isinstance(error, KvshimError) or isinstance(error.__cause__, SystemExit):
             raise  # `cli.main` handles both
@@ -74,6 +86,21 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
         raise _as_operator_error(error) from error
     finally:
         data_dir.close()
+        if config.notify is not None:
+            shutdown.allow_notification()
+
+
+@contextmanager
+def _runner(shutdown: Shutdown) -> Iterator[asyncio.Runner]:
+    runner = asyncio.Runner(loop_factory=partial(new_event_loop, shutdown.abort))
+    try:
+        yield runner
+    finally:
+        try:
+            runner.close()
+        except RuntimeError as error:  # asyncio starts a thread just to wait for the workers
+            if not is_shortage(error):
+                raise
 
 
 def _warn_of_foreign_files(data_dir: DataDir, logger: Logger) -> None:
@@ -114,7 +141,11 @@ class _Run:
         threading.excepthook = self._thread_failed
         self._shutdown.start(self._request_stop)
         progress = asyncio.create_task(self._progress.run())
+        self._long_start = asyncio.create_task(
+            self._progress.report_if_long(self._config, self._logger)
+        )
         try:
+            self._loop.set_default_executor(start_pool(WORKER_THREADS, "worker"))
             self._config = follow_moved_log(self._config, self._data_dir.path)
             parts = await self._built()
             if parts is None:
@@ -127,6 +158,7 @@ class _Run:
             raise StartupError(str(error)) from error  # a running node's errors go to `_fail`
         finally:
             progress.cancel()
+            self._long_start.cancel()
         if self._failure is not None:
             raise _as_operator_error(self._failure)
         return self._has_moved and not self._stop.is_set()
@@ -167,7 +199,8 @@ class _Run:
         parts.context.leadership.start()
         await parts.peers.start()
         # Applying the log may take long or fail, and a signal may come before it ends.
-        await self._work([self._caught_up(parts)])
+        repairs = parts.integrity.corruption_handler.starting_jobs()
+        await self._work([self._caught_up(parts), *repairs])
 
     async def _caught_up(self, parts: Components) -> None:
         await parts.context.reader.applied(await parts.own_log.first_index())
@@ -183,7 +216,11 @@ class _Run:
             return
         if parts.move.has_moved:
             return
+        await self._work([parts.backups.before_serving()])
+        if self._failure is not None or self._stop.is_set():
+            return
         await edge.start()
+        self._long_start.cancel()  # from here on, notifications follow the status
         wire_metrics(parts, self._log)
         sampler = Sampler(parts.metrics.runtime, self._loop)
         sampler.start()

@@ -19,6 +19,9 @@ from kvshim.logs import LogEvent, NodeLog
 STOP_SECONDS_MAX: Final = 10.0
 """More than the limits of a shutdown's steps together: resigning, draining and the last backup."""
 
+_NOTIFY_SECONDS: Final = 20.0
+"""More than `notifications.not_serving.SEND_SECONDS_MAX`."""
+
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
 
@@ -33,6 +36,7 @@ class Shutdown:
     def __init__(self, log: NodeLog) -> None:
         self._stop: Callable[[], None]
         self._begun = False
+        self._extra_seconds = 0.0
         self._log = log
         self._thread = threading.Thread(target=self._run, name="signals", daemon=True)
 
@@ -58,6 +62,10 @@ class Shutdown:
             assert self._thread.ident is not None
             signal.pthread_kill(self._thread.ident, signal.SIGTERM)
 
+    def allow_notification(self) -> None:
+        """The node has stopped in time; let the process send its error before it exits."""
+        self._extra_seconds = _NOTIFY_SECONDS
+
     def abort(self, error: Exception) -> NoReturn:
         """Exit at once after the event loop has failed: an orderly stop needs it. Any thread."""
         try:
@@ -70,6 +78,7 @@ class Shutdown:
         self._begun = True
         self._stop()
         time.sleep(STOP_SECONDS_MAX)
+        time.sleep(self._extra_seconds)
         self._log.logger.error(LogEvent.STOP_FORCED, after_seconds=STOP_SECONDS_MAX)
         self._exit(LogEvent.STOP_FORCED)
 

@@ -11,6 +11,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from kvshim.config import Config
+from kvshim.logs import Logger
 from kvshim.node.notify import READY, notify
 from raft.interface import Index, LogStatus
 
@@ -47,6 +49,17 @@ class StartProgress:
                 return
             notify(f"EXTEND_TIMEOUT_USEC={MORE_SECONDS * 1_000_000}\nSTATUS={self._phase()}")
             self._notified = True
+
+    async def report_if_long(self, config: Config, logger: Logger) -> None:
+        """Tell a person if the start takes longer than --notify-delay; runs until cancelled."""
+        if config.notify is not None:
+            from kvshim.notifications.not_serving import LoneSender
+
+            sender = LoneSender(config.notify, config.name, config.data_dir.absolute())
+            await sender.report_long_start(self._current_phase, logger)
+
+    def _current_phase(self) -> str:
+        return self._phase()
 
     def ready(self) -> None:
         """Notify that the node serves."""

@@ -11,9 +11,9 @@ cannot replace this one, which drops the commands of clients that have disconnec
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import Callable, Iterable
+from secrets import randbits
 from typing import Final, Protocol, TypeVar
 
 from google.protobuf.message import Message
@@ -322,7 +322,7 @@ def _refusal(error: raft.ProposalDropped) -> RequestError:
 def _first_id(member_id: int) -> int:
     """Return an id that is unique over restarts.
 
-    It has two bytes of the member's id, five of the start time in ms, and one to count.
+    It has two bytes of the member's id, and counts from a random number. etcd's start time would
+    repeat on a machine that boots without a clock.
     """
-    started_ms = int(time.time() * 1000) & (1 << 40) - 1
-    return (member_id & 0xFFFF) << 48 | started_ms << 8
+    return (member_id & 0xFFFF) << 48 | randbits(47)

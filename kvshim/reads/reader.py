@@ -32,6 +32,7 @@ from kvshim.reads.read_ahead import ReadAhead, slices_of
 from kvshim.reads.read_index import ReadIndexBatcher
 from kvshim.requests import Range
 from raft import interface as raft
+from raft.aio.futures import retrieve_error
 from raft.waiters import IndexWaiters
 
 _T = TypeVar("_T")
@@ -291,7 +292,7 @@ class Reader:
 
     def _begin(self, function: Callable[[], _T]) -> asyncio.Future[_T]:
         future = asyncio.get_running_loop().run_in_executor(self._executor, function)
-        future.add_done_callback(_retrieve_error)
+        future.add_done_callback(retrieve_error)
         return future
 
     def _read(self, function: Callable[[ReadView], _T]) -> _T:
@@ -311,12 +312,6 @@ async def _before(deadline: float, future: asyncio.Future[_T]) -> _T:
 def _time_out(future: asyncio.Future[_T]) -> None:
     if not future.done():
         future.set_exception(TimeoutError())
-
-
-def _retrieve_error(done: asyncio.Future[_T]) -> None:
-    """Keep asyncio from logging the error of a read that no task waits for any more."""
-    if not done.cancelled():
-        done.exception()
 
 
 def _never() -> bool:

@@ -14,6 +14,7 @@ import grpc
 from google.protobuf.message import Message
 
 from kvshim.metrics.calls import MethodMetrics
+from kvshim.rpc import EncodedResponse
 from kvshim.transport.codec import decode, encode
 from kvshim.transport.tls.client_certs import common_name_of
 
@@ -110,7 +111,7 @@ class GrpcioBidiCall(GrpcioCall):
         self._metrics.message_received(len(data))
         return decode(self._request.FromString, data, self._size_max)
 
-    async def send(self, reply: Message | bytes) -> None:
+    async def send(self, reply: Message | EncodedResponse | bytes) -> None:
         data = encode(reply)
         async with self._sending:
             await write(self, data)

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 
 from kvshim.errors import RequestError
 from kvshim.metrics.calls import MethodMetrics
-from kvshim.rpc import AnswerListener, PendingReply, Reply, SlicedBody
+from kvshim.rpc import AnswerListener, EncodedResponse, PendingReply, Reply, SlicedBody
 from kvshim.transport.codec import decode, encode
 from kvshim.transport.http2.connection import Http2Connection
 from kvshim.transport.http2.stream import State, Stream
@@ -218,13 +218,21 @@ class Http2BidiCall(Http2Call):
         self.driver.flush_soon()
         return decode(self._request.FromString, item, self._message_bytes_max)
 
-    async def send(self, reply: Message | bytes) -> None:
-        data = encode(reply)
+    async def send(self, reply: Message | EncodedResponse | bytes) -> None:
+        sender = self.driver.connection.sender
+        if isinstance(reply, EncodedResponse):
+            length = len(reply.header) + sum(map(len, reply.pieces))
+            sender.begin_message(self.stream, length)
+            for piece in (reply.header, *reply.pieces):
+                sender.part(self.stream, piece)
+        else:
+            data = encode(reply)
+            length = len(data)
+            sender.message(self.stream, data)
         # As `send_message`, whose coroutine would cost as much as a good part of an event.
-        self.driver.connection.sender.message(self.stream, data)
         if not self._leaves_now():
             await self._wait_until_sent()
-        self._metrics.message_sent(len(data))
+        self._metrics.message_sent(length)
 
     def flush(self) -> None:
         if self.driver.connection.sender.output_bytes >= EARLY_FLUSH_BYTES:

@@ -10,7 +10,6 @@ apply to the very next call.
 from __future__ import annotations
 
 import ipaddress
-import os
 import ssl
 from collections.abc import Sequence
 from pathlib import Path
@@ -20,7 +19,7 @@ from kvshim.errors import Code, RequestError, StartupError
 from kvshim.lazy import LazyModule
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import DecodedCertificate, canonical, decode_pem
-from kvshim.transport.tls.options import TlsOptions
+from kvshim.transport.tls.options import TlsOptions, file_stamp
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -54,12 +53,11 @@ class ClientCertificatePolicy:
         self._hostnames = tuple(allowed_hostnames)
         self._common_names = frozenset(allowed_common_names)
         self._crl_file = crl_file
-        self._crl_stamp = 0
+        self._crl_stamp = () if crl_file is None else file_stamp(crl_file)
         self._revoked: frozenset[int] = frozenset()
         self._refusals: dict[bytes, str] = {}
         if crl_file is not None:
             self._revoked = _revoked_serials(crl_file)
-            self._crl_stamp = os.stat(crl_file).st_mtime_ns
 
     @classmethod
     def of(cls, options: TlsOptions) -> ClientCertificatePolicy | None:
@@ -107,8 +105,8 @@ class ClientCertificatePolicy:
         if self._crl_file is None:
             return ""
         try:
-            stamp = os.stat(self._crl_file).st_mtime_ns
-            if stamp == self._crl_stamp:
+            stamp = file_stamp(self._crl_file)
+            if stamp and stamp == self._crl_stamp:
                 return ""
             self._revoked = _revoked_serials(self._crl_file)
         except (OSError, StartupError) as error:

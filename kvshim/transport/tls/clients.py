@@ -9,6 +9,7 @@ from kvshim.config import ClientTls, Url
 from kvshim.errors import StartupError
 from kvshim.logs import LogEvent, Logger
 from kvshim.pki.files import Pki
+from kvshim.pki.served import ServedCertificates
 from kvshim.transport.tls.options import TlsOptions, expiry_warning, load_key_pair
 from kvshim.transport.tls.self_signed import ensure_self_signed
 
@@ -17,7 +18,11 @@ FIXTURES = Path("fixtures") / "client"
 
 
 def resolve_client_tls(
-    flags: ClientTls, data_dir: Path, urls: Sequence[Url], log: Logger
+    flags: ClientTls,
+    data_dir: Path,
+    urls: Sequence[Url],
+    log: Logger,
+    served: ServedCertificates | None = None,
 ) -> TlsOptions | None:
     """Check every file, and make the self-signed pair if asked to; None without any certificate."""
     if not flags.available:
@@ -43,6 +48,7 @@ def resolve_client_tls(
         min_version=flags.min_version,
         max_version=flags.max_version,
         cipher_suites=flags.cipher_suites,
+        served=served,
     )
     load_key_pair(options)
     warning = expiry_warning(options)

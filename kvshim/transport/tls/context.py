@@ -20,20 +20,19 @@ VERSIONS = {
 
 def server_context(options: TlsOptions, alpn: Sequence[str], warn: Warn) -> ssl.SSLContext:
     """The listener's context, which moves each handshake to a context with the current files."""
-    current = CurrentKeyPair(options, warn)
-    loaded = current.get()
-    context = latest = _fixed_context(options, loaded, alpn)
+    latest: ssl.SSLContext | None = None
+
+    def use(pair: KeyPair) -> None:
+        nonlocal latest
+        latest = _fixed_context(options, pair, alpn)
+
+    current = CurrentKeyPair(options, warn, use)
+    context = latest
+    assert context is not None
 
     def choose(connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
-        nonlocal loaded, latest
-        pair = current.get()
-        if pair is not loaded:
-            try:
-                latest = _fixed_context(options, pair, alpn)
-                loaded = pair
-            except StartupError as error:
-                warn(f"{error}; still using the previous certificate")
-        if latest is not context:
+        current.get()
+        if latest is not None and latest is not context:
             connection.context = latest
 
     context.sni_callback = choose

@@ -21,6 +21,7 @@ from kvshim.config.ciphers import OPENSSL_NAMES
 from kvshim.errors import StartupError
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode_file
+from kvshim.pki.served import Served, ServedCertificates
 
 _MISMATCHES = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
 """OpenSSL's reasons for a key of another certificate; the last one for a key of another type."""
@@ -45,6 +46,8 @@ class TlsOptions:
     cipher_suites: tuple[str, ...] = ()
     awaits_ca: bool = False
     """The CA's file may come later; until then every client is refused."""
+    served: ServedCertificates | None = None
+    """Is told which certificate is in use."""
 
     @property
     def requires_client_certificate(self) -> bool:
@@ -148,40 +151,60 @@ def _check_key(options: TlsOptions) -> None:
         raise StartupError(f"the TLS key {path} does not contain a valid PEM private key") from None
 
 
-_Stamp = tuple[tuple[int, int, int], ...]
+FileStamp = tuple[int, ...]
 
 
 class CurrentKeyPair:
-    """The pair on disk, read again when one of its files has changed."""
+    """The pair on disk. After a change of its files, each call reads it until that succeeds."""
 
-    def __init__(self, options: TlsOptions, warn: Warn) -> None:
+    def __init__(
+        self, options: TlsOptions, warn: Warn, use: Callable[[KeyPair], None] | None = None
+    ) -> None:
+        """`use` is called with each new pair, and refuses it by raising `StartupError`."""
         self._options = options
         self._warn = warn
-        self._lock = threading.Lock()
+        self._use = use
+        self._lock = threading.RLock()
+        self._failure = ""
         self._stamp = self._stat()
-        self._pair = load_key_pair(options)
+        self._pair = self._load()
+        if options.served is not None:
+            options.served.add(self._served)
 
     def get(self) -> KeyPair:
         """The pair for the next handshake. Costs a few stat calls."""
         with self._lock:
-            stamp = self._stat()
+            stamp, failure = self._stat(), ""
             if stamp != self._stamp:
-                self._stamp = stamp
                 try:
-                    self._pair = load_key_pair(self._options)
-                except StartupError as error:
-                    self._warn(f"{error}; still using the previous certificate")
+                    self._pair, self._stamp = self._load(), stamp
+                except (StartupError, OSError) as error:
+                    failure = f"{error}; still using the previous certificate"
+                    if failure != self._failure:
+                        self._warn(failure)
+            self._failure = failure
             return self._pair
 
-    def _stat(self) -> _Stamp:
+    def _load(self) -> KeyPair:
+        pair = load_key_pair(self._options)
+        if self._use is not None:
+            self._use(pair)
+        return pair
+
+    def _served(self) -> Served:
+        with self._lock:
+            return Served(self._options.cert_file, self.get().certificate, self._failure)
+
+    def _stat(self) -> list[FileStamp]:
         options = self._options
         files = [options.cert_file, options.key_file, options.trusted_ca_file]
-        return tuple(_file_stamp(file) for file in files if file is not None)
+        return [file_stamp(file) for file in files if file is not None]
 
 
-def _file_stamp(path: Path) -> tuple[int, int, int]:
+def file_stamp(path: Path) -> FileStamp:
+    """Changes with the file, also if a copy keeps its date. Empty if the file cannot be found."""
     try:
         info = os.stat(path)
     except OSError:
-        return (0, 0, 0)
-    return (info.st_mtime_ns, info.st_size, info.st_ino)
+        return ()
+    return (info.st_mtime_ns, info.st_ctime_ns, info.st_size, info.st_ino)

@@ -11,6 +11,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvshim.config import PeerTls
+from kvshim.errors import StartupError
+from kvshim.pki.served import ServedCertificates
 from kvshim.transport.tls.client_certs import CertificateRefused, ClientCertificatePolicy
 from kvshim.transport.tls.context import VERSIONS, server_context
 from kvshim.transport.tls.options import CurrentKeyPair, KeyPair, TlsOptions, Warn
@@ -29,7 +31,11 @@ class PeerCredentials:
 
 
 def peer_credentials(
-    tls: PeerTls, data_dir: Path, hosts: Sequence[str], warn: Warn
+    tls: PeerTls,
+    data_dir: Path,
+    hosts: Sequence[str],
+    warn: Warn,
+    served: ServedCertificates | None = None,
 ) -> PeerCredentials | None:
     """The contexts of these flags, or None if they name no certificate.
 
@@ -53,6 +59,7 @@ def peer_credentials(
         min_version=tls.min_version,
         max_version=tls.max_version,
         cipher_suites=tls.cipher_suites,
+        served=served,
     )
     client_options = replace(
         options, cert_file=tls.client_cert_file or cert, key_file=tls.client_key_file or key
@@ -68,22 +75,21 @@ def peer_credentials(
 class RenewedClientContext(ssl.SSLContext):
     """A client's context that uses the current files for each connection."""
 
-    _options: TlsOptions
     _current: CurrentKeyPair
-    _verify: bool
-    _warn: Warn
-    _loaded: KeyPair
     _latest: ssl.SSLContext
 
     @classmethod
     def of(cls, options: TlsOptions, warn: Warn, *, verify: bool) -> RenewedClientContext:
         """Raises `StartupError` for files that cannot be used."""
         context = cls(ssl.PROTOCOL_TLS_CLIENT)
-        context._options, context._verify = options, verify
-        context._current = CurrentKeyPair(options, warn)
-        context._loaded = context._current.get()
-        context._latest = _client_context(options, verify=verify)
-        context._warn = warn
+
+        def use(_pair: KeyPair) -> None:
+            try:
+                context._latest = _client_context(options, verify=verify)
+            except OSError as error:
+                raise StartupError(f"TLS cannot use {options.cert_file}: {error}") from error
+
+        context._current = CurrentKeyPair(options, warn, use)
         return context
 
     def wrap_bio(
@@ -95,13 +101,7 @@ class RenewedClientContext(ssl.SSLContext):
         session: ssl.SSLSession | None = None,
     ) -> ssl.SSLObject:
         """Begin a connection with the current files."""
-        pair = self._current.get()
-        if pair is not self._loaded:
-            try:
-                self._latest = _client_context(self._options, verify=self._verify)
-                self._loaded = pair
-            except OSError as error:
-                self._warn(f"cannot load the TLS certificate {self._options.cert_file}: {error}")
+        self._current.get()
         return self._latest.wrap_bio(incoming, outgoing, server_side, server_hostname, session)
 
 
