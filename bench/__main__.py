@@ -17,18 +17,18 @@ import sys
 import time
 from collections.abc import Sequence
 from dataclasses import asdict, fields, replace
+from pathlib import Path
 from typing import Any
 
 import psutil
 from rich.console import Console
 
 from bench import figures, load, report, versions
-from bench.goals import FOOTPRINT
 from bench.load import ROOT, LoadError
 from bench.measure import MEASUREMENTS
 from bench.runner import Plan, Results, measure
 from bench.scale import Scale
-from bench.trial import PURE, Measurement
+from bench.trial import BEFORE, PURE, Measurement, SideBySide
 from conformance import build
 from conformance.real_cluster.base_disk import KUBERNETES
 from tests.support.datastore import Kind
@@ -44,6 +44,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--list", action="store_true", help="print the measurements and stop")
     parser.add_argument("--server", choices=["kvshim", "etcd", "kine"], help="one server only")
     parser.add_argument("--with-kine", action="store_true", help="kine, too (takes gcc to build)")
+    parser.add_argument("--before", type=Path, metavar="PROGRAM", help="an earlier kvshim, too")
     parser.add_argument("--rounds", type=int, help="of every measurement, instead of its own")
     parser.add_argument("--full", action="store_true", help="three rounds of everything")
     parser.add_argument("--what", help="name of the figures' file (default: what was measured)")
@@ -81,6 +82,7 @@ def plan_of(options: argparse.Namespace) -> Plan:
         rounds=rounds,
         scale=replace(Scale(), **{f.name: getattr(options, f.name) for f in fields(Scale)}),
         flags={Kind.ETCD: options.etcd_flag, Kind.KVSHIM: options.kvshim_flag},
+        before=options.before and options.before.absolute(),
     )
 
 
@@ -113,6 +115,7 @@ def run_of(plan: Plan, what: str, kvshim_version: str, results: Results) -> dict
             Kind.KVSHIM.value: kvshim_version,
             Kind.KINE.value: versions.kine(),
             PURE: "",
+            BEFORE: f"({versions.about(plan.before)['kvshim Version']})" if plan.before else "",
         },
         "kubernetes": KUBERNETES,
         "machine": {
@@ -139,7 +142,7 @@ def main(arguments: Sequence[str]) -> int:
         for kind in (Kind.ETCD, Kind.KINE):
             if any(kind in one.takes(plan.servers) for one in plan.measurements):
                 build.build(build.TARGETS[kind.value])
-        if any(one.name in FOOTPRINT for one in plan.measurements):
+        if any(isinstance(one.run, SideBySide) for one in plan.measurements):
             build.build(build.TARGETS["etcdctl"])
         load.build()
         program = versions.Program.now()

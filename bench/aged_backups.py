@@ -108,7 +108,7 @@ class Past:
             last = EntryName(first + FILE_ENTRIES - 1, copy.at.term)
             name = ChangesName(first, last, copy.time_ms + (number + 1) * FILE_MS)
             is_read = (hour, number) == (RESTORED_HOURS, 0)
-            yield folder + name.file, self._changes(name) if is_read else b""
+            yield folder + name.file, self._changes(name) if is_read else b"-"
 
     def _full_backup(self, hour: int) -> Files:
         copy, folder = self._copy(hour), self._folder(hour)

@@ -24,6 +24,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench import page, report
 from bench.aged_backups import HOUR_FILES, Age, Past, skip_a_year_of_entries
 from kvshim.backup.names import CHANGES, VERIFIED
 from kvshim.backup.times import format_start
@@ -219,8 +220,8 @@ def command_seconds(*arguments: str) -> float:
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
 
-def report_age(run: Run, past: Past, age: Age) -> bool:
-    """Print the figures of one age and destination. Returns whether they meet the goals."""
+def report_age(run: Run, past: Past, age: Age) -> tuple[dict[str, str], bool]:
+    """Print the figures of one age and destination. Returns them, and if they meet the goals."""
     run.node.start()
     steps = {"start": run.measure(run.resume), "full backup": run.measure(run.full_backup)}
     run.add_expired_hour(age)
@@ -233,7 +234,8 @@ def report_age(run: Run, past: Past, age: Age) -> bool:
         )
         if step.loop_ms > LOOP_MS_MAX / 2:
             print(f"    in {step.loop_tasks}")
-    print(f"  node: {peak_mib(run.node.pid):.0f} MiB")
+    node_mib = peak_mib(run.node.pid)
+    print(f"  node: {node_mib:.0f} MiB")
     run.node.stop()
     plan = ("restore", f"--from={run.url}", "--dry-run")
     commands = {
@@ -247,7 +249,17 @@ def report_age(run: Run, past: Past, age: Age) -> bool:
     }
     print("  " + ", ".join(f"{name} {took:.2f} s" for name, took in seconds.items()))
     loop_ms = max(step.loop_ms for step in steps.values())
-    return loop_ms < LOOP_MS_MAX and max(seconds.values()) < COMMAND_SECONDS_MAX
+    column = {
+        "files, in thousands": f"{run.files / 1000:.0f}",
+        "longest iteration of the event loop, ms": f"{loop_ms:.0f}",
+        "node, MiB": f"{node_mib:.0f}",
+        "child processes of a full backup, s": f"{steps['full backup'].child_seconds:.1f}",
+        "the largest of them, MiB": f"{steps['full backup'].child_mib:.0f}",
+        "child process of a retention run, s": f"{steps['retention'].child_seconds:.1f}",
+        "that process, MiB": f"{steps['retention'].child_mib:.0f}",
+        **{f"`{name}`, s": f"{took:.1f}" for name, took in seconds.items()},
+    }
+    return column, loop_ms < LOOP_MS_MAX and max(seconds.values()) < COMMAND_SECONDS_MAX
 
 
 def report_hour(run: Run, age: Age) -> None:
@@ -278,6 +290,7 @@ def main() -> int:
     parser.add_argument("--destinations", nargs="*", choices=DESTINATIONS, default=DESTINATIONS)
     parser.add_argument("--hour", action=argparse.BooleanOptionalAction, default=True)
     options, met = parser.parse_args(), True
+    columns = []
     with tempfile.TemporaryDirectory(prefix="kvshim-backup-age-") as name:
         directory = Path(name)
         seed, real = make_seed(directory / "seed")
@@ -286,7 +299,12 @@ def main() -> int:
             for destination in options.destinations:
                 with running(directory / "run", seed, past, destination) as run:
                     print(f"A {age_name} in a {destination}, {run.files:,} files")
-                    met &= report_age(run, past, AGES[age_name])
+                    column, is_met = report_age(run, past, AGES[age_name])
+                columns.append({"CPU time and peak memory": f"{destination}: {age_name}", **column})
+                met &= is_met
+        if columns:
+            rows = [[label, *(column[label] for column in columns)] for label in columns[0]]
+            report.save_table("backups", page.table(rows))
         if options.hour:
             with running(directory / "run", seed, Past(real, AGES["year"]), "bucket") as run:
                 print("Requests after a year")

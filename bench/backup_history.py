@@ -1,4 +1,4 @@
-"""Measures one key's history over a day of backups: `python -m bench.backup_history`.
+"""Measures one key's history and a diff over a day of backups: `python -m bench.backup_history`.
 
 The last two hours are real: a store applies them, and the product uploads and verifies their full
 backups. For the hours before, which would take minutes, the product's writer makes the indexes
@@ -54,6 +54,7 @@ from raft.storage.log_reader import LogPart
 SECONDS_MAX = 8.0
 FILES_MAX = 60
 """Beside the files of the last hour."""
+DIFF_SECONDS_MAX, DIFF_MIB_MAX = 30.0, 150
 
 WRITES_PER_SECOND = 9
 FILE_SECONDS = 4
@@ -126,6 +127,7 @@ class Day:
         self.root = self.place / cluster_folder(_CLUSTER) / str(self._timeline)
         self._hour_seconds, self._load = hour_seconds, Load(hour_seconds)
         self._second, self._index, self._revision = 0, 1, 2
+        self.written: set[bytes] = set()
         for folder in ("about", "copies", "changes", "index"):
             (self.root / folder).mkdir(parents=True)
         self._put(Owner(HistoryId(1), _BEGIN_MS, 1).file)
@@ -143,7 +145,7 @@ class Day:
                     kind = CREATED if previous is None else MODIFIED
                     writer.add(first_id(self._revision), key, kind, previous or b"", value)
                 writer.tick(self._now_ms, self._index, self._revision)
-            self._put(ChangesName(file_first, self._at, self._now_ms).file)
+            self._put(ChangesName(file_first, self._at, self._now_ms).file, b"-")
         writer.finish(self._revision)
         self._put(IndexName(first, self._at, first_revision, self._revision).file, bytes(data))
 
@@ -209,6 +211,7 @@ class Day:
         for write in self._load.second(self._second):
             self._index += 1
             self._revision += 1
+            self.written.add(write[0])
             yield write
 
     def _entry(self, **operation: object) -> Entry:
@@ -264,22 +267,41 @@ def _write_day(day: Day, hours: int) -> None:
         day.real_hour(store)
 
 
-def _read_history(day: Day, hours: int, hour_seconds: int) -> bool:
-    command = [sys.executable, "-c", _COUNTING, "history", KEY.decode(), f"--from={day.place}"]
+def _measure(day: Day, *arguments: str) -> tuple[dict[str, Any], float, int, list[str]]:
+    """A command's answer, CPU seconds and peak MiB, and the files that it read."""
+    command = [sys.executable, "-c", _COUNTING, *arguments, f"--from={day.place}"]
     before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     done = subprocess.run([*command, "-o", "json"], capture_output=True, text=True, check=False)
     seconds = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
     if done.returncode:
         sys.exit(done.stderr)
-    found, (names, peak_kib) = json.loads(done.stdout), json.loads(done.stderr.splitlines()[-1])
+    names, peak_kib = json.loads(done.stderr.splitlines()[-1])
+    return json.loads(done.stdout), seconds, peak_kib >> 10, names
+
+
+def _read_history(day: Day, hours: int, hour_seconds: int) -> bool:
+    found, seconds, peak_mib, names = _measure(day, "history", KEY.decode())
     last_hour = min(sum("/changes/" in name for name in names), hour_seconds // FILE_SECONDS)
     print(
         f"history: {len(found['changes'])} changes in {seconds:.1f} s (goal {SECONDS_MAX:g}),"
-        f" {peak_kib >> 10} MiB, {len(names) - last_hour} files beside the last hour's {last_hour}"
+        f" {peak_mib} MiB, {len(names) - last_hour} files beside the last hour's {last_hour}"
         f" (goal {FILES_MAX})"
     )
     is_complete = found["window"]["complete"] and len(found["changes"]) == (hours + 1) // 2
     return is_complete and seconds <= SECONDS_MAX and len(names) - last_hour < FILES_MAX
+
+
+def _read_diff(day: Day) -> bool:
+    """The load's values have no `kind`, so their status counts: every written Pod is listed."""
+    found, seconds, peak_mib, _ = _measure(day, "diff", f"--since=@{_BEGIN_MS // 1000}")
+    print(
+        f"diff: {len(found['changes'])} objects in {seconds:.1f} s (goal {DIFF_SECONDS_MAX:g}),"
+        f" {peak_mib} MiB (goal {DIFF_MIB_MAX})"
+    )
+    listed = {each["key"].encode() for each in found["changes"]}
+    expected = {key for key in day.written if key == KEY or b"/pods/" in key}
+    is_complete = found["window"]["complete"] and listed == expected
+    return is_complete and seconds <= DIFF_SECONDS_MAX and peak_mib <= DIFF_MIB_MAX
 
 
 def main() -> int:
@@ -290,7 +312,8 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="kvshim-backup-history-") as name:
         day = Day(Path(name), options.hour_seconds)
         _write_day(day, options.hours)
-        return 0 if _read_history(day, options.hours, options.hour_seconds) else 1
+        met = [_read_history(day, options.hours, options.hour_seconds), _read_diff(day)]
+        return 0 if all(met) else 1
 
 
 if __name__ == "__main__":

@@ -7,29 +7,22 @@ history` finds it in the backups, and the commands that `kvshim undo` prints are
 
 from __future__ import annotations
 
-import base64
 import json
-import os
 import re
 import shutil
-import subprocess
 import sys
 import tempfile
 import time
-from dataclasses import dataclass
 from pathlib import Path
 
-from conformance.kubernetes import controllers
-from conformance.kubernetes.apiserver import ApiServer
 from conformance.kubernetes.client import ApiClient, Object
 from conformance.real_cluster import base_disk
-from tests.support.datastore import Datastore, Kind
-from tests.support.process import ServerError, http_get, inherited_environment
-from tests.support.program import KVSHIM
+from conformance.undo.control_plane import SECONDS_MAX, Terminal, control_plane
+from tests.support.datastore import Datastore
+from tests.support.process import ServerError, http_get
 from tests.support.waiting import wait_until
 
 GOAL_SECONDS = 60.0
-SECONDS_MAX = 180.0
 
 WEB = "/apis/apps/v1/namespaces/shop/deployments/web"
 COMPARED = {
@@ -43,48 +36,6 @@ COMPARED = {
     "/apis/example.com/v1/namespaces/shop/widgets/blue": "spec",
 }
 """The part of each object that must come back unchanged."""
-
-
-@dataclass(frozen=True, slots=True)
-class Terminal:
-    """Runs command lines in a shell, as the operator would type them."""
-
-    directory: Path
-    environment: dict[str, str]
-
-    def run(self, line: str) -> str:
-        done = subprocess.run(
-            ["sh", "-c", line],
-            cwd=self.directory,
-            env=self.environment,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=SECONDS_MAX,
-            check=False,
-        )
-        assert done.returncode == 0, f"`{line}` exited with {done.returncode}:\n{done.stdout}"
-        return done.stdout
-
-    def show(self, line: str) -> str:
-        print(f"\n$ {line}", flush=True)
-        output = self.run(line)
-        print(output, end="", flush=True)
-        return output
-
-    def undo(self, arguments: str) -> None:
-        """Run `kvshim undo`, and then the commands that it prints."""
-        printed = self.show(f"kvshim undo {arguments} --encryption-config encryption.json")
-        for line in re.findall(r"^  (kubectl .*)", printed, re.MULTILINE):
-            self.show(line)
-
-
-def write_encryption_config(path: Path) -> None:
-    key = {"name": "key1", "secret": base64.b64encode(os.urandom(32)).decode()}
-    resources = [{"resources": ["secrets"], "providers": [{"aesgcm": {"keys": [key]}}]}]
-    head = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration"}
-    path.touch(0o600)
-    path.write_text(json.dumps(head | {"resources": resources}))
 
 
 def wait_running(api: ApiClient) -> None:
@@ -157,36 +108,11 @@ def undo_the_deletion(terminal: Terminal, api: ApiClient, datastore: Datastore) 
 
 
 def demonstrate(directory: Path) -> None:
-    programs = controllers.programs()
-    encryption, backups = directory / "encryption.json", directory / "backups"
-    write_encryption_config(encryption)
-    backups.mkdir()
-    datastore = Datastore(Kind.KVSHIM, directory / "kvshim", [f"--backup-to={backups}"])
-    flags = [f"--encryption-provider-config={encryption}"]
-    apiserver = ApiServer(datastore, directory, flags, program=programs / "kube-apiserver")
-    environment = inherited_environment() | {
-        "PATH": os.pathsep.join(
-            map(str, [programs, KVSHIM.absolute().parent, *os.get_exec_path()])
-        ),
-        "ETCD_DATA_DIR": str(datastore.data_dir),
-        "KUBECONFIG": str(apiserver.kubeconfig),
-        "KUBECACHEDIR": str(directory / "kubectl"),
-    }
-    terminal = Terminal(directory, environment)
     print(f"Starting Kubernetes {base_disk.KUBERNETES} on kvshim.", flush=True)
-    with datastore:
-        try:
-            apiserver.start(SECONDS_MAX)
-            with (
-                controllers.controllers(apiserver, controllers.WITHOUT_HEARTBEATS),
-                controllers.simulated_node(apiserver),
-                apiserver.client() as api,
-            ):
-                open_shop(terminal, api)
-                revert_a_change(terminal, api)
-                undo_the_deletion(terminal, api, datastore)
-        finally:
-            apiserver.stop()
+    with control_plane(directory) as plane:
+        open_shop(plane.terminal, plane.api)
+        revert_a_change(plane.terminal, plane.api)
+        undo_the_deletion(plane.terminal, plane.api, plane.datastore)
 
 
 def main() -> int:

@@ -58,6 +58,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--join-trials", type=int, default=3, help="joins of each program")
     parser.add_argument("--wire-mbit", type=float, default=100, help="second join; 0 for none")
     parser.add_argument("--only", choices=["kvshim", "etcd"], help="one program only")
+    parser.add_argument("--what", default=WHAT, help="name of the figures' file")
     parser.add_argument("--no-save", action="store_true", help="print only")
     return parser.parse_args(arguments)
 
@@ -217,7 +218,7 @@ def main(arguments: list[str]) -> int:
         return 1
     print(page(measurement))
     if not options.no_save:
-        report.save({**measurement, "what": WHAT})
+        report.save({**measurement, "what": options.what})
     return 0
 
 

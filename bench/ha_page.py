@@ -5,91 +5,96 @@ from __future__ import annotations
 import statistics
 from typing import Any
 
+from bench.goals import Better, Figure
+from bench.page import table
+from bench.report import column_title
+
 WHAT = "ha"
-GOALS = {"kill": "<= 1,200 / 2,500 ms", "stop": "max <= 100 ms"}
+SERVERS = ("etcd", "kvshim")
+FAILOVER = Figure("failover", "kill_median", "leader killed: median, ms", Better.LOWER, 0)
+GAPS = (
+    ("kill", "median", FAILOVER.label, "<= 1,200"),
+    ("kill", "max", "leader killed: longest, ms", "<= 2,500"),
+    ("stop", "median", "leader stopped: median, ms", ""),
+    ("stop", "max", "leader stopped: longest, ms", "<= 100"),
+)
+_ANY_JOIN = (
+    ("terms", "elections during the join", "0"),
+    ("rss_peak_mib", "peak RSS of a member, MiB", "<= 0.2x etcd"),
+    ("rss_peak_listed_mib", "the same after a full list at each member, MiB", "<= 0.2x etcd"),
+    ("p99_before_ms", "latency of a write before the join, p99, ms", ""),
+    ("p99_during_ms", "latency of a write during the join, p99, ms", "< 2x before"),
+)
+JOINS = {
+    "join": (
+        ("objects", "objects of 1 KiB in the store", ""),
+        ("seconds", "time until the new member votes, s", "<= 8"),
+        *_ANY_JOIN,
+    ),
+    "join_narrow": (("seconds", "over 100 Mbit/s: time until it votes, s", "<= 60"), *_ANY_JOIN),
+}
 
-Table = list[list[str]]
+Rows = list[list[str]]
 
 
-def page(measurement: dict[str, Any]) -> str:
+def page(run: dict[str, Any]) -> str:
     """Format all figures with their goals."""
-    return _titled(measurement, rows(measurement))
+    return _noted(run, [_header(run), *_gaps(run), *_rates(run), *_joins(run)])
 
 
-def manual_page(measurement: dict[str, Any]) -> str:
-    """Format the figures for the manual: no goals, and no rates, which `make bench` supplies."""
-    without_rates = {**measurement, "load": {"records": []}}
-    return _titled(measurement, [row[:-1] for row in rows(without_rates)])
+def manual_tables(run: dict[str, Any]) -> dict[str, str]:
+    """Format the manual's sections: no goals, and no rates, which `make bench` supplies."""
+    return {
+        name: _noted(run, [row[:-1] for row in (_header(run), *rows)])
+        for name, rows in (("failover", _gaps(run)), ("join", _joins(run)))
+        if rows
+    }
 
 
-def _titled(measurement: dict[str, Any], table: Table) -> str:
-    machine, names = measurement["machine"], measurement["versions"]
-    head = (
-        f"{measurement['date'][:10]}: etcd {names['etcd']}, kvshim {names['kvshim']}; "
-        f"{machine['cores']} cores, {machine['memory_mib']:,} MiB, {machine['system']}, "
-        f"busy {100 * machine['busy_share']:.0f} % of the run."
+def _header(run: dict[str, Any]) -> list[str]:
+    return ["figure", *(column_title(server, run) for server in SERVERS), "runs", "goal"]
+
+
+def _noted(run: dict[str, Any], rows: Rows) -> str:
+    machine = run["machine"]
+    note = (
+        f"{run['date'][:10]}: kvshim {run['versions']['kvshim']}. Machine: {machine['cores']}"
+        f" cores, {machine['system']}, busy {100 * machine['busy_share']:.0f} % of the run."
     )
-    if not measurement["unchanged"]:
-        head += " The sources changed while it ran."
-    return "\n".join([head, "", markdown(table), ""])
+    if not run["unchanged"]:
+        note += " The sources changed while it ran."
+    return f"{table(rows)}\n{note}\n"
 
 
-def rows(measurement: dict[str, Any]) -> Table:
-    """Return one row per figure."""
-    table = [["figure", "etcd", "kvshim", "goal"]]
-    for name, label in (("kill", "leader killed -> next write"), ("stop", "leader stopped: gap")):
-        found = measurement[name]
-        if found:
-            cells = [_gap(found.get(kind)) for kind in ("etcd", "kvshim")]
-            table.append([f"{label}, median / max ms", *cells, GOALS[name]])
-    records = measurement["load"]["records"]
-    phases = list(records[0]["per_second"]) if records else []
-    for phase in phases:
-        table.append([f"{phase}/s", *_medians(records, "per_second", phase), ""])
-    for phase in phases:
-        table.append([f"{phase} p99 ms", *_medians(records, "p99_ms", phase), ""])
-    if records:
-        peaks = [_peak(records, kind) for kind in ("etcd", "kvshim")]
-        table.append(["RSS peak of a member MiB", *peaks, ""])
-    for name, lines in (("join", JOIN), ("join_narrow", JOIN_NARROW)):
-        if found := measurement.get(name):
+def _gaps(run: dict[str, Any]) -> Rows:
+    rows = []
+    for name, key, label, goal in GAPS:
+        if found := run[name]:
+            cells = [f"{1000 * found[who][key]:,.0f}" if who in found else "-" for who in SERVERS]
+            rows.append([label, *cells, str(min(one["trials"] for one in found.values())), goal])
+    return rows
+
+
+def _rates(run: dict[str, Any]) -> Rows:
+    if not (records := run["load"]["records"]):
+        return []
+    rows = [
+        [f"{phase}{unit}", *_medians(records, key, phase)]
+        for key, unit in (("per_second", "s a second"), ("p99_ms", ", p99, ms"))
+        for phase in records[0][key]
+    ]
+    rows.append(["peak RSS of a member, MiB", *(_peak(records, who) for who in SERVERS)])
+    return [[*row, str(records[-1]["round"]), ""] for row in rows]
+
+
+def _joins(run: dict[str, Any]) -> Rows:
+    rows = []
+    for name, lines in JOINS.items():
+        if found := run.get(name):
+            runs = str(min(map(len, run["trials"][name].values())))
             for key, label, goal in lines:
-                cells = [_joined(found.get(kind), key) for kind in ("etcd", "kvshim")]
-                table.append([label, *cells, goal])
-    return table
-
-
-JOIN = (
-    ("objects", "join: objects of 1 KiB in the store", ""),
-    ("seconds", "join, command to voter s", "<= 8 s"),
-    ("terms", "elections during the join", "0"),
-    ("rss_peak_mib", "RSS peak of a member MiB, snapshot sent", "<= 0.2x etcd"),
-    ("rss_peak_listed_mib", "RSS peak after a full list at each member MiB", "<= 0.2x etcd"),
-    ("p99_before_ms", "put p99 before the join ms", ""),
-    ("p99_during_ms", "put p99 during the join ms", "< 2x before"),
-)
-
-
-JOIN_NARROW = (
-    ("seconds", "join over 100 Mbit/s, command to voter s", "<= 60 s"),
-    ("terms", "elections during the join", "0"),
-    ("rss_peak_mib", "RSS peak of a member MiB, snapshot sent", "<= 0.2x etcd"),
-    ("rss_peak_listed_mib", "RSS peak after a full list at each member MiB", "<= 0.2x etcd"),
-    ("p99_before_ms", "put p99 before the join ms", ""),
-    ("p99_during_ms", "put p99 during the join ms", "< 2x before"),
-)
-
-
-def markdown(table: Table) -> str:
-    """A Markdown table; its first row is the header."""
-    ruler = ["---", "---:", "---:", "---"][: len(table[0])]
-    return "\n".join(f"| {' | '.join(row)} |" for row in (table[0], ruler, *table[1:]))
-
-
-def _gap(found: dict[str, float] | None) -> str:
-    if found is None:
-        return "-"
-    return f"{1000 * found['median']:,.0f} / {1000 * found['max']:,.0f} ({found['trials']:.0f})"
+                rows.append([label, *(_joined(found.get(who), key) for who in SERVERS), runs, goal])
+    return rows
 
 
 def _medians(records: list[dict[str, Any]], what: str, phase: str) -> list[str]:

@@ -1,94 +1,86 @@
-"""`python -m bench.publish RUN.json...`: inserts the tables of saved runs into the manual.
+"""`python -m bench.publish RUN.json...`: puts saved runs into the manual, its chart and the README.
 
-The page has a section for each kind of run, between two comments such as `<!-- figures: all -->`
-and `<!-- end -->`. The text between them is replaced. The measurements under Kubernetes go to
-the section `footprint`, from whichever runs have them; several rounds give their median.
+A table of docs/performance.md is replaced if the runs have all of its measurements, by the medians
+of all their rounds. Any other table stays as it is, with the version that it names.
 """
 
 from __future__ import annotations
 
 import json
-import re
 import sys
-from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from bench import figures, ha_page, report
-from bench.goals import FOOTPRINT
+from bench import figures, ha_page, headlines, page, report
 from bench.load import ROOT
 
-PAGE = ROOT / "docs" / "performance.md"
-DISK = "disk"
-INSPECT = "inspect"
-"""Left out of a whole run: the page has its figures for two sizes, from `--only tenfold`."""
+PAGE = Path("docs/performance.md")
+CHART = Path("docs/performance.svg")
+README = Path("README.md")
+
+Run = dict[str, Any]
 
 
-def publish(runs: Sequence[dict[str, Any]], page: Path = PAGE) -> None:
-    """Replace the table for each run's kind. Raises `ValueError` if its section is missing."""
-    text = page.read_text()
-    for run in _by_section(runs):
-        what = run["what"]
-        table = ha_page.manual_page(run) if what == ha_page.WHAT else report.markdown(run)
-        place = re.compile(rf"(<!-- figures: {re.escape(what)} -->\n).*?(<!-- end -->)", re.DOTALL)
-        text, found = place.subn(lambda match, table=table: f"{match[1]}{table}{match[2]}", text)
-        if not found:
-            raise ValueError(f"{page.name} has no place for figures of {what!r}")
-    page.write_text(text)
-
-
-def _by_section(runs: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Move the measurements under Kubernetes, and that of disk writes, into runs of their own."""
-    others, footprints = [], []
+def with_tables(text: str, runs: Sequence[Run]) -> str:
+    """Return the page with the runs' tables. Raises `ValueError` if a section is missing."""
+    names = list(page.sections(text))
     for run in runs:
-        names = set(run.get("measurements", ()))
-        if names.isdisjoint((*FOOTPRINT, DISK)):
-            others.append(run)
-            continue
-        if not names.isdisjoint(FOOTPRINT):
-            footprints.append(_only(run, FOOTPRINT))
-        if DISK in names:
-            others.append(_only(run, [DISK]) | {"what": DISK})
-        if rest := names.difference(FOOTPRINT, [DISK, INSPECT]):
-            others.append(_only(run, rest))
-    return [*others, _merged(footprints)] if footprints else others
+        tables = ha_page.manual_tables(run) if "kill" in run else run.get("tables", {})
+        for name, table in tables.items():
+            text = page.replaced(text, name, table)
+        if homeless := _completed(run).difference(*map(str.split, names)):
+            raise ValueError(f"the page has no place for figures of {min(homeless)!r}")
+    completed = set[str]().union(*map(_completed, runs))
+    for name in names:
+        if completed.issuperset(name.split()):
+            text = page.replaced(text, name, report.markdown(_merged(runs, name.split())))
+    return text
 
 
-def _only(run: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
-    records = [record for record in run["records"] if record["measurement"] in names]
-    return run | {
-        "measurements": [name for name in run["measurements"] if name in names],
-        "rounds": {name: count for name, count in run["rounds"].items() if name in names},
-        "medians": figures.medians(records),
-        "records": records,
-        "failures": {key: why for key, why in run["failures"].items() if key.split()[0] in names},
+def generated(runs: Sequence[Run], root: Path = ROOT) -> dict[Path, str]:
+    """Return the new text of the page, the chart and the README."""
+    text = with_tables((root / PAGE).read_text(), runs)
+    found = headlines.read(text)
+    readme = (root / README).read_text()
+    return {
+        root / PAGE: page.replaced(text, "headlines", headlines.summary(found)),
+        root / CHART: headlines.chart(found),
+        root / README: page.replaced(readme, "headlines", headlines.readme(found)),
     }
 
 
-def _merged(runs: Sequence[dict[str, Any]]) -> dict[str, Any]:
+def _completed(run: Run) -> set[str]:
+    failed = {what.split()[0] for what in run.get("failures", ())}
+    return set(run.get("measurements", ())) - failed
+
+
+def _merged(runs: Sequence[Run], names: Sequence[str]) -> Run:
+    runs = [run for run in runs if not _completed(run).isdisjoint(names)]
     last = runs[-1]
     if any((run["versions"], run["scale"]) != (last["versions"], last["scale"]) for run in runs):
-        raise ValueError("the runs under Kubernetes differ in their versions or sizes")
-    records = [record for run in runs for record in run["records"]]
-    rounds = sum((Counter(run["rounds"]) for run in runs), Counter[str]())
-    return last | {
-        "what": "footprint",
-        "measurements": list(rounds),
-        "rounds": rounds,
-        "medians": figures.medians(records),
-        "records": records,
-        "failures": {what: why for run in runs for what, why in run["failures"].items()},
-    }
+        raise ValueError(f"the runs of {', '.join(names)} differ in their versions or sizes")
+    records = [
+        record
+        for run in runs
+        for record in run["records"]
+        if record["measurement"] in _completed(run).intersection(names)
+    ]
+    return last | {"measurements": names, "medians": figures.medians(records), "records": records}
 
 
 def main(files: Sequence[str]) -> int:
-    """Exit with 1 and a short error if a file or its section is missing."""
+    """Name the tables that stay. Exit with 1 and a short error if a file or section is missing."""
+    before = page.sections((ROOT / PAGE).read_text())
     try:
-        publish([json.loads(Path(file).read_text()) for file in files])
+        texts = generated([json.loads(Path(file).read_text()) for file in files])
+        for path, text in texts.items():
+            path.write_text(text)
     except (OSError, ValueError, KeyError) as error:
         print(f"bench.publish: {error}", file=sys.stderr)
         return 1
+    after = page.sections(texts[ROOT / PAGE])
+    print("Unchanged:", ", ".join(name for name in after if after[name] == before[name]) or "none")
     return 0
 
 

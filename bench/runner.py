@@ -15,15 +15,33 @@ from dataclasses import dataclass, field
 from operator import itemgetter
 from pathlib import Path
 
+import grpc
+
 from bench import usage
 from bench.figures import Record
 from bench.load import ROOT, LoadError
 from bench.scale import Scale
-from bench.trial import PURE, PURE_PROGRAM, Contender, Measurement, Outcome, SideBySide, Trial
+from bench.trial import (
+    BEFORE,
+    PURE,
+    PURE_PROGRAM,
+    Contender,
+    Measurement,
+    Outcome,
+    SideBySide,
+    Trial,
+)
 from tests.support.datastore import Kind
 from tests.support.process import ServerError
 
-FAILURES = (LoadError, ServerError, AssertionError, OSError, subprocess.SubprocessError)
+FAILURES = (
+    LoadError,
+    ServerError,
+    AssertionError,
+    OSError,
+    subprocess.SubprocessError,
+    grpc.RpcError,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +53,8 @@ class Plan:
     rounds: Callable[[Measurement], int]
     scale: Scale
     flags: Mapping[Kind, Sequence[str]] = field(default_factory=dict)
+    before: Path | None = None
+    """An earlier kvshim, which takes part wherever the servers run side by side."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,8 +154,10 @@ def _run(
     contenders = [
         Contender(kind.value, kind, kind.binary, plan.flags.get(kind, ())) for kind in kinds
     ]
+    flags = plan.flags.get(Kind.KVSHIM, ())
+    if plan.before:
+        contenders.append(Contender(BEFORE, Kind.KVSHIM, plan.before, flags))
     if run.with_pure:
-        flags = plan.flags.get(Kind.KVSHIM, ())
         contenders.append(Contender(PURE, Kind.KVSHIM, PURE_PROGRAM, flags))
     outcomes = run.run(plan.scale, contenders, directory)
     return {each.name: outcome for each, outcome in zip(contenders, outcomes, strict=True)}

@@ -37,5 +37,13 @@ class Scale:
     kube_rest_seconds: float = 50.0
     kube_idle_seconds: float = 180.0
     """A multiple of `compact_seconds`, so that it holds a whole number of compactions."""
+    burst_after_seconds: float = 40.0
+    day_objects: int = 30_000
+    day_cycles: int = 12
+    """Compactions between two full backups."""
+    day_live_seconds: int = 60
+    """A multiple of the 30 s between checkpoints, and of the minute that Events share a lease."""
+    quiet_seconds: float = 12.0
+    """Longer than any server delays its buffered writes."""
     timeout_seconds: float = 3600.0
     """The timeout for one run of the load generator."""

@@ -2,7 +2,7 @@
 
 Three members with default flags form a cluster while strace delays each of their syncs. New terms
 are counted under steady writes. The leader is then killed and restarted several times, and the time
-to the next acknowledged write is measured. Prints a table for docs/performance.md.
+to the next acknowledged write is measured. Saves its table for `bench.publish`.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from bench import report
 from bench.ha_probe import Probe
 from bench.load import ROOT
 from conformance import build
@@ -144,14 +145,17 @@ def main(arguments: list[str]) -> int:
     if Kind.ETCD in kinds:
         build.build(build.TARGETS["etcd"])
     (ROOT / "build").mkdir(exist_ok=True)
+    lines = [HEAD]
     print(HEAD)
     try:
         for sync_ms in options.sync_ms:
             for kind in kinds:
-                print(measure(kind, sync_ms, options), flush=True)
+                lines.append(str(measure(kind, sync_ms, options)))
+                print(lines[-1], flush=True)
     except ServerError as failure:
         print(f"bench-slow-disks: {failure}", file=sys.stderr)
         return 1
+    report.save_table("slow-disks", "\n".join(lines) + "\n")
     return 0
 
 

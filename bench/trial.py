@@ -23,6 +23,8 @@ Figures = dict[str, float]
 
 PURE = "not compiled"
 """The column of the uncompiled kvshim."""
+BEFORE = "before"
+"""The column of an earlier kvshim."""
 PURE_PROGRAM = Path(sys.prefix) / "bin" / "kvshim"
 
 

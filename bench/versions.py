@@ -63,6 +63,12 @@ def kine() -> str:
     return _pinned(MODULE_DIR.parent / "kine", KINE_MODULE)
 
 
+def about(program: Path) -> dict[str, str]:
+    """Return the fields that `kvshim version` prints."""
+    said = subprocess.run([program, "version"], capture_output=True, text=True, check=True).stdout
+    return dict(line.split(": ", 1) for line in said.splitlines())
+
+
 def _pinned(directory: Path, module: str) -> str:
     for line in (directory / "go.mod").read_text().splitlines():
         words = line.replace("require ", "").split()
@@ -77,10 +83,9 @@ def _kvshim_version(root: Path) -> str:
     if commit := _git(root, "rev-parse", "--short", "HEAD"):
         changed = _git(root, "status", "--porcelain", "--", *PACKAGES)
         version += f" at {commit}" + (" with changes" if changed else "")
-    said = subprocess.run([KVSHIM, "version"], capture_output=True, text=True, check=True).stdout
-    about = dict(line.split(": ", 1) for line in said.splitlines())
-    compiled = ", compiled" if about["Compiled"] == "yes" else ""
-    return f"{version}{compiled}, Python {about['Python Version']}"
+    said = about(KVSHIM)
+    compiled = ", compiled" if said["Compiled"] == "yes" else ""
+    return f"{version}{compiled}, Python {said['Python Version']}"
 
 
 def _git(root: Path, *arguments: str) -> str:

@@ -2,6 +2,7 @@
 
 from bench.measure import (
     cost,
+    day,
     far_back,
     front_ends,
     idle,
@@ -14,6 +15,7 @@ from bench.measure import (
     small,
     starts,
     three,
+    upkeep,
 )
 from bench.trial import Measurement
 
@@ -33,7 +35,10 @@ MEASUREMENTS: tuple[Measurement, ...] = (
     idle.IDLE,
     three.CALM,
     cost.DISK,
+    day.DAY,
+    upkeep.UPKEEP,
     kubernetes.KUBE3,
+    kubernetes.BURST,
     kubernetes.KUBE1,
     inspection.INSPECT,
     inspection.TENFOLD,

@@ -9,8 +9,6 @@ from bench.footprint.volume import volume
 from bench.load import cpu_us, together_per_second
 from bench.trial import SHORT_ROUNDS, Measurement, Outcome, Trial
 
-QUIET_SECONDS = 12.0  # longer than either server delays its buffered writes
-
 
 def disk(trial: Trial) -> Outcome:
     """Measure the bytes that reach the disk, with 64 requests in flight and then with one."""
@@ -27,7 +25,7 @@ def disk(trial: Trial) -> Outcome:
         for figure, (objects, workers) in loads.items():
             before = device.written_bytes(server.pid)
             phases = trial.load(server, objects, *puts, workers=workers, prefix=f"/{workers}/")
-            time.sleep(QUIET_SECONDS)
+            time.sleep(trial.scale.quiet_seconds)
             written_kib = (device.written_bytes(server.pid) - before) / 1024
             figures[figure] = written_kib / sum(phases[name]["operations"] for name in puts)
     return Outcome(figures, {"note": f"Disk writes were counted {device.method}."})
@@ -38,7 +36,7 @@ def few(trial: Trial) -> Outcome:
     puts = ("create", "update")
     with trial.server() as server:
         eight = trial.load(server, trial.scale.objects, *puts, workers=8, prefix="/eight/")
-        time.sleep(QUIET_SECONDS)  # or the next load would pay for this one's checkpoint
+        time.sleep(trial.scale.quiet_seconds)  # or the next load would pay for this checkpoint
         lone = trial.load(server, trial.scale.lone_objects, *puts, workers=1, prefix="/lone/")
     figures = {
         "few_put_cpu_us": cpu_us(eight, *puts),

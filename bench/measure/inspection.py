@@ -109,7 +109,7 @@ def _first_view(node: Datastore, objects: int) -> Figures:
         ui.get("health")
         keys = ui.get("usage")["total"]["keys"]
         ui.get("reach")
-        changes = ui.get("changes", span=3600, limit=50)["changes"]
+        changes = ui.get("changes", span=3600, limit=50, quiet=1, fold=1)["changes"]
         ui.get("activity", span=3600)
         seconds = sum(process.cpu_times()[:2]) - before
         peak_kib = Path(f"/proc/{ui.pid}/status").read_text().partition("VmHWM:")[2].split()[0]

@@ -5,11 +5,12 @@ docs/performance.md describes the method.
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -17,12 +18,11 @@ from bench.footprint.control_plane import ControlPlane, control_plane
 from bench.footprint.stores import Reading, Store, running
 from bench.footprint.volume import WRITEBACK_SECONDS, Volume, volume
 from bench.load import LoadError
+from bench.measure.day import DAY_SECONDS
 from bench.scale import Scale
 from bench.trial import Contender, Measurement, Outcome, SideBySide
 from conformance.kubernetes import controllers
 from tests.support.datastore import Kind
-
-DAY_SECONDS = 86_400
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +101,33 @@ def _outcome_of_three(load: Span, rest: Span) -> Outcome:
     return Outcome(figures, {"load": load.details(), "rest": rest.details()})
 
 
+def burst(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[Outcome]:
+    """Request all pods at once. That saturates a small machine, so one cluster runs at a time."""
+    controllers.programs()
+    return [_burst(scale, contender, directory / contender.name) for contender in contenders]
+
+
+def _burst(scale: Scale, contender: Contender, home: Path) -> Outcome:
+    with (
+        running(contender, 3, home) as store,
+        control_plane(store, home, scale.kube_nodes) as plane,
+    ):
+        plane.wait_ready()
+        load = _make_pods(plane, replace(scale, kube_pod_rate=math.inf))
+        watch = Stopwatch(store)
+        time.sleep(scale.burst_after_seconds)
+        after = watch.stop()
+        plane.require_running_pods(scale.kube_pods)
+    figures = {
+        "burst_cpu_seconds": load.last.cpu_seconds_since(load.first),
+        "burst_seconds": load.seconds,
+        "burst_after_cpu_percent": after.cpu_percent,
+        "burst_rss_peak_mib": after.last.largest.rss_peak_mib,
+        "burst_anonymous_mib": load.last.largest.anonymous_mib,
+    }
+    return Outcome(figures, {"load": load.details(), "after": after.details()})
+
+
 def one(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[Outcome]:
     """Measure single members, first without clients and then under an idle control plane."""
     controllers.programs()
@@ -164,6 +191,9 @@ def _outcome_of_one(alone: Reading, idle: Span, written: Sequence[int], disk: Vo
 
 KUBE3 = Measurement(
     "kube3", "three members under Kubernetes", SideBySide(three), rounds=1, rounds_full=1
+)
+BURST = Measurement(
+    "burst", "three members, all pods at once", SideBySide(burst), rounds=1, rounds_full=1
 )
 KUBE1 = Measurement(
     "kube1",

@@ -10,7 +10,7 @@
 //
 // The server must have no other writer: revisions are checked to be dense.
 //
-// `loadgen paced` is another mode, with fixed rates instead of the highest possible (see paced.go).
+// `loadgen paced` and `loadgen day` are other modes, with fixed rates (see paced.go and day.go).
 package main
 
 import (
@@ -25,8 +25,9 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if len(os.Args) > 1 && os.Args[1] == "paced" {
-		if err := runPaced(ctx, os.Args[2:]); err != nil {
+	modes := map[string]func(context.Context, []string) error{"paced": runPaced, "day": runDay}
+	if len(os.Args) > 1 && modes[os.Args[1]] != nil {
+		if err := modes[os.Args[1]](ctx, os.Args[2:]); err != nil {
 			fmt.Fprintln(os.Stderr, "loadgen:", err)
 			os.Exit(1)
 		}

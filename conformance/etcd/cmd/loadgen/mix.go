@@ -82,7 +82,8 @@ func (p *paced) put(ctx context.Context, r *resource, object stored, bytes int, 
 	if r.watched {
 		p.missing.Add(1)
 	}
-	value := p.filler[rand.IntN(len(p.filler)-bytes):][:bytes]
+	random := rand.New(rand.NewPCG(p.puts.Add(1), 2))
+	value := p.value(random, bytes)
 	answer, err := r.client.OptimisticPut(ctx, object.key, value, object.revision, options)
 	if err != nil {
 		return err

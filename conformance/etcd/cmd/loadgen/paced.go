@@ -47,7 +47,8 @@ type stored struct {
 // paced is the state of a run.
 type paced struct {
 	resources []*resource
-	filler    []byte
+	value     func(random *rand.Rand, size int) []byte
+	puts      atomic.Uint64
 	lease     atomic.Int64
 	missing   atomic.Int64 // events that are due and have not arrived
 	fail      context.CancelCauseFunc
@@ -88,7 +89,10 @@ func runPaced(ctx context.Context, arguments []string) error {
 	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	p := &paced{fail: fail, filler: filler(1 << 16)}
+	all := filler(1 << 16)
+	p := &paced{fail: fail, value: func(random *rand.Rand, size int) []byte {
+		return all[random.IntN(len(all)-size):][:size]
+	}}
 	if err := p.connect(ctx, opts); err != nil {
 		return fmt.Errorf("before the first phase: %w", err)
 	}
