@@ -45,8 +45,11 @@ endif
 # Another Python that runs kvshim, uncompiled, in `make test-long`.
 OTHER_PYTHON ?=
 ifneq ($(OTHER_PYTHON),)
-test-long/real: AS_TESTED := KVSHIM_PROGRAM=build/other/bin/kvshim
+test-long/real test-long/alone: AS_TESTED := KVSHIM_PROGRAM=build/other/bin/kvshim
 endif
+# From conda-forge. `make test-all` runs PYTHON_TESTS on each, and `make test-long` a smoke test on the last.
+TESTED_PYTHONS := 3.12 3.13 3.14 3.15
+PYTHON_TESTS := $(addprefix tests/,api backup cluster config exchange inspection node operator pki raft_aio startup)
 LOWEST_PYTHON ?= $(PYTHON)
 NEWEST_PYTHON ?= $(PYTHON)
 # The packages that use libraries, and the whole server.
@@ -55,24 +58,33 @@ PORT ?= 2379
 # Tests wait more than half of the time, so it takes five workers to keep two cores busy.
 WORKERS := -n $(or $(JOBS),5) --dist loadgroup -q
 JOBS ?= 2
-# Tests on virtual time. They only compute, so .ci/run runs them beside a suite that only waits.
-SIMULATED := $(addprefix tests/,backup_months model powercut sim)
-# A command that runs them at a low priority.
-LOW_PRIORITY ?=
+# Tests on virtual time, without any real timeout: .ci/run runs them at the lowest priority.
+SIMULATED := $(addprefix tests/,backup_months powercut sim)
+REAL := tests $(addprefix --ignore=,$(SIMULATED))
+# Runs the pytest command $(1) on the tests with the marks $(2): those marked `alone` one at a time,
+# then the others in parallel, with the options $(3). Exit code 5 means that there is no such test.
+in_turn = $(1) -m '$(2) and alone' -q; alone=$$?; \
+	$(1) -m '$(2) and not alone' $(WORKERS) $(3) && { [ $$alone = 0 ] || [ $$alone = 5 ]; }
 SECONDS ?= 600
 BENCH_SECONDS ?= 3600
 BENCH ?=
 SEEDS ?= 5000
+# The seed of all random choices: 0, except in the targets that search for new failures.
 SEED ?=
+export TEST_SEED = $(SEED)
+FRESH_SEED := $(or $(SEED),$(strip $(shell od -An -N3 -tu4 /dev/urandom)))
+test-all differential fuzz soak-wal soak-cluster power-cuts operators: SEED := $(FRESH_SEED)
 REQUESTS ?= 200000
 TESTS ?=
-FIRST ?= 0
+# An older name of SEED in `make soak`.
+FIRST ?= $(SEED)
 CUTS ?= 200
 
 STORIES := stacked stacked-upgrade stacked-recovery migration external external-recovery front-ends
 STORY ?= $(STORIES)
-PARTS := simulation clusters databases power-cuts sources packages wheels debian arm64 debian-arm64
-PARTS += conformance suites users browser
+PARTS := seeds simulation clusters databases power-cuts sources packages wheels debian arm64 debian-arm64
+PARTS += $(addprefix python-,$(TESTED_PYTHONS))
+PARTS += conformance undo suites users browser
 PARTS += $(addprefix real-cluster-,$(STORIES))
 PART ?= $(PARTS)
 
@@ -83,7 +95,8 @@ PART ?= $(PARTS)
 .PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators many versions wheel deb
 .PHONY: image release bench bench-hour bench-ha bench-slow-disks bench-backups programs build/other
 .PHONY: test/collect test-long/real test-long/simulated conformance/alone conformance/others
-.PHONY: programs/go real-cluster real-cluster/files install
+.PHONY: test/quick test-long/alone ci/alone ci/background
+.PHONY: programs/go programs/python real-cluster real-cluster/files install
 .PHONY: $(addprefix part/,$(PARTS))
 
 help:
@@ -123,8 +136,9 @@ fmt: $(SETUP) ## format the code
 lint: $(SETUP) ## check style and formatting
 	$(BIN)/ruff check . && $(BIN)/ruff format --check --quiet .
 
-type: $(SETUP) ## check types
-	$(BIN)/mypy
+type: $(SETUP) ## check types, for Linux and macOS
+	$(BIN)/mypy --platform linux
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 
 proto: $(SETUP) ## generate the Python messages from protos/
 	$(BIN)/python scripts/proto.py
@@ -135,7 +149,7 @@ kubernetes-types: $(SETUP) ## generate the table of Kubernetes' types from its G
 compatibility: $(SETUP) ## regenerate docs/COMPATIBILITY.md
 	$(BIN)/python -m scripts.compatibility
 
-surface: $(SETUP) ## record additions to the public surface; for a new release, pass RELEASE=0.3.0
+surface: $(SETUP) ## record additions to the public surface; for a new release, pass RELEASE=0.4.0
 	$(BIN)/python -m tests.released.surface $(RELEASE)
 
 released-stores: $(SETUP) ## add the stores that a commit writes to the upgrade tests (needs PostgreSQL): COMMIT=HEAD
@@ -165,7 +179,9 @@ clean: ## remove the virtual environment and all build output
 
 ##@ Test
 
-test: $(SETUP) lint type ## run lint, type checks and the quick tests; needs no root, Go or PostgreSQL (5 minutes)
+test: lint type test/quick ## run lint, type checks and the quick tests; needs no root, Go or PostgreSQL (5 minutes)
+
+test/quick: $(SETUP)
 	$(PYTEST) tests -m 'not long and not nightly' $(WORKERS)
 
 # Compiles the tests once, which all workers would otherwise do at the same time.
@@ -174,28 +190,50 @@ test/collect: programs
 	-$(PYTEST) tests --collect-only -q > /dev/null
 
 test-long: ## test real clusters, power cuts, upgrades and front ends, and run more simulations
-	$(MAKE) --no-print-directory -k -j 1 test-long/real test-long/simulated
+	$(MAKE) --no-print-directory -k -j 1 test-long/real test-long/alone test-long/simulated
 
-test-long/real: $(SETUP) $(if $(OTHER_PYTHON),build/other,$(TESTED))
-	$(AS_TESTED) $(PYTEST) tests $(addprefix --ignore=,$(SIMULATED)) -m 'long and not nightly' $(WORKERS)
+test-long/real test-long/alone: $(SETUP) $(if $(OTHER_PYTHON),build/other,$(TESTED))
+
+test-long/real: $(if $(shell command -v micromamba),programs/python)
+	$(AS_TESTED) $(PYTEST) $(REAL) -m 'long and not alone and not nightly' $(WORKERS)
+
+test-long/alone:
+	$(AS_TESTED) $(PYTEST) $(REAL) -m 'alone and not nightly' -q
 
 test-long/simulated: $(SETUP)
-	$(LOW_PRIORITY) $(PYTEST) $(SIMULATED) -m 'long and not nightly' -n $(JOBS) -q
+	$(PYTEST) $(SIMULATED) -m 'long and not nightly' --cpu-timeouts -n $(JOBS) -q
 
-other-python: $(SETUP) ## test real clusters on another Python: make other-python OTHER_PYTHON=/usr/bin/python3.12
-	$(MAKE) --no-print-directory build/other OTHER_PYTHON=$(or $(OTHER_PYTHON),/usr/bin/python3)
-	KVSHIM_PROGRAM=build/other/bin/kvshim $(PYTEST) tests/cluster $(WORKERS)
+# pytest runs on that Python too, since many tests call a command in their own process.
+other-python: build/other ## test the API, clusters and commands on another Python: make other-python OTHER_PYTHON=/usr/bin/python3.12
+	$</bin/python $(LOCKED)/dev.txt
+	$(call in_turn,KVSHIM_PROGRAM=$</bin/kvshim $</bin/python -m pytest $(PYTHON_TESTS),not nightly)
 
-build/other: $(SETUP)
-	rm -rf $@
-	$(OTHER_PYTHON) -m venv $@
-	$@/bin/python $(LOCKED)/kvshim.txt
-	$(BIN)/python -m build --no-isolation --wheel --outdir $@
-	$@/bin/python $(PIP_INSTALL) --no-deps $@/kvshim-*.whl
+build/other: $(PURE_WHEEL)
+	$(call INSTALL_PURE,$(or $(OTHER_PYTHON),/usr/bin/python3),$@)
+
+programs/python: build/newest/.setup
+
+build/newest/.setup: build/pythons/$(lastword $(TESTED_PYTHONS))/.setup $(PURE_WHEEL) requirements/kvshim.txt
+	$(call INSTALL_PURE,$(<D)/bin/python,$(@D))
+	@touch $@
+
+define INSTALL_PURE
+rm -rf $(2)
+$(1) -m venv $(2)
+$(2)/bin/python $(LOCKED)/kvshim.txt
+$(2)/bin/python $(PIP_INSTALL) --no-deps build/pure/kvshim-*.whl
+endef
+
+# The build's name excludes free-threaded Pythons.
+build/pythons/%/.setup:
+	rm -rf $(@D)
+	micromamba create --quiet --yes --no-pyc --override-channels --channel conda-forge \
+		'python=$*.*=*_$(if $(filter 3.12,$*),cpython,cp$(subst .,,$*))' --prefix '$(abspath $(@D))'
+	@touch $@
 
 conformance: $(CONFORMANCE_SETUP) ## test against real etcd, etcdctl and kube-apiserver, built from their Go modules
 	$(MAKE) --no-print-directory -j 2 $(TESTED) programs
-	$(MAKE) --no-print-directory -j 1 conformance/alone conformance/others
+	$(MAKE) --no-print-directory -k -j 1 conformance/alone conformance/others
 
 conformance/alone: $(TESTED) programs
 	$(AS_TESTED) $(PYTEST) conformance -m 'alone and not nightly' -q
@@ -205,23 +243,36 @@ conformance/others: $(TESTED) programs
 
 programs: programs/go $(CONFORMANCE_SETUP) ## build and install the other programs that conformance runs
 	$(BIN)/python -m conformance.backup.stores
+	$(if $(shell command -v micromamba),$(BIN)/python -m conformance.undo.control_plane)
 
 # Needs no .venv, so `make -j` does not wait for it.
 programs/go:
 	$(or $(wildcard $(BIN)/python),$(PYTHON)) conformance/build.py
 
-test-all: ## run the tests that are too long for CI, in named parts: make test-all PART=simulation
+# The tests marked `alone` mostly wait, but must get a core at once. .ci/run gives the idle time to
+# work that has no timeout.
+ci/alone:
+	$(MAKE) --no-print-directory -k -j 1 test-long/alone conformance/alone
+
+ci/background:
+	nice -n 19 $(MAKE) --no-print-directory test-long/simulated
+
+test-all: ## run the tests that are too long for CI, with a fresh seed, in named parts: make test-all PART=simulation
 	$(if $(filter-out $(PARTS),$(PART)),$(error unknown part in PART='$(PART)'; choose from: $(PARTS)))
-	$(MAKE) --no-print-directory -k -j 1 $(addprefix part/,$(PART))
+	$(MAKE) --no-print-directory -k -j 1 $(addprefix part/,$(PART)) SEED=$(SEED)
 
 test-parts: ## list the parts of test-all, which docs/suites.md describes
 	@echo $(PARTS)
+
+part/seeds: $(CONFORMANCE_SETUP) $(TESTED) programs
+	$(call in_turn,$(AS_TESTED) $(PYTEST) tests,seeded and not nightly)
+	$(call in_turn,$(AS_TESTED) $(PYTEST) conformance,seeded and not nightly)
 
 part/simulation: $(SETUP)
 	$(PYTEST) tests -m 'nightly(part="simulation")' $(WORKERS)
 
 part/clusters part/databases part/packages: part/%: $(SETUP) $(TESTED)
-	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="$*")' $(WORKERS)
+	$(call in_turn,$(AS_TESTED) $(PYTEST) tests,nightly(part="$*"))
 
 part/wheels: $(call compiled,$(RELEASE_PYTHONS),amd64)
 part/arm64: $(call compiled,$(RELEASE_PYTHONS),arm64)
@@ -234,11 +285,17 @@ part/power-cuts:
 	$(MAKE) --no-print-directory power-cuts CUTS=100
 
 part/sources: $(SETUP)
-	$(PYTEST) tests/api tests/cluster -m 'not nightly' $(WORKERS)
+	$(call in_turn,$(PYTEST) tests/api tests/cluster,not nightly)
+
+$(addprefix part/python-,$(TESTED_PYTHONS)): part/python-%: build/pythons/%/.setup
+	$(MAKE) --no-print-directory other-python OTHER_PYTHON=$(<D)/bin/python
 
 part/conformance: $(CONFORMANCE_SETUP) $(TESTED) programs
-	$(AS_TESTED) $(PYTEST) conformance -m 'nightly(part="conformance") and alone' -q
-	$(AS_TESTED) $(PYTEST) conformance -m 'nightly(part="conformance") and not alone' $(WORKERS) --no-loadscope-reorder
+	$(call in_turn,$(AS_TESTED) $(PYTEST) conformance,nightly(part="conformance"),--no-loadscope-reorder)
+
+part/undo: $(CONFORMANCE_SETUP) $(TESTED)
+	$(BIN)/python conformance/build.py etcdctl
+	$(AS_TESTED) $(PYTEST) conformance/undo -m 'nightly(part="undo")' -q
 
 part/browser: $(BROWSER_SETUP) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="browser")' -q
@@ -273,13 +330,13 @@ users: $(CONFORMANCE_SETUP) $(TESTED) ## run Patroni, CoreDNS and etcdctl's own 
 
 differential: $(CONFORMANCE_SETUP) $(TESTED) ## compare etcd's and kvshim's responses to random requests: make differential SEED=7 REQUESTS=200000
 	$(BIN)/python conformance/build.py etcd
-	$(AS_TESTED) $(BIN)/python -m conformance.differential --requests $(REQUESTS) $(if $(SEED),--seed $(SEED))
+	$(AS_TESTED) $(BIN)/python -m conformance.differential --requests $(REQUESTS) --seed $(SEED)
 
 fuzz: $(CONFORMANCE_SETUP) ## fuzz all parsers of client input: make fuzz SECONDS=600
-	$(BIN)/python -m conformance.fuzz $(SECONDS)
+	$(BIN)/python -m conformance.fuzz $(SECONDS) --seed $(SEED)
 
-soak: $(SETUP) ## simulate many clusters: make soak SEEDS=20000 FIRST=0
-	SIM_SEEDS=$(SEEDS) SIM_FIRST=$(FIRST) $(PYTEST) tests/sim/test_simulation.py -k stay_safe -n $(JOBS) -q
+soak: $(SETUP) ## simulate many clusters: make soak SEEDS=20000 SEED=0
+	SIM_SEEDS=$(SEEDS) TEST_SEED=$(FIRST) $(PYTEST) tests/sim/test_simulation.py -k stay_safe -n $(JOBS) -q
 
 soak-wal: $(SETUP) ## list and write for ten minutes; check that the WAL, files and memory do not grow
 	$(PYTEST) tests/soak/test_wal.py --soak-seconds 600 -q -s
@@ -291,7 +348,7 @@ soak-cluster: $(SETUP) $(TESTED) ## inject faults into real clusters, ten minute
 	$(AS_TESTED) $(PYTEST) tests/cluster --cluster-seconds 600 -q -s
 
 power-cuts: $(SETUP) $(TESTED) ## cut the power of real clusters under load (needs root and xfsprogs): make power-cuts CUTS=200 SEED=7
-	$(AS_TESTED) $(BIN)/python -m tests.real_cuts.many --cuts $(CUTS) --jobs $(JOBS) $(if $(SEED),--seed $(SEED))
+	$(AS_TESTED) $(BIN)/python -m tests.real_cuts.many --cuts $(CUTS) --jobs $(JOBS) --seed $(SEED)
 
 operators: $(SETUP) $(TESTED) ## simulate random operator mistakes on real clusters, ten minutes per kind: make operators SECONDS=3600
 	$(AS_TESTED) $(PYTEST) tests/operators/test_operators.py --operators-seconds $(SECONDS) -n $(JOBS) -q

@@ -2,9 +2,12 @@
 
 import gc
 
-from raft.aio.loop import new_event_loop
+import pytest
 
-pytest_plugins = ["tests.support.skips"]
+from raft.aio.loop import new_event_loop
+from tests.backup_months.virtual_time import VirtualLoop
+
+pytest_plugins = ["tests.support.seeds", "tests.support.skips", "tests.support.timing"]
 
 
 def pytest_configure() -> None:
@@ -12,8 +15,10 @@ def pytest_configure() -> None:
     gc.set_threshold(10_000)
 
 
-def pytest_asyncio_loop_factories() -> dict:
-    """Asynchronous tests run on the event loop of a node."""
+def pytest_asyncio_loop_factories(item: pytest.Item) -> dict:
+    """Asynchronous tests run on the event loop of a node, or on virtual time."""
+    if item.get_closest_marker("virtual_time"):
+        return {"virtual": VirtualLoop}
     return {"node": new_event_loop}
 
 

@@ -56,9 +56,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return None
 
 
-def pytest_configure(config: pytest.Config) -> None:
+def pytest_configure() -> None:
     interrupts_reach_children()
-    config.addinivalue_line("markers", "alone: measures time, so make runs nothing beside it")
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-LONG_FIRST = ("kubernetes", "api_elsewhere", "backup", "differential")
+LONG_FIRST = ("kubernetes", "undo", "api_elsewhere", "backup", "differential")
 """Suites to start first, by their folder. All others follow in pytest's order, and fill the
 remaining time.
 """

@@ -8,7 +8,7 @@ from bench import load, paced
 from bench.footprint.stores import running
 from bench.goals import shown
 from bench.load import LoadError
-from bench.measure import kubernetes
+from bench.measure import day, kubernetes, upkeep
 from bench.scale import Scale
 from bench.trial import Contender
 from tests.support.datastore import Kind
@@ -20,6 +20,12 @@ SMALL = Scale(
     kube_pods=15,
     kube_rest_seconds=2,
     kube_idle_seconds=6,
+    burst_after_seconds=2,
+    day_objects=500,
+    day_cycles=2,
+    day_live_seconds=30,
+    large_objects=1000,
+    quiet_seconds=0.5,
 )
 
 
@@ -47,8 +53,21 @@ def test_paced_client_loads_three_members_and_checks_responses(
 @pytest.mark.timeout(900)
 def test_control_plane_gives_every_figure(contender: Contender, tmp_path: Path) -> None:
     (three,) = kubernetes.three(SMALL, [contender], tmp_path / "three")
+    (burst,) = kubernetes.burst(SMALL, [contender], tmp_path / "burst")
     (one,) = kubernetes.one(SMALL, [contender], tmp_path / "one")
 
-    figures = three.figures | one.figures
-    assert list(figures) == [figure.name for figure in shown(["kube3", "kube1"])]
+    figures = three.figures | burst.figures | one.figures
+    assert list(figures) == [figure.name for figure in shown(["kube3", "burst", "kube1"])]
     assert all(value > 0 for value in figures.values())
+
+
+@pytest.mark.nightly(part="conformance")
+@pytest.mark.timeout(900)
+def test_day_and_upkeep_give_every_figure(contender: Contender, tmp_path: Path) -> None:
+    load.build()
+    (whole,) = day.day(SMALL, [contender], tmp_path / "day")
+    (single,) = upkeep.upkeep(SMALL, [contender], tmp_path / "upkeep")
+
+    figures = whole.figures | single.figures
+    assert set(figures) >= {figure.name for figure in shown(["day", "upkeep"])}
+    assert figures["day_cpu_minutes"] > 0

@@ -112,7 +112,8 @@ def both_servers(tmp_path: Path, *flags: str) -> Iterator[tuple[Datastore, Datas
 
 
 def test_metrics_of_a_fresh_member_equal_etcds(tmp_path: Path) -> None:
-    with both_servers(tmp_path) as stores:
+    # On a busy machine, either server would count a slow apply after the default of 100 ms.
+    with both_servers(tmp_path, "--warning-apply-duration=1m") as stores:
         theirs, ours = (page_after_start(store) for store in stores)
         assert lacking(theirs, ours).keys() <= set(SINCE_FIRST_CALL)
         handled = [labels for name, labels in theirs.values if name == "grpc_server_handled_total"]

@@ -20,7 +20,7 @@ FOLDER = Path("requirements")
 
 FILES = {
     "dev": ("dev", "wheel"),
-    "kvshim": ("backup", "postgres"),
+    "kvshim": ("backup", "notify", "postgres"),
     "conformance": ("conformance",),
     "browser": ("browser",),
 }

@@ -3,7 +3,6 @@
 import os
 from pathlib import Path
 
-import hypothesis
 import pytest
 
 from kvshim.cli import local_nodes
@@ -13,10 +12,6 @@ from tests.support.datastore import Kind
 from tests.support.interrupts import interrupts_reach_children
 
 __all__ = ["pytest_terminal_summary"]
-
-# An example has no deadline of its own: on a busy machine the clock says nothing about the code.
-hypothesis.settings.register_profile("kvshim", deadline=None)
-hypothesis.settings.load_profile("kvshim")
 
 # Without --data-dir, a command would find the nodes of tests that run in parallel.
 local_nodes.PROCESSES = Path(os.devnull)

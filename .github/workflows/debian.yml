@@ -8,10 +8,6 @@ on:
         description: The shell command to run in the checkout.
         type: string
         required: true
-      micromamba:
-        description: Install micromamba, by which nightly tests install SeaweedFS, rclone and Kubernetes.
-        type: boolean
-        default: false
       save-caches:
         description: Save the caches if the command passes. One copy takes gigabytes, so only CI does.
         type: boolean
@@ -64,8 +60,7 @@ jobs:
           node-version: "20"
           package-manager-cache: false
 
-      - if: inputs.micromamba
-        uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v2 # for other Pythons, SeaweedFS, rclone and Kubernetes
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none

@@ -39,4 +39,3 @@ jobs:
         ${{ endsWith(matrix.part, 'arm64') && 'gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static' || '' }}
         ${{ matrix.part == 'browser' && 'chromium' || '' }}
         && make test-all PART=${{ matrix.part }}
-      micromamba: ${{ contains(fromJSON('["conformance", "wheels", "arm64"]'), matrix.part) || startsWith(matrix.part, 'real-cluster') }}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
+import random
 import uuid
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -47,8 +47,10 @@ async def test_object_store_round_trips_small_files(place: Destination):
 
 
 @pytest.mark.parametrize("size", [0, 1, PART_BYTES, 3 * PART_BYTES + 5])
-async def test_object_store_round_trips_large_files(place: Destination, size: int, tmp_path: Path):
-    (tmp_path / "large").write_bytes(os.urandom(size))
+async def test_object_store_round_trips_large_files(
+    place: Destination, size: int, tmp_path: Path, seed: int
+):
+    (tmp_path / "large").write_bytes(random.Random(seed).randbytes(size))
     told: list[tuple[int, int]] = []
     await place.put_file("c/1/copies/5.db.zst", tmp_path / "large")
     await place.get_file("c/1/copies/5.db.zst", tmp_path / "back", lambda *so: told.append(so))
@@ -135,6 +137,7 @@ async def test_bucket_with_object_lock_takes_backups_and_keeps_deleted_ones(
     server: Callable[[str], ObjectServer],
     set_variables: Callable[[Mapping[str, str]], None],
     tmp_path: Path,
+    seed: int,
 ):
     """Not on moto: it demands x-amz-sdk-checksum-algorithm, which the library does not send."""
     started = server("seaweedfs")
@@ -144,7 +147,7 @@ async def test_bucket_with_object_lock_takes_backups_and_keeps_deleted_ones(
     rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
     lock = {"ObjectLockEnabled": "Enabled", "Rule": rule}
     client.put_object_lock_configuration(Bucket="locked", ObjectLockConfiguration=lock)
-    large = os.urandom(PART_BYTES + 5)
+    large = random.Random(seed).randbytes(PART_BYTES + 5)
     (tmp_path / "large").write_bytes(large)
 
     place = await open_destination("s3://locked")

@@ -12,12 +12,12 @@ from tests.support.datastore import Kind
 
 def main() -> int:
     arguments = argparse.ArgumentParser(description=__doc__)
-    arguments.add_argument("--seed", action="append", help="may be repeated; a fresh one if none")
+    arguments.add_argument("--seed", action="append", help="may be repeated; 0 if none")
     arguments.add_argument("--requests", type=int, default=200_000, help="of all seeds together")
     arguments.add_argument("--workers", type=int, default=suite.WORKERS)
     arguments.add_argument("--trial", choices=["kvshim", "etcd", "kine"], default="kvshim")
     chosen = arguments.parse_args()
-    seeds = chosen.seed or [suite.fresh_seed()]
+    seeds = chosen.seed or ["0"]
     print(f"seeds: {' '.join(seeds)}", flush=True)
     began = time.monotonic()
     report = suite.run(

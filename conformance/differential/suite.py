@@ -149,8 +149,3 @@ def write(found: Iterable[Found]) -> list[Path]:
         path.write_text(text)
         written.append(path)
     return written
-
-
-def fresh_seed() -> str:
-    """A random new seed."""
-    return f"{time.time_ns():x}"

@@ -1,4 +1,4 @@
-"""kvshim answers like etcd: sequences that once differed, three fixed seeds, and a random one.
+"""kvshim answers like etcd: sequences that once differed, three fixed seeds, and the run's own.
 
 The suite can tell servers apart: it finds differences in kine at once.
 """
@@ -27,9 +27,9 @@ from conformance.differential.shrink import shrink
 from conformance.differential.steps import Sequence, load
 from kvshim.pb.etcd import rpc_pb2
 from tests.support.datastore import Kind
+from tests.support.seeds import run_seed
 
-SEEDS = ("one", "two", "three")
-FRESH = "fresh"
+SEEDS = ("one", "two", "three", str(run_seed()))
 REQUESTS = int(os.environ.get("DIFFERENTIAL_REQUESTS", "200000"))
 REQUESTS_IN_CI = 20_000
 SECONDS_MAX = 1800
@@ -59,17 +59,12 @@ def test_differential_sequences_that_once_differed(pair: Pair, path: Path):
 )
 @pytest.mark.parametrize(
     "seed",
-    [
-        pytest.param(seed, marks=pytest.mark.xdist_group(f"differential-{seed}"))
-        for seed in (*SEEDS, FRESH)
-    ],
+    [pytest.param(seed, marks=pytest.mark.xdist_group(f"differential-{seed}")) for seed in SEEDS],
 )
 def test_differential_random_requests_have_equal_answers(seed: str, requests: int):
     """A share of the requests for each seed, so that each pytest worker takes one."""
     build(TARGETS["etcd"])
-    seed = suite.fresh_seed() if seed == FRESH else seed
-    print(f"seed: {seed}")
-    share = suite.Share(Kind.KVSHIM, (seed,), 0, 1, -(-requests // (len(SEEDS) + 1)))
+    share = suite.Share(Kind.KVSHIM, (seed,), 0, 1, -(-requests // len(SEEDS)))
     report = suite.run_share(share)
     suite.write(report.found)
     told = "\n".join(f"seed {found.seed}: {found.difference}" for found in report.found)

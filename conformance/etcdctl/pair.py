@@ -23,6 +23,9 @@ from conformance.etcdctl.allowed_differences import normalise, normalise_table
 from tests.support.datastore import ETCDCTL, Datastore, Kind, start_together
 from tests.support.waiting import WaitTimeout, wait_until
 
+QUICK_HASHES = "--bcrypt-cost=4"
+"""etcdctl allows 2 s for a login, and kvshim hashes at a low priority."""
+
 COMMAND_SECONDS_MAX = 15.0
 WAIT_SECONDS_MAX = 10.0
 QUIET_SECONDS = 0.01
@@ -192,7 +195,7 @@ class Pair:
     def __init__(self, directory: Path, *flags: str) -> None:
         self._directory = directory
         etcd, kvshim = (
-            Side(Datastore(kind, directory / kind.value, [*SAME_IDS, *flags]))
+            Side(Datastore(kind, directory / kind.value, [*SAME_IDS, QUICK_HASHES, *flags]))
             for kind in (Kind.ETCD, Kind.KVSHIM)
         )
         self.etcd, self.kvshim = etcd, kvshim

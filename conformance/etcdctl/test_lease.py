@@ -1,6 +1,7 @@
 """The command lease: grant, timetolive, keep-alive, list and revoke, and the keys of leases."""
 
 import re
+import time
 
 import pytest
 
@@ -28,13 +29,15 @@ def test_etcdctl_lease_grant_timetolive_and_revoke(pair: Pair):
         put life/b --ignore-value --lease={L1} --prev-kv
     """)
     for form in FORMATS:
+        renewed = time.monotonic()
         answers = pair.script(f"""
             lease timetolive {{L1}} -w {form}
             lease list -w {form}
             lease keep-alive --once {{L1}} -w {form}
         """)
         assert answers[0].stdout
-    assert all(295 <= seconds <= 300 for seconds in remaining(pair, "{L1}"))
+    left = list(remaining(pair, "{L1}"))
+    assert all(int(300 - (time.monotonic() - renewed)) <= seconds <= 300 for seconds in left)
     before = pair.revision()
     assert pair.run("lease", "revoke", "{L1}").stdout == "lease <L1> revoked\n"
     assert pair.revision() == before + 1

@@ -30,11 +30,12 @@ class Outcome:
     report: str
 
 
-def run(seconds: int) -> Outcome:
+def run(seconds: int, seed: int) -> Outcome:
     """Fuzz in a separate process."""
     seeds.write(HERE / "seeds")
     (HERE / "corpus").mkdir(exist_ok=True)
     options = {
+        "seed": seed + 1,  # for 0, libFuzzer would choose one
         "max_total_time": seconds,
         "max_len": INPUT_BYTES_MAX,
         "timeout": INPUT_SECONDS_MAX,
@@ -61,7 +62,9 @@ def run(seconds: int) -> Outcome:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.split("\n", maxsplit=1)[0])
     parser.add_argument("seconds", type=int)
-    outcome = run(parser.parse_args().seconds)
+    parser.add_argument("--seed", type=int, default=0)
+    chosen = parser.parse_args()
+    outcome = run(chosen.seconds, chosen.seed)
     print(outcome.report if not outcome.passed else f"{outcome.inputs} inputs, nothing found")
     return 0 if outcome.passed else 1
 

@@ -25,7 +25,7 @@ def test_fuzz_seeds_exist_for_every_target_and_pass():
 @pytest.mark.nightly(part="conformance")
 @pytest.mark.skipif(importlib.util.find_spec("atheris") is None, reason="needs atheris")
 @pytest.mark.timeout(SECONDS + STOP_SECONDS_MAX + 10)
-def test_fuzzing_for_a_minute_finds_nothing():
-    outcome = run(SECONDS)
+def test_fuzzing_for_a_minute_finds_nothing(seed: int):
+    outcome = run(SECONDS, seed)
     assert outcome.passed, "\n".join(outcome.report.splitlines()[-LINES_SHOWN:])
     assert outcome.inputs > INPUTS_MIN

@@ -1,31 +1,26 @@
 """Kubernetes' controllers and scheduler beside an `ApiServer`, and a node that only pretends."""
 
-import shutil
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from conformance.kubernetes.apiserver import ApiServer
 from conformance.kubernetes.client import ApiClient, ApiError, Object
 from conformance.real_cluster import base_disk, host
-from tests.support.process import Server, StartError, serving
+from tests.support.process import Server, serving
 
 NODE = "simulated"
-WITHOUT_HEARTBEATS = ("--controllers=*,-node-lifecycle-controller",)
+WITHOUT_HEARTBEATS = ("--node-monitor-grace-period=24h", "--node-startup-grace-period=24h")
 """The manager's flags for `simulated_node`, which renews no lease."""
 _MERGE = "application/merge-patch+json"
 
 
 def programs() -> Path:
     """The folder with Kubernetes' programs from conda-forge, which the first call installs."""
-
-    def install(into: Path) -> None:
-        if not shutil.which("micromamba"):
-            raise StartError(f"micromamba is not in PATH: {host.PROGRAMS['micromamba']}")
-        base_disk.install_kubernetes(into)
-
-    return host.cached(f"kubernetes-{base_disk.KUBERNETES}", install) / "env/bin"
+    name = f"kubernetes-{base_disk.KUBERNETES}"
+    return host.cached(name, base_disk.install_kubernetes) / "env/bin"
 
 
 @contextmanager
@@ -49,29 +44,40 @@ def controllers(apiserver: ApiServer, manager_flags: Sequence[str]) -> Iterator[
 
 
 @contextmanager
-def simulated_node(apiserver: ApiServer) -> Iterator[None]:
-    """A node that reports its Pods as ready, or as succeeded if they never restart."""
+def reconciling(apiserver: ApiServer, reconcile: Callable[[ApiClient], None]) -> Iterator[None]:
+    """Call a function repeatedly on a thread. Like a controller, it retries failed requests."""
     stop = threading.Event()
 
     def run() -> None:
         with apiserver.client() as api:
             while not stop.wait(0.5):
-                for pod in api.get("/api/v1/pods", fieldSelector=f"spec.nodeName={NODE}")["items"]:
-                    with suppress(ApiError):  # it was deleted meanwhile
-                        _advance(api, pod)
+                with suppress(ApiError, OSError):
+                    reconcile(api)
+
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(run)
+        try:
+            yield
+        finally:
+            stop.set()
+            running.result()
+
+
+@contextmanager
+def simulated_node(apiserver: ApiServer) -> Iterator[None]:
+    """A node that reports its Pods as ready, or as succeeded if they never restart."""
+
+    def advance_pods(api: ApiClient) -> None:
+        for pod in api.get("/api/v1/pods", fieldSelector=f"spec.nodeName={NODE}")["items"]:
+            _advance(api, pod)
 
     with apiserver.client() as api:
-        capacity = {"cpu": "8", "memory": "8Gi", "pods": "100"}
+        capacity = {"cpu": "8", "memory": "8Gi", "pods": "500"}
         status = {"capacity": capacity, "conditions": [{"type": "Ready", "status": "True"}]}
         api.create("/api/v1/nodes", {"metadata": {"name": NODE}, "status": status})
         api.patch(f"/api/v1/nodes/{NODE}", {"spec": {"taints": None}}, _MERGE)
-    thread = threading.Thread(target=run, daemon=True)
-    thread.start()
-    try:
+    with reconciling(apiserver, advance_pods):
         yield
-    finally:
-        stop.set()
-        thread.join()
 
 
 def _advance(api: ApiClient, pod: Object) -> None:

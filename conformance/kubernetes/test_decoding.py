@@ -6,10 +6,12 @@ import json
 import pytest
 
 from conformance.kubernetes.apiserver import ApiServer
+from kvshim.kubernetes import cbor
 from kvshim.kubernetes.encryption import EncryptionConfig
 from kvshim.kubernetes.keys import parse_key
 from kvshim.kubernetes.table import table
 from kvshim.kubernetes.values import Decoder, Secrets
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly(part="conformance")
 
@@ -68,3 +70,38 @@ def test_every_stored_object_equals_the_served_one(datastore, tmp_path):
     finally:
         apiserver.stop()
     assert compared >= {*PROVIDERS, "services", "clusterroles", "apiservices", "flowschemas"}
+
+
+@pytest.mark.parametrize("provider", [{"identity": {}}, {"aescbc": KEYS}], ids=["plain", "aescbc"])
+def test_a_custom_resource_in_cbor_equals_the_served_one(datastore, tmp_path, provider):
+    config, group = tmp_path / "encryption.json", f"{next(iter(provider))}.example.com"
+    resources = [{"resources": [f"widgets.{group}"], "providers": [provider]}]
+    config.write_text(json.dumps(CONFIG | {"resources": resources}))
+    flags = ["--feature-gates=CBORServingAndStorage=true", f"--encryption-provider-config={config}"]
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    definition = {
+        "group": group,
+        "scope": "Cluster",
+        "names": {"plural": "widgets", "kind": "Widget"},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }
+    widget = {"apiVersion": f"{group}/v1", "kind": "Widget", "metadata": {"name": "a"}}
+    widget["spec"] = {"all": ["ü", "", -1, 1 << 62, 0.5, 0.1, True, None, {}]}
+    apiserver = ApiServer(datastore, tmp_path, flags)
+    try:
+        apiserver.start()
+        with apiserver.client() as api:
+            api.create(
+                "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+                {"metadata": {"name": f"widgets.{group}"}, "spec": definition},
+            )
+            wait_until(lambda: api.get(f"/apis/{group}/v1/widgets"), ignoring=Exception)
+            served = api.create(f"/apis/{group}/v1/widgets", widget)
+    finally:
+        apiserver.stop()
+    key = f"/registry/{group}/widgets/a"
+    stored = base64.b64decode(datastore.etcdctl_json("get", key)["kvs"][0]["value"])
+    assert stored.startswith(cbor.MAGIC if "identity" in provider else b"k8s:enc:")
+    del served["metadata"]["resourceVersion"]
+    decoder = Decoder(encryption=EncryptionConfig.parse(config.read_text()))
+    assert decoder.decode(key.encode(), stored).content == served

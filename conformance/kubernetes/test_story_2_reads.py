@@ -97,12 +97,28 @@ def test_kubectl_watch_sees_every_change(
 def test_lists_from_the_watch_cache_are_fresh(
     cluster: Cluster, api: ApiClient, make_namespace: Callable[[str], str]
 ) -> None:
-    """Read-your-writes from the cache, whether or not the written kind is the listed one.
+    list_after_writes(cluster, api, make_namespace("fresh"))
+
+
+@pytest.mark.alone
+def test_fresh_lists_from_the_watch_cache_are_fast(
+    cluster: Cluster, api: ApiClient, make_namespace: Callable[[str], str]
+) -> None:
+    namespace = make_namespace("fast")
+    # Alone, no earlier chapter has waited for the cache.
+    wait_until(lambda: api.get(config_maps(namespace)) and consistent_reads(cluster, "true"), 30)
+    seconds = list_after_writes(cluster, api, namespace)
+    print(f"list after write: median {statistics.median(seconds):.3f} s, max {max(seconds):.3f} s")
+    assert max(seconds) < FRESH_LIST_SECONDS_MAX
+    assert statistics.median(seconds) < FRESH_LIST_MEDIAN_SECONDS_MAX
+
+
+def list_after_writes(cluster: Cluster, api: ApiClient, namespace: str) -> list[float]:
+    """Check read-your-writes from the cache, for any written kind. Returns each list's seconds.
 
     A list is at the datastore's revision. If the last write was of another kind, only a progress
     notification tells the cache of the listed kind that it is up to date.
     """
-    namespace = make_namespace("fresh")
     path, secrets = config_maps(namespace), namespaced(namespace, "secrets")
     wait_until(lambda: consistent_reads(cluster, "true") > 0, 10)
     before = consistent_reads(cluster, "true")
@@ -119,10 +135,8 @@ def test_lists_from_the_watch_cache_are_fresh(
         assert listed_at >= int(written["metadata"]["resourceVersion"])
         assert len(listed["items"]) == (number + 1) // 2
 
-    print(f"list after write: median {statistics.median(seconds):.3f} s, max {max(seconds):.3f} s")
-    assert max(seconds) < FRESH_LIST_SECONDS_MAX
-    assert statistics.median(seconds) < FRESH_LIST_MEDIAN_SECONDS_MAX
     assert consistent_reads(cluster, "true") >= before + len(seconds)
+    return seconds
 
 
 def test_consistent_reads_never_fall_back_to_the_store(cluster: Cluster) -> None:

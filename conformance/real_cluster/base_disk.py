@@ -59,8 +59,7 @@ def _build(into: Path) -> None:
 
 def install_kubernetes(into: Path) -> None:
     packages = [f"kubernetes-{part}={KUBERNETES}" for part in ("server", "node", "client")]
-    channel = ["--override-channels", "--channel", "conda-forge"]
-    host.run("micromamba", "create", "--yes", "--prefix", into / "env", *channel, *packages)
+    host.install_from_conda(into, *packages)
 
 
 def _install_debian(into: Path) -> None:

@@ -14,7 +14,7 @@ from tests.support.waiting import wait_until
 def install_package(node: Node, release: Release) -> None:
     """The first line of the installation, which is all that a further machine runs."""
     node.receive(release)
-    node.run(block("package-install", {"0.3.0": release.version}).splitlines()[0])
+    node.run(block("package-install", {"0.4.0": release.version}).splitlines()[0])
 
 
 def printed_commands(output: str, beginning: str) -> list[str]:

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.datastore import BUILD_DIR
+from tests.support.process import StartError
 
 CACHE = Path(os.environ.get("REAL_CLUSTER_CACHE") or BUILD_DIR / "real-cluster").resolve()
 
@@ -69,6 +70,14 @@ def run(*command: object, seconds: float = 1800, **options) -> str:
     )
     assert done.returncode == 0, f"{' '.join(words)} failed:\n{done.stdout}{done.stderr}"
     return done.stdout
+
+
+def install_from_conda(into: Path, *packages: str) -> None:
+    """Install packages of conda-forge. Their programs are then in `env/bin`."""
+    if not shutil.which("micromamba"):
+        raise StartError(f"micromamba is not in PATH: {PROGRAMS['micromamba']}")
+    channel = ["--override-channels", "--channel", "conda-forge"]
+    run("micromamba", "create", "--yes", "--prefix", into / "env", *channel, *packages)
 
 
 def copy_disk(source: Path, target: Path) -> None:

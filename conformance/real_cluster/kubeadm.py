@@ -49,7 +49,7 @@ def stacked(lab: Lab, release: Release, count: int = 3) -> list[Node]:
     """A new cluster with kvshim as its stacked etcd."""
     first, *others = nodes = lab.add(*range(1, count + 1))
     lab.each(nodes, lambda node: node.import_image(release))
-    init(lab, first, block("kubeadm-config", {"0.3.0": release.version}))
+    init(lab, first, block("kubeadm-config", {"0.4.0": release.version}))
     for node in others:
         join(lab, node)
     for node in nodes:

@@ -105,7 +105,7 @@ class Node:
 
     def import_image(self, release: Release) -> None:
         self.receive(release)
-        self.follow("kubeadm-import-image", {"0.3.0": release.version})
+        self.follow("kubeadm-import-image", {"0.4.0": release.version})
 
     # -- Power
 

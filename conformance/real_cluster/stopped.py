@@ -7,7 +7,7 @@ from conformance.real_cluster.node import Node
 
 
 def install_etcd_run(lab: Lab, node: Node) -> None:
-    node.follow("stacked-etcd-run", {"0.3.0": lab.current.version})
+    node.follow("stacked-etcd-run", {"0.4.0": lab.current.version})
 
 
 def stop_api_servers(lab: Lab, nodes: Sequence[Node]) -> None:

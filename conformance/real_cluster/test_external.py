@@ -23,7 +23,7 @@ rm -r broken
 def install(lab):
     first, *others = lab.add(1, 2, 3)
     first.receive(lab.previous)
-    first.follow("package-install", {"0.3.0": lab.previous.version})
+    first.follow("package-install", {"0.4.0": lab.previous.version})
     kubeadm.init(lab, first, block("external-config"))
     for node in others:
         external.install_package(node, lab.previous)
@@ -44,7 +44,7 @@ def versions(node):
 
 def upgrade_member(lab, node):
     node.receive(lab.current)
-    node.follow("package-upgrade", {"0.3.0": lab.current.version})
+    node.follow("package-upgrade", {"0.4.0": lab.current.version})
     node.follow("package-check")
     assert versions(node)[1] == FORMAT_VERSION
 
@@ -55,7 +55,7 @@ def failed_upgrade(lab):
     lab.ledger.wait_for_write()
     lab[2].receive(lab.current)
     lab[2].run(BREAK_PACKAGE)
-    lab[2].follow("package-upgrade", {"0.3.0": lab.current.version})
+    lab[2].follow("package-upgrade", {"0.4.0": lab.current.version})
     with pytest.raises(CommandFailed):
         lab[2].follow("package-check", {"300": "15"})
 
@@ -63,7 +63,7 @@ def failed_upgrade(lab):
 def rollback(lab):
     for node in (lab[2], lab[1]):
         node.receive(lab.previous)
-        node.follow("package-rollback", {"0.2.0": lab.previous.version})
+        node.follow("package-rollback", {"0.3.0": lab.previous.version})
         node.wait("kvshim status")
         assert versions(node) == (PREVIOUS_FORMAT, PREVIOUS_FORMAT)
     external.check_cluster(lab)

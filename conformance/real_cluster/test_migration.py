@@ -26,7 +26,7 @@ def migrate(lab):
     lab.each(lab.nodes, lambda node: node.import_image(lab.current))
     for node in lab.nodes:
         stopped.install_etcd_run(lab, node)
-    first.follow("migration-configure", {"0.3.0": lab.current.version})
+    first.follow("migration-configure", {"0.4.0": lab.current.version})
     stop_with_snapshot(lab)
     first.follow("migration-import")
     first.follow("migration-start")

@@ -26,7 +26,7 @@ def install(lab):
 def install_previous(lab):
     [node] = lab.add(1)
     node.import_image(lab.previous)
-    kubeadm.init(lab, node, block("kubeadm-config", {"0.3.0": lab.previous.version}))
+    kubeadm.init(lab, node, block("kubeadm-config", {"0.4.0": lab.previous.version}))
     node.follow("kubeadm-check")
 
 
@@ -183,7 +183,7 @@ def join(lab, node, release):
 
 
 def set_tag(lab, release):
-    lab[1].follow("kubeadm-set-tag", {"0.3.0": release.version})
+    lab[1].follow("kubeadm-set-tag", {"0.4.0": release.version})
 
 
 def upgrade_node(node, release):

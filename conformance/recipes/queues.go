@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strconv"
 	"sync"
 	"time"
@@ -21,6 +23,11 @@ const (
 	backlogMax = 20
 )
 
+// chance returns a generator that depends only on the test run's seed and on the subject.
+func chance(subject string) *rand.Rand {
+	return rand.New(rand.NewChaCha8(sha256.Sum256([]byte(os.Getenv("TEST_SEED") + " " + subject))))
+}
+
 // transfers: whatever is moved between accounts by STM, their sum stays.
 func transfers(a *arena) error {
 	const name = "stm"
@@ -35,8 +42,9 @@ func transfers(a *arena) error {
 		concurrency.SerializableSnapshot, concurrency.Serializable, concurrency.RepeatableReads,
 	}
 	err := a.each(name, func(number int) error {
+		random := chance(strconv.Itoa(number))
 		for turn := 0; !a.over(); turn++ {
-			from, to := account(rand.IntN(accounts)), account(rand.IntN(accounts))
+			from, to := account(random.IntN(accounts)), account(random.IntN(accounts))
 			move := func(stm concurrency.STM) error {
 				have, err := strconv.Atoi(stm.Get(from))
 				if err != nil {
@@ -94,7 +102,7 @@ func (q ranked) enqueue(value string) error {
 	if value == stop {
 		return q.Enqueue(value, 99)
 	}
-	return q.Enqueue(value, uint16(rand.IntN(5)))
+	return q.Enqueue(value, uint16(chance(value).IntN(5)))
 }
 
 func queue(a *arena) error {

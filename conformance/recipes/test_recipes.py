@@ -41,6 +41,7 @@ def _program() -> None:
 
 
 @both_kinds
+@pytest.mark.seeded
 def test_recipes_under_contention_on_one_node(
     kind: Kind, tmp_path: Path, record_property: Recorder
 ):
@@ -54,6 +55,7 @@ def test_recipes_under_contention_on_one_node(
 
 @pytest.mark.nightly(part="conformance")
 @both_kinds
+@pytest.mark.seeded
 def test_recipes_under_contention_while_leaders_are_killed(
     kind: Kind, tmp_path: Path, record_property: Recorder
 ):

@@ -1,6 +1,5 @@
 """`kvshim export` makes the same file from a stopped node as a running node sends."""
 
-import random
 import subprocess
 from pathlib import Path
 
@@ -16,10 +15,10 @@ def run_export(file: Path, store: Datastore) -> subprocess.CompletedProcess[str]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 
-def test_export_of_a_stopped_node(tmp_path: Path):
+def test_export_of_a_stopped_node(tmp_path: Path, seed: int):
     file = tmp_path / "offline.db"
     with Datastore(Kind.KVSHIM, tmp_path / "kvshim") as source, client(source) as etcd:
-        fill(etcd, random.randrange(1 << 32), changes=60)
+        fill(etcd, seed, changes=60)
         had = content(etcd)
         online = save(source, tmp_path / "online.db")
         running = run_export(file, source)

@@ -1,7 +1,6 @@
 """Importing etcd's data from a snapshot, a data directory or the running server."""
 
 import os
-import random
 import shutil
 import subprocess
 from pathlib import Path
@@ -52,9 +51,9 @@ def etcd(tmp_path: Path) -> Datastore:
     return Datastore(Kind.ETCD, tmp_path / "etcd")
 
 
-def test_import_and_export_keep_the_whole_history(etcd: Datastore, tmp_path: Path):
+def test_import_and_export_keep_the_whole_history(etcd: Datastore, tmp_path: Path, seed: int):
     with etcd, client(etcd) as source:
-        fill(source, random.randrange(1 << 32))
+        fill(source, seed)
         had = content(source)
         snapshot = save(etcd, tmp_path / "s.db")
     with imported(tmp_path / "kvshim", snapshot, KEEP) as store, client(store) as target:
@@ -72,9 +71,11 @@ def test_import_and_export_keep_the_whole_history(etcd: Datastore, tmp_path: Pat
         assert {at: there.hashes[at] for at in had.hashes} == had.hashes
 
 
-def test_import_raises_the_revision_and_compacts_by_default(etcd: Datastore, tmp_path: Path):
+def test_import_raises_the_revision_and_compacts_by_default(
+    etcd: Datastore, tmp_path: Path, seed: int
+):
     with etcd, client(etcd) as source:
-        fill(source, random.randrange(1 << 32))
+        fill(source, seed)
         revision = source.revision()
         had = source.range(b"\x00", b"\x00")
         snapshot = save(etcd, tmp_path / "s.db")
@@ -120,9 +121,9 @@ def test_import_of_a_store_with_a_raised_revision(etcd: Datastore, tmp_path: Pat
         assert target.range(b"\x00", b"\x00").count == 2
 
 
-def test_import_of_a_data_directory(etcd: Datastore, tmp_path: Path):
+def test_import_of_a_data_directory(etcd: Datastore, tmp_path: Path, seed: int):
     with etcd, client(etcd) as source:
-        fill(source, random.randrange(1 << 32), changes=40)
+        fill(source, seed, changes=40)
         had = content(source)
         said = run_import(etcd.data_dir, f"--data-dir={tmp_path / 'no'}", code=1)
         assert says(said, wording("import.etcd_runs"))
@@ -133,7 +134,8 @@ def test_import_of_a_data_directory(etcd: Datastore, tmp_path: Path):
 
 
 def test_import_refuses_a_data_directory_without_its_latest_writes(etcd: Datastore, tmp_path: Path):
-    """etcd writes its store ten times a second, so after a crash the log knows more."""
+    """etcd writes its store at intervals, so after a crash the log knows more."""
+    etcd.flags = ["--backend-batch-interval=1h"]
     with etcd, client(etcd) as source:
         for number in range(200):
             source.put(b"%d" % number)

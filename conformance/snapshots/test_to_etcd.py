@@ -1,6 +1,5 @@
 """etcdutl restores a snapshot of kvshim, and etcd continues from it."""
 
-import random
 from pathlib import Path
 
 import pytest
@@ -13,9 +12,9 @@ PASSWORD = "the secret"
 AS_ROOT = f"--user=root:{PASSWORD}"
 
 
-def test_snapshot_of_kvshim_is_served_by_etcd(datastore_kind: Kind, tmp_path: Path):
+def test_snapshot_of_kvshim_is_served_by_etcd(datastore_kind: Kind, tmp_path: Path, seed: int):
     with Datastore(datastore_kind, tmp_path / "source") as source, client(source) as etcd:
-        fill(etcd, random.randrange(1 << 32))
+        fill(etcd, seed)
         had = content(etcd)
         snapshot = save(source, tmp_path / "s.db")
         # Later writes are not in the snapshot.

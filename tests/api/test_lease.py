@@ -16,8 +16,9 @@ UNKNOWN = 4711
 
 
 @pytest.fixture
-def lease_id():
-    return random.randrange(1, 2**62)
+def lease_id(seed, request):
+    """Another one for each test, since they share a datastore."""
+    return random.Random(f"{seed} {request.node.name}").randrange(1, 2**62)
 
 
 # --- grant
@@ -79,10 +80,11 @@ def test_revoked_lease_id_can_be_granted_again(etcd, lease_id):
 
 
 def test_time_to_live_counts_down_from_the_grant(etcd):
+    began = time.monotonic()
     lease = etcd.grant(LONG).ID
     response = etcd.time_to_live(lease)
     assert (response.ID, response.grantedTTL) == (lease, LONG)
-    assert LONG - 5 <= response.TTL < LONG
+    assert int(LONG - (time.monotonic() - began)) <= response.TTL < LONG
     assert response.header.revision == etcd.revision()
 
 
@@ -262,8 +264,8 @@ def test_put_with_revoked_lease_is_refused(etcd, prefix):
 
 def test_expired_lease_deletes_all_keys_in_one_revision(etcd, stream, prefix):
     stream.create(prefix, prefix_end(prefix), prev_kv=True)
-    lease = etcd.grant(2).ID
     granted = time.monotonic()
+    lease = etcd.grant(2).ID
     for name in (b"b", b"a"):
         etcd.put(prefix + name, name, lease=lease)
     stream.events(2)

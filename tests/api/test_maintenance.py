@@ -88,6 +88,16 @@ def test_defragment_keeps_everything(etcd, prefix):
     assert etcd.range(prefix).kvs[0].value == b"kept"
 
 
+def test_defragment_returns_all_free_pages(fresh):
+    for _ in range(4):
+        fresh.put(b"k", b"v" * 200_000)
+    fresh.compact(fresh.revision(), physical=True)
+    before = fresh.status()
+    fresh.defragment()
+    after = fresh.status()
+    assert after.dbSize == after.dbSizeInUse < before.dbSize - 500_000
+
+
 def test_hash_changes_only_with_the_store(fresh):
     fresh.put(b"k", b"v")
     first = fresh.hash()

@@ -130,14 +130,18 @@ def test_periodic_progress_is_sent_on_request_only(etcd, stream, prefix):
     assert [stream.next().watch_id for _ in range(2)] == [asking, asking]
 
 
-def test_periodic_progress_skips_intervals_with_events(etcd, stream, prefix):
-    stream.create(prefix, progress_notify=True)
-    assert is_progress(stream.next())
-    tick = time.monotonic()
-    etcd.put(prefix)
-    assert stream.next().events
-    assert is_progress(stream.next())
-    assert time.monotonic() - tick > 1.5 * INTERVAL_SECONDS
+def test_periodic_progress_skips_intervals_with_events(etcd, prefix):
+    began = time.monotonic()  # before the stream's timer starts, so delays only add time
+    with etcd.watch_stream() as stream:
+        stream.create(prefix, progress_notify=True)
+        assert is_progress(stream.next())
+        etcd.put(prefix)
+        ticks = 1
+        while is_progress(response := stream.next()):
+            ticks += 1
+        assert response.events
+        assert is_progress(stream.next())
+        assert time.monotonic() - began > (ticks + 1.5) * INTERVAL_SECONDS
 
 
 def test_periodic_progress_skips_watch_with_future_start(etcd, stream, prefix):

@@ -1,11 +1,10 @@
 """Options for the duration of the cluster tests.
 
 `pytest tests/cluster --cluster-seconds 600` is the long form. `KVSHIM_CLUSTER_SECONDS` does the
-same, and `KVSHIM_CLUSTER_SEED` repeats the choices of a run.
+same.
 """
 
 import os
-import random
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -52,14 +51,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 @pytest.fixture
 def trouble_seconds(pytestconfig: pytest.Config) -> float:
     return _seconds(pytestconfig)
-
-
-@pytest.fixture
-def seed() -> int:
-    given = int(os.environ.get("KVSHIM_CLUSTER_SEED", "0"))
-    chosen = given or random.SystemRandom().randrange(1, 1 << 32)
-    print(f"KVSHIM_CLUSTER_SEED={chosen}")
-    return chosen
 
 
 @pytest.fixture(scope="session")

@@ -57,7 +57,8 @@ class Node(Server):
         listens = f"https://{'0.0.0.0' if closed_port else host}:{self.peer}"
         announced = f"https://{host}:{closed_port or self.peer}"
         urls = ("--listen-peer-urls", listens, "--initial-advertise-peer-urls", announced)
-        self.start("join", word, *urls)
+        replaces = [each for each in line.split() if each.startswith("--replace=")]
+        self.start("join", word, *replaces, *urls)
 
     def ask(self, service: str, request: object, response: type[_T]) -> _T:
         with grpc.insecure_channel(f"127.0.0.1:{self.client}") as channel:

@@ -33,6 +33,12 @@ class Rule:
     delay_seconds: float = 0.0
     loss: float = 0.0
     """Share of the chunks that are delayed by a retransmission, together with all after them."""
+    packet_bytes_max: int = 0
+    """Larger packets vanish. This and the following need namespaces; 0 is no limit."""
+    bits_per_second: int = 0
+    """All ways with an equal rule share one line of this rate, as on Wi-Fi or a site's uplink."""
+    queue_packets: int = 32
+    """The line drops what arrives while this many packets wait for it."""
 
 
 CLEAN = Rule()

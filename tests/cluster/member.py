@@ -49,6 +49,7 @@ class Member(Server):
     launcher: Sequence[str] = ()
     """Prefix that runs a command in the host's network namespace."""
     paused: bool = False
+    peer_scheme: str = "http"
 
     @property
     def target(self) -> str:
@@ -61,7 +62,7 @@ class Member(Server):
     @property
     def peer_url(self) -> str:
         """The address at which the other members reach this one."""
-        return f"http://{self.host}:{self.announced_port}"
+        return f"{self.peer_scheme}://{self.host}:{self.announced_port}"
 
     @property
     def data_dir(self) -> Path:
@@ -79,7 +80,7 @@ class Member(Server):
             f"--data-dir={self.data_dir}",
             f"--listen-client-urls={self.client_url}",
             f"--advertise-client-urls={self.client_url}",
-            f"--listen-peer-urls=http://{self.host}:{self.peer_port}",
+            f"--listen-peer-urls={self.peer_scheme}://{self.host}:{self.peer_port}",
             f"--initial-advertise-peer-urls={self.peer_url}",
             f"--initial-cluster={initial_cluster}",
             f"--initial-cluster-state={state}",

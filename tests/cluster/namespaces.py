@@ -18,6 +18,7 @@ import struct
 import subprocess
 import sys
 from collections.abc import Iterable, Sequence
+from dataclasses import astuple
 from pathlib import Path
 
 from tests.cluster.links import Rule, Way
@@ -35,9 +36,11 @@ OUTSIDE = "outside"
 COMMAND_SECONDS_MAX = 10.0
 
 
-def ip(*arguments: str) -> None:
-    """Run iproute2's `ip`. Raises CalledProcessError."""
-    subprocess.run(["ip", *arguments], check=True, capture_output=True, timeout=COMMAND_SECONDS_MAX)
+def ip(*arguments: str) -> str:
+    """Run iproute2's `ip`, and return its output. Raises CalledProcessError."""
+    return subprocess.check_output(
+        ["ip", *arguments], stderr=subprocess.PIPE, text=True, timeout=COMMAND_SECONDS_MAX
+    )
 
 
 def permitted() -> bool:
@@ -68,11 +71,17 @@ def _device() -> tuple[int, str]:
     return end, name
 
 
+def _set_mtu(space: str, mtu: int) -> None:
+    (route,) = json.loads(ip("-n", space, "-json", "route", "show"))
+    ip("-n", space, "link", "set", route["dev"], "mtu", str(mtu))
+
+
 class Namespaces:
     """All namespaces of a cluster, and its switch. `close` removes them."""
 
     def __init__(self, seed: int) -> None:
-        self._subnet = f"10.{random.randrange(64, 128)}.{random.randrange(256)}"
+        chance = random.SystemRandom()  # clusters with one seed run at the same time
+        self._subnet = f"10.{chance.randrange(64, 128)}.{chance.randrange(256)}"
         self._rules: dict[Way, Rule] = {}
         self._spaces: list[str] = []
         self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -103,6 +112,17 @@ class Namespaces:
         """Apply a rule to these ways. Returns once it is in effect."""
         self._rules.update(dict.fromkeys(ways, rule))
         self._send_rules()
+
+    def resemble_internet(self) -> None:
+        """Give new connections Ethernet's packet size, and the usual TCP of Linux."""
+        for space in self._spaces:
+            _set_mtu(space, 1_500)
+            for route in ip("-n", space, "route", "show").splitlines():
+                ip("-n", space, "route", "change", *route.split(), "congctl", "cubic")
+
+    def set_mtu(self, name: str, mtu: int) -> None:
+        """Change the MTU of a member's network interface."""
+        _set_mtu(next(space for space in self._spaces if space.endswith(f"-{name}")), mtu)
 
     def heal(self) -> None:
         """Remove all rules."""
@@ -136,10 +156,7 @@ class Namespaces:
         return address
 
     def _send_rules(self) -> None:
-        rules = [
-            (a, b, (rule.cut, rule.delay_seconds, rule.loss))
-            for (a, b), rule in self._rules.items()
-        ]
+        rules = [(a, b, astuple(rule)) for (a, b), rule in self._rules.items()]
         self._send_command({"rules": rules})
 
     def _send_command(self, command: object, *devices: int) -> None:

@@ -15,6 +15,7 @@ import select
 import socket
 import sys
 import time
+from collections import defaultdict, deque
 from contextlib import suppress
 
 from tests.cluster.links import CLEAN, Rule, Way
@@ -39,6 +40,8 @@ class Switch:
         self._devices: dict[bytes, int] = {}
         self._rules: dict[Way, Rule] = {}
         self._held: list[tuple[float, int, int, bytes]] = []
+        self._lines: dict[Rule, deque[float]] = defaultdict(deque)
+        """When each waiting packet will have crossed a line of limited rate."""
         self._sequence = 0
         self._poll = select.epoll()
         self._poll.register(control.fileno(), select.EPOLLIN)
@@ -85,12 +88,25 @@ class Switch:
         rule = self._rules.get((self._names[device], self._names[to]), CLEAN)
         if rule.cut or (rule.loss and self._random.random() < rule.loss):
             return
-        if not rule.delay_seconds:
+        if 0 < rule.packet_bytes_max < len(packet):
+            return
+        if not rule.delay_seconds and not rule.bits_per_second:
             self._send(to, packet)
-        elif len(self._held) < HELD_PACKETS_MAX:
+        elif len(self._held) < HELD_PACKETS_MAX and (crossed := self._cross(rule, len(packet))):
             self._sequence += 1
-            due = time.monotonic() + rule.delay_seconds
-            heapq.heappush(self._held, (due, self._sequence, to, packet))
+            heapq.heappush(self._held, (crossed + rule.delay_seconds, self._sequence, to, packet))
+
+    def _cross(self, rule: Rule, size: int) -> float | None:
+        """Queue a packet for the rule's line. Returns when it is across; None if it is dropped."""
+        now, line = time.monotonic(), self._lines[rule]
+        if not rule.bits_per_second:
+            return now
+        while line and line[0] <= now:
+            line.popleft()
+        if len(line) >= rule.queue_packets:
+            return None
+        line.append((line[-1] if line else now) + 8 * size / rule.bits_per_second)
+        return line[-1]
 
     def _send_due(self) -> None:
         now = time.monotonic()

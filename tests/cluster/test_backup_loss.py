@@ -33,6 +33,7 @@ BEFORE_NEXT_FILE_SECONDS = 3.6
 """The sender writes a file every 4 s, so the most is unsent shortly before the next."""
 
 
+@pytest.mark.alone
 def test_stop_of_a_single_node_sends_every_write_or_gives_up_in_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -75,6 +76,7 @@ def nodes(tmp_path: Path, place: Path) -> Iterator[dict[str, Node]]:
         require_no_traceback(node.log)
 
 
+@pytest.mark.alone
 def test_joined_cluster_has_one_timeline_and_loses_nothing_to_a_stop_or_10_s_with_its_sender(
     nodes: dict[str, Node], place: Path
 ) -> None:

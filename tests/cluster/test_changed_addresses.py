@@ -105,6 +105,18 @@ def test_moved_members_find_each_other_by_their_flags(form: FormCluster) -> None
     put(cluster.members[0])
 
 
+def test_members_that_got_each_others_addresses_are_listed_there(form: FormCluster) -> None:
+    cluster = form(3)
+    wait_listed(cluster)
+    ports = [member.peer_port for member in cluster.members]
+    for member, port in zip(cluster.members, [*ports[1:], ports[0]], strict=True):
+        member.stop()
+        member.peer_port = member.announced_port = port
+    cluster.start()
+    wait_listed(cluster)
+    put(cluster.members[0])
+
+
 def test_old_peer_url_flag_does_not_undo_member_update(form: FormCluster) -> None:
     """`etcdctl member update` has the last word until the flag changes, as in etcd."""
     cluster = form(3)

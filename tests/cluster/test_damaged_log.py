@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import time
 from contextlib import closing
@@ -17,6 +16,7 @@ from raft.storage.summary import summarize
 from tests.cluster.cluster import Cluster
 from tests.cluster.conftest import FormCluster
 from tests.cluster.member import Member
+from tests.support.advice import commands_in, paste
 from tests.support.datastore import Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
@@ -159,9 +159,7 @@ def test_sole_node_refuses_damage_and_its_advice_works(form: FormCluster) -> Non
     refusal = refusal_of(cluster, node)
 
     assert says(refusal, wording("raft_log.entries_damaged", path="raft.db-entries"))
-    advice = refusal[refusal.index("kvshim recover") :]
-    path = {"PATH": f"{Kind.KVSHIM.binary.parent}{os.pathsep}{os.environ['PATH']}"}
-    subprocess.run(f"{advice} --yes", shell=True, env=os.environ | path, check=True, timeout=60)
+    paste(*commands_in(refusal))
     cluster.restart(node)
     cluster.wait_leader()
     assert keys_at(node) in (KEYS[:-1], KEYS)  # the store may have had the last write
@@ -176,9 +174,10 @@ def test_one_of_two_voters_refuses_damage_and_names_the_other(form: FormCluster)
     member.kill()
     flip_a_bit_of_the_last_write(member)
 
-    assert says(
-        refusal_of(cluster, member), wording("data_dir.log_damaged_of_two_voters", "kvshim recover")
-    )
+    refusal = refusal_of(cluster, member)
+    assert says(refusal, wording("data_dir.log_damaged_of_two_voters"))
+    assert "kvshim recover" in refusal
+    assert cluster.members[1].name in refusal
 
 
 def test_log_of_format_3_starts_after_a_crash_with_a_warning(form: FormCluster) -> None:

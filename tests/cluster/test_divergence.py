@@ -13,6 +13,7 @@ import apsw
 import grpc
 import pytest
 
+from kvshim.backend.repairs import recorded_repairs
 from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.cluster.clients import Traffic, client
@@ -40,7 +41,7 @@ def id_of(member: Member) -> int:
 
 
 def store_of(member: Member) -> Path:
-    (path,) = member.data_dir.rglob("kv-*.db")
+    (path,) = member.data_dir.glob("kv-*.db")
     return path
 
 
@@ -81,6 +82,15 @@ def lines(member: Member, text: str) -> list[dict[str, Any]]:
     return found
 
 
+def wait_repaired(member: Member) -> None:
+    """Wait for the end of the member's only automatic repair."""
+
+    def has_ended() -> bool:
+        return [bool(each.action) for each in recorded_repairs(member.data_dir)] == [True]
+
+    wait_until(has_ended, SECONDS_MAX, member.tail)
+
+
 def writable(cluster: Cluster) -> bool | None:
     try:
         put(cluster.wait_leader().target, b"after", b"x")
@@ -94,7 +104,7 @@ def test_divergence_of_a_value_raises_the_alarm_and_repair_disarms_it(
     form: FormCluster, who: str
 ) -> None:
     # Given three members, and a value that is changed on one of them while it runs
-    cluster = form(3, "--corrupt-check-time=1s")
+    cluster = form(3, "--corrupt-check-time=1s", "--self-repair=false")
     leader = cluster.wait_leader()
     put(leader.target, b"victim", b"right")
     victim = leader if who == "leader" else cluster.followers()[0]
@@ -127,7 +137,7 @@ def test_divergence_of_a_value_raises_the_alarm_and_repair_disarms_it(
     assert lines(victim, LogEvent.RESYNC_DONE)
 
 
-def test_divergence_of_apply_is_found_within_seconds(form: FormCluster) -> None:
+def test_divergence_of_apply_is_found_and_repaired_automatically(form: FormCluster) -> None:
     """The outcome of applying the log differs, although nobody reads the stored data."""
     cluster = form(3)
     victim = cluster.followers()[0]
@@ -140,13 +150,13 @@ def test_divergence_of_apply_is_found_within_seconds(form: FormCluster) -> None:
         for number in range(150):
             with suppress(grpc.RpcError):  # the alarm refuses writes
                 etcd.put(b"counted", b"%d" % number)
-    wait_until(lambda: {(named, pb.CORRUPT)} == alarms(cluster), SECONDS_MAX, cluster.log_tails)
-    leader = cluster.wait_leader()
-    (line,) = lines(leader, LogEvent.MEMBERS_DIFFER)
+    raised = wait_until(lambda: lines(victim, LogEvent.ALARM_RAISED), SECONDS_MAX, victim.tail)
+    assert [(each["alarm"], each["member_id"]) for each in raised] == [("CORRUPT", f"{named:x}")]
+    (line,) = (line for each in cluster.members for line in lines(each, LogEvent.MEMBERS_DIFFER))
     assert re.match(pattern(wording("repair.log_segment")), line["point"])
-    done = repair(victim)
-    assert done.returncode == 0, done.stderr + cluster.log_tails()
+    wait_repaired(victim)
     wait_until(lambda: writable(cluster), SECONDS_MAX, cluster.log_tails)
+    assert len(set(cluster.hashes(cluster.wait_same_revision()))) == 1
 
 
 def test_divergence_by_a_damaged_page_is_repaired_automatically(form: FormCluster) -> None:
@@ -168,6 +178,8 @@ def test_divergence_by_a_damaged_page_is_repaired_automatically(form: FormCluste
     # Then it gets the leader's store automatically, and raises no alarm
     wait_until(lambda: lines(victim, LogEvent.RESYNC_DONE), SECONDS_MAX, cluster.log_tails)
     assert lines(victim, LogEvent.RESYNC_STARTED)
+    wait_repaired(victim)
+    assert data[at : at + 8192] in (victim.data_dir / "damaged/store" / path.name).read_bytes()
     put(cluster.wait_leader().target, b"after", b"x")
     revision = cluster.wait_same_revision()
     assert len(set(cluster.hashes(revision))) == 1

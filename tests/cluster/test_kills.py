@@ -108,6 +108,7 @@ def test_killing_and_freezing_random_members_loses_nothing(
 
 
 @pytest.mark.nightly(part="clusters")
+@pytest.mark.alone
 def test_rolling_restart_hardly_interrupts_writes(form: FormCluster, seed: int) -> None:
     cluster = form(3)
     with Traffic(cluster.targets(), seed) as traffic:

@@ -6,12 +6,14 @@ import re
 
 from kvshim.logs import LogEvent
 from tests.cluster.clients import client
-from tests.cluster.cluster import Cluster
+from tests.cluster.cluster import Cluster, NetworkKind
 from tests.cluster.conftest import FormCluster
 from tests.cluster.joined_nodes import command, wait_on_nodes
+from tests.cluster.links import Rule
 from tests.cluster.member import Member
 from tests.cluster.test_membership import remove, retry_while_too_early
 from tests.cluster.test_roles import NodeMaker, first, node  # noqa: F401 - a fixture
+from tests.cluster.thin_links import wait_writes
 from tests.support.messages import pattern, wording
 
 END_SECONDS_MAX = 30.0
@@ -63,6 +65,17 @@ def test_removed_leader_ends_once_another_member_leads(form: FormCluster) -> Non
     note = gone.data_dir / "member.json"
     note.write_text(note.read_text().replace('"removed": true', '"removed": false'))
     require_gone(cluster, gone)  # the store records the removal too: older versions write no note
+
+
+def test_pair_survives_a_cut_right_after_the_removal_of_its_leader(form: FormCluster) -> None:
+    cluster = form(2, network=NetworkKind.PROXIES)
+    cluster.degrade(Rule(delay_seconds=0.1))
+    gone, (stays,) = cluster.wait_leader(), cluster.followers()
+    with client(gone.target) as etcd:
+        remove(etcd, own_id(gone))
+        cluster.isolate(gone)
+    gone.kill()
+    wait_writes([stays], 10)
 
 
 def test_member_removed_while_it_was_away_serves_no_client(form: FormCluster) -> None:

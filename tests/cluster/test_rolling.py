@@ -23,6 +23,8 @@ from tests.support.previous_versions import (
 )
 
 NOBODY_THERE = "UNAVAILABLE: failed to connect to all addresses"
+FROZEN_VERSION = 9
+"""From this cluster version on, an upgrade alone changes no format."""
 
 
 @pytest.fixture(params=RELEASES.values(), ids=RELEASES)
@@ -96,14 +98,14 @@ def check_failures(traffic: Traffic, stops: int, oldest: int = FORMAT_VERSION) -
 def test_rolling_upgrade_and_downgrade_lose_nothing(
     form: FormCluster, seed: int, previous: Previous
 ) -> None:
-    """Nothing changes for good until the last member is upgraded."""
+    """Members can go back until the last one is upgraded; to 0.3.0 or later, also afterwards."""
     print(f"previous version: {previous.commit}, cluster version {previous.format_version}")
     cluster = form(3, prepare=lambda member: set_version(member, previous))
     with Traffic(cluster.targets(), seed) as traffic:
         stops = restart_each(cluster, traffic, None, cluster.members[:2])
         stops += restart_each(cluster, traffic, previous, cluster.members[:2])
         stops += restart_each(cluster, traffic, None)
-        if previous.format_version == FORMAT_VERSION:
+        if previous.format_version >= FROZEN_VERSION:
             stops += restart_each(cluster, traffic, previous)
         check_when_whole(cluster, traffic)
         check_failures(traffic, stops, previous.format_version)

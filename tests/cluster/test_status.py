@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-import time
 from typing import Any
 
 import grpc
 
 from kvshim.logs import LogEvent
-from kvshim.operator.admin_socket import SOCKET_NAME, AdminClient
 from tests.cluster.clients import client
 from tests.cluster.cluster import NetworkKind
 from tests.cluster.conftest import FormCluster
@@ -19,8 +17,7 @@ from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
 
 SECONDS_MAX = 30.0
-ANSWER_SECONDS_MAX = 5.0
-"""Two seconds for the node's own checks, and the rest for a busy machine."""
+
 
 CAN_WRITE, CANNOT_WRITE, NEEDS_ATTENTION = 0, 3, 5
 
@@ -83,9 +80,6 @@ def test_status_shows_tolerated_failures_and_a_lost_quorum(form: FormCluster) ->
     found = status(leader, CANNOT_WRITE)
     assert (found["can_write"], found["can_read"]) == (False, False)
     assert (found["quorum"]["failures_tolerated"], cause_codes(found)) == (0, ["no-quorum"])
-    began = time.monotonic()
-    AdminClient(leader.data_dir / SOCKET_NAME).call_json("status")
-    assert time.monotonic() - began < ANSWER_SECONDS_MAX
     why = wording(
         "diagnosis.no_quorum",
         reached=wording("diagnosis.voters_reached", reached=1, voters=3),

@@ -33,6 +33,7 @@ def check_steady_leader(cluster: Cluster, traffic: Traffic, seconds: float) -> N
 
 
 @pytest.mark.nightly(part="clusters")
+@pytest.mark.alone
 def test_full_load_causes_no_election(form: FormCluster, trouble_seconds: float, seed: int) -> None:
     cluster = form(3)
     load = Traffic(cluster.targets(), seed, clients=8, watchers=3, pause_seconds=0.0)

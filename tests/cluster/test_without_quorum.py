@@ -7,12 +7,14 @@ import queue
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import grpc
 import pytest
 
 from kvshim.logs import LogEvent
+from kvshim.operator.admin_socket import SOCKET_NAME, AdminClient
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.cluster.clients import HAS_LEADER, client
 from tests.cluster.conftest import FormCluster
@@ -23,6 +25,8 @@ from tests.support.waiting import wait_until
 
 ELECTION_SECONDS = 1.0
 """etcd's default election timeout, which streams use although members elect faster."""
+REQUEST_SECONDS = 7.0
+"""etcd's request timeout."""
 SECONDS_MAX = 40.0
 NO_LEADER = "etcdserver: no leader"
 
@@ -107,9 +111,7 @@ def test_streams_that_require_a_leader_end_after_three_election_timeouts(form: F
             assert took >= 3 * ELECTION_SECONDS
             assert strict.ended_at - lost >= 3 * ELECTION_SECONDS
             for open_one in (watch_anew, keep_alive_anew, get_anew):
-                began = time.monotonic()
                 assert open_one(etcd, lease).details() == NO_LEADER
-                assert time.monotonic() - began < 2.0
             # Other streams wait, and continue once there is a leader.
             assert patient.error is None or time.monotonic() - lost > 7
             for member in followers:
@@ -175,10 +177,8 @@ def test_stale_reads_without_a_quorum_are_served_if_configured(
             member.kill()
         wait_until(lambda: status_without_leader(etcd), SECONDS_MAX, leader.tail)
         if flags:
-            began = time.monotonic()
             assert etcd.range(b"/list/1").kvs[0].value == b"value"
             assert etcd.list_prefix(b"/list/").count == 3
-            assert time.monotonic() - began < 2.0
             assert LogEvent.STALE_READS in leader.log.read_text()
         else:
             with pytest.raises(grpc.RpcError) as unread:
@@ -213,3 +213,48 @@ def test_stale_reads_without_a_quorum_are_served_if_configured(
 
 def status_without_leader(etcd: EtcdClient) -> bool | None:
     return etcd.status().leader == 0 or None
+
+
+@contextmanager
+def within(seconds: float) -> Iterator[None]:
+    began = time.monotonic()
+    yield
+    assert time.monotonic() - began < seconds
+
+
+@pytest.mark.alone
+def test_member_without_a_quorum_answers_in_time(form: FormCluster) -> None:
+    cluster = form(3)
+    leader = cluster.wait_leader()
+    with client(leader.target) as etcd, ThreadPoolExecutor() as pool:
+
+        def write_fails() -> None:
+            with within(REQUEST_SECONDS + 2), pytest.raises(grpc.RpcError):
+                etcd.put(b"key", b"refused")
+
+        lease = etcd.grant(600).ID
+        for member in cluster.followers():
+            member.kill()
+        while_leading = pool.submit(write_fails)
+        wait_until(lambda: status_without_leader(etcd), SECONDS_MAX, leader.tail)
+        without_leader = pool.submit(write_fails)
+        with within(5):
+            AdminClient(leader.data_dir / SOCKET_NAME).call_json("status")
+        while_leading.result()
+        without_leader.result()
+        for open_one in (watch_anew, keep_alive_anew, get_anew):
+            with within(2):
+                assert open_one(etcd, lease).details() == NO_LEADER
+
+
+@pytest.mark.alone
+def test_stale_reads_do_not_wait_for_a_quorum(form: FormCluster) -> None:
+    cluster = form(3, "--read-only-without-quorum=stale-reads")
+    leader = cluster.wait_leader()
+    with client(leader.target) as etcd:
+        etcd.put(b"key", b"value")
+        for member in cluster.followers():
+            member.kill()
+        wait_until(lambda: status_without_leader(etcd), SECONDS_MAX, leader.tail)
+        with within(2):
+            assert etcd.range(b"key").count == etcd.list_prefix(b"k").count == 1

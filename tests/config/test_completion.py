@@ -15,7 +15,7 @@ CASES = {
     "kvshim --name a --log-format ": {"console", "json"},
     "kvshim --log-format=con": {"console"},
     "kvshim --unsafe": set(),
-    "kvshim backup ": {"list", "now", "prune", "unpin", "verify"},
+    "kvshim backup ": {"list", "now", "prune", "unpin", "dismiss", "verify"},
     "kvshim backup verify --ma": {"--max-age"},
     "kvshim status -o ": {"json", "table"},
     "kvshim status --watch --che": {"--check"},

@@ -6,7 +6,6 @@ about recovery. `tests/powercut` shows what fsync is for.
 
 from __future__ import annotations
 
-import os
 import random
 import threading
 import time
@@ -95,10 +94,8 @@ def write_until_killed(
     "kills", [KILLS, pytest.param(KILLS_LONG, marks=pytest.mark.nightly(part="clusters"))]
 )
 def test_sigkill_at_random_moments_loses_no_acknowledged_write(
-    tmp_path: Path, request: pytest.FixtureRequest, kills: int
+    tmp_path: Path, request: pytest.FixtureRequest, kills: int, seed: int
 ) -> None:
-    seed = int(os.environ.get("KVSHIM_CRASH_SEED", "0")) or random.SystemRandom().randrange(1 << 32)
-    print(f"KVSHIM_CRASH_SEED={seed}")
     rng = random.Random(seed)
     ledger = Ledger()
     store = Datastore(Kind(request.config.getoption("--datastore")), tmp_path)

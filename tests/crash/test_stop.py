@@ -38,6 +38,7 @@ def store(tmp_path: Path) -> Iterator[Datastore]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.alone
 def test_sigterm_under_load_drains_and_ends_in_time(
     store: Datastore, number: signal.Signals
 ) -> None:

@@ -1,7 +1,6 @@
 """Front ends keep their promises, whatever happens to PostgreSQL (docs/suites.md).
 
-`HISTORY` replaces the steps of the short history. `HISTORIES_FIRST` and `HISTORIES_SEEDS` choose
-the random ones.
+`HISTORY` replaces the steps of the short history. `HISTORIES_SEEDS` is the number of random ones.
 """
 
 from __future__ import annotations
@@ -12,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from tests.database_histories.history import given, play, seeded
+from tests.support.seeds import seeds
 
 SHORT = (
     "hosts: start a b, backup, standby sync, set all, promote crash running, old-returns,"
     " restart a, restore pitr 0 running"
 )
-FIRST = int(os.environ.get("HISTORIES_FIRST", "0"))
 SEEDS = int(os.environ.get("HISTORIES_SEEDS", "12"))
 STEPS = 14
 
@@ -30,7 +29,6 @@ def test_short_history_breaks_no_promise(tmp_path: Path) -> None:
 
 @pytest.mark.nightly(part="databases")
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
+@pytest.mark.parametrize("seed", seeds(SEEDS))
 def test_random_history_breaks_no_promise(seed: int, tmp_path: Path) -> None:
-    print(f"HISTORIES_FIRST={seed} HISTORIES_SEEDS=1")
     play(*seeded(seed, STEPS), tmp_path)

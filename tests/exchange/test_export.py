@@ -14,6 +14,7 @@ from kvshim.backend.hooks import NO_HOOKS
 from kvshim.errors import CorruptStore, RevisionCompacted
 from kvshim.exchange import export as exporting
 from kvshim.exchange.export import Export
+from kvshim.mvcc import compaction
 from kvshim.mvcc.store import Store
 from tests.exchange.support import change, compact, export, open_store, versions
 from tests.support.messages import pattern, wording
@@ -118,18 +119,21 @@ def test_export_step_writes_bounded_bytes(
     assert versions(tmp_path / "s.db") == WHOLE_PAST
 
 
+@pytest.mark.parametrize("rows_in_slice", [1, 100])
 def test_export_fails_when_a_version_is_gone(
-    store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    store: Store, rows_in_slice: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     """Without a retained revision the export notices that compaction has removed versions."""
+    monkeypatch.setattr(compaction, "SLICE_SECONDS", 0.0)
+    monkeypatch.setattr(compaction, "_DELETE_ROWS", rows_in_slice)
     monkeypatch.setattr(exporting, "STEP_ROWS", 1)
     with (tmp_path / "s.db").open("w+b") as file:
         step_by_step = Export(store, file)
         assert step_by_step.step()
         step_by_step.close()
         compact(store, 7)
-        while store.run_upkeep():
-            pass
+        while not store.compactions.removed_total:
+            assert store.run_upkeep()
         with pytest.raises(RevisionCompacted):
             step_by_step.step()
 

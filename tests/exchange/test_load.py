@@ -60,7 +60,7 @@ def seen(store: Store) -> dict[str, object]:
             "revision": view.revision,
             "compacted": view.compact_revision,
             "pairs": [list(view.versions(ALL, Revision(at), -1)) for at in readable],
-            "events": [(event.pair, event.prev, event.create) for event in events],
+            "events": [(event.pair, event.prev) for event in events],
             "leases": view.leases(),
             "auth": view.auth(),
             "hashes": [hash_content(store, at) for at in readable if at > first],

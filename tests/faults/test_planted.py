@@ -140,10 +140,8 @@ def try_step(directory: Path, data: Path, kind: str, number: int) -> None:
 )
 @pytest.mark.parametrize("kind", ["resources", "calls"])
 def test_node_with_a_planted_fault_serves_or_ends_with_a_reason(
-    tmp_path: Path, data: Path, kind: str, steps: int
+    tmp_path: Path, data: Path, kind: str, steps: int, seed: int
 ) -> None:
     whole = Place(tmp_path / "whole", data).run(kind, 0)
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
     for number in random.Random(seed).sample(range(1, whole.count("ended")), steps):
         try_step(tmp_path / str(number), data, kind, number)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import signal
 import threading
@@ -17,7 +16,6 @@ from tests.support.grpc_client import EtcdClient
 from tests.support.postgres import Postgres
 
 SECONDS = 12.0
-SEED = int(os.environ.get("KVSHIM_FRONT_ENDS_SEED") or random.randrange(1 << 32))
 
 
 class Writer(threading.Thread):
@@ -57,9 +55,8 @@ class Writer(threading.Thread):
         self.join()
 
 
-def test_nothing_acknowledged_is_lost(start: Start, postgres: Postgres) -> None:
-    print(f"KVSHIM_FRONT_ENDS_SEED={SEED}")
-    chance = random.Random(SEED)
+def test_nothing_acknowledged_is_lost(start: Start, postgres: Postgres, seed: int) -> None:
+    chance = random.Random(seed)
     ends = [start() for _ in range(3)]
     writers = [Writer(ends, number) for number in range(4)]
     with ends[0].client.watch_stream() as stream:

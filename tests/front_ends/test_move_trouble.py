@@ -141,7 +141,7 @@ def test_recover_opens_a_cluster_whose_new_database_is_lost(
     assert done.returncode == 0, done.stderr
     assert postgres.url() in done.stdout
     about_others = (
-        wording("recover.compare_with_others"),
+        wording("recover.dry_run_compare"),
         wording("recover.others_follow"),
         wording("recover.writes_of_others_lost"),
         wording("recover.new_cluster"),

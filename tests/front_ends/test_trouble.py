@@ -28,6 +28,7 @@ def readyz(end: FrontEnd) -> str:
     return caught.value.read().decode()
 
 
+@pytest.mark.alone
 def test_database_outage_ends_no_watch_and_no_lease(start: Start, postgres: Postgres) -> None:
     ends = [start(), start()]
     one, two = (end.client for end in ends)

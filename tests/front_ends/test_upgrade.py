@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from contextlib import ExitStack, closing
 from pathlib import Path
 
@@ -61,10 +60,8 @@ def upgrade(end: FrontEnd) -> None:
 
 @pytest.mark.nightly(part="databases")
 def test_mixed_front_ends_serve_the_released_database(
-    released: tuple[str, ...], tmp_path: Path
+    released: tuple[str, ...], tmp_path: Path, seed: int
 ) -> None:
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
     database = load_dump(STORE)
     one, two = ends = [
         FrontEnd(Kind.FRONT_END, tmp_path / name, name=name, database=database, program=released)

@@ -200,9 +200,11 @@ async def test_the_sampler_samples_a_busy_process_often_and_weighs_long_stalls(
     sampler = Sampler(metrics.runtime, asyncio.get_running_loop())
     get = metrics.registry.get_sample_value
     monkeypatch.setattr("kvshim.metrics.runtime.time.process_time", lambda: 0.0)
+    began = time.monotonic()
     sampler.start()
     try:
         await asyncio.sleep(SAMPLE_INTERVAL_SECONDS * 2.2)
+        intervals = (time.monotonic() - began) / SAMPLE_INTERVAL_SECONDS
         at_rest = get("kvshim_loop_lag_seconds_count") or 0
         monkeypatch.setattr("kvshim.metrics.runtime.time.process_time", time.monotonic)
         await asyncio.sleep(SAMPLE_INTERVAL_SECONDS * 3)
@@ -211,7 +213,7 @@ async def test_the_sampler_samples_a_busy_process_often_and_weighs_long_stalls(
         await asyncio.sleep(BUSY_INTERVAL_SECONDS / 10)
     finally:
         sampler.stop()
-    assert 1 <= at_rest <= 3
+    assert 1 <= at_rest <= intervals + 1
     assert working > 5
     assert (get("kvshim_loop_lag_seconds_count") or 0) >= at_rest + working + 8
 

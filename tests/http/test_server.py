@@ -1,6 +1,7 @@
 """The HTTP/1.1 server: keep-alive, TLS, and clients that are slow, silent or too talkative."""
 
 import asyncio
+import gzip
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -103,6 +104,7 @@ async def test_metrics_in_prometheus_text():
         status, headers, body = await read_response(reader)
         assert status == 200
         assert headers["content-type"].startswith("text/plain; version=0.0.4")
+        body = gzip.decompress(body)
         assert b"\netcd_server_slow_apply_total 0\n" in body
         assert b"\nprocess_resident_memory_bytes " in body
         writer.close()
@@ -150,17 +152,18 @@ async def test_bad_requests_are_answered_and_the_connection_closed(sent: bytes, 
 async def test_a_client_that_sends_slowly_is_dropped():
     async with serving_http(HttpLimits(request_seconds_max=0.3)) as (_, url, _log):
         reader, writer = await connect(url)
-        began = asyncio.get_running_loop().time()
+        sent = bytearray()
 
         async def drip() -> None:
             for byte in GET_VERSION:
                 writer.write(bytes([byte]))
+                sent.append(byte)
                 await asyncio.sleep(0.05)
 
         dripping = asyncio.create_task(drip())
         async with asyncio.timeout(5):
             assert await read_to_end(reader) == b""
-        assert asyncio.get_running_loop().time() - began < 1.5
+        assert len(sent) < 30
         dripping.cancel()
         writer.close()
 
@@ -170,12 +173,14 @@ async def test_a_client_that_says_nothing_is_dropped():
         assert await exchange(url, b"") == b""
 
 
+@pytest.mark.alone
 async def test_an_idle_connection_is_closed():
     async with serving_http(HttpLimits(idle_seconds_max=0.2)) as (_, url, _log):
         answer = await exchange(url, GET_VERSION, seconds=2)
         assert answer.endswith(VERSION_BODY)
 
 
+@pytest.mark.alone
 async def test_a_client_that_reads_slowly_is_dropped():
     limits = HttpLimits(response_seconds_max=0.3)
     async with serving_http(limits) as (server, url, _log):
@@ -207,6 +212,7 @@ async def test_connections_above_the_cap_are_closed():
         held[1][1].close()
 
 
+@pytest.mark.alone
 async def test_stopping_ends_open_connections():
     async with serving_http() as (server, url, log):
         reader, writer = await connect(url)

@@ -227,6 +227,7 @@ def running_site(directory: Path) -> Iterator[Site]:
             expect(Port(lonely.client).send(request), b" 200 ").close()
         wait_until(lambda: LogEvent.QUORUM_LOST in lonely.log.read_text(), 40, lonely.log.read_text)
         spare.wait_until_ready()
+        wait_until(lambda: LogEvent.CLIENT_CA_KNOWN in spare.log.read_text(), 90, spare.tail)
         yield Site(voter, spare, lonely, tls_client(directory / "client"), dials)
 
 

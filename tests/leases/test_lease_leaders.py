@@ -156,6 +156,7 @@ async def test_only_long_unrenewed_leases_are_checkpointed():
         assert len(world.checkpoints) == 1
 
 
+@pytest.mark.virtual_time
 async def test_lease_checkpoints_repeat_at_a_limited_rate(monkeypatch):
     monkeypatch.setattr(lessor_module, "CHECKPOINT_PAUSE_SECONDS", 0.05)
     monkeypatch.setattr(lessor_module, "CHECKPOINT_LEASES_MAX", 2)
@@ -288,6 +289,7 @@ async def test_lessor_is_promoted_after_earlier_entries_are_applied():
     assert not member.world.lessor.primary
 
 
+@pytest.mark.virtual_time
 async def test_lease_call_waits_until_a_new_lease_is_known():
     # Given a lease that the store has, and of which the event loop has not heard
     member = await leader()
@@ -316,6 +318,7 @@ async def test_follower_calls_the_leader_for_leases():
     assert other.world.lessor.renewed_total == 1
 
 
+@pytest.mark.virtual_time
 async def test_lease_call_survives_a_change_of_leader():
     follower, new = Member(LeaseRecord(A, 10)), await leader(LeaseRecord(A, 10))
     follower.log.lead(OTHER)
@@ -331,6 +334,7 @@ async def test_lease_call_survives_a_change_of_leader():
     assert len(follower.forwarded) == tries + 1
 
 
+@pytest.mark.virtual_time
 async def test_new_leader_answers_its_own_lease_calls():
     member = Member(LeaseRecord(A, 10))
     renewal = asyncio.create_task(member.calls.keep_alive([A]))
@@ -340,6 +344,7 @@ async def test_new_leader_answers_its_own_lease_calls():
     assert member.forwarded == []
 
 
+@pytest.mark.virtual_time
 async def test_deposed_leader_renews_no_lease():
     # Given a leader that does not know yet that another one was elected
     old = await leader(LeaseRecord(A, 10))
@@ -385,6 +390,7 @@ async def test_lease_proposals_carry_the_leaders_term():
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
+@pytest.mark.virtual_time
 async def test_lease_is_renewed_while_a_long_command_is_applied():
     member = await leader(LeaseRecord(A, 10))
     member.log.commit_index = 6

@@ -145,6 +145,7 @@ async def test_renewals_at_an_old_leader_overlap_and_keep_their_order():
     assert len(await follower.calls.keep_alive(MANY)) == len(MANY)
 
 
+@pytest.mark.virtual_time
 async def test_renewal_leaves_a_hanging_leader_when_another_is_elected():
     hanging, new = await leader(LeaseRecord(A, 10)), await leader(LeaseRecord(A, 10))
     hanging.log.answers_held = asyncio.Event()

@@ -7,11 +7,10 @@ applied again to the first store, in other batches, and must give the same store
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from random import Random, SystemRandom
+from random import Random
 
 import pytest
 from google.protobuf.message import Message
@@ -36,15 +35,13 @@ from kvshim.transport.codec import decode
 from raft.interface import Entry
 from raft.storage.log_storage import LogStorage
 from tests.support.requests import random_command, random_request
+from tests.support.seeds import seeds
 
 REQUESTS = 1_500
 TOGETHER = 10
 BYTES_MAX = 4_000
 WAIT_SECONDS = 60.0
 FLAGS = (f"--max-request-bytes={BYTES_MAX}", "--max-txn-ops=60", "--bcrypt-cost=4")
-
-SEEDS = (1, 2, 0)
-"""0 stands for a new seed, or for that in `KVSHIM_REQUESTS_SEED`."""
 
 
 class Call:
@@ -149,12 +146,8 @@ def apply_again(random: Random, path: Path, entries: list[Entry]) -> int:
     return found
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds(3))
 async def test_node_survives_any_request(tmp_path: Path, seed: int) -> None:
-    seed = (
-        seed or int(os.environ.get("KVSHIM_REQUESTS_SEED", "0")) or SystemRandom().getrandbits(32)
-    )
-    print(f"KVSHIM_REQUESTS_SEED={seed}")
     random = Random(seed)
     before = tmp_path / "before.db"
     async with running(tmp_path / "data") as node:

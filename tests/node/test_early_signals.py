@@ -20,9 +20,7 @@ TRIES = 4
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_signal_during_the_start_ends_the_node_quietly(number, tmp_path):
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
+def test_signal_during_the_start_ends_the_node_quietly(number, tmp_path, seed: int):
     delays = random.Random(seed)
     for attempt in range(TRIES):
         command = [KVSHIM, "--data-dir", tmp_path / "data"]

@@ -18,6 +18,7 @@ from tests.support.ports import free_ports
 from tests.transport.certs import Authority
 
 NEEDLESS = {
+    "apprise": "notifications, which a child process sends",
     "bcrypt": "passwords, once there are users",
     "click": "the other commands",
     "cryptography": "making certificates, which a child process does",
@@ -28,6 +29,7 @@ NEEDLESS = {
     "grpc": "--transport=grpcio",
     "jwt": "--auth-token=jwt",
     "kvshim.kubernetes": "the commands that look inside the store",
+    "kvshim.notifications.notifier": "--notify-file and --heartbeat-url-file",
     "kvshim.startup.recovery": "kvshim recover",
     "prometheus_client": "tests",
     "rich": "help and progress bars",

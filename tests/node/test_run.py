@@ -85,6 +85,7 @@ def target(variables: Mapping[str, str]) -> str:
     return variables["ETCD_LISTEN_CLIENT_URLS"].removeprefix("http://")
 
 
+@pytest.mark.alone
 def test_make_run_prints_addresses_and_first_commands(tmp_path: Path):
     metrics = free_ports(1)[0]
     variables = addresses(metrics)
@@ -128,6 +129,7 @@ def test_supervised_node_prints_only_log_lines(tmp_path: Path):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.alone
 def test_waiting_clients_do_not_delay_the_stop(tmp_path: Path, number: signal.Signals):
     """Idle watches, a keepalive stream, half a request and an open page do not use the grace."""
     metrics = free_ports(1)[0]
@@ -190,6 +192,7 @@ def keep_alive_stream(client: EtcdClient, lease_id: int) -> Iterator[threading.T
         call.cancel()
 
 
+@pytest.mark.alone
 def test_second_signal_does_not_change_the_stop(tmp_path: Path):
     variables = addresses(free_ports(1)[0])
     program = [make_run_command()[0], "--data-dir=data"]

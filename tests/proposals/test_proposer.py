@@ -212,6 +212,7 @@ async def test_conf_change_without_a_leader_times_out(monkeypatch):
     assert cluster.log.taken == []
 
 
+@pytest.mark.virtual_time
 async def test_proposal_refused_during_a_transfer_is_repeated(monkeypatch):
     monkeypatch.setattr(proposer_module, "RETRY_SECONDS", 0.01)
     cluster = Cluster()
@@ -294,3 +295,9 @@ async def test_timeout_error_names_leader_failure_or_lost_connection():
     await asyncio.sleep(0.001)
     with pytest.raises(RequestTimedOutByConnectionLost):
         await cut_off.proposer.propose(put(), rpc_pb2.PutResponse)
+
+
+def test_two_starts_at_the_same_clock_time_use_different_ids(monkeypatch):
+    """Otherwise a command of the earlier run could answer a request of the later one."""
+    monkeypatch.setattr("time.time", lambda: 20.0)
+    assert make()[0].new_id() != make()[0].new_id()

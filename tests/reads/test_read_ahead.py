@@ -13,12 +13,17 @@ import pytest
 
 from kvshim.errors import RevisionCompacted
 from kvshim.reads.read_ahead import PIECES_AHEAD, ReadAhead
+from tests.support.seeds import run_seed
+from tests.support.waiting import async_wait_until
 
 
 @pytest.fixture
 def threads() -> Iterator[ThreadPoolExecutor]:
     with ThreadPoolExecutor(4) as executor:
         yield executor
+
+
+pytestmark = pytest.mark.seeded
 
 
 class Source:
@@ -31,13 +36,14 @@ class Source:
         self._last = last
         self._fails_after = fails_after
         self._delay = delay
+        self._chance = random.Random(f"{run_seed()} source")
         self._lock = threading.Lock()
 
     def read(self) -> bytes:
         with self._lock:
             self.at_once += 1
             self.at_once_max = max(self.at_once, self.at_once_max)
-        time.sleep(self._delay * random.random())
+        time.sleep(self._delay * self._chance.random())
         try:
             if self.read_total == self._fails_after:
                 raise RevisionCompacted
@@ -49,11 +55,11 @@ class Source:
 
 
 async def collect(ahead: ReadAhead[bytes], delay: float = 0.0) -> list[bytes]:
-    pieces = []
+    pieces, chance = [], random.Random(run_seed())
     while piece := await asyncio.wait_for(ahead.next(), 5):
         pieces.append(piece)
         if delay:
-            await asyncio.sleep(delay * random.random())
+            await asyncio.sleep(delay * chance.random())
     return pieces
 
 
@@ -71,6 +77,7 @@ async def test_read_ahead_stops_for_a_slow_client(threads: ThreadPoolExecutor):
     source = Source(100)
     ahead = ReadAhead(threads, source.read)
     for taken in range(5):
+        await async_wait_until(lambda taken=taken: source.read_total >= taken + PIECES_AHEAD)
         await asyncio.sleep(0.05)
         assert source.read_total == taken + PIECES_AHEAD
         await ahead.next()

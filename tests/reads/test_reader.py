@@ -59,6 +59,7 @@ class World:
         return task
 
 
+@pytest.mark.virtual_time
 async def test_waiting_reads_share_a_read_index_request():
     world = World()
     world.log.lead(OTHER)
@@ -127,6 +128,7 @@ async def test_read_waits_until_the_store_has_applied_the_read_index():
     await task
 
 
+@pytest.mark.virtual_time
 async def test_read_waits_for_a_leader():
     world = World()
     task = await world.reading()
@@ -135,6 +137,7 @@ async def test_read_waits_for_a_leader():
     await asyncio.wait_for(task, 2)
 
 
+@pytest.mark.virtual_time
 async def test_read_survives_a_change_of_leader():
     world = World()
     world.log.lead(OTHER)
@@ -147,6 +150,7 @@ async def test_read_survives_a_change_of_leader():
     await asyncio.wait_for(task, 2)
 
 
+@pytest.mark.virtual_time
 async def test_lost_read_index_request_is_repeated(monkeypatch):
     monkeypatch.setattr(read_index, "REPEAT_SECONDS", 0.02)
     world = World()
@@ -180,6 +184,7 @@ async def test_read_error_tells_a_leader_change_from_a_timeout():
         assert losing.reader.failed_total == 1
 
 
+@pytest.mark.virtual_time
 async def test_stopping_reader_fails_waiting_reads():
     world = World()
     task = await world.reading()
@@ -231,7 +236,7 @@ class Plan:
         self.closed = True
 
     async def reading(self) -> int:
-        return await asyncio.to_thread(self.begun.get, timeout=2)
+        return await asyncio.to_thread(self.begun.get, timeout=10)
 
 
 async def test_slices_are_read_ahead_up_to_the_limit():

@@ -94,6 +94,7 @@ class Load:
     ) -> None:
         self._ledger = ledger
         self._clients = [EtcdClient(target) for target in targets]
+        self._chance = random.Random(0)  # the threads' timing decides who draws what
         self._over = threading.Event()
         self._jobs = [(ledger.put, 0.0)] * writers + [(c, CHORE_PAUSE_SECONDS) for c in chores]
         self._pool = ThreadPoolExecutor(len(self._jobs))
@@ -119,7 +120,9 @@ class Load:
     def _repeat(self, job: Job, pause_seconds: float) -> None:
         failed = None
         while not self._over.wait(pause_seconds):
-            etcd = random.choice([c for c in self._clients if c is not failed] or self._clients)
+            etcd = self._chance.choice(
+                [c for c in self._clients if c is not failed] or self._clients
+            )
             try:
                 job(etcd)
             except grpc.RpcError:

@@ -48,7 +48,7 @@ class Outcome:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.real_cuts.many", description=__doc__)
     parser.add_argument("--cuts", type=int, default=200, help="at least this many")
-    parser.add_argument("--seed", default=str(random.SystemRandom().randrange(1 << 32)))
+    parser.add_argument("--seed", default="0")
     parser.add_argument("--jobs", type=int, default=1, help="series that run at once")
     options = parser.parse_args()
     for file_system in FILE_SYSTEMS:

@@ -1,4 +1,4 @@
-"""A few real power cuts; `make power-cuts` makes hundreds. `KVSHIM_CLUSTER_SEED` repeats a run."""
+"""A few real power cuts; `make power-cuts` makes hundreds."""
 
 import subprocess
 from contextlib import closing
@@ -10,7 +10,6 @@ from kvshim.backend.datadir import DataDir
 from kvshim.backend.options import BackendOptions
 from kvshim.files import write_text_durably
 from kvshim.startup.cache import Cache
-from tests.cluster.conftest import seed
 from tests.real_cuts.disk import FILE_SYSTEMS, LoopDisk, why_unavailable
 from tests.real_cuts.moments import (
     Moment,
@@ -25,8 +24,6 @@ from tests.real_cuts.moments import (
 )
 from tests.real_cuts.series import Setup, Tally, run_series
 from tests.support.backup_senders import KeptLog
-
-__all__ = ["seed"]
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400), pytest.mark.xdist_group("real cuts")]
 

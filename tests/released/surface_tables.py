@@ -105,7 +105,7 @@ def commands() -> Facts:
     # `join` parses its own options, and passes all others on to the node.
     join = module("kvshim.cli.join")
     for option in set(re.findall(r'"(--[a-z-]+)"', inspect.getsource(join))):
-        if option not in join._parse(["127.0.0.1:2380", option, "value"]).flags:
+        if option not in join._parse(["127.0.0.1:2380", option, "1"]).flags:
             yield f"option join {option}"
 
 

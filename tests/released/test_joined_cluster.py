@@ -23,6 +23,7 @@ from tests.support.previous_versions import RELEASES, NoHistory
 from tests.support.waiting import wait_until
 
 NAMES = ("first", "second", "third")
+NIGHTLY = pytest.mark.nightly(part="clusters")
 
 
 def certificates_and_keys(directory: Path) -> dict[str, bytes]:
@@ -37,7 +38,13 @@ def voters(node: Node) -> dict[str, int]:
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("commit", RELEASES.values(), ids=RELEASES)
+@pytest.mark.parametrize(
+    "commit",
+    [
+        pytest.param(commit, id=name, marks=() if name == list(RELEASES)[-1] else NIGHTLY)
+        for name, commit in RELEASES.items()
+    ],
+)
 def test_cluster_joined_by_a_release_opens_whole_and_admits_a_node(commit: str, tmp_path: Path):
     try:
         release = Version.of(commit, tmp_path)

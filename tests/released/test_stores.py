@@ -94,6 +94,17 @@ def test_oldest_released_store_is_backed_up_at_once(tmp_path: Path):
         assert_restored(restored, {key: store.facts["state"][key] for key in CONTENT})
 
 
+@pytest.mark.long
+def test_export_takes_every_key_back_to_0_2_0(tmp_path: Path):
+    store = STORES["af1a34d-one"]
+    store.unpack(tmp_path)
+    with Version(tmp_path) as today, Version.of(RELEASES["0.2.0"], tmp_path) as old:
+        today.start_alone("one").stop()
+        today.output("export", "snapshot.db", "--data-dir=one")
+        old.output("import", "snapshot.db", "--data-dir=old")
+        assert_restored(old.start_alone("old"), {key: store.facts["state"][key] for key in CONTENT})
+
+
 @pytest.mark.nightly(part="packages")
 @pytest.mark.timeout(400)
 @needs_postgres

@@ -9,7 +9,7 @@ from tests.released.surface import UNRELEASED, broken_promises, recorded
 from tests.support.datastore import REPOSITORY
 from tests.support.previous_versions import RELEASES
 
-DIGESTS = {"0.1.0": "daa8d4206d9943b0", "0.2.0": "0c013c44d680cfe4"}
+DIGESTS = {"0.1.0": "daa8d4206d9943b0", "0.2.0": "0c013c44d680cfe4", "0.3.0": "6973bb925bd6443b"}
 """Of each release's lines. A lost fact is brought back or corrected below, never deleted."""
 
 _HEALTH = "`etcd_server_health_success` and `etcd_server_health_failures` are counters"

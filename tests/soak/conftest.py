@@ -1,7 +1,6 @@
 """Options and results of soak tests. Their short form is part of every test run.
 
-`pytest tests/soak --soak-seconds 600` is the long form. `KVSHIM_SOAK_SECONDS` does the same, and
-`KVSHIM_SOAK_SEED` repeats a run's choices.
+`pytest tests/soak --soak-seconds 600` is the long form. `KVSHIM_SOAK_SECONDS` does the same.
 """
 
 import os
@@ -69,10 +68,7 @@ def print_figures(pytestconfig: pytest.Config):
 
 
 @pytest.fixture
-def rng() -> random.Random:
-    given = int(os.environ.get("KVSHIM_SOAK_SEED", "0"))
-    seed = given or random.SystemRandom().randrange(1, 1 << 32)
-    print(f"KVSHIM_SOAK_SEED={seed}")
+def rng(seed: int) -> random.Random:
     return random.Random(seed)
 
 

@@ -59,6 +59,7 @@ def loaded(node: SoakNode, rng: random.Random) -> SoakNode:
     return node
 
 
+@pytest.mark.alone
 def test_outside_reader_of_a_long_wal_is_reported_until_it_ends(
     loaded: SoakNode, rng: random.Random, print_figures: Callable[[str], None]
 ) -> None:

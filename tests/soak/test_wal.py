@@ -113,5 +113,6 @@ def test_wal_and_memory_stay_flat_under_overlapping_lists_and_writes(
         assert seen.median(rss, 0.9, 1) < seen.median(rss, 0.25, 0.35) + RSS_GROWTH_BYTES_MAX
 
     client.compact(client.revision(), physical=True)
+    client.defragment()
     wait_until(lambda: node.file_bytes("kv-1.db") < file_bytes_max, 20, every=0.1)
     client.close()

@@ -201,6 +201,9 @@ class Member:
     async def ask_leader(self, request: AssignmentRequest) -> Assignment:
         return self.assignment.ask(request)
 
+    async def rolled_back(self, lost_revision: int) -> None:
+        pass
+
     async def record_full_backup(self, revision: int, destination: str) -> None:
         pass
 

@@ -70,6 +70,16 @@ def write_certs(directory: Path) -> CertFiles:
     return files
 
 
+def write_self_signed(directory: Path) -> tuple[Path, Path]:
+    """A certificate for 127.0.0.1 that is its own CA, and its key."""
+    key, name = ec.generate_private_key(ec.SECP256R1()), _name("loopback")
+    names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
+    cert = _builder(name, name, key).add_extension(names, critical=False).sign(key, hashes.SHA256())
+    (directory / "self.crt").write_bytes(_pem(cert))
+    _write_key(directory / "self.key", key)
+    return directory / "self.crt", directory / "self.key"
+
+
 def _make_authority() -> _Authority:
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name("story-ca")

@@ -6,6 +6,7 @@ Both take the same flags. A `Datastore` owns its process. Blocking; used from th
 import enum
 import json
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Sequence
@@ -125,7 +126,10 @@ class Datastore(Server):
             )
         self.directory.mkdir(parents=True, exist_ok=True)
         command, began = self.command(), time.monotonic()
-        self.spawn(command)
+        if self.kind is Kind.ETCD and not self.program:
+            self._start_etcd(command)
+        else:
+            self.spawn(command)
         self.wait_started(self._is_ready)
         return time.monotonic() - began
 
@@ -183,6 +187,13 @@ class Datastore(Server):
         if status != 200:
             raise ServerError(f"/metrics answered {status}")
         return body
+
+    def _start_etcd(self, command: list[str]) -> None:
+        """etcd is healthy before it handles SIGTERM, but notifies systemd only afterwards."""
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+            systemd.bind("")  # Linux chooses an abstract name
+            self.spawn(command, {"NOTIFY_SOCKET": f"@{systemd.getsockname()[1:].decode()}"})
+            self.wait_started(lambda: systemd.recv(64, socket.MSG_DONTWAIT))
 
     def _is_ready(self) -> bool:
         page = "/metrics" if self.kind is Kind.KINE else "/health?exclude=NOSPACE&exclude=CORRUPT"

@@ -5,9 +5,8 @@ The bytes are odd in every way that the encoding allows, and in some that it for
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator
-from random import Random, SystemRandom
+from random import Random
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
@@ -32,19 +31,6 @@ OPERATIONS = {
 }
 OPERANDS = ("version", "create_revision", "mod_revision", "value", "lease")
 """By target."""
-
-
-SEEDS = (1, 2, 0)
-"""0 stands for a random seed, or the one in `KVSHIM_REQUESTS_SEED`."""
-
-
-def seeded(seed: int) -> Random:
-    """A generator for one of `SEEDS`. Prints the seed."""
-    seed = (
-        seed or int(os.environ.get("KVSHIM_REQUESTS_SEED", "0")) or SystemRandom().getrandbits(32)
-    )
-    print(f"KVSHIM_REQUESTS_SEED={seed}")
-    return Random(seed)
 
 
 def ranged(**fields: Any) -> requests.Range:

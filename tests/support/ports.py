@@ -23,7 +23,7 @@ def free_ports(count: int) -> list[int]:
     Raises OSError if there are not enough.
     """
     ports: list[int] = []
-    for port in random.sample(RANGE, len(RANGE)):
+    for port in random.SystemRandom().sample(RANGE, len(RANGE)):
         if len(ports) == count:
             return ports
         if _keep(port):

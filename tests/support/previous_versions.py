@@ -31,7 +31,11 @@ LEAST_VERSIONS.update({least})
 """
 LAST_COMMIT = "HEAD~1"
 OLDEST_RELEASE = "af1a34d41bbb93567f2e0f6286bec8394f1c243f"
-RELEASES = {"0.1.0": OLDEST_RELEASE, "0.2.0": "1540d240985992015a303d1bdc861f4238d9095a"}
+RELEASES = {
+    "0.1.0": OLDEST_RELEASE,
+    "0.2.0": "1540d240985992015a303d1bdc861f4238d9095a",
+    "0.3.0": "e4f27fa8a147024345f3baed6f8827f0854527fa",
+}
 """Each can be upgraded to every later version, a member at a time."""
 PACKAGES = ("kvshim", "pglog", "raft")
 

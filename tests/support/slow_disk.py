@@ -23,6 +23,9 @@ import apsw
 VARIABLE, SPIKE, SPIKE_EVERY = "SLOW_DISK_MS", "SLOW_DISK_SPIKE_MS", "SLOW_DISK_SPIKE_EVERY"
 FILE = "SLOW_DISK_FILE"
 BASE = "unix"
+NAME = [argument for argument in sys.argv if argument.startswith("--name=")]
+CHANCE = random.Random(f"{os.environ.get('TEST_SEED')} {NAME}")
+"""Each member's disk has its own delays."""
 # -P keeps this file's folder, whose modules are no libraries, off the path.
 PROGRAM = (sys.executable, "-P", str(Path(__file__).resolve()))
 
@@ -52,8 +55,8 @@ class Pace:
 
     def wait(self) -> None:
         """Sleep for the delay of one fsync."""
-        milliseconds = random.uniform(self.least_ms, self.most_ms)
-        if self.spike_ms and random.randrange(self.spike_every) == 0:
+        milliseconds = CHANCE.uniform(self.least_ms, self.most_ms)
+        if self.spike_ms and CHANCE.randrange(self.spike_every) == 0:
             milliseconds = self.spike_ms
         with suppress(KeyError, OSError, ValueError):
             milliseconds = int(Path(os.environ[FILE]).read_text())

@@ -204,6 +204,7 @@ async def test_cancelling_a_unary_call_reaches_its_handler():
         assert served.log.lines == []
 
 
+@pytest.mark.alone
 async def test_a_deadline_that_passes_reaches_the_handler():
     async with serving() as served:
         error = await failure(served.unary(b"wait", timeout=0.3))

@@ -151,18 +151,18 @@ async def test_stopping_lets_unary_calls_finish_and_ends_streams():
         waiting = asyncio.create_task(served.unary(b"wait"))
         served.handlers.entered.clear()
         await served.handlers.entered.wait()
-        stopping = asyncio.create_task(served.server.stop(5))
+        stopping = asyncio.create_task(served.server.stop(3600))
         await asyncio.sleep(0.2)
         assert served.handlers.cancelled == []
         served.handlers.release.set()
         assert (await waiting).count == 4
         await ended_by_the_server(stream)
-        async with asyncio.timeout(2):
-            await stopping
+        await stopping  # without waiting for the hour
         with pytest.raises(AioRpcError):
             await served.unary(b"x", timeout=1)
 
 
+@pytest.mark.alone
 async def test_stopping_ends_calls_that_outlast_the_grace():
     async with serving() as served:
         waiting = asyncio.create_task(served.unary(b"wait"))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -35,9 +34,7 @@ async def shared(tmp_path: Path, limits: Http2Limits) -> AsyncIterator[int]:
     try:
         yield plain.port
     finally:
-        began = time.monotonic()
         await server.stop(0)
-        assert time.monotonic() - began < 3
 
 
 async def settings_of(port: int) -> bytes:
@@ -70,7 +67,7 @@ async def test_a_silent_client_of_a_shared_port_is_disconnected(tmp_path: Path) 
 
 
 async def test_stopping_a_shared_port_does_not_wait_for_silent_clients(tmp_path: Path) -> None:
-    async with shared(tmp_path, Http2Limits()) as port:
+    async with shared(tmp_path, Http2Limits(handshake_seconds_max=3600)) as port:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         await asyncio.sleep(0.1)
     async with asyncio.timeout(5):

@@ -5,7 +5,6 @@ import contextlib
 import errno
 import socket
 import ssl
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -124,11 +123,12 @@ async def test_accepting_continues_after_a_lack_of_descriptors(
     assert reported == [wording("connection.accept_failed")]
 
 
+@pytest.mark.virtual_time
 async def test_rate_limiter_waits_for_tokens():
-    limiter, began = RateLimiter(Rate(burst=3, per_second=50)), time.monotonic()
+    limiter, loop = RateLimiter(Rate(burst=3, per_second=64)), asyncio.get_running_loop()
     for _ in range(3):
         await limiter.acquire()
-    assert time.monotonic() - began < 1
+    assert loop.time() == 0
     for _ in range(10):
         await limiter.acquire()
-    assert time.monotonic() - began >= 10 / 50 - 0.01
+    assert loop.time() == 10 / 64

@@ -248,14 +248,14 @@ async def test_a_client_that_reads_nothing_is_disconnected():
         window = b"\0\4\x7f\xff\xff\xff"
         writer.write(p.PREFACE + raw_frame(p.SETTINGS, 0, 0, window))
         writer.write(raw_frame(p.WINDOW_UPDATE, 0, 0, b"\x7f\0\0\0") + ask(b"sliced"))
-        await asyncio.sleep(1)
+        await async_wait_until(lambda: big.closed)
         assert reasons(log) == ["stalled_client"]
-        assert big.closed
         assert big.sent < 300, "the handler waited for the socket"
         await ends(reader)
 
 
 @pytest.mark.parametrize("size", [10_000, 60_000])
+@pytest.mark.alone
 async def test_a_handler_waits_for_a_client_that_reads_nothing(size):
     big = Big(slices=100_000)
     async with served(big) as (server, port, _), connected(port) as (_, writer):
@@ -301,8 +301,7 @@ async def test_a_client_that_opens_no_window_loses_the_stream():
         writer.write(GREETING + ask(b"sliced"))
         async with asyncio.timeout(5):
             await reader.readuntil(raw_frame(p.RST_STREAM, 0, 1, b"\0\0\0\x02"))
-        await asyncio.sleep(0.05)
-        assert big.closed
+        await async_wait_until(lambda: big.closed)
         assert big.sent <= 2, "the handler waited for the window"
         writer.write(ask(b"sliced", stream_id=3))
         async with asyncio.timeout(5):
@@ -537,9 +536,8 @@ async def test_a_unary_call_without_a_message(flags):
 async def test_stopping_sends_goaway_to_idle_clients():
     async with served(Handlers()) as (server, port, _), connected(port) as (reader, writer):
         writer.write(GREETING)
-        await asyncio.sleep(0.05)
-        async with asyncio.timeout(2):
-            await server.stop(5)
+        await reader.readuntil(raw_frame(p.SETTINGS, 1, 0))  # the acknowledgement
+        await server.stop(3600)  # without waiting for the hour
         assert raw_frame(p.GOAWAY, 0, 0, bytes(8)) in await ends(reader)
 
 

@@ -23,6 +23,7 @@ LAYERS = [
     {"kvshim.gateway"},
     {"kvshim.transport"},
     {"kvshim.api"},
+    {"kvshim.notifications"},
     {"kvshim.backup"},
     {"kvshim.operator", "kvshim.integrity"},
     {"kvshim.joining", "kvshim.leases"},
@@ -62,6 +63,7 @@ SHARED = {
 }
 # Libraries that only one package may import, so that they can be replaced.
 ONLY_IN = {
+    "apprise": ("kvshim.notifications",),
     "apsw": ("kvshim.backend", "raft"),
     "bcrypt": ("kvshim.auth",),
     "grpc": ("kvshim.transport",),

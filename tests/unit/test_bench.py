@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib.util
 import json
 import math
-import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,10 +13,12 @@ import pytest
 from rich.console import Console
 
 from bench import __main__ as command
-from bench import figures, histogram, publish, report, runner, usage, versions
+from bench import figures, histogram, page, publish, report, runner, usage, versions
+from bench.footprint.meter import Cost
 from bench.goals import FIGURES, Better, Figure, Goal, Of, shown
 from bench.load import LoadError
 from bench.measure import MEASUREMENTS
+from bench.measure.day import projected
 from bench.measure.kubernetes import KUBE3
 from bench.measure.long_load import growth
 from bench.runner import Plan
@@ -72,6 +73,22 @@ def test_bench_goals_table_is_complete():
     assert {figure.measurement for figure in FIGURES} == {one.name for one in MEASUREMENTS}
     goals = {figure.name: figure.goal_text() for figure in FIGURES if figure.goal}
     assert goals == {
+        "day_gb": "<= 1x",
+        "day_plain_gb": "<= 0.8x",
+        "day_cpu_minutes": "<= 0.7x",
+        "day_plain_cpu_minutes": "<= 0.7x",
+        "upkeep_whole_mib": "<= 60",
+        "upkeep_whole_cpu_seconds": "<= 2x",
+        "upkeep_usual_mib": "<= 25",
+        "upkeep_usual_cpu_seconds": "<= 2x",
+        "upkeep_updates_mib": "<= 60",
+        "upkeep_delete_cpu_seconds": "<= 1.2x",
+        "upkeep_delete_rss_mib": "<= 200",
+        "upkeep_deleted_cpu_seconds": "<= 2x",
+        "upkeep_backup_mib": "<= 70",
+        "upkeep_backup_cpu_seconds": "<= 3.5x",
+        "burst_cpu_seconds": "<= 0.7x",
+        "burst_after_cpu_percent": "<= 0.7x",
         "kube3_rss_peak_mib": "<= 0.65x",
         "kube3_load_cpu_seconds": "<= 0.8x",
         "kube3_rest_cpu_percent": "<= 0.5x",
@@ -389,6 +406,7 @@ def child(code: str) -> Iterator[int]:
         process.stdout.close()
 
 
+@pytest.mark.alone
 def test_bench_reads_wake_ups_and_cpu_of_a_process():
     ticking = "import time; print(flush=True)\nwhile True: time.sleep(0.02)"
     sleeping = "import time; print(flush=True); time.sleep(60)"
@@ -433,6 +451,23 @@ def test_bench_growth_compares_end_with_second_fifth():
     assert found["hour_file_growth"] == 1.0, "nothing cannot grow"
 
 
+def test_bench_projects_each_cause_by_its_own_frequency():
+    def cost(seconds: float, megabytes: float, cpu_seconds: float) -> Cost:
+        return Cost(seconds, megabytes * 1e6, cpu_seconds, 70, 50)
+
+    compaction = cost(12, 10, 1.4).above(idle=cost(3, 0, 0.1))
+    plain = {"requests": cost(60, 10, 1), "compaction": compaction}
+    hourly = {"backup": cost(20, 100, 5), "retention": cost(1, 0, 0.5)}
+
+    found = projected(plain, {**plain, **hourly, "requests": cost(60, 11, 1)})
+
+    assert found["day_plain_gb"] == pytest.approx(14.4 + 2.88)
+    assert found["day_backup_gb"] == pytest.approx(1.44 + 2.4)
+    assert found["day_cpu_minutes"] == pytest.approx(24 + 4.8 + 2 + 1)
+    assert set(found) == {figure.name for figure in shown(["day"])}
+    assert "day_gb" not in projected(plain, plain)
+
+
 # --- showing
 
 
@@ -442,7 +477,7 @@ def test_bench_table_shows_goals_beside_figures():
     text = out.export_text()
 
     for cells in (
-        ["create/s", "100", "250", "2.50", ">= 1.3x", "met"],
+        ["creates a second", "100", "250", "2.50", ">= 1.3x", "met"],
         ["25.0", "<= 20", "not met"],
     ):
         row = next(line for line in text.splitlines() if cells[0] in line)
@@ -450,108 +485,72 @@ def test_bench_table_shows_goals_beside_figures():
     assert "Goals met: 1 of 2." in text
 
 
-def test_bench_publish_replaces_only_the_table_of_its_kind(tmp_path: Path):
-    page = tmp_path / "performance.md"
-    page.write_text(
-        "before\n<!-- figures: all -->\nold\n<!-- end -->\nbetween\n"
-        "<!-- figures: front -->\nkept\n<!-- end -->\nbehind\n"
-    )
-    path = report.save(both("all", "2026-11-21T10:00:00+00:00"), tmp_path)
-
-    publish.publish([json.loads(path.read_text())], page)
-
-    text = page.read_text()
-    assert text.startswith("before\n<!-- figures: all -->\nall, 2026-11-21: 5,000 objects")
-    assert "| create/s | 100 | 250 | 2.50 |\n" in text
-    assert "goal" not in text.lower()
-    assert "old" not in text
-    assert text.endswith("between\n<!-- figures: front -->\nkept\n<!-- end -->\nbehind\n")
+def page_of(*names: str) -> str:
+    return "".join(f"text\n<!-- figures: {name} -->\nold\n<!-- end -->\n" for name in names)
 
 
-def under_kubernetes(rss_mib: float) -> dict:
-    """A whole run, which has the figures of `both` too."""
-    run = both()
-    records = [
-        record("etcd", "kube3", kube3_rss_peak_mib=100),
-        record("kvshim", "kube3", kube3_rss_peak_mib=rss_mib),
+def test_bench_publish_gives_each_table_its_measurements_from_all_runs(tmp_path: Path):
+    saved = json.loads(report.save(both(), tmp_path).read_text())
+    again = run_of("again", "2026-11-21", [record("kvshim", create_per_second=270)])
+
+    text = publish.with_tables(page_of("load", "lag", "front"), [saved, again])
+
+    load, lag, front = page.sections(text).values()
+    assert page.rows_of(load) == [
+        ["median", "etcd 3.7.3", "kvshim 0.1.0", "ratio", "runs"],
+        ["creates a second", "100", "260", "2.60", "2"],
     ]
-    return run_of("all", run["date"], run["records"] + records) | {
-        "measurements": [*run["measurements"], "kube3"],
-        "rounds": run["rounds"] | {"kube3": 1},
-        "scale": run["scale"] | {"kube_nodes": 60, "kube_pods": 1200},
-        "kubernetes": "1.34.3",
-    }
+    assert "2026-11-21: 5,000 objects" in load
+    assert [row[1:] for row in page.rows_of(lag)] == [["kvshim 0.1.0", "runs"], ["25.0", "1"]]
+    assert front == "old\n"
+    assert text.count("text\n") == 3
 
 
-def test_bench_publish_gives_kubernetes_its_own_table_from_all_runs(tmp_path: Path):
-    page = tmp_path / "performance.md"
-    page.write_text(
-        "<!-- figures: footprint -->\n<!-- end -->\n<!-- figures: all -->\n<!-- end -->"
-    )
-
-    publish.publish([under_kubernetes(60), under_kubernetes(64)], page)
-
-    head, rest = page.read_text().split("<!-- figures: all -->")
-    assert "60 nodes and 1,200 pods" in head
-    assert "| 100 | 62 | 0.62 |" in head
-    assert "Rounds: kube3 2." in head
-    assert "create/s" not in head
-    assert "create/s" in rest
-    assert "RSS" not in rest
-
-
-def test_bench_publish_keeps_disk_writes_and_inspection_out_of_the_main_table(tmp_path: Path):
-    page = tmp_path / "performance.md"
-    page.write_text("<!-- figures: disk -->\n<!-- end -->\n<!-- figures: all -->\n<!-- end -->")
-    run = both()
-    written, inspected = (shown([name])[0] for name in ("disk", "inspect"))
-    run["records"].append(record("kvshim", "disk", **{written.name: 5}))
-    run["records"].append(record("kvshim", "inspect", **{inspected.name: 5}))
-    run["measurements"] += ["disk", "inspect"]
-
-    publish.publish([run], page)
-
-    disk, rest = page.read_text().split("<!-- figures: all -->")
-    assert written.label in disk
-    assert "create/s" in rest
-    assert written.label not in rest
-    assert inspected.label not in disk + rest
+def test_bench_publish_keeps_a_table_with_a_missing_or_failed_measurement():
+    text = page_of("load get", "lag")
+    assert publish.with_tables(text, [both() | {"failures": {"lag on etcd": "it hangs"}}]) == text
 
 
 def test_bench_publish_refuses_to_mix_versions():
-    other = under_kubernetes(64) | {"versions": {"etcd": "3.7.3", "kvshim": "0.2.0"}}
+    other = both() | {"versions": {"etcd": "3.7.3", "kvshim": "0.2.0"}}
     with pytest.raises(ValueError, match="differ in their versions or sizes"):
-        publish.publish([under_kubernetes(60), other], Path(os.devnull))
+        publish.with_tables(page_of("load lag"), [both(), other])
 
 
-def test_bench_publish_leaves_goals_and_rates_out_of_the_failover_table(tmp_path: Path):
-    page = tmp_path / "performance.md"
-    page.write_text("<!-- figures: ha -->\n<!-- end -->\n")
+def test_bench_publish_carries_a_failover_time_to_the_table_the_chart_and_the_readme():
     rates = {"per_second": {"get": 9}, "p99_ms": {"get": 1}, "rss_peak_mib": {"one": 80}}
     run = {
-        "what": "ha",
         "date": "2026-11-21",
-        "versions": {"etcd": "3.7.3", "kvshim": "0.3.0"},
-        "machine": {"cores": 2, "memory_mib": 1, "system": "Linux", "busy_share": 0.5},
+        "versions": {"etcd": "3.7.3", "kvshim": "9.9.9, compiled"},
+        "machine": {"cores": 2, "system": "Linux", "busy_share": 0.5},
         "unchanged": True,
-        "kill": {"kvshim": {"median": 0.6, "max": 0.9, "trials": 20}},
+        "kill": {
+            "kvshim": {"median": 0.6, "max": 0.9, "trials": 7},
+            "etcd": {"median": 1.2, "max": 1.5, "trials": 7},
+        },
         "stop": {},
         "load": {"records": [{"server": "kvshim", **rates}]},
     }
 
-    publish.publish([run], page)
+    text, chart, readme = publish.generated([run]).values()
 
-    assert page.read_text().endswith(
-        "| figure | etcd | kvshim |\n| --- | ---: | ---: |\n"
-        "| leader killed -> next write, median / max ms | - | 600 / 900 (20) |\n<!-- end -->\n"
-    )
+    assert page.rows_of(page.sections(text)["failover"])[1:] == [
+        ["leader killed: median, ms", "1,200", "600", "7"],
+        ["leader killed: longest, ms", "1,500", "900", "7"],
+    ]
+    assert "| 600 ms | 1,200 ms | 7 | 9.9.9 |" in text
+    assert "kvshim: 600 ms" in chart
+    assert "| 600 ms (9.9.9) |" in readme
 
 
-def test_bench_publish_refuses_run_without_a_table(tmp_path: Path):
-    page = tmp_path / "performance.md"
-    page.write_text("nothing here\n")
-    with pytest.raises(ValueError, match="no place for figures of 'all'"):
-        publish.publish([both()], page)
+def test_bench_publish_refuses_run_without_a_table():
+    with pytest.raises(ValueError, match="no place for figures of 'lag'"):
+        publish.with_tables(page_of("load"), [both()])
+
+
+def test_bench_has_a_table_for_every_measurement():
+    names = " ".join(page.sections((publish.ROOT / publish.PAGE).read_text())).split()
+    assert {one.name for one in MEASUREMENTS} <= set(names)
 
 
 def test_bench_measures_program_with_bytecode(tmp_path: Path):

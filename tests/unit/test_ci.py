@@ -6,6 +6,7 @@ The real script and Makefile run in an empty project, in which every program is 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -16,11 +17,14 @@ ROOT = Path(__file__).parents[2]
 STUB = """#!/bin/sh
 command="${0##*/} $*"
 echo "$command" >> commands
-[ "$command" != "$FAILING" ] || exit 1
+echo "${TEST_SEED:-0}" >> seeds
+[ -z "$NICED" ] || echo "$command" >> niced
+case "$command" in $FAILING) echo "FAILED in $command"; exit 1 ;; esac
 case "$command" in
 *"-m venv"*)
     mkdir -p "$3/bin"
     for name in python ruff mypy; do ln -sf "$STUB" "$3/bin/$name"; done ;;
+micromamba*) mkdir -p "${command##* }/bin"; ln -s "$STUB" "${command##* }/bin/python" ;;
 *"-m build"* | *"-m scripts.wheel"*) mkdir -p "${command##* }" ;;
 esac
 """
@@ -28,13 +32,17 @@ EMPTY_FILES = (
     *("pyproject.toml", "kvshim/a.py", "pglog/a.py", "raft/a.py"),
     *(f"requirements/{name}.txt" for name in ("conformance", "dev", "kvshim")),
 )
-STUBBED = (".ci/install", *(f"bin/{name}" for name in ("cc", "go", "java", "mvn", "node", "npm")))
+PROGRAMS = ("cc", "go", "java", "micromamba", "mvn", "node", "npm")
+STUBBED = (".ci/install", *(f"bin/{name}" for name in PROGRAMS))
 
 pytestmark = pytest.mark.skipif(not shutil.which("make"), reason="needs make")
 
 
 def run(project: Path, *command: str, failing: str = "") -> tuple[int, list[str]]:
-    """The exit code of a command in a new project, and the commands that the stubs received."""
+    """The exit code of a command in a new project, and the commands that the stubs received.
+
+    Commands that match the shell pattern `failing` fail. The output is kept in the file `output`.
+    """
     stub = project / "bin" / "python"
     for name in (*EMPTY_FILES, *STUBBED):
         (project / name).parent.mkdir(parents=True, exist_ok=True)
@@ -53,11 +61,12 @@ def run(project: Path, *command: str, failing: str = "") -> tuple[int, list[str]
         "FAILING": failing,
     }
     # On a busy machine, a stub at the lowest priority may wait long for a core.
-    (project / "bin" / "nice").write_text('#!/bin/sh\nshift 2\nexec "$@"\n')
+    (project / "bin" / "nice").write_text('#!/bin/sh\nshift 2\nNICED=1 exec "$@"\n')
     (project / "bin" / "nice").chmod(0o755)
     ended = subprocess.run(
         command, cwd=project, env=environment, capture_output=True, timeout=60, check=False
     )
+    (project / "output").write_bytes(ended.stdout)
     return ended.returncode, (project / "commands").read_text().splitlines()
 
 
@@ -74,7 +83,7 @@ def test_ci_runs_all_that_the_make_targets_run(tmp_path: Path):
     code, by_make = run(tmp_path / "make", "make", "test", "test-long", "conformance")
     assert code == 0
     assert checks(in_ci) == checks(by_make)
-    assert sum("-m pytest" in line for line in checks(in_ci)) == 5
+    assert sum("-m pytest" in line for line in checks(in_ci)) == 6
 
 
 def test_make_run_takes_the_compiled_build_only_while_it_is_current(tmp_path: Path):
@@ -105,3 +114,45 @@ def test_ci_fails_if_any_check_fails(tmp_path: Path):
         if run(tmp_path / str(number), ".ci/run", failing=command)[0] == 0
     ]
     assert unnoticed == []
+
+
+def test_ci_goes_on_after_failed_tests_and_ends_with_their_list(tmp_path: Path):
+    code, commands = run(tmp_path, ".ci/run", failing="*-m pytest*")
+    listed = (tmp_path / "output").read_text().partition("\nFailed:\n")[2]
+    suites = {line for line in checks(commands) if "-m pytest" in line}
+    assert (code, len(suites)) == (1, 6)
+    assert set(re.findall("FAILED in (.*)", listed)) == suites
+
+
+def test_ci_ends_after_a_failed_build(tmp_path: Path):
+    code, commands = run(tmp_path, ".ci/run", failing="*scripts.wheel*")
+    assert code == 1
+    assert not [line for line in checks(commands) if "-m pytest" in line]
+
+
+def test_ci_fixes_the_seed_and_keeps_timed_tests_from_workers_and_nice(tmp_path: Path):
+    _, commands = run(tmp_path, "env", "SEED=7", ".ci/run")
+    assert set((tmp_path / "seeds").read_text().split()) == {"0"}
+    assert [" -n " in line for line in commands if "-m alone" in line] == [False, False]
+    niced = (tmp_path / "niced").read_text().splitlines()
+    assert ["--cpu-timeouts" in line for line in niced if "pytest" in line] == [True]
+
+
+def test_make_test_all_gives_all_parts_one_fresh_or_given_seed(tmp_path: Path):
+    def seed_of(name: str, *arguments: str) -> str:
+        parts = "PART=seeds power-cuts python-3.12"
+        code, commands = run(tmp_path / name, "make", "test-all", parts, *arguments)
+        (seed,) = set((tmp_path / name / "seeds").read_text().split())
+        assert code == 0
+        assert any(line.endswith(f"--seed {seed}") for line in commands)
+        return seed
+
+    assert seed_of("one") != seed_of("other")
+    assert seed_of("given", "SEED=7") == "7"
+
+
+@pytest.mark.parametrize("failing", ["*and alone*", "*and not alone*"])
+def test_part_runs_both_turns_and_fails_with_either(tmp_path: Path, failing: str):
+    code, commands = run(tmp_path, "make", "test-all", "PART=clusters", failing=failing)
+    assert code != 0
+    assert sum("-m pytest" in line for line in commands) == 2

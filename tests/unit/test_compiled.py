@@ -102,8 +102,12 @@ def test_the_log_and_its_storage_are_compiled():
         if path.parent.name not in ("pb", "transport") and path.name != "__init__.py"
     }
     assert ROOT / "raft/storage/log_storage.py" in modules
+    interpreted = (
+        *("aio/connecting", "aio/coroutine_future", "aio/loop", "aio/python_version", "snapshots"),
+        *("former_names", "database", "log_reader", "node", "summary"),
+    )
     assert modules - set(compiled_modules(ROOT)) == {
-        ROOT / "raft" / name for name in ("aio/connecting.py", "aio/loop.py", "snapshots.py")
+        ROOT / f"raft/{name}.py" for name in interpreted
     }
 
 

@@ -96,6 +96,10 @@ def space_checks(node: ast.AST) -> Iterator[str]:
     return uses(node, {"os.statvfs", "os.fstatvfs", "shutil.disk_usage"})
 
 
+def shields(node: ast.AST) -> Iterator[str]:
+    return uses(node, {"asyncio.shield"})
+
+
 def assert_none(rule: Rule, advice: str, *, except_in: str = "") -> None:
     offenders = [
         f"{name}:{node.lineno}: {what}"
@@ -119,6 +123,10 @@ def test_files_are_renamed_by_one_module():
     assert_none(renames, "use kvshim.files:", except_in="kvshim.files")
 
 
+def test_work_that_outlives_its_waiter_logs_no_traceback():
+    assert_none(shields, "use raft.aio.futures.shielded:")
+
+
 def test_free_space_is_measured_by_one_module():
     home = "kvshim.backend.disk_reserve"
     assert_none(space_checks, f"use {home}.disk_usage:", except_in=home)
@@ -134,6 +142,7 @@ def test_free_space_is_measured_by_one_module():
         (renames, "from os import rename"),
         (renames, "old.rename(new)"),
         (renames, "self._draft.replace(new)"),
+        (shields, "asyncio.shield(a)"),
         (space_checks, "shutil.disk_usage(a)"),
     ],
 )

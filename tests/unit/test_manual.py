@@ -50,7 +50,7 @@ def test_the_index_of_the_manual_has_every_page() -> None:
 
 
 def test_tests_that_the_makefile_runs_exist() -> None:
-    recipes = re.findall(r"\$\(PYTEST\) (\S+)(?: -k (\w+))?", (ROOT / "Makefile").read_text())
+    recipes = re.findall(r"\$\(PYTEST\) ([^\s,]+)(?: -k (\w+))?", (ROOT / "Makefile").read_text())
     assert recipes
     for path, keyword in recipes:
         if path.startswith(("tests", "conformance")):

@@ -27,4 +27,4 @@ def test_every_nightly_test_belongs_to_a_part_that_runs_it():
 
 def test_suites_page_lists_the_parts():
     section = (ROOT / "docs/suites.md").read_text().partition("| part | ")[2].partition("\n\n")[0]
-    assert re.findall(r"^\| `([a-z0-9-]+)`", section, re.MULTILINE) == make("test-parts").split()
+    assert re.findall(r"^\| `([a-z0-9.-]+)`", section, re.MULTILINE) == make("test-parts").split()

@@ -60,6 +60,7 @@ async def test_run_periodically_runs_a_step_when_wake_returns() -> None:
     task.cancel()
 
 
+@pytest.mark.virtual_time
 async def test_next_tick_ends_equal_waits_together() -> None:
     loop = asyncio.get_running_loop()
 

@@ -27,6 +27,7 @@ PATTERNS = {
 
 # Scripts match the `msg` of log lines, so these keep their released spelling.
 RELEASED = (LogEvent.BEGUN_APART.value, LogEvent.BACKUP_BESIDE_DATA.value)
+RELEASED += ("def begin_anew",)  # programs call this method
 
 
 def offences(text: str) -> Iterator[str]:

@@ -63,10 +63,10 @@ def test_stop_checks_the_exit_code_and_the_log(tmp_path):
 
 
 def test_variables_that_steer_tests_do_not_reach_a_server(tmp_path, monkeypatch):
-    monkeypatch.setenv("KVSHIM_CLUSTER_SEED", "7")
+    monkeypatch.setenv("KVSHIM_CLUSTER_SECONDS", "7")
     monkeypatch.setenv("KVSHIM_TRANSPORT", "grpcio")
     server = Server(tmp_path / "log")
-    server.spawn(["sh", "-c", 'echo "$KVSHIM_CLUSTER_SEED,$KVSHIM_TRANSPORT"'])
+    server.spawn(["sh", "-c", 'echo "$KVSHIM_CLUSTER_SECONDS,$KVSHIM_TRANSPORT"'])
     assert server.wait_exit() == 0
     assert server.tail() == ",grpcio\n"
 

@@ -6,6 +6,7 @@ import re
 import shlex
 from pathlib import Path
 
+from bench import publish
 from kvshim.config import LoadedConfig, load
 
 ROOT = Path(__file__).parents[2]
@@ -44,24 +45,8 @@ def test_readme_starts_its_node_with_backups_and_a_readable_log() -> None:
 
 
 def test_readme_headline_figures_are_those_of_the_performance_page() -> None:
-    page = (ROOT / "docs" / "performance.md").read_text()
-
-    def cells(text: str, first: str) -> list[str]:
-        (row,) = [line for line in text.splitlines() if line.startswith(f"| {first} |")]
-        return row.strip("| ").split(" | ")
-
-    killed = cells(page, "leader killed -> next write, median / max ms")
-    for column, label in ((1, "etcd 3.7"), (2, "kvshim, compiled")):
-        failover = int(killed[column].split()[0].replace(",", "")) / 1000
-        assert cells(README, label)[1:] == [
-            cells(page, "three members: peak RSS of one, MiB")[column] + " MiB",
-            cells(page, "CPU of all while pods are made, s")[column] + " s",
-            cells(page, "three nodes: writes/s")[column],
-            cells(page, "three nodes: gets/s")[column],
-            f"{failover:.1f} s",
-            cells(page, "large: RSS peak MiB")[column] + " MiB",
-            cells(page, "idle: RSS MiB")[column] + " MiB",
-        ]
+    stale = [path.name for path, text in publish.generated([]).items() if path.read_text() != text]
+    assert stale == [], "run python -m bench.publish"
 
 
 def test_manual_never_looks_up_kvshim_on_an_index() -> None:

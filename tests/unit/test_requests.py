@@ -9,8 +9,9 @@ from google.protobuf.message import DecodeError, Message
 
 from kvshim import requests
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.support.plain_requests import READERS, SEEDS, assert_same, check, random_bytes, seeded
+from tests.support.plain_requests import READERS, assert_same, check, random_bytes
 from tests.support.requests import fill, nested
+from tests.support.seeds import seeds
 
 REQUESTS = 3_000
 
@@ -26,9 +27,9 @@ TXN = pb.TxnRequest(
 )
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds(3))
 def test_request_parser_agrees_with_protobuf(seed: int):
-    random = seeded(seed)
+    random = Random(seed)
     read = 0
     for number in range(REQUESTS):
         kind = KINDS[number % len(KINDS)]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.operator.diagnosis import member_argument
+from kvshim.operator.cluster_facts import member_argument
 from kvshim.text import printable, printable_json, shell
 
 SOURCES = Path(__file__).parents[2] / "kvshim"

@@ -22,6 +22,7 @@ STABLE = (ROOT / "kvshim" / "errors.py", ROOT / "kvshim" / "logs.py")
 
 ETCD_TEXTS = (
     "RAFT NO LEADER",
+    "can't start new thread",  # Python's
     "client certificate authentication failed",
     "must be provided for metrics secure url",
     "mvcc: duplicate watch ID provided on the WatchStream",
@@ -34,7 +35,6 @@ QUOTED = re.compile(r'match=r?"([^"]+)"|"([^"]+)" (?:not )?in |(?:==|with\() ?"(
 CONTAINED = {
     ("data_dir.files_of_two_members", "data_dir.member_file_of_another"),
     ("raft_log.advice_restore", "data_dir.member_file_damaged"),
-    ("raft_log.advice_restore", "recover.store_missing"),
     ("raft_log.no_space", "raft_log.disk_full"),
     ("tls_flags.peer_cert_without_key", "tls_flags.client_cert_or_key_alone"),
 }
