@@ -11,10 +11,9 @@ import time
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from conformance.undo.control_plane import ControlPlane, control_plane
-
 from conformance.kubernetes.client import MERGE_PATCH, ApiClient
 from conformance.kubernetes.controllers import NODE, reconciling
+from conformance.undo.control_plane import ControlPlane, control_plane
 from tests.ui.browser import chromium, new_page, settle, sign_in
 from tests.ui.support import running_ui
 
