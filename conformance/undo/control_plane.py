@@ -160,7 +160,7 @@ def control_plane(directory: Path, apiserver_flags: Sequence[str] = ()) -> Itera
 
 
 def _write_encryption_config(path: Path) -> None:
-    key = {"name": "key1", "secret": base64.b64encode(os.urandom(32)).decode()}
+    key = {"name": "key1", "secret": base64.b64encode(bytes(range(32))).decode()}
     resources = [{"resources": ["secrets"], "providers": [{"aesgcm": {"keys": [key]}}]}]
     head = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration"}
     path.touch(0o600)

@@ -117,10 +117,10 @@ class _Planner:
         absent = [name for name in scope.names if name.name and name not in past]
         if scope.window is None and (absent or not selected):
             name = absent[0] if absent else scope
-            words = absent[:1] or [each for each in scope.names if each.resource][:1] or ["-A"]
+            words = absent or [each for each in scope.names if each.resource]
             problem = (
                 f"{name} did not exist at {moment}: look for it with"
-                f" `kvshim history {shell(*words)}`"
+                f" `kvshim history {shell(words[0] if words else '-A')}`"
             )
             raise CannotUndo(reach.with_notes(problem))
         incident = self._incident(source, moment, past, selected)

@@ -147,7 +147,7 @@ def _report_created(plan: Plan) -> None:
         )
     if names := name_list(each for each in created if each.resource in _HOLD_DATA):
         plan.warnings.append(f"Deleting these may also delete the data in them: {names}.")
-    if names := name_list(filter(recorded_in, created)):
+    if names := name_list(each for each in created if recorded_in(each)):
         plan.warnings.append(
             f"Helm takes the undone revision for the current one until you delete {names}."
         )
