@@ -234,6 +234,7 @@ class Lessor:
                 held.append(lease)
             else:
                 entry.deadline, entry.grace = now + entry.ttl, 0.0
+                self._leases[lease] = self._leases.pop(lease)  # orders equal deadlines
         return held
 
     def __contains__(self, lease: LeaseID) -> bool:
@@ -245,7 +246,7 @@ class Lessor:
         return int(entry.deadline - self._now()), entry.ttl
 
     def leases(self) -> list[LeaseID]:
-        """Return all leases ordered by deadline, and then by the time of their grant.
+        """Return all leases ordered by deadline, and then by their last grant or renewal.
 
         The grace of leases granted before this member became primary is ignored, so that they come
         before those granted later.

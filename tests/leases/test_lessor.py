@@ -86,6 +86,12 @@ async def test_lease_order_survives_a_promotion():
     assert world.lessor.leases() == [*early[1:], *late, early[0]]
 
 
+async def test_leases_renewed_together_are_listed_in_that_order():
+    world = World((A, 10), (B, 10))
+    await world.lessor.keep_alive([B, A])
+    assert world.lessor.leases() == [B, A]
+
+
 async def test_leases_get_their_full_time_at_the_start():
     async with running(World((A, 5))) as world:
         await world.pass_time(4.9)
