@@ -295,7 +295,7 @@ part/conformance: $(CONFORMANCE_SETUP) $(TESTED) programs
 
 part/undo: $(CONFORMANCE_SETUP) $(TESTED)
 	$(BIN)/python conformance/build.py etcdctl
-	$(AS_TESTED) $(PYTEST) conformance/undo -m 'nightly(part="undo")' -q
+	$(AS_TESTED) $(PYTEST) conformance -m 'nightly(part="undo")' -q
 
 part/browser: $(BROWSER_SETUP) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="browser")' -q

@@ -51,4 +51,6 @@ def test_api_tests_pass_elsewhere(where: str, record_property: Recorder):
     ended = {how: int(number) for number, how in ENDED.findall(done.stdout.splitlines()[-1])}
     kind = Kind.ETCD if "etcd" in where else Kind.KVSHIM
     count(record_property, kind, Counts(**{how: ended.get(how, 0) for how in ("passed", "failed")}))
-    assert done.returncode == 0, "\n".join(done.stdout.splitlines()[-LINES_SHOWN:])
+    shown = done.stdout.splitlines()[-LINES_SHOWN:]
+    failed = [line for line in shown if line.startswith(("FAILED", "ERROR"))]
+    assert done.returncode == 0, "\n".join(failed + shown)  # a summary has only the first line

@@ -148,4 +148,4 @@ def putting(key: bytes) -> Command:
 
 
 def event(kind: EventKind) -> Event:
-    return Event(kind, Revision(2), 0, b"key", (b"", b"", b""), None, create=False)
+    return Event(kind, Revision(2), 0, b"key", (b"", b"", b""), None)
