@@ -128,11 +128,11 @@ BARE_AT: Final = Ranged.of(f"""SELECT v.key, v.create_id, v.id, v.version, v.lea
 CHUNK_AT: Final = Ranged.of(f"""SELECT CAST(group_concat({_PAIR}, '') AS BLOB)
     FROM (SELECT v.head, v.value, v.tail {_AT})""")
 
-# `length` of a BLOB column reads no byte of its value.
+# `length` of a BLOB column reads no byte of its value. The halves are merged as in `_AT`.
 EXTENT_AT: Final = Ranged.of(f"""SELECT coalesce(sum(CASE WHEN id <= ?3 THEN size ELSE
         (SELECT length(s.head) + length(s.value) + length(s.tail) FROM history s
             WHERE s.create_id = l.create_id AND s.id <= ?3 ORDER BY s.id DESC LIMIT 1) END), 0),
-    count(*), max(key) FROM (SELECT * FROM ({_LIVES}) ORDER BY key LIMIT ?4) l""")
+    count(*), max(key) FROM ({_LIVES} ORDER BY key LIMIT ?4) l""")
 
 COUNT_AT: Final = Ranged.of(f"SELECT count(*) FROM ({_LIVES})")
 

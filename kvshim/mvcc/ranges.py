@@ -181,7 +181,9 @@ def _list_versions(view: ReadView, keys: KeyRange, at: Revision, request: Range)
     versions = read(keys, at, min(limit + 1, I64_MAX) if is_limited else -1)
     count = len(versions)
     if is_limited and count > limit:
-        count = view.count(keys, at)
+        count = remaining(view, keys, at)
+        if view.counts is not None:
+            view.counts.put(keys.after(versions[limit - 1].key), at, count - limit)
     if has_bounds(request):
         versions = [version for version in versions if _within_bounds(version, request)]
     if target != Range.KEY or order == Range.DESCEND:

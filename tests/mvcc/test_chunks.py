@@ -9,8 +9,10 @@ import pytest
 
 from kvshim.backend import statements as sql
 from kvshim.mvcc import view
+from kvshim.mvcc.ranges import execute_range
 from kvshim.types import KeyRange, LeaseID, Revision
 from tests.mvcc.conftest import Driver
+from tests.support.plain_requests import ranged
 
 KEYS = 200
 
@@ -79,3 +81,30 @@ def test_chunk_query_walks_keys_in_order(driver: Driver) -> None:
         "SEARCH k USING PRIMARY KEY (key>? AND key<?)",
         "SEARCH v USING INTEGER PRIMARY KEY (rowid=?)",
     ]
+
+
+@pytest.mark.parametrize("keys_only", [False, True])
+@pytest.mark.parametrize("later", [("put", b"other", b"", 0), ("delete", b"k", b"l")])
+def test_page_costs_the_same_however_many_keys_follow(
+    driver: Driver, later: tuple, *, keys_only: bool
+) -> None:
+    keys = [b"key%04d" % number for number in range(KEYS)]
+    driver.txn(*[("put", key, b"v", 0) for key in keys])
+    revision = driver.store.revision
+    driver.txn(later)
+    steps: list[int] = []
+
+    def count_step() -> bool:
+        steps[-1] += 1
+        return False
+
+    with driver.store.read() as snapshot:
+        snapshot._session.db.set_progress_handler(count_step, 1)
+        for first in range(0, KEYS - 10, 10):
+            steps.append(0)
+            start = keys[first - 1] + b"\x00" if first else b"k"
+            page = ranged(
+                key=start, range_end=b"l", limit=10, revision=revision, keys_only=keys_only
+            )
+            assert execute_range(snapshot, page).count == KEYS - first
+    assert steps[1] < 1.2 * steps[-2]  # only the first page counts the keys
