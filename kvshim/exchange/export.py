@@ -51,8 +51,7 @@ class Export:
         self._writer = BboltWriter(file)
         self._state: _State | None = None
         self._after_id = 0
-        # One less, since the next compaction removes the deletions made at the compact revision.
-        self._retained = store.retained_revisions.retain(Revision(store.compact_revision - 1))
+        self._retained = store.retained_revisions.retain(store.compact_revision)
         self.bytes_total = 0
         """The length of the complete file."""
 

@@ -105,6 +105,23 @@ def test_export_holds_back_physical_compaction(
     assert store.retained_revisions.oldest() is None
 
 
+def test_export_lets_the_compaction_before_it_finish(
+    store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(exporting, "STEP_ROWS", 1)
+    compact(store, 6)
+    with (tmp_path / "s.db").open("w+b") as file, closing(Export(store, file)) as step_by_step:
+        assert step_by_step.step()
+        assert store.run_upkeep()
+        compact(store, 7)
+        while store.run_upkeep():
+            pass
+        assert store.physically_compacted == 6
+        while step_by_step.step():
+            pass
+    assert versions(tmp_path / "s.db") == COMPACTED_AT_6
+
+
 def test_export_step_writes_bounded_bytes(
     store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
