@@ -104,6 +104,8 @@ class Checkpointer:
         """How many marks the file has durably (`backend.wal_mark`). Until the first complete
         checkpoint it may lack one.
         """
+        self.blocked_bytes = 0
+        """The bytes of the WAL that readers kept the last passive checkpoint from copying."""
         self.restarts_total = 0
         self._hooks = NO_HOOKS
         self._on_tick: Callable[[], None] | None = None
@@ -233,6 +235,7 @@ class Checkpointer:
         except apsw.BusyError:
             return False  # Another program runs a checkpoint.
         self._frames_at_last = log
+        self.blocked_bytes = (log - copied) * self._frame_bytes
         if log == copied:
             self.durable_index = max(self.durable_index, applied)
             if marks != self.marks_copied:

@@ -40,12 +40,12 @@ class Vacuum:
         kept_bytes, done = self._requests[0]
         backend.commit_pending()  # until then, sizes are estimates
         free_bytes = backend.sizes().free_bytes
-        if free_bytes > kept_bytes:
+        if _make_wal_space(backend) and free_bytes > kept_bytes:
             with backend.upkeep() as session:
                 session.run(f"PRAGMA incremental_vacuum({SLICE_PAGES})")
         is_done = backend.sizes().free_bytes >= free_bytes
         # Only a checkpoint shortens the file. Batches wait for one only where that is urgent.
-        if (is_done and kept_bytes == 0) or _wal_could_fill_disk(backend):
+        if is_done and kept_bytes == 0:
             backend.checkpointer.run_once()
         if is_done:
             self._requests.popleft()
@@ -54,8 +54,12 @@ class Vacuum:
         return True
 
 
-def _wal_could_fill_disk(backend: Backend) -> bool:
+def _make_wal_space(backend: Backend) -> bool:
+    """Empty the WAL if it could fill the disk. False if a long read prevents that."""
     try:
-        return disk_usage(backend.path.parent).free < 2 * backend.options.wal_bytes_max
+        if disk_usage(backend.path.parent).free >= 2 * backend.options.wal_bytes_max:
+            return True
     except OSError:  # the next write fails with a better message
-        return False
+        return True
+    backend.checkpointer.run_once()
+    return backend.checkpointer.blocked_bytes < backend.options.checkpoint_bytes

@@ -6,6 +6,7 @@ import itertools
 import random
 import time
 from collections.abc import Iterable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -333,3 +334,23 @@ def test_vacuum_on_nearly_full_disk_keeps_the_wal_short(
     driver.upkeep()
     assert backend.sizes().free_bytes == 0
     assert backend.sizes().wal_bytes < 1 << 20
+
+
+def test_vacuum_on_nearly_full_disk_stops_while_a_reader_pins_the_wal(
+    driver: Driver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(vacuum, "disk_usage", lambda _: DiskUsage(8 << 20, 1 << 30))
+    backend = driver.store.backend
+    backend.checkpointer.stop()
+    update(driver, [*range(OBJECTS)] * 2)
+    driver.upkeep()
+    assert backend.checkpointer.truncate()
+    with closing(apsw.Connection(str(driver.path), apsw.SQLITE_OPEN_READONLY)) as reader:
+        reader.execute("BEGIN; SELECT * FROM state").fetchall()
+        for _ in range(30):
+            driver.store.vacuum.request(0)
+            driver.upkeep()
+        assert backend.sizes().wal_bytes < 5 << 20
+    driver.store.vacuum.request(0)
+    driver.upkeep()
+    assert backend.sizes().free_bytes == 0
