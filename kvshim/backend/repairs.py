@@ -71,6 +71,10 @@ def recorded_repairs(data_dir: Path) -> list[RepairRecord]:
         return []
 
 
+def has_unfinished_repair(data_dir: Path, part: Part) -> bool:
+    return any(_is_unfinished(each, part) for each in recorded_repairs(data_dir))
+
+
 def repair_obstacle(data_dir: Path, part: Part, *, enabled: bool) -> str:
     """Why `part` may not be repaired automatically; empty if it may. `enabled` is --self-repair."""
     if not enabled:

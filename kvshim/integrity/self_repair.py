@@ -20,8 +20,8 @@ from kvshim.backend.repairs import (
     Part,
     begin_repair,
     end_repair,
+    has_unfinished_repair,
     keep_damaged,
-    recorded_repairs,
     repair_obstacle,
 )
 from kvshim.errors import DataLost, KvshimError, RequestError
@@ -60,8 +60,7 @@ class SelfRepair:
         self._loop = asyncio.get_running_loop()
         self._found = asyncio.Event()
         self._damage: _Damage | None = None
-        records = recorded_repairs(context.data_dir)
-        self._is_unfinished = any(each.part is Part.STORE and not each.action for each in records)
+        self._is_unfinished = has_unfinished_repair(context.data_dir, Part.STORE)
         self._is_checked = False
         self._is_old_lost = False
         self._needs_alarm = False

@@ -17,7 +17,13 @@ from kvshim.backend.files import wal_of
 from kvshim.backend.member_file import MemberNote
 from kvshim.backend.options import BackendOptions
 from kvshim.backend.own_files import DAMAGED_FOLDER, remove_own
-from kvshim.backend.repairs import Part, begin_repair, end_repair, keep_damaged, recorded_repairs
+from kvshim.backend.repairs import (
+    Part,
+    begin_repair,
+    end_repair,
+    has_unfinished_repair,
+    keep_damaged,
+)
 from kvshim.errors import StartupError, StorageError
 from kvshim.files import rename_durably, sync
 from kvshim.mvcc.scrub import first_damage
@@ -116,8 +122,7 @@ class LostStore:
         Raises `KvshimError`, `LogError`, `OSError`.
         """
         data_dir, old = self.data_dir, self.data_dir.generation_path(self.log.generation)
-        records = recorded_repairs(data_dir.path)
-        is_resumed = any(each.part is Part.STORE and not each.action for each in records)
+        is_resumed = has_unfinished_repair(data_dir.path, Part.STORE)
         if copy is not None and not copy.meets_log:
             # If the other voters were rolled back, this log may be the last copy of some writes.
             remove_own(data_dir.path, re.compile(f"{DAMAGED_FOLDER}/{Part.LOG.value}"))

@@ -11,6 +11,7 @@ import time
 from typing import Final
 
 from kvshim.backend.datadir import DataDir
+from kvshim.backend.last_backup import COPY_NAME
 from kvshim.backend.own_files import BACKUP_COPY, remove_own
 from kvshim.backend.repairs import Part, repair_obstacle
 from kvshim.config import Config
@@ -30,9 +31,6 @@ LISTEN_SECONDS: Final = 5.0
 """How long to wait for unknown members. Those that run dial this one every second."""
 
 RETRY_SECONDS: Final = 0.5
-
-_DRAFT: Final = "backup-copy.tmp"
-"""The name of a full backup in the making, which every version cleans up."""
 
 
 class NotRepaired(KvshimError):
@@ -111,7 +109,8 @@ async def _from_backups(lost: LostStore, config: Config) -> StoreCopy:
     from kvshim.backup.store_source import rebuild_from_backups
 
     assert config.backup is not None
-    draft, log_path = lost.data_dir.path / _DRAFT, lost.data_dir.raft_path
+    # Every version cleans up a file of this name.
+    draft, log_path = lost.data_dir.path / COPY_NAME, lost.data_dir.raft_path
     try:
         remove_own(lost.data_dir.path, BACKUP_COPY)
         await rebuild_from_backups(
