@@ -42,8 +42,10 @@ class Terminal:
 
     directory: Path
     environment: dict[str, str]
+    api: ApiClient
 
     def run(self, line: str, code: int = 0) -> str:
+        self.api.close()  # the API server drops a connection that slow commands leave idle
         done = subprocess.run(
             ["sh", "-c", line],
             cwd=self.directory,
@@ -114,7 +116,7 @@ class ControlPlane:
 
 
 def commands(plan: str) -> list[str]:
-    lines = re.findall(r"^  (kubectl .*)", plan, re.MULTILINE)
+    lines = re.findall(r"^  ((?:kubectl|sed) .*)", plan, re.MULTILINE)
     assert lines, f"the plan has no commands:\n{plan}"
     assert not any(map(DESTRUCTIVE.search, lines)), f"the plan may destroy data:\n{plan}"
     return lines
@@ -156,7 +158,7 @@ def control_plane(directory: Path, apiserver_flags: Sequence[str] = ()) -> Itera
         stack.enter_context(controllers.controllers(apiserver, MANAGER_FLAGS))
         stack.enter_context(controllers.simulated_node(apiserver))
         api = stack.enter_context(apiserver.client())
-        yield ControlPlane(datastore, apiserver, api, Terminal(directory, environment))
+        yield ControlPlane(datastore, apiserver, api, Terminal(directory, environment, api))
 
 
 def _write_encryption_config(path: Path) -> None:

@@ -251,7 +251,7 @@ def test_finished_work_does_not_run_again(make_twins: MakeTwins, terminal: Termi
     assert [each.get("status") for each in shop.objects("imports").values()] == [
         {"phase": "Paused"}
     ]
-    assert all(f"/{name}" in plan for name in ("early", "late", "catalog"))
+    assert all(f"/{name}" in warnings(plan) for name in ("early", "late", "catalog"))
 
     plan = terminal.undo(f"job/early -n {shop.namespace} -o undo.yaml --force")
 
@@ -280,6 +280,39 @@ def test_bad_deploy(make_twins: MakeTwins, terminal: Terminal, tool: Tool):
         assert f"{resource}/{shop.namespace}/{name}" in plan
         shop.show(f"kubectl delete {resource}/{name}")
     twins.require_same_future()
+
+
+@tools(Tool.HELM, Tool.HELM_CLIENT_SIDE)
+def test_bad_upgrade_whose_record_stays(make_twins: MakeTwins, terminal: Terminal, tool: Tool):
+    twins = make_twins(tool)
+    shop = twins.open()
+    before = shop.plane.revision()
+    shop.deploy(9)
+    shop.wait_settled()
+
+    terminal.undo(f"--release shop --since-revision {before} -n {shop.namespace} -o undo.yaml")
+
+    for each in twins:
+        each.deploy(2)
+        each.show("helm history shop")
+        each.run("kubectl delete secrets -l owner=helm")  # only their histories may differ
+    twins.require_equal()
+
+
+@nightly
+def test_several_steps_from_stdout(make_twins: MakeTwins, terminal: Terminal):
+    """Without field ownership, an apply of the same source must still remove nothing."""
+    twins = make_twins()
+    shop = twins.open()
+    before = shop.plane.revision()
+    shop.deploy(9)
+    shop.show("kubectl delete secret/keys service/web")
+    shop.wait_settled()
+
+    terminal.undo(f"--since-revision {before} -n {shop.namespace} > FILE")
+
+    twins.deploy(1)
+    twins.deploy(2)
 
 
 @tools(*KUBECTL, Tool.HELM)
@@ -344,19 +377,25 @@ def test_source_from_before_the_incident(
 
 
 @nightly
-@pytest.mark.parametrize("storage_class", ["retain", "delete"])
+@pytest.mark.parametrize(
+    ("tool", "storage_class"), [(Tool.CLIENT_SIDE, "retain"), (Tool.SERVER_SIDE, "delete")]
+)
 def test_snapshot_of_one_lost_claim_and_one_in_use(
-    make_twins: MakeTwins, terminal: Terminal, tmp_path: Path, storage_class: str
+    make_twins: MakeTwins, terminal: Terminal, tmp_path: Path, tool: Tool, storage_class: str
 ):
-    twins = make_twins(Tool.CLIENT_SIDE, storage_class)
+    twins = make_twins(tool, storage_class)
     shop, snapshot = twins.open(), tmp_path / "snapshot.db"
     shop.plane.datastore.etcdctl("snapshot", "save", str(snapshot))
+    for each in twins:  # what survives has moved on since the snapshot
+        each.deploy(3, "dbVersion=1")
+        each.patch("serviceaccounts", "default", {"imagePullSecrets": [{"name": "newer"}]})
+        each.wait_settled()
     shop.show("kubectl delete sts/db")
     shop.wait_gone(CLAIMS, "data-db-0")
 
     plan = terminal.plan(f"ns/{shop.namespace} --from {snapshot} --include-existing -o undo.yaml")
     for line in commands(plan):
-        output = terminal.show(line, code=int(line == "kubectl create -f undo.yaml"))
+        output = terminal.show(line, code=int(line.startswith("kubectl create")))
         assert output.count("Error") == output.count("(AlreadyExists)")
 
     if storage_class == "delete":

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from conformance.kubernetes.client import MERGE_PATCH
-from conformance.undo.control_plane import Terminal
+from conformance.undo.control_plane import Terminal, commands
 from conformance.undo.shops import CLAIMS, Shop, Tool
 from conformance.undo.simulated import VOLUMES
 from conformance.undo.test_incidents import MakeTwins, warnings
@@ -66,6 +66,45 @@ def test_retained_volume_that_was_deleted(make_twins: MakeTwins, terminal: Termi
     assert claim(shop, "retain") == old
 
 
+def test_retained_volume_that_is_terminating(make_twins: MakeTwins, terminal: Terminal):
+    shop = make_twins().shop
+    old, api = claim(shop, "retain"), shop.plane.api
+    delete_claim(shop)
+    api.patch(f"{VOLUMES}/{old}", {"metadata": {"finalizers": ["example.com/slow"]}}, MERGE_PATCH)
+    api.delete(f"{VOLUMES}/{old}")
+
+    plan = terminal.undo(undo(shop, "pvc/data"), code=1)
+    api.patch(f"{VOLUMES}/{old}", {"metadata": {"finalizers": None}}, MERGE_PATCH)
+    [advice] = re.findall(r"`(kvshim undo .*?)`", warnings(plan))
+    for line in commands(terminal.show(advice)):
+        terminal.show(line)
+
+    assert claim(shop, "retain") == old
+
+
+def test_snapshot_gives_owners_and_managers_only_to_what_it_creates(
+    make_twins: MakeTwins, terminal: Terminal, tmp_path: Path
+):
+    shop, snapshot = make_twins(Tool.SERVER_SIDE).shop, tmp_path / "old.db"
+    shop.apply(core("ConfigMap", "owner", ""))
+    uid = shop.objects("configmaps")["owner"]["metadata"]["uid"]
+    owned = f"  ownerReferences: [{{apiVersion: v1, kind: ConfigMap, name: owner, uid: {uid}}}]"
+    shop.apply("".join(core("Secret", name, owned) for name in ("lost", "freed")))
+    shop.apply(core("ServiceAccount", "default", "automountServiceAccountToken: false"))
+    shop.plane.datastore.etcdctl("snapshot", "save", str(snapshot))
+    shop.apply(core("Secret", "freed", "stringData: {a: b}"))
+    shop.show("kubectl delete secret/lost sa/default")
+    freed = shop.objects("secrets")["freed"]
+
+    for line in commands(terminal.plan(undo(shop, f"--from {snapshot} --include-existing"))):
+        terminal.show(line, code=int(line.startswith("kubectl create")))
+
+    assert shop.objects("secrets")["freed"] == freed
+    assert shop.objects("secrets")["lost"]["metadata"]["ownerReferences"][0]["uid"] == uid
+    assert shop.objects("serviceaccounts")["default"]["automountServiceAccountToken"] is False
+    shop.apply(core("ServiceAccount", "default", "automountServiceAccountToken: true"))
+
+
 @pytest.mark.parametrize("present", ["bound", "released", "destroyed"])
 def test_steps_from_a_snapshot_suit_any_present(
     make_twins: MakeTwins, terminal: Terminal, tmp_path: Path, present: str
@@ -80,7 +119,7 @@ def test_steps_from_a_snapshot_suit_any_present(
         delete_claim(shop)
 
     plan = terminal.plan(undo(shop, f"pvc/data --from {tmp_path / 'old.db'} --include-existing"))
-    for line in re.findall(r"^  (kubectl .*)", plan, re.MULTILINE):
+    for line in commands(plan):
         terminal.show(line, code=int(present == "bound" and line.startswith("kubectl create")))
 
     now = claim(shop, "delete")

@@ -21,11 +21,13 @@ from kvshim.cli.source_options import (
     source_options,
     until_options,
 )
-from kvshim.cli.undo_output import check_file, instructions, write_files
+from kvshim.cli.undo_output import check_file, complete_advice, instructions, write_files
+from kvshim.inspection.inspector import BadName
 from kvshim.inspection.periods import When
-from kvshim.inspection.undo import Existing, Undo, plan_undo
+from kvshim.inspection.undo import CannotUndo, Existing, Undo, plan_undo
 from kvshim.inspection.undo_window import plan_window
 from kvshim.kubernetes.plan import LeftOut
+from kvshim.kubernetes.steps import steps_of
 from kvshim.kubernetes.values import Secrets
 
 _STYLES: Final = {**LABELS, r"^  -.*": Style.RED, r"^  \+.*": Style.GREEN}
@@ -87,12 +89,15 @@ def _undo(
         check_file(file, force=force)
     with where.open(Secrets.SHOW) as inspector:
         existing = Existing.INCLUDE if include_existing else Existing.LEAVE_OUT
-        scope = selected.scope(inspector)
-        if since.given:
-            refuse_reversed(since, until, inspector.locate(until)[2])
-            undo = plan_window(inspector, scope, since, until)
-        else:
-            undo = plan_undo(inspector, scope, when, existing)
+        try:
+            scope = selected.scope(inspector)
+            if since.given:
+                refuse_reversed(since, until, inspector.locate(until)[2])
+                undo = plan_window(inspector, scope, since, until)
+            else:
+                undo = plan_undo(inspector, scope, when, existing)
+        except (BadName, CannotUndo) as error:
+            raise type(error)(complete_advice(str(error), where.arguments(), file)) from None
     plan = undo.plan
     if plan.has_secrets and output is None and sys.stdout.isatty():
         raise CommandUsageError(
@@ -101,20 +106,23 @@ def _undo(
     if plan.manifests and file is not None:
         write_files(plan, file, force=force)
     elif plan.manifests:
-        say(*plan.yaml().removesuffix("\n").split("\n"), styles={})
+        say(*steps_of(plan, None).yaml().removesuffix("\n").split("\n"), styles={})
     before = f", just before {undo.before}" if undo.before else ""
     say_reach(where, inspector, undo.reach, f"{undo.scope} as of {undo.moment}{before}")
-    say(*_report(undo, file), file=sys.stderr, styles=_STYLES)
+    say(*_report(undo, where, file), file=sys.stderr, styles=_STYLES)
     return 1 if plan.problems or not plan.has_commands else 0
 
 
-def _report(undo: Undo, file: Path | None) -> Iterator[str]:
+def _report(undo: Undo, where: Where, file: Path | None) -> Iterator[str]:
     plan = undo.plan
     yield from plan.listing()  # first, since it is long, and the warnings must stay in sight
     yield from (f"  {line}" for line in plan.diff)
-    yield from (f"Note: {note}" for note in plan.notes)
-    yield from (f"Warning: {warning}" for warning in plan.warnings)
-    yield from (f"Problem: {problem}." for problem in plan.problems)
+    for remark in (
+        *(f"Note: {note}" for note in plan.notes),
+        *(f"Warning: {warning}" for warning in plan.warnings),
+        *(f"Problem: {problem}." for problem in plan.problems),
+    ):
+        yield complete_advice(remark, where.arguments(), file)
     if plan.has_commands:
         yield from instructions(plan, file)
     elif not plan.problems:

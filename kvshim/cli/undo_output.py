@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from itertools import count
 from pathlib import Path
 
 from kvshim.errors import KvshimError
@@ -14,6 +14,7 @@ from kvshim.files import write_draft
 from kvshim.kubernetes.kubectl import line
 from kvshim.kubernetes.plan import Plan
 from kvshim.kubernetes.steps import FILE_PATTERN, FOLDER_SUFFIX, steps_of
+from kvshim.text import shell
 
 
 def check_file(file: Path, *, force: bool) -> None:
@@ -58,24 +59,34 @@ def _remove_folder(folder: Path) -> None:
             folder.rmdir()
 
 
+def complete_advice(text: str, source: Sequence[str], file: Path | None) -> str:
+    """Make the kvshim commands in a message read the same source, and write a new file."""
+
+    def complete(found: re.Match[str]) -> str:
+        first = file or Path("undo.yaml")
+        names = (first.with_stem(f"{first.stem}-{number}") for number in count(2))
+        unused = next(each for each in names if not os.path.lexists(each))
+        output = ["-o", str(unused)] if found[2] == "undo" else []
+        return f"`{found[1]} {shell(*output, *source)}`"
+
+    return re.sub(r"`(kvshim (undo|history|show|du)\b(?:[^`']|'[^']*')*)`", complete, text)
+
+
 def instructions(plan: Plan, file: Path | None) -> Iterator[str]:
     """The end of the report, for a plan that is not empty."""
-    count = f"{len(plan.manifests)} manifest{'s' * (len(plan.manifests) != 1)}"
+    number = f"{len(plan.manifests)} manifest{'s' * (len(plan.manifests) != 1)}"
     if plan.manifests.keys() - plan.replaced:
         yield "UIDs, status subresources and rollout history do not come back."
+    steps, done = steps_of(plan, str(file) if file else None), f"Printed {number}."
     if file is not None and plan.manifests:
-        steps = steps_of(plan, str(file))
         folder = f" and {steps.folder}/" if steps.files else ""
-        done = f"Wrote {count}{', with Secrets,' * plan.has_secrets} to {file}{folder}."
-    else:
-        steps, done = steps_of(replace(plan, applied={}), "FILE"), f"Printed {count}."
-        if steps.files:
-            yield f"Warning: {done} They take several steps: pass -o FILE to get the commands."
-            return
-        if plan.applied:
-            yield (
-                "Warning: Field ownership comes back only with -o FILE. Without it, the next apply"
-                " may report conflicts, or keep fields that its source has dropped."
-            )
+        done = f"Wrote {number}{', with Secrets,' * plan.has_secrets} to {file}{folder}."
+        if len(steps.parts) > 1:
+            yield f"Note: To change a manifest, edit it in {steps.folder}/: no step reads {file}."
+    elif plan.applied:
+        yield (
+            "Warning: Field ownership comes back only with -o FILE. Without it, the next apply"
+            " may report conflicts, or keep fields that its source has dropped."
+        )
     yield f"{done} The cluster is unchanged until you run:"
     yield from (f"  {line(command)}" for command in steps.commands)

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.periods import When
 from kvshim.inspection.source import Change, Moment, NotKept, Selection, Source
+from kvshim.kubernetes.helm import record_status, recorded_in
 from kvshim.kubernetes.keys import Name, make_key, parse_key
 from kvshim.kubernetes.lifecycle import has_finished, is_leaving, left_to_controller
 from kvshim.kubernetes.noise import ROUTINE_RESOURCES
@@ -63,7 +64,7 @@ class Removals:
         """Those that ended in a period, and those of `leaving` that began in it; newest first."""
         pending, ended = {make_key(name, self._prefix) for name in leaving}, set()
         for change in source.changes(self._keys, after, through):
-            if change.deleted:
+            if change.deleted or self._ends_uninstall(source, change):
                 pending.add(change.key)
                 ended.add(change.key)
             yield from self._begun_by(source, change, pending)
@@ -93,6 +94,14 @@ class Removals:
             start = source.moment_of(moment.revision + 1)
             newest = min(newest, _shifted(start, NEAR_MS).resolve(source).revision)
         return [e for e in self.between(source, moment.revision, newest) if not e.is_routine]
+
+    def _ends_uninstall(self, source: Source, change: Change) -> bool:
+        """`helm uninstall --keep-history` deletes no record."""
+        if not recorded_in(parse_key(change.key, self._prefix)):
+            return False
+        (edit,) = source.edits([change])
+        record = self._decoder.decode(change.key, edit.after or b"")
+        return record_status(record.content) == "uninstalled"
 
     def _begun_by(self, source: Source, change: Change, pending: set[bytes]) -> Iterator[Removal]:
         if change.key not in pending:

@@ -24,7 +24,7 @@ from kvshim.inspection.source import (
 from kvshim.inspection.undo_moment import CHANGE, DELETION, OnsetSearch
 from kvshim.inspection.undo_moment import CannotUndo as CannotUndo  # noqa: PLC0414 - raised here
 from kvshim.inspection.undo_scope import Scope
-from kvshim.kubernetes.helm import record_status, recorded_in
+from kvshim.kubernetes.helm import is_uninstalled, record_status, recorded_in
 from kvshim.kubernetes.keys import Name, make_key, parse_key
 from kvshim.kubernetes.lifecycle import (
     CONTAINERS,
@@ -38,13 +38,21 @@ from kvshim.kubernetes.lifecycle import (
 )
 from kvshim.kubernetes.manifests import is_terminating, items
 from kvshim.kubernetes.paths import lookup
-from kvshim.kubernetes.plan import Cluster, Plan
+from kvshim.kubernetes.plan import Cluster, LeftOut, Plan
 from kvshim.kubernetes.undo import Incident, name_list, plan_incident
 from kvshim.kubernetes.values import Format, Value
 from kvshim.text import shell
 
 _WITH_VOLUMES: Final = ("statefulsets", "persistentvolumeclaims")
 """Read even if they still exist, so that the plan names the claims that an owner will find."""
+_OF_NO_APPLICATION: Final = (
+    "namespaces",
+    "nodes",
+    "csinodes",
+    "persistentvolumes",
+    "volumeattachments",
+    "certificatesigningrequests",
+)
 
 
 class Existing(Enum):
@@ -81,7 +89,7 @@ def plan_undo(
         if name.name and not name.resource:
             raise BadName(
                 f"{name} is not a Kubernetes object: to restore a key, write the output of"
-                f" `kvshim show {shell(name)} --raw --revision N` with etcdctl"
+                f" `kvshim show {shell(name, '--raw', '--revision', 'N')}` with etcdctl"
             )
         if not (name.name or when.given or scope.labels or existing is Existing.INCLUDE):
             raise BadName(
@@ -128,6 +136,11 @@ class _Planner:
         self._report_doubts(plan, incident, past)
         if event != CHANGE and scope.window is None:
             self._report_nearby(plan, incident, source, moment, event)
+        if not event and scope.window is None and LeftOut.CHANGED in plan.left_out.values():
+            plan.notes.append(
+                f"To revert changed objects too, pass --since-revision {moment.revision} instead of"
+                " --at or --revision."
+            )
         return Undo(scope, source.reach(), moment, event, plan)
 
     def _read_past(self, source: Source, moment: Moment) -> dict[Name, Value]:
@@ -149,7 +162,7 @@ class _Planner:
             if (
                 (is_near and (is_gone or name.resource in _WITH_VOLUMES))
                 or (scope.release and (is_near or is_gone))
-                or (scope.covers(name) and (scope.window is None or name in scope.window))
+                or (scope.covers(name) if scope.window is None else name in scope.window)
             ):
                 past[name] = self._decoder.decode(entry.key, state.value(entry.revision, entry.sub))
         return past
@@ -282,21 +295,40 @@ class _Planner:
                 f" --revision {min(earlier.values()) - 1}."
             )
         near += removals.after(source, moment, self._newest)
-        if others := {each.name for each in near if not self._present(each.name)} - {
+        if others := {each.name for each in near if self._is_removed(each.name)} - {
             *earlier,
             *objects,
         }:
             span = "within a minute of it" if timed else "around that revision"
             plan.notes.append(f"Deleted {span}, and not included: {name_list(others)}.")
-        neighbours = [each for each in near if each.name in others and each.name.namespace in homes]
+        self._advise(plan, [each for each in near if each.name in others], homes, moment, event)
+
+    def _advise(
+        self, plan: Plan, others: list[Removal], homes: set[str], moment: Moment, event: str
+    ) -> None:
+        """The commands for nearby deletions, in case they were part of the incident."""
+        neighbours, labels = [e for e in others if e.name.namespace in homes], self._scope.labels
         records = (e.name for e in neighbours if record_status(e.value.content) == "deployed")
         if release := next(filter(None, map(recorded_in, records)), None):
             words = shell("--release", release.name, "-n", release.namespace)
             plan.notes.append(f"To undo a `helm uninstall`, run `kvshim undo {words}`.")
-        elif neighbours and event == DELETION and len(homes) == 1:
+            return
+        if neighbours and event == DELETION and len(homes) == 1:
             revision = min(moment.revision, *(each.began.revision - 1 for each in neighbours))
             words = shell("-n", *homes, "--revision", revision)
             plan.notes.append(f"For all that the namespace lost, run `kvshim undo {words}`.")
+        outside = {
+            name: began.revision - 1
+            for name, began, value in others
+            if not name.namespace and name.resource not in _OF_NO_APPLICATION
+            if not self._scope.exclusions_of(name) and (not labels or labels.matches(value.content))
+        }
+        if outside and homes:
+            words = shell(*sorted(outside), "--revision", min(outside.values()))
+            plan.warnings.append(
+                "Objects outside any namespace were deleted too. If they belong to this"
+                f" application, also run `kvshim undo {words}`."
+            )
 
     def _refuse_during_deletion(self) -> None:
         """What is created in a terminating namespace is refused, or deleted with it."""
@@ -340,6 +372,10 @@ class _Planner:
     def _present(self, name: Name) -> Value | None:
         stored = self._now().get(make_key(name, self._prefix))
         return None if stored is None else self._decoder.decode(stored.key, stored.value)
+
+    def _is_removed(self, name: Name) -> bool:
+        now = self._present(name)
+        return now is None or is_uninstalled(now.content)
 
     def _current(self, name: Name) -> Value | None:
         return self._present(name) if self._existing is Existing.LEAVE_OUT else None

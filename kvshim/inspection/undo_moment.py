@@ -58,7 +58,7 @@ class OnsetSearch:
                 self._last_uninstall,
                 lambda since: (
                     f"{scope.release} was not uninstalled {since}: check its name and -n,"
-                    " or pass --at for objects that it lost. `helm rollback` undoes an upgrade"
+                    " or pass --at for objects that it lost, or --since for an upgrade"
                 ),
             )
             found.append((onset, str(scope.release)))

@@ -56,11 +56,11 @@ class Scope:
         return any(_contains(each, name) for each in self.names)
 
     def selects(self, name: Name, content: object) -> bool:
-        return (
-            (self.covers(name) or bool(self.release and self.release == release_of(name, content)))
-            and (self.labels is None or self.labels.matches(content))
-            and (self.window is None or name in self.window)
-        )
+        if self.window is not None:
+            return name in self.window  # it may have had the labels only at the end
+        is_of_release = bool(self.release and self.release == release_of(name, content))
+        has_labels = self.labels is None or self.labels.matches(content)
+        return (self.covers(name) or is_of_release) and has_labels
 
     def excluding(self, inspector: Inspector, texts: Iterable[str], namespace: str) -> Scope:
         """A name without a namespace is in that of the selection. Raises `BadName`."""

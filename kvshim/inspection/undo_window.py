@@ -11,13 +11,14 @@ from kvshim.inspection.periods import When, Window
 from kvshim.inspection.source import Reach, consistently
 from kvshim.inspection.undo import CannotUndo, Undo, plan_undo
 from kvshim.inspection.undo_scope import Scope
-from kvshim.kubernetes.helm import recorded_in
+from kvshim.kubernetes.helm import as_failed, record_status, recorded_in
 from kvshim.kubernetes.keys import Name, make_key
 from kvshim.kubernetes.lifecycle import left_to_controller, uid_of
 from kvshim.kubernetes.manifests import is_terminating
 from kvshim.kubernetes.noise import is_noise
 from kvshim.kubernetes.paths import lookup
-from kvshim.kubernetes.plan import LeftOut, Objects, Plan
+from kvshim.kubernetes.plan import Cluster, LeftOut, Objects, Plan
+from kvshim.kubernetes.restoring import revert
 from kvshim.kubernetes.undo import differs, name_list
 from kvshim.kubernetes.values import Format, Value
 
@@ -64,7 +65,12 @@ def _plan(inspector: Inspector, scope: Scope, since: When, until: When) -> Undo:
         elif change.outcome is Outcome.MODIFIED and _was_bound(change):
             left_out[name] = LeftOut.RECREATED
 
-    undone = (c.name for c in changes if c.old is None or c.name not in left_out)
+    undone = [
+        name
+        for _, name, _, old, new in changes
+        if old is None or name not in left_out
+        if old is None or any(scope.selects(name, each.content) for each in (old, new) if each)
+    ]
     scope = replace(scope, window=frozenset(undone))
     undo = plan_undo(inspector, scope, When(revision=window.after.revision))
     plan = undo.plan
@@ -75,6 +81,7 @@ def _plan(inspector: Inspector, scope: Scope, since: When, until: When) -> Undo:
         if old and old.format is Format.ENCRYPTED and outcome is Outcome.MODIFIED
         if not (scope.selects(name, None) or scope.exclusions_of(name) or name in left_out)
     )
+    _retire_records(plan, _present(inspector))
     _report_created(plan)
     if names := name_list(later & plan.manifests.keys()):
         plan.warnings.append(f"This also reverts changes after {window.through} to {names}.")
@@ -147,7 +154,33 @@ def _report_created(plan: Plan) -> None:
         )
     if names := name_list(each for each in created if each.resource in _HOLD_DATA):
         plan.warnings.append(f"Deleting these may also delete the data in them: {names}.")
-    if names := name_list(each for each in created if recorded_in(each)):
+
+
+def _retire_records(plan: Plan, present: Objects) -> None:
+    """An upgrade starts from the newest record, or from the deployed one if the newest failed."""
+    restored = {recorded_in(n) for n, m in plan.manifests.items() if record_status(m) == "deployed"}
+    skipped, current = [], []
+    for name, reason in list(plan.left_out.items()):
+        if reason is not LeftOut.CREATED or not recorded_in(name) or not (now := present(name)):
+            continue
+        status = record_status(now.content)
+        is_undone = status == "deployed" and recorded_in(name) in restored
+        if is_undone and (failed := as_failed(now.content)):
+            revert(plan, name, replace(now, content=failed), now, Cluster(present))
+        if name in plan.manifests:
+            plan.reasons[name] = "the undone revision, marked as failed"
+            del plan.left_out[name]
+        if name in plan.manifests or status in ("failed", "superseded"):
+            skipped.append(name)
+        else:
+            current.append(name)
+    if current:
+        names = name_list(skipped + current)
         plan.warnings.append(
             f"Helm takes the undone revision for the current one until you delete {names}."
+        )
+    elif names := name_list(skipped):
+        plan.notes.append(
+            "The next `helm upgrade` starts from the restored revision. Until then, Helm's other"
+            f" commands use the failed one, unless you delete {names}."
         )

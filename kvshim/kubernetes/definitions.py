@@ -25,8 +25,8 @@ def fit_version(plan: Plan, name: Name, manifest: Manifest, present: Objects) ->
         core, own = (present(Name("apiservices", "", n)) for n in ("v1.", f"{stored}.{group}"))
         if core and not own:
             raise Refused(
-                f"its version {group}/{stored} is no longer served; convert the output of"
-                " `kvshim show` to a newer one"
+                f"its version {group}/{stored} is no longer served; convert it to a newer one,"
+                f" from `kvshim show {shell(name)}` with the --revision of this plan"
             )
         return {}
     spec = _definition(plan, name, present).get("spec")

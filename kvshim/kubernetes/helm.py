@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import copy
+import gzip
+import json
 import re
+import zlib
+from base64 import b64decode, b64encode
 from typing import Final, NamedTuple
 
 from kvshim.kubernetes.keys import Name
+from kvshim.kubernetes.manifests import Manifest
 from kvshim.kubernetes.paths import lookup
 
 _RECORD: Final = re.compile(r"sh\.helm\.release\.v1\.(.+)\.v\d+")
@@ -41,3 +47,21 @@ def record_status(content: object) -> object:
 def is_uninstalled(content: object) -> bool:
     """`helm uninstall` marks the newest record before it runs hooks or deletes anything."""
     return record_status(content) in ("uninstalling", "uninstalled")
+
+
+def as_failed(record: Manifest) -> Manifest | None:
+    """A copy of a record that the next upgrade skips; None if the record cannot be read.
+
+    Helm finds records by their labels, but takes the status from the compressed release.
+    """
+    record, is_secret = copy.deepcopy(record), record["kind"] == "Secret"
+    try:
+        packed = b64decode(record["data"]["release"])
+        release = json.loads(gzip.decompress(b64decode(packed) if is_secret else packed))
+        release["info"] |= {"status": "failed", "description": "Reverted by kvshim undo"}
+    except (KeyError, TypeError, ValueError, OSError, EOFError, zlib.error):
+        return None
+    packed = b64encode(gzip.compress(json.dumps(release).encode(), mtime=0))
+    record["data"]["release"] = (b64encode(packed) if is_secret else packed).decode()
+    record["metadata"]["labels"]["status"] = "failed"
+    return record

@@ -47,6 +47,8 @@ class LeftOut(StrEnum):
 
 @dataclass(slots=True)
 class Plan:
+    creator: str = ""
+    """Where objects may still exist: the field manager by which patches know the new ones."""
     manifests: dict[Name, Manifest] = field(default_factory=dict)
     replaced: set[Name] = field(default_factory=set)
     """The other manifests are created."""

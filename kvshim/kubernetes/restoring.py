@@ -12,7 +12,15 @@ from kvshim.kubernetes import constraints, volumes
 from kvshim.kubernetes.definitions import DEFINITIONS, check_definition, fit_version
 from kvshim.kubernetes.diff import unified
 from kvshim.kubernetes.keys import Name
-from kvshim.kubernetes.kubectl import Command, Join, compact, kubectl, patch, versioned
+from kvshim.kubernetes.kubectl import (
+    Command,
+    if_created,
+    kubectl,
+    literal,
+    patch,
+    patch_from,
+    versioned,
+)
 from kvshim.kubernetes.manifests import (
     Manifest,
     Refused,
@@ -100,11 +108,22 @@ def patch_default_account(plan: Plan, name: Name, value: Value) -> None:
     change = essence(value.content)
     remove(change, (), "apiVersion", "kind", "secrets")
     remove(change, ("metadata",), "name", "namespace")
-    if change:
-        plan.after += [kubectl("wait", name, "--for=create"), patch(name, change)]
-        if fields := applied_metadata(value.content).get("managedFields"):
-            plan.after.append(patch(name, {"metadata": {"managedFields": fields}}))
-        plan.notes.append(f"{name} had its own settings: restart Pods that start before its patch.")
+    if not change:
+        return
+    changes = [change]
+    if fields := applied_metadata(value.content).get("managedFields"):
+        # Without managers in the first patch, the API server would not record its creator.
+        change.setdefault("metadata", {})["managedFields"] = fields
+        changes.append({"metadata": {"managedFields": fields}})
+    plan.after.append(kubectl("wait", name, "--for=create"))
+    for each in changes:
+        if plan.creator:
+            output = f"go-template={if_created(plan.creator, literal(each))}"
+            get = kubectl("get", name, "-o", output)
+            plan.after.append([*patch_from(get, name), f"--field-manager={plan.creator}"])
+        else:
+            plan.after.append(patch(name, each))
+    plan.notes.append(f"{name} had its own settings: restart Pods that start before its patch.")
 
 
 def finish(plan: Plan, cluster: Cluster) -> None:
@@ -180,14 +199,14 @@ def _adoption(plan: Plan, name: Name, owners: dict[Name, Manifest]) -> Command:
         manifest = plan.manifests.get(each)
         return versioned(each, manifest["apiVersion"]) if manifest else each
 
-    references = []
+    references, read = [], [*owners, name] if plan.creator else list(owners)
     for index, reference in enumerate(owners.values()):
-        item = f"(index .items {index})" if len(owners) > 1 else ""
-        rest = compact({key: each for key, each in reference.items() if key != "uid"})
-        uid = '{"uid":"{{' + item + '.metadata.uid}}",'
-        references.append(uid + rest[1:].replace("{", r"\u007b"))
-    template = 'go-template={"metadata":{"ownerReferences":[' + ",".join(references) + "]}}"
-    get = kubectl("get", name, "-o", template)
-    get[2:3] = (f"{target(owner).resource}/{owner.name}" for owner in owners)
-    then = kubectl("patch", target(name), "--type=merge", "--patch-file=/dev/stdin")
-    return [*get, Join.PIPE, *then]
+        item = f"(index .items {index})" if len(read) > 1 else ""
+        rest = literal({key: each for key, each in reference.items() if key != "uid"})
+        references.append('{"uid":"{{' + item + '.metadata.uid}}",' + rest[1:])
+    template = '{"metadata":{"ownerReferences":[' + ",".join(references) + "]}}"
+    if plan.creator:
+        template = if_created(plan.creator, template, f"index .items {len(owners)}")
+    get = kubectl("get", name, "-o", f"go-template={template}")
+    get[2:3] = (f"{target(each).resource}/{each.name}" for each in read)
+    return patch_from(get, target(name))

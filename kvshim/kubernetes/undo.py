@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from kvshim.kubernetes.helm import is_uninstalled, recorded_in
+from kvshim.kubernetes.helm import is_uninstalled, recorded_in, release_of
 from kvshim.kubernetes.keys import Name
 from kvshim.kubernetes.lifecycle import (
     CONTAINERS,
@@ -16,7 +16,14 @@ from kvshim.kubernetes.lifecycle import (
     left_to_controller,
     uid_of,
 )
-from kvshim.kubernetes.manifests import Manifest, essence, is_terminating, items, remove
+from kvshim.kubernetes.manifests import (
+    Manifest,
+    applied_metadata,
+    essence,
+    is_terminating,
+    items,
+    remove,
+)
 from kvshim.kubernetes.paths import lookup
 from kvshim.kubernetes.plan import Cluster, LeftOut, Objects, Plan
 from kvshim.kubernetes.restoring import create, finish, patch_default_account, revert
@@ -47,14 +54,8 @@ class Incident:
     """They are terminating, or are gone and do not come back."""
 
 
-def undo_command(name: Name, revision: int | None = None) -> list[str]:
-    """The arguments that restore an object as it was at a revision, or before its last change."""
-    moment = [] if revision is None else ["--revision", str(revision)]
-    return ["kvshim", "undo", str(name), *moment, "-o", "undo.yaml"]
-
-
 def plan_incident(incident: Incident, cluster: Cluster) -> Plan:
-    plan = Plan()
+    plan = Plan(creator="" if cluster.is_live else f"kvshim-undo-{incident.revision}")
     for name in sorted(incident.objects, key=order):
         if name in incident.excluded:
             plan.left_out[name] = LeftOut.EXCLUDED
@@ -64,6 +65,8 @@ def plan_incident(incident: Incident, cluster: Cluster) -> Plan:
             _plan_missing(plan, incident, name, cluster)
     finish(plan, cluster)
     _warn(plan, incident)
+    if not cluster.is_live:
+        _warn_of_present(plan)
     return plan
 
 
@@ -91,7 +94,7 @@ def _plan_missing(plan: Plan, incident: Incident, name: Name, cluster: Cluster) 
         return
     create(plan, name, old, cluster)
     owner = incident.owners.get(name)
-    plan.reasons[name] = f"deleted, and belonged to {owner}" if owner else "deleted"
+    plan.reasons[name] = f"was deleted, and belonged to {owner}" if owner else "was deleted"
     if reason is LeftOut.FINISHED:
         plan.warnings.append(f"{name} had finished, and will run again.")
     elif reason in (LeftOut.RECREATED, LeftOut.OPERATED):
@@ -139,14 +142,14 @@ def _plan_existing(plan: Plan, incident: Incident, name: Name, cluster: Cluster)
         if old.format is Format.OBJECT:
             old = replace(old, content=_with_conditions(old.content, _conditions(now.content)))
         revert(plan, name, old, now, cluster)
-        plan.reasons[name] = "replaces an object with another UID" if is_another else "changed"
+        plan.reasons[name] = "replaces an object with another UID" if is_another else "was changed"
     elif is_another:
         plan.left_out[name] = managed or LeftOut.REPLACED
         if name.resource == "persistentvolumeclaims" and not managed:
             offer_old_volume(plan, name, old.content, now.content, cluster)
     else:
-        is_changed = not managed and old.digest != now.digest and differs(old, now)
-        plan.left_out[name] = LeftOut.CHANGED if is_changed else LeftOut.EXISTS
+        is_changed = old.digest != now.digest and differs(old, now)
+        plan.left_out[name] = (managed or LeftOut.CHANGED) if is_changed else LeftOut.EXISTS
 
 
 def _warn(plan: Plan, incident: Incident) -> None:
@@ -170,11 +173,39 @@ def _warn(plan: Plan, incident: Incident) -> None:
             f"Left out because their status looks like that of finished work: {names}. To get one"
             " back, undo it by name."
         )
+    if names := name_list(n for n in left_out(LeftOut.FINISHED) if _was_deployed(n, old[n])):
+        plan.warnings.append(
+            f"Finished, but the next apply or `helm upgrade` runs them again: {names}. To prevent"
+            " that, remove them from your manifests or chart first."
+        )
     if names := name_list(n.resource for n in plan.manifests if "." in n.resource and n not in now):
         plan.warnings.append(
             f"kvshim cannot know what an operator does with {names}: it sees new objects, and may"
             " repeat their work."
         )
+
+
+def _warn_of_present(plan: Plan) -> None:
+    created = plan.manifests.keys() - plan.replaced
+    if created:
+        plan.notes.append(
+            "The source does not show the present. If `kubectl create` refuses objects because they"
+            " exist, continue: the other commands leave them unchanged."
+        )
+    if names := name_list(plan.replaced):
+        plan.warnings.append(
+            f"Changes that are newer than the source are overwritten too, in {names}."
+        )
+    if names := name_list(filter(None, map(recorded_in, created))):
+        plan.warnings.append(
+            f"Check `helm history` for {names}. If it was installed again, pass its old records in"
+            " --exclude, or they hide the new ones."
+        )
+
+
+def _was_deployed(name: Name, value: Value) -> bool:
+    is_owned = items(value.content, "metadata", "ownerReferences")
+    return not is_owned and bool(applied_metadata(value.content) or release_of(name, value.content))
 
 
 def _is_another(old: Value, now: Value) -> bool:

@@ -10,8 +10,6 @@ import yaml
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.store_source import StoreSource
 from kvshim.inspection.undo import CannotUndo, plan_undo
-from kvshim.kubernetes.keys import Name
-from kvshim.kubernetes.undo import undo_command
 from tests.exchange.support import compact, open_store
 from tests.inspection.support import files_in, k8s, secret, write_store
 from tests.kubernetes.stored import as_protobuf
@@ -112,10 +110,11 @@ def test_a_changed_object_returns_to_before_its_last_change_beside_the_status(st
     assert commands(done)[0][1] == "replace"
 
 
-def test_the_command_for_the_page_works(store, kvshim, tmp_path):
-    store(6)
-    assert kvshim(*undo_command(Name("deployments", "shop", "web"), 4)[1:]).code == 0
-    assert yaml.safe_load((tmp_path / "undo.yaml").read_text())["spec"]["replicas"] == 1
+@pytest.mark.parametrize("first", ["secrets/shop/db", "ns/shop deploy/shop/web --revision=3"])
+def test_the_advice_of_a_refusal_reads_the_same_source(store, kvshim, tmp_path, first):
+    moved = store(12).rename(tmp_path / "old data")
+    refused = kvshim("undo", *first.split(), "--from", str(moved))
+    assert kvshim(*shlex.split(refused.err.split("`")[1])[1:]).code == 0
 
 
 def test_a_source_from_before_the_deletion_needs_include_existing(store, kvshim):
@@ -129,7 +128,7 @@ def test_a_source_from_before_the_deletion_needs_include_existing(store, kvshim)
     [
         (11, "ns/shop", wording("undo.terminating", name="namespaces/shop")),
         (8, "secrets/shop/db", wording("undo.terminating", name="namespaces/shop")),
-        (12, "secrets/shop/db", wording("undo.no_namespace", command="namespaces/shop")),
+        (12, "secrets/shop/db", wording("undo.no_namespace", name="shop")),
         (6, "ns/shop", wording("undo.not_deleted")),
         (6, "ns/shpo", wording("undo.no_deletion")),
         (6, "secrets/shop/db", wording("undo.not_changed")),

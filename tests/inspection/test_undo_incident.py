@@ -109,6 +109,7 @@ def names(*things):
 def history(tmp_path, monkeypatch, kvshim):
     """Writes changes from revision 4 on, and returns a function that runs `undo`."""
     monkeypatch.setenv("ETCD_DATA_DIR", str(tmp_path / "data"))
+    monkeypatch.chdir(tmp_path)
     start = StoreSource.__init__
 
     def with_times(self, path, _times=None, *others, **more):
@@ -181,6 +182,12 @@ def test_labels_select_and_a_slow_finalizer_does_not_hide_the_start(history):
     assert set(done.back) == names(CLAIM, A)
 
 
+def test_objects_outside_the_namespace_get_a_command_of_their_own(history):
+    web, other = {"labels": {"app": "web"}}, Thing("clusterroles/other", "ClusterRole")
+    undo = history(A(web), ROLE(web), other(), ROLE.gone, A.gone, other.gone)
+    assert set(undo(undo("-l app=web -n shop").advice).back) == names(ROLE)
+
+
 INSTALL = [V1(helm("superseded")), V2(helm("deployed")), B()]
 INSTALL += [each({"annotations": OF_RELEASE}) for each in (A, ROLE)]
 UNINSTALL = [V2(helm("uninstalling")), A.gone, B.gone, ROLE.gone]
@@ -201,9 +208,16 @@ def test_a_release_returns_to_before_its_uninstall(history, end, records):
     assert "uninstall" not in done.out
 
 
-def test_an_object_of_a_release_leads_to_the_release(history):
+def test_an_object_of_a_release_leads_to_the_release_in_the_same_source(history, tmp_path):
     undo = history(*INSTALL, *UNINSTALL, V1.gone, V2.gone)
-    assert set(undo(undo(A.name).advice).back) == names(A, ROLE, V1, V2)
+    (tmp_path / "data").rename(tmp_path / "moved")
+    done = undo(undo(f"{A.name} --from moved -o undo.yaml").advice)
+    assert (set(done.back), done.out) == (names(A, ROLE, V1, V2), "")
+
+
+def test_an_object_leads_to_a_release_that_kept_its_history(history):
+    undo = history(*INSTALL, *UNINSTALL, V2(helm("uninstalled")))
+    assert set(undo(undo(A.name).advice).back) == names(A, ROLE, V2)
 
 
 def test_an_upgrade_that_prunes_a_record_is_not_an_uninstall(history):
@@ -233,6 +247,14 @@ def test_finished_work_returns_only_by_name(history, work, status, revision):
     assert undo(f"-n shop --revision {revision}").left_out[work.name] == LeftOut.FINISHED
     named = undo(f"{work.name} --revision {revision}")
     assert (set(named.back), named.mentions("Warning", work)) == (names(work), True)
+
+
+@pytest.mark.parametrize(
+    "metadata", [{}, {"annotations": OF_RELEASE}, {"managedFields": [{"operation": "Apply"}]}]
+)
+def test_finished_work_that_the_next_deploy_repeats_has_a_warning(history, metadata):
+    done = history(JOB(metadata, status=COMPLETE), JOB.gone)("-n shop --revision 4")
+    assert done.mentions("Warning", JOB) == bool(metadata)
 
 
 def test_what_failed_because_of_the_deletion_has_not_finished(history):

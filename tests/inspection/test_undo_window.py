@@ -1,6 +1,10 @@
 """`kvshim undo --since`: what it reverts, what it only lists, and what it refuses."""
 
+import gzip
+import json
 import re
+import subprocess
+from base64 import b64decode, b64encode
 from contextlib import closing
 
 import pytest
@@ -34,9 +38,9 @@ def web(replicas, ready=0):
     return put("Deployment", "shop/web", "apps/v1", metadata=metadata, **fields)
 
 
-def record(number, status):
+def record(number, status, **fields):
     labels = {"owner": "helm", "status": status}
-    return put("Secret", f"shop/{RECORD}{number}", metadata={"labels": labels})
+    return put("Secret", f"shop/{RECORD}{number}", metadata={"labels": labels}, **fields)
 
 
 def gone(change):
@@ -172,3 +176,36 @@ def test_undo_refuses_a_period_that_was_partly_compacted(data_dir, kvshim):
 def test_undo_refuses_options_that_make_no_period(kvshim, options):
     done = kvshim("undo", "-nshop", *options)
     assert (done.code, done.out, "--since" in done.err) == (2, "", True)
+
+
+def test_a_change_that_added_the_selected_label_is_reverted(data_dir, kvshim):
+    write_store(data_dir, [config("owned", "bad", labels={"app": "web"})])
+    assert manifests(kvshim("undo", "-l", "app=web", SINCE)).keys() == {"web", "owned"}
+
+
+def test_a_moment_that_leaves_changes_leads_to_the_period(kvshim):
+    assert SINCE.replace("=", " ") in kvshim("undo", "-nshop", SINCE.replace("since-", "")).err
+
+
+def test_the_record_of_an_undone_upgrade_is_marked_as_failed(data_dir, kvshim):
+    packed = gzip.compress(b'{"version": 2, "info": {"status": "deployed"}}')
+    data = {"release": b64encode(b64encode(packed)).decode()}
+    write_store(data_dir, [record(2, "deployed", data=data)])
+
+    done = kvshim("undo", "-nshop", SINCE)
+
+    old, new = (manifests(done)[f"{RECORD}{number}"] for number in (1, 2))
+    assert [each["metadata"]["labels"]["status"] for each in (old, new)] == ["deployed", "failed"]
+    release = json.loads(gzip.decompress(b64decode(b64decode(new["data"]["release"]))))
+    assert (release["version"], release["info"]["status"]) == (2, "failed")
+    assert not says(done.err, wording("undo.window_helm"))
+
+
+def test_each_step_reads_its_own_manifests_from_stdout(kvshim, tmp_path):
+    done = kvshim("undo", "-nshop", SINCE)
+    (tmp_path / "FILE").write_text(done.out)
+    found = {}
+    for reader, verb in re.findall(r"(?m)^  (.*) \| kubectl (\w+) -f -$", done.err):
+        read = yaml.safe_load_all(subprocess.check_output(["sh", "-c", reader]))
+        found[verb] = {each["metadata"]["name"] for each in read if each}
+    assert found == {"create": {"prices"}, "replace": REVERTED - {"prices"}}

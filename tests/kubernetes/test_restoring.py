@@ -1,6 +1,7 @@
 """How objects come back. conformance/undo runs the same commands against an API server."""
 
 import json
+import re
 
 import pytest
 import yaml
@@ -66,7 +67,20 @@ def test_a_mixed_plan_has_definitions_first_then_state_and_webhooks_last():
     verbs = ["create", "wait", "wait", "create", "replace", "create", "patch", "create"]
     assert [command[1] for command in steps.commands] == verbs
     assert yaml.safe_load(steps.files["4-create.yaml"]) == made.manifests[WIDGET]
-    assert not any("kubectl" in each for each in instructions(made, None))
+    printed = re.findall(r"kubectl (\w+)", "\n".join(instructions(made, None)))
+    assert printed == [each for each in verbs if each != "patch"]
+
+
+def test_every_patch_from_a_snapshot_asks_who_created_the_object():
+    owned = APPLIED | {"ownerReferences": [{"uid": "1"}]}
+    past = {shop("secrets"): {"metadata": owned}, shop("services"): {"metadata": {"uid": "1"}}}
+    past[shop("serviceaccounts", "default")] = {"imagePullSecrets": [{"name": "{{a}}"}]}
+    made = plan(past, named=False, is_live=False)
+    create, adopt, _, _, account = lines(made)
+    (fields,) = steps_of(made, "f").files.values()
+    creator = create.partition("--field-manager=")[2]
+    assert all(f'(eq .manager "{creator}")' in each for each in (adopt, fields, account))
+    assert "{{a}}" not in account
 
 
 def test_a_definition_is_written_as_v1():

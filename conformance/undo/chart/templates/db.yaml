@@ -7,7 +7,7 @@ spec:
   template:
     metadata: {labels: {app: db}}
     spec:
-      containers: [{name: db, image: "db:{{ .Values.version }}"}]
+      containers: [{name: db, image: "db:{{ .Values.dbVersion | default .Values.version }}"}]
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}
   volumeClaimTemplates:
     - metadata: {name: data}
