@@ -396,7 +396,9 @@ def test_snapshot_of_one_lost_claim_and_one_in_use(
     plan = terminal.plan(f"ns/{shop.namespace} --from {snapshot} --include-existing -o undo.yaml")
     for line in commands(plan):
         output = terminal.show(line, code=int(line.startswith("kubectl create")))
-        assert output.count("Error") == output.count("(AlreadyExists)")
+        # The API server allocates a Service's address before it looks at the name.
+        refusals = re.findall(r"\(AlreadyExists\)|provided IP is already allocated", output)
+        assert output.count("Error") == len(refusals)
 
     if storage_class == "delete":
         expect_lost_data(twins, plan, "data-db-0")

@@ -128,6 +128,27 @@ def test_steps_from_a_snapshot_suit_any_present(
     assert api.get(f"{VOLUMES}/{now}")["spec"]["claimRef"]["uid"] == uid
 
 
+@pytest.mark.parametrize("tool", [Tool.CLIENT_SIDE, Tool.SERVER_SIDE])
+def test_interrupted_undo_is_finished_by_name(
+    make_twins: MakeTwins, terminal: Terminal, tool: Tool
+):
+    twins = make_twins(tool)
+    shop = twins.open()
+    before = shop.plane.revision()
+    shop.show(f"kubectl delete -f {shop.source}")
+    shop.wait_gone(CLAIMS, "uploads", "data-db-0")
+    words = undo(shop, f"--revision {before}")
+    for line in commands(terminal.plan(words)):
+        if "fields.json" not in line:
+            terminal.show(line)
+    shop.wait_settled()
+
+    names = re.findall(r"\w+/[\w/-]+", warnings(terminal.plan(words, code=1)))
+    terminal.undo(f"{' '.join(names)} {words}")
+
+    twins.require_same_future()
+
+
 def test_taken_addresses(make_twins: MakeTwins, terminal: Terminal):
     shop, other = make_twins()
     shop.apply(core("Service", "web", "spec: {type: NodePort, ports: [{port: 80}]}"))

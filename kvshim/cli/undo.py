@@ -128,5 +128,7 @@ def _report(undo: Undo, where: Where, file: Path | None) -> Iterator[str]:
     elif not plan.problems:
         is_same = set(plan.left_out.values()) <= {LeftOut.EXISTS}
         yield "Nothing to bring back: " + (
-            "it is the same now." if is_same else "to get an object that is left out, name it."
+            "it is the same now."
+            if is_same
+            else "only what is left out differs. To get one of those, name it."
         )

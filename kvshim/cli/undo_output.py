@@ -78,7 +78,9 @@ def instructions(plan: Plan, file: Path | None) -> Iterator[str]:
     if plan.manifests.keys() - plan.replaced:
         yield "UIDs, status subresources and rollout history do not come back."
     steps, done = steps_of(plan, str(file) if file else None), f"Printed {number}."
-    if file is not None and plan.manifests:
+    if not plan.manifests:
+        done = "There are no manifests."
+    elif file is not None:
         folder = f" and {steps.folder}/" if steps.files else ""
         done = f"Wrote {number}{', with Secrets,' * plan.has_secrets} to {file}{folder}."
         if len(steps.parts) > 1:

@@ -91,6 +91,8 @@ def plan_undo(
                 f"{name} is not a Kubernetes object: to restore a key, write the output of"
                 f" `kvshim show {shell(name, '--raw', '--revision', 'N')}` with etcdctl"
             )
+        if name.resource == "ranges":
+            raise BadName(f"only the API server writes {name}: undo the Service instead")
         if not (name.name or when.given or scope.labels or existing is Existing.INCLUDE):
             raise BadName(
                 f"{name} is not a single object: add its name, or pass --at or --revision"
@@ -276,9 +278,14 @@ class _Planner:
         )
         leaving = [name for name, value in objects.items() if is_leaving(value.content)]
 
+        def is_repeated(name: Name) -> bool:
+            """Whether an earlier removal of it means that the plan has only its successor."""
+            is_main = name.resource in (*CONTAINERS, "persistentvolumeclaims")
+            return is_main and name in objects and name not in leaving
+
         def is_lacking(each: Removal) -> bool:
             is_absent = each.name not in objects or each.name in leaving
-            return is_absent and not scope.exclusions_of(each.name)
+            return (is_absent or is_repeated(each.name)) and not scope.exclusions_of(each.name)
 
         def belongs(each: Removal) -> bool:
             return is_lacking(each) and (
@@ -294,6 +301,8 @@ class _Planner:
                 f"Deleted {span} before, and so not included: {names}. To include them, pass"
                 f" --revision {min(earlier.values()) - 1}."
             )
+        if names := name_list(each for each in earlier if is_repeated(each)):
+            plan.warnings.append(f"Deleted twice: {names}. This plan undoes only the second time.")
         near += removals.after(source, moment, self._newest)
         if others := {each.name for each in near if self._is_removed(each.name)} - {
             *earlier,

@@ -95,12 +95,12 @@ class OnsetSearch:
             if stored is None:
                 return (
                     f"{name} does not exist, and its deletion did not begin {since}: check the"
-                    " name, or pass an older backup in --from"
+                    " name and -n, or pass an older backup in --from"
                 )
             if name.resource == "namespaces":
                 return (
                     f"{name} exists, and was not deleted {since}: pass --at for objects that were"
-                    " deleted in it, or --include-existing for all"
+                    " deleted in it, --since for changes, or --include-existing for all"
                 )
             return (
                 f"{name} exists, and was not changed {since}: pass --include-existing for its"

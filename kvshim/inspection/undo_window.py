@@ -13,7 +13,7 @@ from kvshim.inspection.undo import CannotUndo, Undo, plan_undo
 from kvshim.inspection.undo_scope import Scope
 from kvshim.kubernetes.helm import as_failed, record_status, recorded_in
 from kvshim.kubernetes.keys import Name, make_key
-from kvshim.kubernetes.lifecycle import left_to_controller, uid_of
+from kvshim.kubernetes.lifecycle import is_default_account, left_to_controller, uid_of
 from kvshim.kubernetes.manifests import is_terminating
 from kvshim.kubernetes.noise import is_noise
 from kvshim.kubernetes.paths import lookup
@@ -129,7 +129,8 @@ def _changed_later(changes: list[NetChange], present: Objects) -> set[Name]:
         else:
             is_untouched = new and uid_of(new.content) == uid_of(now.content) and _same(new, now)
             is_expected = bool(is_untouched or (old and _same(old, now)))
-        if not (is_expected or left_to_controller(name, known.content, present)):
+        is_edited = old and new and is_default_account(name)
+        if not is_expected and (is_edited or not left_to_controller(name, known.content, present)):
             later.add(name)
     # After another upgrade, an old record must not become the deployed one again.
     releases = set(filter(None, map(recorded_in, later)))

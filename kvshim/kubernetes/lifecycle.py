@@ -66,6 +66,11 @@ def true_conditions(content: object) -> list[object]:
     return [each for each in conditions if lookup(each, ("status",)) == "True"]
 
 
+def is_default_account(name: Name) -> bool:
+    """A controller creates it, but its settings are the user's."""
+    return (name.resource, name.name) == ("serviceaccounts", "default")
+
+
 def left_to_controller(name: Name, content: object, others: Objects) -> LeftOut | None:
     """The reason, if something in the cluster creates this object."""
     match name:

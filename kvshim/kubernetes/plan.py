@@ -41,6 +41,7 @@ class LeftOut(StrEnum):
     EXCLUDED = "excluded"
     OPERATED = "left to an operator"
     RECREATED = "left to a controller"
+    RETAINED = "kept at the policy Retain"
     FINISHED = "finished"
     TERMINATING = "already being deleted"
 

@@ -35,7 +35,7 @@ from kvshim.kubernetes.manifests import (
 )
 from kvshim.kubernetes.masking import mask_secret
 from kvshim.kubernetes.paths import lookup
-from kvshim.kubernetes.plan import Cluster, Plan
+from kvshim.kubernetes.plan import Cluster, LeftOut, Plan
 from kvshim.kubernetes.values import Format, Value
 
 
@@ -85,8 +85,11 @@ def revert(plan: Plan, name: Name, old: Value, current: Value, cluster: Cluster)
     except Refused as reason:
         plan.problems.append(f"{name}: {reason}")
         return
-    applied = [applied_metadata(each).get("annotations") for each in (old.content, now)]
-    if manifest == before and applied[0] == applied[1]:
+    wanted, found = applied_metadata(old.content), applied_metadata(now)
+    is_applied = wanted.get("annotations") == found.get("annotations") and (found or not wanted)
+    if manifest == before and is_applied:
+        if volumes.is_retained(current) and not volumes.is_retained(old):
+            plan.left_out[name] = LeftOut.RETAINED
         return
     # The old status could make an operator repeat work.
     _add(plan, name, manifest | _status(version, current), old)

@@ -26,9 +26,9 @@ FILE_PATTERN: Final = r"[0-9]+-(create\.yaml|replace\.yaml|fields\.json|fields\.
 
 _FIRST: Final = (
     *(DEFINITIONS, "namespaces", "priorityclasses", "runtimeclasses", "storageclasses"),
-    *("limitranges", "serviceaccounts", "clusterroles", "clusterrolebindings"),
+    *("serviceaccounts", "clusterroles", "clusterrolebindings"),
     *("roles", "rolebindings", "secrets", "configmaps"),
-    *("persistentvolumes", "persistentvolumeclaims", "services", "networkpolicies"),
+    *("persistentvolumes", "persistentvolumeclaims", "limitranges", "services", "networkpolicies"),
 )
 # Until its Pods run, a webhook refuses the requests for other objects.
 _WEBHOOKS: Final = ("mutatingwebhookconfigurations", "validatingwebhookconfigurations")

@@ -12,6 +12,7 @@ from kvshim.kubernetes.lifecycle import (
     CONTAINERS,
     STATE,
     has_finished,
+    is_default_account,
     is_leaving,
     left_to_controller,
     uid_of,
@@ -30,6 +31,7 @@ from kvshim.kubernetes.restoring import create, finish, patch_default_account, r
 from kvshim.kubernetes.steps import order
 from kvshim.kubernetes.values import Format, Value
 from kvshim.kubernetes.volumes import offer_old_volume
+from kvshim.text import shell
 
 _NAMES_MAX: Final = 30
 
@@ -67,6 +69,8 @@ def plan_incident(incident: Incident, cluster: Cluster) -> Plan:
     _warn(plan, incident)
     if not cluster.is_live:
         _warn_of_present(plan)
+    elif plan.replaced:
+        plan.notes.append("`kubectl replace` also overwrites changes that follow this plan.")
     return plan
 
 
@@ -86,7 +90,7 @@ def _plan_missing(plan: Plan, incident: Incident, name: Name, cluster: Cluster) 
     reason = _reason_to_leave_out(incident, name, cluster.present)
     if reason and name not in incident.named:
         plan.left_out[name] = reason
-        if (name.resource, name.name) == ("serviceaccounts", "default"):
+        if is_default_account(name):
             patch_default_account(plan, name, old)
         return
     if name.namespace in incident.closed_namespaces:
@@ -94,19 +98,21 @@ def _plan_missing(plan: Plan, incident: Incident, name: Name, cluster: Cluster) 
         return
     create(plan, name, old, cluster)
     owner = incident.owners.get(name)
-    plan.reasons[name] = f"was deleted, and belonged to {owner}" if owner else "was deleted"
+    fate = "was deleted" if cluster.is_live else "may be missing"
+    plan.reasons[name] = f"{fate}, and belonged to {owner}" if owner else fate
     if reason is LeftOut.FINISHED:
         plan.warnings.append(f"{name} had finished, and will run again.")
     elif reason in (LeftOut.RECREATED, LeftOut.OPERATED):
         plan.warnings.append(f"A controller manages {name}, and may replace or delete it.")
-    elif name.resource in ("jobs", "pods"):
+    elif name.resource in ("jobs", "pods") and not lookup(old.content, ("spec", "suspend")):
         plan.warnings.append(
             f"{name} is not known to have finished, and starts from the beginning. To prevent"
             " that, pass it in --exclude."
         )
     if is_leaving(old.content) and name.resource in CONTAINERS:
         plan.problems.append(
-            f"{name}: its deletion had begun at that moment, so objects may be missing"
+            f"{name}: its deletion had begun at that moment, so objects may be missing; find its"
+            f" start with `kvshim history {shell(name)}`"
         )
 
 
@@ -125,6 +131,8 @@ def _plan_existing(plan: Plan, incident: Incident, name: Name, cluster: Cluster)
     old, now = incident.objects[name], incident.current[name]
     is_another = _is_another(old, now)
     managed = left_to_controller(name, old.content, cluster.present)
+    if is_default_account(name) and not is_another:
+        managed = None
     if name in incident.named:
         is_wanted = not (is_another and name.resource == "namespaces")
     else:
@@ -138,7 +146,9 @@ def _plan_existing(plan: Plan, incident: Incident, name: Name, cluster: Cluster)
             plan.problems.append(
                 f"{name}: its deletion waits for {finalizers}; run undo again once it is gone"
             )
-    elif is_wanted and differs(old, now):
+    elif is_wanted and name not in incident.named and has_finished(name, now.content):
+        plan.left_out[name] = LeftOut.FINISHED
+    elif is_wanted and (differs(old, now) or _is_unpatched(old, now)):
         if old.format is Format.OBJECT:
             old = replace(old, content=_with_conditions(old.content, _conditions(now.content)))
         revert(plan, name, old, now, cluster)
@@ -157,11 +167,22 @@ def _warn(plan: Plan, incident: Incident) -> None:
         return [name for name, each in plan.left_out.items() if each is reason]
 
     old, now = incident.objects, incident.current
-    others = [name for name in left_out(LeftOut.REPLACED) if name.resource in STATE]
-    if names := name_list(n for n in others if differs(old[n], now[n]) and not recorded_in(n)):
+    others = [
+        name
+        for name in left_out(LeftOut.REPLACED)
+        if name.resource in STATE or name in incident.reverted
+    ]
+    if names := name_list(n for n in others if _other_data(old[n], now[n]) and not recorded_in(n)):
         plan.warnings.append(
             f"Created again since, with other data or another volume: {names}. To get the old one"
-            f" back, undo it by name with --revision {incident.revision}."
+            f" back, undo it by name with --revision {incident.revision}; for a claim, follow"
+            " its own warning."
+        )
+    if names := name_list(n for n in left_out(LeftOut.REPLACED) if _is_unpatched(old[n], now[n])):
+        plan.warnings.append(
+            f"Created again without their field ownership: {names}. If an undo was interrupted,"
+            " run the rest of its commands, or undo them by name with --revision"
+            f" {incident.revision}."
         )
     if names := name_list(n for n in left_out(LeftOut.TERMINATING) if n.resource in STATE):
         plan.warnings.append(
@@ -173,7 +194,8 @@ def _warn(plan: Plan, incident: Incident) -> None:
             f"Left out because their status looks like that of finished work: {names}. To get one"
             " back, undo it by name."
         )
-    if names := name_list(n for n in left_out(LeftOut.FINISHED) if _was_deployed(n, old[n])):
+    finished = (name for name in left_out(LeftOut.FINISHED) if name not in now)
+    if names := name_list(n for n in finished if _was_deployed(n, old[n])):
         plan.warnings.append(
             f"Finished, but the next apply or `helm upgrade` runs them again: {names}. To prevent"
             " that, remove them from your manifests or chart first."
@@ -192,6 +214,11 @@ def _warn_of_present(plan: Plan) -> None:
             "The source does not show the present. If `kubectl create` refuses objects because they"
             " exist, continue: the other commands leave them unchanged."
         )
+    if any(name.resource == "services" for name in created):
+        plan.notes.append(
+            "A Service that exists is refused as `already allocated`. If it does not exist, remove"
+            " that address or port from its manifest."
+        )
     if names := name_list(plan.replaced):
         plan.warnings.append(
             f"Changes that are newer than the source are overwritten too, in {names}."
@@ -206,6 +233,17 @@ def _warn_of_present(plan: Plan) -> None:
 def _was_deployed(name: Name, value: Value) -> bool:
     is_owned = items(value.content, "metadata", "ownerReferences")
     return not is_owned and bool(applied_metadata(value.content) or release_of(name, value.content))
+
+
+def _other_data(old: Value, now: Value) -> bool:
+    if old.format is now.format is Format.OBJECT:
+        old, now = (replace(each, content=each.content | {"metadata": {}}) for each in (old, now))
+    return differs(old, now)
+
+
+def _is_unpatched(old: Value, now: Value) -> bool:
+    was_applied = bool(applied_metadata(old.content))
+    return was_applied and now.format is Format.OBJECT and not applied_metadata(now.content)
 
 
 def _is_another(old: Value, now: Value) -> bool:

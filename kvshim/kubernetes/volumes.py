@@ -38,7 +38,15 @@ def retain(plan: Plan, name: Name, volume: Manifest) -> None:
 
 def reconnect(plan: Plan, name: Name, claim: Manifest, cluster: Cluster) -> None:
     """Bind the manifest of a new claim to its old volume, or let it ask for another."""
-    if (key := volume_of(claim)) is None:
+    key = volume_of(claim)
+    former = [n.name for n, v in cluster.volumes.items() if n != key and _holder(v) == name[1:]]
+    if former:
+        plan.warnings.append(
+            f"{name} was also deleted before that moment, and its data may be on an earlier volume:"
+            f" {', '.join(former)}. For that one, pass a --revision before that deletion; `kvshim"
+            f" history {shell(name)}` lists it."
+        )
+    if key is None:
         plan.notes.append(f"{name} had no volume, and so no data.")
         return
     volume = cluster.present(key)
@@ -116,9 +124,13 @@ def offer_old_volume(plan: Plan, name: Name, old: object, now: object, cluster: 
     )
 
 
+def _holder(volume: Value) -> tuple[object, ...]:
+    return tuple(lookup(volume.content, ("spec", "claimRef", e)) for e in ("namespace", "name"))
+
+
 def _other_holder(name: Name, volume: Value) -> str:
-    holder = [lookup(volume.content, ("spec", "claimRef", each)) for each in ("namespace", "name")]
-    return "" if holder in ([None, None], [name.namespace, name.name]) else "{}/{}".format(*holder)
+    holder = _holder(volume)
+    return "" if holder in ((None, None), name[1:]) else "{}/{}".format(*holder)
 
 
 def _unbind(claim: Manifest) -> None:

@@ -134,6 +134,7 @@ def test_a_source_from_before_the_deletion_needs_include_existing(store, kvshim)
         (6, "secrets/shop/db", wording("undo.not_changed")),
         (6, "deploy/shop/web --revision=3", wording("undo.did_not_exist")),
         (6, "deploy/shop/web --revision=5", wording("undo.same")),
+        (6, "ranges/serviceips --revision=3", "only the API server"),
         (6, "deploy", wording("undo.not_single")),
         (6, "/service/leader", wording("undo.raw_key")),
         (12, "ns/shop -o yaml", wording("undo.format")),

@@ -234,6 +234,20 @@ def test_an_object_with_another_uid_is_reported_and_replaced_only_by_name(histor
     assert "b2xk" in undo(f"{LOGIN.name} {first.revision}").out
 
 
+@pytest.mark.parametrize(
+    "applied",
+    [
+        {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": "{}"}},
+        {"managedFields": [{"operation": "Apply"}]},
+    ],
+)
+def test_an_undo_that_stopped_before_its_patches_can_be_finished(history, applied):
+    undo = history(A(applied), A.gone, A({"uid": "new"}))
+    again = undo("-n shop --revision 4")
+    assert (again.mentions("Warning", A), "other data" in again.text) == (True, False)
+    assert "--patch-file" in undo(f"{A.name} {again.revision} -o undo.yaml").text
+
+
 def test_a_redeploy_does_not_hide_what_was_deleted_before_the_namespace(history):
     again = [SHOP({"uid": "new"}), LOGIN({"uid": "new"}, data={})]
     undo = history(LOGIN(), LOGIN.gone, SHOP(TERMINATING), SHOP.gone, *again)
@@ -301,3 +315,11 @@ def test_a_terminating_namespace_names_what_blocks_it(history):
 def test_a_claim_that_is_still_terminating_is_a_problem(history):
     done = history(SET(), CLAIM(), SET.gone, CLAIM(TERMINATING))(SET.name)
     assert (done.code, done.mentions("Problem", CLAIM)) == (1, True)
+
+
+def test_a_second_deletion_leads_to_the_start_of_the_first(history):
+    first = [SHOP(TERMINATING), LOGIN.gone, A.gone, SHOP.gone]
+    again = [SHOP({"uid": "new"}), LOGIN({"uid": "new"}, data={})]
+    undo = history(LOGIN(), A(), *first, *again, SHOP(TERMINATING), LOGIN.gone, SHOP.gone)
+    done = undo(f"ns/shop {undo('ns/shop').revision}")
+    assert (done.code, "b2xk" in done.out) == (0, True)

@@ -209,3 +209,17 @@ def test_each_step_reads_its_own_manifests_from_stdout(kvshim, tmp_path):
         read = yaml.safe_load_all(subprocess.check_output(["sh", "-c", reader]))
         found[verb] = {each["metadata"]["name"] for each in read if each}
     assert found == {"create": {"prices"}, "replace": REVERTED - {"prices"}}
+
+
+def test_no_change_of_the_period_is_skipped_without_a_reason(data_dir, kvshim):
+    account, job = ("ServiceAccount", "shop/default"), ("Job", "shop/once", "batch/v1")
+    complete = {"conditions": [{"type": "Complete", "status": "True"}]}
+    before = [put(*account), put(*job, spec={"suspend": True})]
+    after = [put(*account, imagePullSecrets=[{"name": "bad"}]), put(*job, status=complete)]
+    after += [gone(web(9)), put("Deployment", "shop/web", "apps/v1", metadata={"uid": "new"})]
+    write_store(data_dir, before + after)
+
+    done = kvshim("undo", f"--since-revision={1 + len(GOOD + BAD + before)}")
+
+    assert (manifests(done).keys(), left_out(done, LeftOut.FINISHED)) == ({"default"}, {"once"})
+    assert re.search("Warning: .*deployments/shop/web", done.err)

@@ -234,3 +234,17 @@ def test_the_folder_is_private_and_replaces_only_that_of_an_undo(tmp_path):
         with pytest.raises(KvshimError):
             write_files(made, refused, force=True)
     assert len(list(folder.iterdir())) == 2
+
+
+def test_an_earlier_volume_of_the_same_claim_is_named():
+    volumes = dict.fromkeys([VOLUME, VOLUME._replace(name="pv-first")], volume("Retain"))
+    (warning,) = plan({CLAIM: BOUND}, volumes, volumes).warnings
+    assert "pv-first" in warning
+
+
+def test_a_volume_that_keeps_its_policy_is_listed():
+    assert VOLUME in plan({VOLUME: volume("Delete")}, {VOLUME: volume("Retain")}).left_out
+
+
+def test_a_newer_limit_cannot_refuse_a_claim():
+    assert next(iter(plan({shop("limitranges"): {}, CLAIM: {}}).manifests)) == CLAIM
