@@ -114,9 +114,11 @@ def test_advised_revision_precedes_an_uninstall(make_twins: MakeTwins, terminal:
     delete_namespace(shop)
 
     first = terminal.plan(f"ns/{shop.namespace} -o undo.yaml")
-    [advice] = re.findall(r"--revision \d+", warnings(first))
+    [advice] = re.findall(r"pass (--revision \d+)", warnings(first))
     plan = terminal.undo(f"ns/{shop.namespace} {advice} -o undo.yaml --force")
-    terminal.undo(f"clusterroles/{shop.namespace} -o undo.yaml --force")
+    [outside] = re.findall(r"`(kvshim undo .*?)`", warnings(plan))
+    for line in commands(terminal.show(outside)):
+        terminal.show(line)
 
     twins.require_same_future()
     assert f"clusterroles/{shop.namespace}" in plan, "it is outside the namespace, so only listed"
