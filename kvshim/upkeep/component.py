@@ -40,7 +40,7 @@ class Upkeep:
         await first_of(
             self._quota.run(),
             self._disk.run(),
-            return_free_pages(self._store, self._disk),
+            return_free_pages(self._store, self._disk, self._quota.limit_bytes),
             self._times.run(),
             *self._compaction_jobs(),
         )

@@ -25,14 +25,21 @@ SLACK_BYTES_MIN: Final = 1 << 20
 ALERT_BYTES: Final = 100 << 20
 """etcd's fragmentation alert fires if more than this is in use, and still more is free."""
 
+QUOTA_SHARE: Final = 0.9
+QUOTA_SLACK: Final = 0.01
+"""Beyond this share of the quota only the slack stays free: etcd's quota alert counts free pages,
+and fires at 95 %.
+"""
+
 COPIES: Final = 3
 """Backups, snapshots and repairs need disk space for up to this many copies of the data."""
 
 
 class FreePages:
-    """Watches the sizes of a store and its disk."""
+    """Watches the sizes of a store and its disk. A negative quota means none."""
 
-    def __init__(self) -> None:
+    def __init__(self, quota_bytes: int) -> None:
+        self._quota_bytes = quota_bytes
         self._checks = 0
         self._unused_bytes = 0
 
@@ -44,12 +51,15 @@ class FreePages:
         needed = free if self._checks else free - self._unused_bytes
         if disk is not None and is_nearly_full(DiskUsage(disk.free - COPIES * in_use, disk.total)):
             needed = 0
-        return min(needed + max(SLACK_BYTES_MIN, int(SLACK * in_use)), max(in_use, ALERT_BYTES))
+        kept = min(needed + max(SLACK_BYTES_MIN, int(SLACK * in_use)), max(in_use, ALERT_BYTES))
+        if (quota := self._quota_bytes) < 0:
+            return kept
+        return min(kept, int(max(QUOTA_SHARE * quota - in_use, QUOTA_SLACK * quota)))
 
 
-async def return_free_pages(store: Store, disk: DiskSpace) -> None:
+async def return_free_pages(store: Store, disk: DiskSpace, quota_bytes: int) -> None:
     """Return what may not stay, until cancelled."""
-    pages = FreePages()
+    pages = FreePages(quota_bytes)
 
     async def step() -> None:
         sizes = store.backend.sizes()

@@ -19,9 +19,11 @@ CYCLE = [200 + second // 5 for second in range(300)]
 """MiB in use at each check between two compactions."""
 
 
-def file_sizes(size: int, in_use: list[int], disk: DiskUsage = LARGE_DISK) -> list[int]:
+def file_sizes(
+    size: int, in_use: list[int], disk: DiskUsage = LARGE_DISK, quota: int = -1
+) -> list[int]:
     """The file's size after each check, in MiB like the arguments."""
-    pages, sizes = FreePages(), []
+    pages, sizes = FreePages(quota * MIB), []
     for used in in_use:
         size = max(size, used)
         kept = pages.check(Sizes(size * MIB, used * MIB, (size - used) * MIB, 0), disk)
@@ -44,6 +46,10 @@ def test_space_that_would_raise_the_fragmentation_alert_returns_at_once() -> Non
     assert file_sizes(1000, [200, 10]) == [400, 110]
 
 
+def test_space_that_would_raise_the_quota_alert_returns_at_once() -> None:
+    assert file_sizes(1000, [930, 600], quota=1000) == [940, 900]
+
+
 def test_space_that_a_backup_needs_returns_at_once() -> None:
     assert file_sizes(390, [200], DiskUsage(800 * MIB, 1 << 34)) == [210]
 
@@ -59,7 +65,7 @@ async def test_nearly_full_disk_gets_space_back_without_a_write(tmp_path: Path) 
     store.set_hooks(replace(NO_HOOKS, on_upkeep_due=woken.set))
     disk = SimpleNamespace(usage=DiskUsage(MIB, 1 << 34))
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-        task = tasks.create_task(return_free_pages(store, disk))
+        task = tasks.create_task(return_free_pages(store, disk, -1))
         await woken.wait()
         while store.run_upkeep():
             pass
