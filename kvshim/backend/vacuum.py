@@ -40,7 +40,7 @@ class Vacuum:
         kept_bytes, done = self._requests[0]
         backend.commit_pending()  # until then, sizes are estimates
         free_bytes = backend.sizes().free_bytes
-        if _make_wal_space(backend) and free_bytes > kept_bytes:
+        if make_wal_space(backend) and free_bytes > kept_bytes:
             with backend.upkeep() as session:
                 session.run(f"PRAGMA incremental_vacuum({SLICE_PAGES})")
         is_done = backend.sizes().free_bytes >= free_bytes
@@ -54,7 +54,7 @@ class Vacuum:
         return True
 
 
-def _make_wal_space(backend: Backend) -> bool:
+def make_wal_space(backend: Backend) -> bool:
     """Empty the WAL if it could fill the disk. False if a long read prevents that."""
     try:
         if disk_usage(backend.path.parent).free >= 2 * backend.options.wal_bytes_max:

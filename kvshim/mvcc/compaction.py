@@ -21,6 +21,7 @@ from kvshim.backend import statements as sql
 from kvshim.backend.backend import Backend
 from kvshim.backend.hooks import StoreHooks
 from kvshim.backend.session import Session
+from kvshim.backend.vacuum import make_wal_space
 from kvshim.backend.version_ids import first_id, last_id
 from kvshim.mvcc.hashing import CompactionHashes, HashRun
 from kvshim.mvcc.records import KeyValueHash
@@ -99,6 +100,7 @@ class Compaction:
         retained = self._retained_revisions.oldest()
         if retained is not None and retained < self._target:
             return False
+        make_wal_space(self._backend)  # the sweep continues either way: writes need its pages
         self._remove_slice(hooks)
         return True
 

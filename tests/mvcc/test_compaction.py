@@ -354,3 +354,18 @@ def test_vacuum_on_nearly_full_disk_stops_while_a_reader_pins_the_wal(
     driver.store.vacuum.request(0)
     driver.upkeep()
     assert backend.sizes().free_bytes == 0
+
+
+def test_compaction_on_nearly_full_disk_keeps_the_wal_short(
+    driver: Driver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(vacuum, "disk_usage", lambda _: DiskUsage(8 << 20, 1 << 30))
+    monkeypatch.setattr(compaction, "SLICE_SECONDS", 0.0)
+    backend = driver.store.backend
+    backend.checkpointer.stop()
+    fill(driver, keys=600, rounds=2, size=500)
+    compact(driver, driver.store.revision)
+    assert backend.checkpointer.truncate()
+    driver.upkeep()
+    assert rows(driver, "history") == 600
+    assert backend.sizes().wal_bytes < 200 << 10
