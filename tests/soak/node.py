@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import statistics
+import struct
 import threading
 import time
 from collections.abc import Callable
@@ -42,6 +43,12 @@ class SoakNode(Datastore):
         except FileNotFoundError:
             return 0
 
+    def bytes_in_use(self) -> int:
+        """Size of the store's file without its free pages, from SQLite's header."""
+        with self.kv.open("rb") as file:
+            page_size, pages, free = struct.unpack(">16xH10xI4xI", file.read(40))
+        return (pages - free) * page_size
+
     def wal_bytes(self) -> int:
         return self.file_bytes("kv-1.db-wal")
 
@@ -66,6 +73,7 @@ class Sample:
 
     at: float
     kv: int
+    kv_in_use: int
     kv_wal: int
     raft: int
     raft_wal: int
@@ -100,6 +108,7 @@ class Observer:
                 Sample(
                     time.monotonic() - began,
                     size("kv-1.db"),
+                    self.node.bytes_in_use(),
                     size("kv-1.db-wal"),
                     size("raft.db") + size("raft.db-entries"),
                     size("raft.db-wal"),

@@ -33,7 +33,7 @@ RAFT_BYTES_MAX = 40 * MIB
 
 FILE_GROWTH_MAX = 1.15
 FILE_SLACK_BYTES = 1 * MIB
-"""Free pages that are kept for reuse, beside the objects and the history."""
+"""Allowance for partly filled pages, beside the objects and the history."""
 
 RSS_BYTES_MAX = 384 * MIB
 """Four concurrent lists of 8 MB, each joined once and sent."""
@@ -56,7 +56,7 @@ def report(load: Load, seen: Observer, seconds: float, node: SoakNode) -> str:
         count = record.counts[kind]
         lines.append(f"  {kind}: {count} calls, ms p50 {p50:.1f} p99 {p99:.1f} max {most:.1f}")
     lines.append(f"  watched: {record.counts['watched']} events")
-    for name in ("kv", "kv_wal", "raft", "raft_wal", "rss"):
+    for name in ("kv", "kv_in_use", "kv_wal", "raft", "raft_wal", "rss"):
         what = attrgetter(name)
         early, late = seen.median(what, 0.25, 0.35), seen.median(what, 0.9, 1)
         lines.append(
@@ -105,8 +105,11 @@ def test_wal_and_memory_stay_flat_under_overlapping_lists_and_writes(
     assert seen.largest(lambda sample: sample.kv_wal) < WAL_BYTES_MAX + WAL_SLACK_BYTES
     assert seen.largest(lambda sample: sample.raft_wal) < RAFT_WAL_BYTES_MAX
     assert seen.largest(lambda sample: sample.raft) < RAFT_BYTES_MAX
-    file_bytes_max = FILE_GROWTH_MAX * loaded + history_bytes(load, seconds) + FILE_SLACK_BYTES
-    assert seen.median(lambda sample: sample.kv, 0.9, 1) < file_bytes_max
+    in_use, spare = attrgetter("kv_in_use"), history_bytes(load, seconds) + FILE_SLACK_BYTES
+    file_bytes_max = FILE_GROWTH_MAX * loaded + spare
+    assert seen.median(in_use, 0.9, 1) < file_bytes_max
+    # The file keeps the size of its fullest moment, which may lie between two checkpoints.
+    assert seen.largest(lambda sample: sample.kv) < seen.largest(in_use) + spare
     assert seen.largest(lambda sample: sample.rss) < RSS_BYTES_MAX
     if soak_seconds >= LONG_SECONDS:
         rss = attrgetter("rss")
