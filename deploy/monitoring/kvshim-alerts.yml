@@ -1,5 +1,5 @@
 # Alerts for what etcd's own do not cover: backups, SQLite, certificates and disk space. The alerts of etcd's mixin
-# work too, except etcdDatabaseHighFragmentationRatio: leave it out, because kvshim needs no defragmentation.
+# work too.
 groups:
   - name: kvshim
     rules:

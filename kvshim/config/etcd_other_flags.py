@@ -211,7 +211,7 @@ FEATURES: tuple[Flag, ...] = (
     Flag(
         _F, "bootstrap-defrag-threshold-megabytes", Kind.UINT, "0", _A,
         "Defragment at startup if that frees at least this many megabytes.",
-        "Skipping defragmentation: there is nothing to defragment",
+        "Skipping defragmentation: free pages return to the disk automatically",
     ),
     Flag(
         _F, "max-learners", Kind.INT, "1", _O,
