@@ -66,6 +66,20 @@ def test_retained_volume_that_was_deleted(make_twins: MakeTwins, terminal: Termi
     assert claim(shop, "retain") == old
 
 
+def test_terminating_claim_keeps_its_disk(make_twins: MakeTwins, terminal: Terminal):
+    shop = make_twins().shop
+    old = claim(shop, "delete")
+    shop.patch(CLAIMS, "data", {"metadata": {"finalizers": ["example.com/slow"]}})
+    shop.show("kubectl delete pvc/data --wait=false")
+
+    terminal.show(terminal.plan(undo(shop, "pvc/data"), code=1).split("`")[1])
+    shop.patch(CLAIMS, "data", {"metadata": {"finalizers": None}})
+    shop.wait_gone(CLAIMS, "data")
+    terminal.undo(undo(shop, "pvc/data"))
+
+    assert claim(shop, "delete") == old
+
+
 def test_retained_volume_that_is_terminating(make_twins: MakeTwins, terminal: Terminal):
     shop = make_twins().shop
     old, api = claim(shop, "retain"), shop.plane.api

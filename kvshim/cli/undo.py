@@ -126,9 +126,7 @@ def _report(undo: Undo, where: Where, file: Path | None) -> Iterator[str]:
     if plan.has_commands:
         yield from instructions(plan, file)
     elif not plan.problems:
-        is_same = set(plan.left_out.values()) <= {LeftOut.EXISTS}
-        yield "Nothing to bring back: " + (
-            "it is the same now."
-            if is_same
-            else "only what is left out differs. To get one of those, name it."
-        )
+        differing = {name for name, why in plan.left_out.items() if why is not LeftOut.EXISTS}
+        verdict = "see why each object is left out." if differing else "it is the same now."
+        advice = " To get one anyway, name it." if differing - undo.scope.named else ""
+        yield f"Nothing to bring back: {verdict}{advice}"

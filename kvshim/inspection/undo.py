@@ -26,6 +26,7 @@ from kvshim.inspection.undo_moment import CannotUndo as CannotUndo  # noqa: PLC0
 from kvshim.inspection.undo_scope import Scope
 from kvshim.kubernetes.helm import is_uninstalled, record_status, recorded_in
 from kvshim.kubernetes.keys import Name, make_key, parse_key
+from kvshim.kubernetes.kubectl import line
 from kvshim.kubernetes.lifecycle import (
     CONTAINERS,
     dependence_on,
@@ -41,6 +42,7 @@ from kvshim.kubernetes.paths import lookup
 from kvshim.kubernetes.plan import Cluster, LeftOut, Plan
 from kvshim.kubernetes.undo import Incident, name_list, plan_incident
 from kvshim.kubernetes.values import Format, Value
+from kvshim.kubernetes.volumes import rescue
 from kvshim.text import shell
 
 _WITH_VOLUMES: Final = ("statefulsets", "persistentvolumeclaims")
@@ -332,7 +334,7 @@ class _Planner:
             if not name.namespace and name.resource not in _OF_NO_APPLICATION
             if not self._scope.exclusions_of(name) and (not labels or labels.matches(value.content))
         }
-        if outside and homes:
+        if outside and homes and not any(each.namespace for each in self._scope.named):
             words = shell(*sorted(outside), "--revision", min(outside.values()))
             plan.warnings.append(
                 "Objects outside any namespace were deleted too. If they belong to this"
@@ -347,15 +349,31 @@ class _Planner:
             value = self._present(name)
             if value is not None and is_terminating(value.content):
                 blockers = name_list(self._blockers(name, value)) or "its controller"
-                raise CannotUndo(
+                problem = (
                     f"{name} is still being deleted: wait until it is gone, and check its"
                     f" finalizers if it stays. It waits for {blockers}"
                 )
+                if commands := "; ".join(sorted(set(self._rescues(name, value)))):
+                    problem = f"data is about to be deleted: first run `{commands}`. {problem}"
+                raise CannotUndo(problem)
             if value is None and name in namespaces and name not in scope.names:
                 raise CannotUndo(
                     f"there is no namespace {name.name}: create it, or bring it back with"
                     f" `kvshim undo {shell(name)}`"
                 )
+
+    def _rescues(self, name: Name, value: Value) -> Iterator[str]:
+        """For the claims that go with a terminating object, or are terminating beside it."""
+        doomed, is_dependent = {name: value}, dependence_on({name: value})
+        for each in self._now().objects(self._inspector.select("persistentvolumeclaims").selection):
+            claim = parse_key(each.key, self._prefix)
+            if self._scope.is_near(claim):
+                now = self._decoder.decode(each.key, each.value)
+                if is_terminating(now.content) or is_dependent(claim, now):
+                    doomed[claim] = now
+        for claim, now in doomed.items():
+            if command := rescue(claim, now, self._present):
+                yield line(command)
 
     def _blockers(self, name: Name, value: Value) -> Iterator[str]:
         yield from (f"the finalizer {e}" for e in items(value.content, "metadata", "finalizers"))

@@ -107,7 +107,12 @@ class OnsetSearch:
                 " manifest"
             )
 
-        return self._ask(partial(self._last_edit, key, stored.value if stored else None), problem)
+        last = self._ask(partial(self._last_edit, key, stored.value if stored else None), problem)
+        if last.event == CHANGE:
+            # A controller creates a deleted object again, and fills it in with further writes.
+            removals = Removals(self.inspector, name.__eq__).before(last.moment, lambda _: False)
+            return Onset(removals[0].began) if removals else last
+        return last
 
     def _last_edit(self, key: bytes, current: bytes | None, source: Source) -> Onset | None:
         """The start of the object's last deletion, or the last change that a user could make."""

@@ -30,7 +30,7 @@ from kvshim.kubernetes.plan import Cluster, LeftOut, Objects, Plan
 from kvshim.kubernetes.restoring import create, finish, patch_default_account, revert
 from kvshim.kubernetes.steps import order
 from kvshim.kubernetes.values import Format, Value
-from kvshim.kubernetes.volumes import offer_old_volume
+from kvshim.kubernetes.volumes import offer_old_volume, rescue
 from kvshim.text import shell
 
 _NAMES_MAX: Final = 30
@@ -139,6 +139,11 @@ def _plan_existing(plan: Plan, incident: Incident, name: Name, cluster: Cluster)
         is_wanted = name in incident.reverted or is_uninstalled(now.content)
         is_wanted &= not (is_another or managed)
     if is_terminating(now.content):
+        if (command := rescue(name, now, cluster.present)) and command not in plan.before:
+            plan.before.insert(0, command)
+            plan.warnings.insert(
+                0, f"The data of {name} is about to be deleted: run the Retain patch below now."
+            )
         if reason := _reason_to_leave_out(incident, name, cluster.present):
             plan.left_out[name] = reason
         else:
@@ -212,7 +217,8 @@ def _warn_of_present(plan: Plan) -> None:
     if created:
         plan.notes.append(
             "The source does not show the present. If `kubectl create` refuses objects because they"
-            " exist, continue: the other commands leave them unchanged."
+            " exist, continue: the other commands leave them unchanged. To revert one of them,"
+            " copy its old values from the manifest with `kubectl edit`."
         )
     if any(name.resource == "services" for name in created):
         plan.notes.append(

@@ -12,7 +12,7 @@ from kvshim.kubernetes.keys import Name
 from kvshim.kubernetes.kubectl import Command, Join, compact, kubectl, patch
 from kvshim.kubernetes.manifests import Manifest, for_create, is_terminating, remove
 from kvshim.kubernetes.paths import lookup
-from kvshim.kubernetes.plan import Cluster, Plan
+from kvshim.kubernetes.plan import Cluster, Objects, Plan
 from kvshim.kubernetes.values import Format, Value
 from kvshim.text import shell
 
@@ -36,11 +36,17 @@ def retain(plan: Plan, name: Name, volume: Manifest) -> None:
         plan.notes.append(f"{name} gets the reclaim policy Retain instead of {policy}.")
 
 
+def rescue(name: Name, value: Value, present: Objects) -> Command | None:
+    """The command that keeps the data of a claim or volume whose deletion has not ended yet."""
+    key = name if name.resource == "persistentvolumes" else volume_of(value.content)
+    volume = present(key) if key else None
+    return patch(key, _RETAIN) if key and volume and not is_retained(volume) else None
+
+
 def reconnect(plan: Plan, name: Name, claim: Manifest, cluster: Cluster) -> None:
     """Bind the manifest of a new claim to its old volume, or let it ask for another."""
     key = volume_of(claim)
-    former = [n.name for n, v in cluster.volumes.items() if n != key and _holder(v) == name[1:]]
-    if former:
+    if former := _former_volumes(name, key, cluster):
         plan.warnings.append(
             f"{name} was also deleted before that moment, and its data may be on an earlier volume:"
             f" {', '.join(former)}. For that one, pass a --revision before that deletion; `kvshim"
@@ -122,6 +128,16 @@ def offer_old_volume(plan: Plan, name: Name, old: object, now: object, cluster: 
         " volumes have the policy Retain. Then stop the claim's Pods, delete the claim, and undo it"
         " by name with the --revision of this plan.",
     )
+
+
+def _former_volumes(name: Name, own: Name | None, cluster: Cluster) -> list[str]:
+    created = {
+        key: str(lookup(volume.content, ("metadata", "creationTimestamp")))
+        for key, volume in cluster.volumes.items()
+        if _holder(volume) == name[1:]
+    }
+    latest = created.pop(own, None) if own else None
+    return [key.name for key, time in created.items() if latest is None or time <= latest]
 
 
 def _holder(volume: Value) -> tuple[object, ...]:

@@ -323,3 +323,22 @@ def test_a_second_deletion_leads_to_the_start_of_the_first(history):
     undo = history(LOGIN(), A(), *first, *again, SHOP(TERMINATING), LOGIN.gone, SHOP.gone)
     done = undo(f"ns/shop {undo('ns/shop').revision}")
     assert (done.code, "b2xk" in done.out) == (0, True)
+
+
+@pytest.mark.parametrize(
+    ("removed", "words"), [(CLAIM, CLAIM.name), (CLAIM, "--since-revision 6"), (SHOP, "ns/shop")]
+)
+def test_a_disk_that_is_about_to_be_deleted_is_retained_first(history, removed, words):
+    volume = Thing("persistentvolumes/disk", "PersistentVolume")
+    bound, doomed = {"volumeName": "disk"}, {"persistentVolumeReclaimPolicy": "Delete"}
+    undo = history(A(), volume(spec=doomed), CLAIM(spec=bound), removed(TERMINATING, spec=bound))
+    assert re.search("kubectl patch persistentvolumes/disk .*Retain", undo(words).text)
+
+
+@pytest.mark.parametrize(("seconds", "data"), [(0, {"p": "b2xk"}), (90, {})])
+def test_an_object_that_a_controller_refilled_returns_to_before_its_deletion(
+    history, seconds, data
+):
+    empty, filled = (LOGIN({"uid": "new"}, data=each) for each in ({}, {"p": "bmV3"}))
+    done = history(LOGIN(), LOGIN.gone, empty, *pause(seconds), filled)(LOGIN.name)
+    assert yaml.safe_load(done.out)["data"] == data

@@ -237,9 +237,12 @@ def test_the_folder_is_private_and_replaces_only_that_of_an_undo(tmp_path):
 
 
 def test_an_earlier_volume_of_the_same_claim_is_named():
-    volumes = dict.fromkeys([VOLUME, VOLUME._replace(name="pv-first")], volume("Retain"))
+    volumes = {
+        VOLUME._replace(name=name): volume("Retain") | {"metadata": {"creationTimestamp": time}}
+        for name, time in (("pv-first", "2024"), ("pv", "2025"), ("pv-last", "2026"))
+    }
     (warning,) = plan({CLAIM: BOUND}, volumes, volumes).warnings
-    assert "pv-first" in warning
+    assert ("pv-first" in warning, "pv-last" in warning) == (True, False)
 
 
 def test_a_volume_that_keeps_its_policy_is_listed():
