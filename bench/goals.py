@@ -102,6 +102,7 @@ FIGURES: Sequence[Figure] = (
     _low("day", "day_requests_gb", "disk writes for requests, GB", 2),
     _low("day", "day_compaction_gb", "disk writes for compactions, GB", 2),
     _low("day", "day_backup_gb", "disk writes for backups, GB", 2),
+    _low("day", "day_scratch_gb", "scratch files that never reached the disk, GB", 2),
     _low("day", "day_cpu_minutes", "CPU a day, with backups, minutes", 1, _ratio(0.7)),
     _low("day", "day_plain_cpu_minutes", "CPU a day, without backups, minutes", 1, _ratio(0.7)),
     _low("day", "day_requests_cpu_minutes", "CPU for requests, minutes", 1),
@@ -139,6 +140,7 @@ FIGURES: Sequence[Figure] = (
         "upkeep", "upkeep_deleted_cpu_seconds", "compaction after the delete: CPU, s", 2, _ratio(2)
     ),
     _low("upkeep", "upkeep_backup_mib", "full backup: MiB written", 0, _value(70)),
+    _low("upkeep", "upkeep_scratch_mib", "full backup: MiB that never reached the disk", 0),
     _low("upkeep", "upkeep_backup_cpu_seconds", "full backup: CPU, s", 2, _ratio(3.5)),
     _low("upkeep", "upkeep_backup_rss_mib", "full backup: peak RSS, MiB", 0),
     _low("kube3", "kube3_rss_peak_mib", "peak RSS of a member, MiB", 0, _ratio(0.65)),

@@ -1,7 +1,8 @@
 """Shows what grows faster than the data: `python -m bench.growth [OBJECTS ...]`.
 
 For each size, one node is filled, restarted, listed, compacted, backed up, restored and joined.
-Prints CPU seconds and peak RSS of each step, summed over all processes of kvshim. Blocking.
+Prints CPU seconds and peak RSS of each step, summed over all processes of kvshim, and saves that
+table for `bench.publish`. Blocking.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from pathlib import Path
 
 import psutil
 
-from bench import usage
+from bench import page, report, usage
 from bench.nodes import Nodes
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.cluster.clients import client
@@ -146,10 +147,10 @@ def main() -> None:
     for objects in sizes:
         with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
             columns.append(measure(objects, Path(directory)))
-    print("| CPU, peak RSS |", *(f"{objects:,} objects |" for objects in sizes))
-    print("|---" * (len(sizes) + 1) + "|")
-    for name in columns[0]:
-        print(f"| {name} |", *(f"{costs[name]} |" for costs in columns))
+    rows = [[name, *(costs[name] for costs in columns)] for name in columns[0]]
+    table = page.table([["CPU time and peak RSS", *(f"{n:,} objects" for n in sizes)], *rows])
+    print(table)
+    report.save_table("growth", table)
 
 
 if __name__ == "__main__":

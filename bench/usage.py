@@ -71,6 +71,11 @@ def memory(pid: int) -> Memory:
     return Memory(total("VmRSS:"), total("VmHWM:"), total("RssAnon:"))
 
 
+def discarded_bytes(pid: int) -> int:
+    """Count the bytes that the process and its exited children deleted before their writeback."""
+    return _status(Path(f"/proc/{pid}/io"), "cancelled_write_bytes:")
+
+
 def wakeups(pid: int) -> int:
     """Count wake-ups, as the voluntary context switches of the process's threads."""
     total = 0

@@ -7,8 +7,12 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass, replace
 
+import psutil
+
 from bench import usage
+from bench.footprint.backups import SECONDS_MAX
 from bench.footprint.volume import WRITEBACK_SECONDS, Volume
+from tests.support.waiting import wait_until
 
 SAMPLE_SECONDS = 0.1
 
@@ -22,6 +26,8 @@ class Cost:
     cpu_seconds: float
     rss_mib: float
     anonymous_mib: float
+    discarded_bytes: float
+    """Scratch files that never reached the disk. With less memory or a slower CPU, they would."""
 
     def above(self, idle: Cost) -> Cost:
         """Subtract the CPU time that the server would have used without the action."""
@@ -40,6 +46,7 @@ class Meter:
     def during(self, action: Callable[[], object]) -> Cost:
         """Measure until the action returns."""
         written, cpu_seconds = self.disk.written_bytes(self.pid), usage.cpu_seconds(self.pid)
+        discarded = usage.discarded_bytes(self.pid)
         began = written_back = time.monotonic()
         samples = [usage.memory(self.pid)]
         with ThreadPoolExecutor(1) as pool:
@@ -56,11 +63,13 @@ class Meter:
             written_bytes=self.disk.written_bytes(self.pid) - written,
             rss_mib=max(sample.rss_mib for sample in samples),
             anonymous_mib=max(sample.anonymous_mib for sample in samples),
+            discarded_bytes=usage.discarded_bytes(self.pid) - discarded,
         )
 
     def settle(self) -> None:
-        """Wait for the commits and checkpoints that the server has put off."""
+        """Wait for the commits and checkpoints that the server has put off, and for its jobs."""
         time.sleep(self.quiet_seconds)
+        wait_until(lambda: not psutil.Process(self.pid).children(), SECONDS_MAX, every=0.5)
 
     def settled(self, action: Callable[[], object]) -> Cost:
         """Measure the action, and the work that it leaves for later."""

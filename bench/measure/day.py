@@ -64,6 +64,8 @@ class Site:
 
     def serve(self) -> None:
         seconds = self.scale.day_live_seconds
+        # Starting from rest, the last checkpoint of these writes would fall just after the end.
+        self._step("live", seconds // 4)
         self._step("expire", seconds)
         self.costs["requests"] = self.meter.during(lambda: self._step("live", seconds))
         self.meter.settle()
@@ -142,6 +144,8 @@ def projected(plain: Costs, backed: Costs) -> Figures:
         if "backup" in backed:
             figures[f"day_{unit}"] = sum(_a_day(backed, amount).values()) / size
             figures[f"day_backup_{unit}"] = figures[f"day_{unit}"] - without
+    if "backup" in backed:
+        figures["day_scratch_gb"] = backed["backup"].discarded_bytes * TIMES_A_DAY["backup"] / 1e9
     for cause in ("requests", "compaction", "backup"):
         if cause in backed:
             figures[f"day_{cause}_rss_mib"] = backed[cause].rss_mib

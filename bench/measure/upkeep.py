@@ -120,7 +120,7 @@ def upkeep(scale: Scale, contenders: Sequence[Contender], directory: Path) -> li
 
 
 def _outcome(costs: dict[str, Cost], meter: Meter) -> Outcome:
-    figures = {}
+    figures = {"upkeep_scratch_mib": costs["backup"].discarded_bytes / MIB}
     for name, cost in costs.items():
         figures[f"upkeep_{name}_mib"] = cost.written_bytes / MIB
         figures[f"upkeep_{name}_cpu_seconds"] = cost.cpu_seconds

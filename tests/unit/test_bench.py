@@ -453,7 +453,7 @@ def test_bench_growth_compares_end_with_second_fifth():
 
 def test_bench_projects_each_cause_by_its_own_frequency():
     def cost(seconds: float, megabytes: float, cpu_seconds: float) -> Cost:
-        return Cost(seconds, megabytes * 1e6, cpu_seconds, 70, 50)
+        return Cost(seconds, megabytes * 1e6, cpu_seconds, 70, 50, discarded_bytes=200e6)
 
     compaction = cost(12, 10, 1.4).above(idle=cost(3, 0, 0.1))
     plain = {"requests": cost(60, 10, 1), "compaction": compaction}
@@ -463,6 +463,7 @@ def test_bench_projects_each_cause_by_its_own_frequency():
 
     assert found["day_plain_gb"] == pytest.approx(14.4 + 2.88)
     assert found["day_backup_gb"] == pytest.approx(1.44 + 2.4)
+    assert found["day_scratch_gb"] == pytest.approx(4.8)
     assert found["day_cpu_minutes"] == pytest.approx(24 + 4.8 + 2 + 1)
     assert set(found) == {figure.name for figure in shown(["day"])}
     assert "day_gb" not in projected(plain, plain)
