@@ -28,13 +28,11 @@ class Usage:
 
 def read(pid: int, data_dir: Path) -> Usage:
     """Read the current usage of the process, its children and its data directory."""
-    server = psutil.Process(pid)
-    family = [server, *server.children(recursive=True)]
-    times = [process.cpu_times() for process in family]
+    held = memory(pid)
     return Usage(
-        cpu_seconds=sum(time.user + time.system for time in times),
-        rss_mib=sum(process.memory_info().rss for process in family) / MIB,
-        rss_peak_mib=sum(_rss_peak_kib(process.pid) for process in family) / 1024,
+        cpu_seconds=cpu_seconds(pid),
+        rss_mib=held.rss_mib,
+        rss_peak_mib=held.rss_peak_mib,
         data_dir_mib=_allocated_bytes(data_dir) / MIB,
     )
 
@@ -129,10 +127,6 @@ def _cpu_clock_seconds(pid: int) -> float:
         return time.clock_gettime(~pid << 3 | 2)
     except OSError:  # a child that has just ended
         return 0.0
-
-
-def _rss_peak_kib(pid: int) -> int:
-    return _status(Path(f"/proc/{pid}/status"), "VmHWM:")
 
 
 def _status(path: Path, name: str) -> int:

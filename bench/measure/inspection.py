@@ -10,6 +10,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from itertools import cycle
 from pathlib import Path
 from typing import Any
 
@@ -110,7 +111,7 @@ def _first_view(node: Datastore, objects: int) -> Figures:
         keys = ui.get("usage")["total"]["keys"]
         ui.get("reach")
         changes = ui.get("changes", span=3600, limit=50, quiet=1, fold=1)["changes"]
-        ui.get("activity", span=3600)
+        ui.get("activity", span=3600, quiet=1)
         seconds = sum(process.cpu_times()[:2]) - before
         peak_kib = Path(f"/proc/{ui.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
     if (keys, len(changes)) != (objects, 50):
@@ -170,12 +171,12 @@ def _fill(data_dir: Path, objects: int) -> None:
 @contextmanager
 def _writing(node: Datastore) -> Iterator[None]:
     """Update one Pod until the block ends."""
-    stop, value = threading.Event(), _pod(0)
+    stop, values = threading.Event(), cycle([_pod(1), _pod(0)])
 
     def write() -> None:
         with closing(EtcdClient(node.target)) as client:
             while not stop.wait(1 / PUTS_PER_SECOND):
-                client.put(_key(0), value)
+                client.put(_key(0), next(values))
 
     with ThreadPoolExecutor(1) as pool:
         writer = pool.submit(write)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import importlib.util
 import json
 import math
+import os
+import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -449,6 +451,12 @@ def test_bench_growth_compares_end_with_second_fifth():
     assert found["hour_rss_mib"] == 120
     assert found["hour_wal_growth"] == 1.0
     assert found["hour_file_growth"] == 1.0, "nothing cannot grow"
+
+
+def test_bench_reads_usage_beside_a_child_that_has_just_ended(tmp_path: Path):
+    with subprocess.Popen(["true"]) as child:
+        os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
+        assert usage.read(os.getpid(), tmp_path).rss_peak_mib > 0
 
 
 def test_bench_projects_each_cause_by_its_own_frequency():
