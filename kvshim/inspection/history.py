@@ -13,7 +13,12 @@ from kvshim.inspection.periods import NOT_GIVEN, When, Window
 from kvshim.inspection.source import Change, Edit, Reach, Selection, consistently
 from kvshim.kubernetes import diff
 from kvshim.kubernetes.keys import Name, parse_key, resource_prefix
-from kvshim.kubernetes.noise import COMPACTOR_KEY, ROUTINE_RESOURCES, is_noise
+from kvshim.kubernetes.noise import (
+    COMPACTOR_KEY,
+    ROUTINE_RESOURCES,
+    differs_only_in_status,
+    is_noise,
+)
 
 DEFAULT_WINDOW_MS: Final = 24 * 3_600_000
 
@@ -85,13 +90,23 @@ def _history(inspector: Inspector, query: HistoryQuery) -> History:
                     yield change
 
         changes = wanted()
-        described = (
-            describe(inspector, edit, with_diff=query.with_diffs) for edit in source.edits(changes)
+        kept = (
+            describe(inspector, edit, with_diff=query.with_diffs)
+            for edit in source.edits(changes)
+            if not (query.without_status and is_status_update(inspector, edit))
         )
-        kept = (row for row in described if not (query.without_status and row.is_status_only))
         rows = list(islice(kept, query.limit))
         has_more = next(kept if query.without_status else changes, None) is not None
     return History(reach, window, tuple(reversed(rows)), has_more, keys.omitted)
+
+
+def is_status_update(inspector: Inspector, edit: Edit) -> bool:
+    """Whether a change is only a status update or a heartbeat. Much cheaper than `describe`."""
+    change, before, after = edit
+    if before is None or after is None:
+        return False
+    decoded = (inspector.decoder.decode(change.key, each) for each in (before, after))
+    return differs_only_in_status(before, after) or is_noise(*decoded)
 
 
 def describe(inspector: Inspector, edit: Edit, *, with_diff: bool) -> HistoryRow:
@@ -111,7 +126,7 @@ def describe(inspector: Inspector, edit: Edit, *, with_diff: bool) -> HistoryRow
     shown = (new, old) if with_diff or action is Action.MODIFIED else ()
     warning = next((each.warning for each in shown if each is not None and each.warning), "")
     name = parse_key(change.key, inspector.prefix)
-    is_status_only = is_noise(old, new)
+    is_status_only = differs_only_in_status(edit.before, edit.after) or is_noise(old, new)
     return HistoryRow(change, name, action, manager, summary, tuple(lines), warning, is_status_only)
 
 

@@ -8,12 +8,15 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from kvshim.kubernetes import protobuf
 from kvshim.kubernetes.diff import changes
 from kvshim.kubernetes.paths import lookup
 from kvshim.kubernetes.values import Format, Value
 
 ROUTINE_RESOURCES: Final = ("events", "leases", "masterleases", "peerserverleases")
 """Every write of these is noise, so their values need not be read."""
+ALLOCATIONS: Final = ("ipaddresses", "ranges")
+"""The API server records each Service's address and ports there, outside the namespace."""
 COMPACTOR_KEY: Final = b"compact_rev_key"
 
 _STATUS_ANNOTATIONS: Final = (
@@ -50,3 +53,15 @@ def is_noise(old: Value | None, new: Value | None) -> bool:
     if any(each is None or each.format is not Format.OBJECT or each.warning for each in (old, new)):
         return False
     return not changes(without_noise(old), without_noise(new))
+
+
+def differs_only_in_status(before: bytes | None, after: bytes | None) -> bool:
+    """Recognizes most noise in stored protobuf without decoding it. If False, ask `is_noise`."""
+    if not (before and after and all(each.startswith(protobuf.MAGIC) for each in (before, after))):
+        return False
+    paths = ("status",), ("metadata", "managedFields")
+    try:
+        old, new = (protobuf.without(protobuf.unwrap(each), *paths) for each in (before, after))
+    except protobuf.DAMAGE:
+        return False
+    return old == new

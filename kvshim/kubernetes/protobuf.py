@@ -69,6 +69,14 @@ def read_path(envelope: Envelope, path: Path) -> Any:  # noqa: ANN401 - JSON
     return _kind(envelope.api_version, envelope.kind).read(envelope.message, path)
 
 
+def without(envelope: Envelope, *paths: Path) -> Envelope:
+    """Without the fields at these paths, which lead through no list. Unknown fields stay."""
+    message, data = _kind(envelope.api_version, envelope.kind), envelope.message
+    for path in paths:
+        data = message.without(data, path)
+    return envelope._replace(message=data)
+
+
 @dataclass(frozen=True, slots=True)
 class _Field:
     name: str
@@ -124,6 +132,17 @@ class _Message:
         if self._contains_itself:
             check_depth(content)
         return content
+
+    def without(self, data: bytes, path: Path) -> bytes:
+        field, parsed = self._by_name.get(path[0]), self._parse(data)
+        if field is None or not field.name:
+            return data
+        if field.message and path[1:]:
+            inner = field.message.without(getattr(parsed, field.attribute), path[1:])
+            setattr(parsed, field.attribute, inner)
+        else:
+            parsed.ClearField(field.attribute)
+        return bytes(parsed.SerializeToString())
 
     def read(self, data: bytes, path: Path) -> Any:  # noqa: ANN401 - JSON
         field = self._by_name.get(path[0])

@@ -6,20 +6,18 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final
 
-from kvshim.inspection.history import HistoryQuery, WithoutRoutine, describe
+from kvshim.inspection.history import HistoryQuery, WithoutRoutine, describe, is_status_update
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.source import Change, Edit, Moment, Selection
 from kvshim.json_values import JsonObject
 from kvshim.kubernetes.keys import parse_key, resource_prefix
 from kvshim.kubernetes.manifests import is_terminating
-from kvshim.kubernetes.noise import is_noise
+from kvshim.kubernetes.noise import ALLOCATIONS
 from kvshim.ui.shapes import change_json, label, window_json
 
 HIDDEN_PER_ROW: Final = 40
-"""A status update is recognized only by decoding it, and a quiet day has little else."""
+"""A status update is recognized only by its values, and a quiet day has little else."""
 MEMBERS_MAX: Final = 300
-_ALLOCATIONS: Final = ("ipaddresses", "ranges")
-"""The API server frees each Service's address and ports there, outside the namespace."""
 
 
 @dataclass(slots=True)
@@ -71,7 +69,7 @@ class ChangeList:
                 is_full = len(self._rows) >= limit or self._hidden >= limit * HIDDEN_PER_ROW
                 if namespace in (self._removals if is_full else self._terminating):
                     self._add_to_removal(namespace, change)
-                elif self._removals and name.resource in _ALLOCATIONS and not change.created:
+                elif self._removals and name.resource in ALLOCATIONS and not change.created:
                     pass
                 elif change.deleted or not self._query.only_deletions:
                     if is_full:
@@ -91,9 +89,8 @@ class ChangeList:
         }
 
     def _add(self, change: Change) -> None:
-        edit, decode = self._edit(change), self._inspector.decoder.decode
-        values = (decode(change.key, each) if each else None for each in (edit.before, edit.after))
-        if self._query.without_status and is_noise(*values):
+        edit = self._edit(change)
+        if self._query.without_status and is_status_update(self._inspector, edit):
             self._hidden += 1
         else:
             self._rows.append(self._row(edit))
