@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from itertools import zip_longest
 
 import click
 
@@ -23,7 +24,7 @@ from kvshim.cli.source_options import (
     until_options,
 )
 from kvshim.inspection.comparison import Comparison, Difference, DiffQuery, compare
-from kvshim.inspection.mistyped import name_hint
+from kvshim.inspection.mistyped import name_hint, release_hint
 from kvshim.inspection.periods import When
 from kvshim.kubernetes.values import Secrets
 
@@ -74,6 +75,8 @@ def _diff(
         refuse_reversed(since, until, found.window.through)
         doubted = () if found.rows else scope.targets
         remarks = [hint for each in doubted for hint in name_hint(inspector, each, found.window)]
+        if scope.release and not found.rows:
+            remarks += release_hint(inspector, scope.release, found.window)
     rows = found.rows[:limit]
     if output == "json":
         say_json(_json(found, rows, with_diffs=diff))
@@ -87,6 +90,8 @@ def _diff(
     remarks += (f"Warning: {each}: {warning}." for warning, each in names.items())
     if len(rows) < len(found.rows):
         remarks.append(f"Showing the first {len(rows)}: omit --limit for all.")
+    if not diff and any(row.summary.endswith(" more)") for row in rows):
+        remarks.append("Some changed fields are not shown: --diff prints all.")
     if not everything:
         remarks.append("Status updates and heartbeats are left out: --all includes them.")
     period = f"between {found.window.after} and {found.window.through}"
@@ -95,11 +100,12 @@ def _diff(
 
 
 def _lines(rows: Sequence[Difference]) -> Iterator[str]:
-    cells = ([row.outcome, str(row.name), row.manager or "-", row.summary] for row in rows)
+    cells = ([row.outcome, str(row.name), row.manager or "-", ""] for row in rows)
     header, *lines = table([["ACTION", "OBJECT", "MANAGER", "CHANGE"], *cells])
     yield header
     for row, line in zip(rows, lines, strict=True):
-        yield line
+        for start, field in zip_longest([line], row.summary.split("\n"), fillvalue=""):
+            yield (start.ljust(header.index("CHANGE")) + field).rstrip()
         yield from (f"    {each}" for each in row.diff)
 
 

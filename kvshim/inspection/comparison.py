@@ -6,7 +6,7 @@ Only each key's first and last change in the window are read, so no store is reb
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum, auto
 from typing import Final, NamedTuple
 
@@ -17,9 +17,11 @@ from kvshim.inspection.source import Change, Reach, Selection, Source, consisten
 from kvshim.inspection.undo_scope import Scope
 from kvshim.kubernetes import diff
 from kvshim.kubernetes.keys import Name, parse_key
-from kvshim.kubernetes.noise import is_noise, without_noise
+from kvshim.kubernetes.lifecycle import left_to_controller
+from kvshim.kubernetes.noise import differs_only_in_status, is_noise, without_noise
 from kvshim.kubernetes.values import Format, Value
 
+_FIELDS_MAX: Final = 8
 _KEYS_AT_ONCE: Final = 1000
 """Their values are held in memory, and read in the order of the backups' blocks."""
 
@@ -59,7 +61,7 @@ class Difference:
     outcome: Outcome
     manager: str
     summary: str
-    """Empty unless the object exists at both moments."""
+    """A line for each changed field. Empty unless the object exists at both moments."""
     diff: tuple[str, ...]
     warning: str
 
@@ -108,7 +110,9 @@ def net_changes(
         edits = {edit.change: edit for edit in source.edits(ordered)}
         for first, last, outcome in some:
             key, stored = first.key, (edits[first].before, edits[last].after)
-            if outcome is Outcome.MODIFIED and stored[0] == stored[1]:
+            if outcome is Outcome.MODIFIED and (
+                stored[0] == stored[1] or (not with_routine and differs_only_in_status(*stored))
+            ):
                 continue
             name = parse_key(key, inspector.prefix)
             old, new = (None if e is None else inspector.decoder.decode(key, e) for e in stored)
@@ -157,9 +161,24 @@ def _difference(change: NetChange, query: DiffQuery) -> Difference:
         quiet = without_noise(old), without_noise(new)
         if diff.changes(*quiet):  # otherwise, only unknown fields may differ besides the status
             old, new = quiet
-    summary = diff.summary(old, new) if old and new else ""
+    summary = _summary(name, outcome, old, new) if old and new else ""
     # That a key was created or deleted is certain, whatever its value is.
     shown = (new, old) if query.with_diffs or summary else ()
     warning = next((each.warning for each in shown if each and each.warning), "")
     lines = tuple(diff.unified(old, new)) if query.with_diffs else ()
     return Difference(key, name, outcome, diff.manager(old, new), summary, lines, warning)
+
+
+def _summary(name: Name, outcome: Outcome, old: Value, new: Value) -> str:
+    """What a controller manages follows from another object's change, and gets only one line."""
+    if outcome is Outcome.RECREATED and old.format is new.format is Format.OBJECT:
+        old, new = _without_identity(old), _without_identity(new)
+        if not (old.warning or new.warning or diff.changes(old, new)):
+            return "unchanged"
+    is_managed = left_to_controller(name, new.content, lambda _: None)
+    return diff.summary(old, new, 1 if is_managed else _FIELDS_MAX)
+
+
+def _without_identity(value: Value) -> Value:
+    metadata = {**value.content.get("metadata", {}), "uid": None, "creationTimestamp": None}
+    return replace(value, content={**value.content, "metadata": metadata})

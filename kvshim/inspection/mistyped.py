@@ -7,6 +7,7 @@ import difflib
 from kvshim.inspection.inspector import Inspector, Target
 from kvshim.inspection.periods import Window
 from kvshim.inspection.source import Selection, consistently
+from kvshim.kubernetes.helm import Release, recorded_in
 from kvshim.kubernetes.keys import Name, parse_key, resource_prefix
 from kvshim.text import shell
 
@@ -17,6 +18,15 @@ def name_hint(inspector: Inspector, target: Target, window: Window) -> list[str]
     It reads the newest state, since an older one may have to be rebuilt. Raises `KvshimError`.
     """
     return consistently(lambda: _hint(inspector, target, window))
+
+
+def release_hint(inspector: Inspector, release: Release, window: Window) -> list[str]:
+    """Like `name_hint`, for a Helm release."""
+    prefix = inspector.prefix
+    records = Selection(accepts=lambda key: recorded_in(parse_key(key, prefix)) == release)
+    if consistently(lambda: _is_known(inspector, records, window)):
+        return []
+    return [f"No {release} is known in this period: check its name and -n with `helm list -A`."]
 
 
 def _hint(inspector: Inspector, target: Target, window: Window) -> list[str]:

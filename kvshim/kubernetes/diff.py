@@ -16,6 +16,12 @@ from kvshim.kubernetes.values import Format, Value
 from kvshim.text import printable
 
 _BOOKKEEPING: Final = ("resourceVersion", "managedFields", "generation")
+_LAST_APPLIED: Final = (
+    "metadata",
+    "annotations",
+    "kubectl.kubernetes.io/last-applied-configuration",
+)
+"""It repeats the other changes."""
 _ITEM_KEYS: Final = ("name", "type", "uid", "ip", "key")
 """Fields that identify an item of a list, so that an insertion does not change all later ones."""
 _SHOWN_CHARACTERS: Final = 60
@@ -46,8 +52,8 @@ def changes(old: Value | None, new: Value | None) -> list[Change]:
     return sorted(_compare((), _content(old), _content(new)), key=_rank)
 
 
-def summary(old: Value | None, new: Value | None) -> str:
-    """One printable line, such as `spec.replicas: 2 -> 3 (+1 more)`."""
+def summary(old: Value | None, new: Value | None, lines_max: int = 1) -> str:
+    """A printable line for each of the first changes, such as `spec.replicas: 2 -> 3 (+1 more)`."""
     if new is None:
         return "deleted"
     if old is None:
@@ -68,8 +74,10 @@ def summary(old: Value | None, new: Value | None) -> str:
     first = found[0]
     if first.steps == ("metadata", "deletionTimestamp") and first.old is ABSENT:
         return "deletion began"
-    more = f" (+{len(found) - 1} more)" if len(found) > 1 else ""
-    return printable(f"{first.path}: " * bool(first.steps) + _describe(first) + more)
+    found = [each for each in found if each.steps != _LAST_APPLIED] or found
+    lines = (f"{each.path}: " * bool(each.steps) + _describe(each) for each in found[:lines_max])
+    more = f" (+{len(found) - lines_max} more)" if len(found) > lines_max else ""
+    return "\n".join(map(printable, lines)) + more
 
 
 def unified(old: Value | None, new: Value | None) -> list[str]:

@@ -98,6 +98,39 @@ def test_diff_of_a_changed_object_has_no_status(data_dir, kvshim):
     assert "Running" in kvshim(*command, "--all").out
 
 
+def test_diff_names_each_changed_field_but_not_kubectls_copy_or_a_new_uid(tmp_path, kvshim):
+    def config(name, value, fields, uid="1"):
+        copy = {"kubectl.kubernetes.io/last-applied-configuration": value}
+        data, metadata = dict.fromkeys(fields, value), {"uid": uid, "annotations": copy}
+        content = k8s("v1", "ConfigMap", "shop", name, data=data, metadata=metadata)
+        return f"/registry/configmaps/shop/{name}".encode(), as_protobuf(content)
+
+    same, many = config("same", "1", "a"), "abcdefghij"
+    writes = [config("few", "1", "xy"), config("many", "1", many), same, (same[0], None)]
+    writes += [config("few", "2", "xy"), config("many", "2", many), config("same", "1", "a", "2")]
+    done = kvshim("diff", "--since-revision=4", f"--data-dir={write_store(tmp_path, writes)}")
+
+    header, *lines = done.out.splitlines()
+    assert [line[header.index("CHANGE") :] for line in lines] == [
+        *(f"data.{each}: 1 -> 2" for each in "xyabcdefg"),
+        "data.h: 1 -> 2 (+2 more)",
+        "unchanged",
+    ]
+    assert "--diff" in done.err
+
+
+def test_diff_leaves_out_the_status_updates_of_a_newer_kubernetes(data_dir, kvshim):
+    write_store(data_dir, [(NODE, node(phase, field(99, 1))) for phase in ("Pending", "Running")])
+    assert actions(kvshim, "--since-revision=19") == {}
+
+
+def test_diff_names_a_mistyped_release(data_dir, kvshim):
+    write_store(data_dir, [(b"/registry/secrets/shop/sh.helm.release.v1.web.v1", secret("a"))])
+    command = "diff", "--since-revision=19", "-n", "shop", "--release"
+    assert "helm list" in kvshim(*command, "wep").err
+    assert "helm list" not in kvshim(*command, "web").err
+
+
 def test_diff_keeps_what_it_cannot_read_and_warns(data_dir, kvshim):
     write_store(data_dir, [(NODE, node("Running", field(99, 1))), (SECRET, b"k8s:enc:kms:v2:a:b")])
     found = kvshim("diff", "--since-revision=18", "-o", "json").json["changes"]
