@@ -21,10 +21,11 @@ from kvshim.cli.source_options import (
     source_options,
     until_options,
 )
-from kvshim.cli.undo_output import check_file, complete_advice, instructions, write_files
+from kvshim.cli.undo_output import check_file, instructions, write_files
 from kvshim.inspection.inspector import BadName
 from kvshim.inspection.periods import When
 from kvshim.inspection.undo import CannotUndo, Existing, Undo, plan_undo
+from kvshim.inspection.undo_advice import complete_advice
 from kvshim.inspection.undo_window import plan_window
 from kvshim.kubernetes.plan import LeftOut
 from kvshim.kubernetes.steps import steps_of

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
-from itertools import count
 from pathlib import Path
 
 from kvshim.errors import KvshimError
@@ -14,7 +13,6 @@ from kvshim.files import write_draft
 from kvshim.kubernetes.kubectl import line
 from kvshim.kubernetes.plan import Plan
 from kvshim.kubernetes.steps import FILE_PATTERN, FOLDER_SUFFIX, steps_of
-from kvshim.text import shell
 
 
 def check_file(file: Path, *, force: bool) -> None:
@@ -57,19 +55,6 @@ def _remove_folder(folder: Path) -> None:
             for each in files:
                 each.unlink()
             folder.rmdir()
-
-
-def complete_advice(text: str, source: Sequence[str], file: Path | None) -> str:
-    """Make the kvshim commands in a message read the same source, and write a new file."""
-
-    def complete(found: re.Match[str]) -> str:
-        first = file or Path("undo.yaml")
-        names = (first.with_stem(f"{first.stem}-{number}") for number in count(2))
-        unused = next(each for each in names if not os.path.lexists(each))
-        output = ["-o", str(unused)] if found[2] == "undo" else []
-        return f"`{found[1]} {shell(*output, *source)}`"
-
-    return re.sub(r"`(kvshim (undo|history|show|du)\b(?:[^`']|'[^']*')*)`", complete, text)
 
 
 def instructions(plan: Plan, file: Path | None) -> Iterator[str]:

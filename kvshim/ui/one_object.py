@@ -11,6 +11,7 @@ from kvshim.inspection.inspector import Inspector, Target
 from kvshim.inspection.lookup import NotFound
 from kvshim.inspection.periods import When
 from kvshim.inspection.source import Edit, Moment, Selection, consistently
+from kvshim.inspection.undo_advice import complete_advice
 from kvshim.json_values import JsonObject
 from kvshim.kubernetes.keys import Name, parse_key
 from kvshim.kubernetes.render import as_text
@@ -18,7 +19,7 @@ from kvshim.kubernetes.values import Format
 from kvshim.text import shell
 from kvshim.ui.parameters import BadParameter, Parameters
 from kvshim.ui.shapes import change_json, label, name_json
-from kvshim.ui.undo_offer import Offer, offer_undo
+from kvshim.ui.undo_offer import Offer, may_have_undo, offer_undo
 
 LINES_MAX: Final = 5000
 CHARACTERS_MAX: Final = 500_000
@@ -42,11 +43,14 @@ class OneObject:
         return {**name_json(target.name), **found}
 
     def undo(self, asked: Parameters) -> JsonObject:
-        """The command for a change, or its obstacles. Planning may have to rebuild a store."""
+        """The command for a change, or its obstacles.
+
+        With `quick`, a plan that would rebuild a store from the backups is deferred.
+        """
         target, _ = self._target(asked)
         if (revision := asked.number("change")) is None:
             raise BadParameter("the URL names no change")
-        return consistently(lambda: self._undo(target.name, self._edit(target, revision)))
+        return consistently(lambda: self._undo(target.name, self._edit(target, revision), asked))
 
     def _target(self, asked: Parameters) -> tuple[Target, bytes]:
         if not (key := asked.key()):
@@ -94,15 +98,21 @@ class OneObject:
             "command": self._show(target.name, key, revision),
         }
 
-    def _undo(self, name: Name, edit: Edit) -> JsonObject:
-        offer, undo = offer_undo(self._inspector, edit) if name.resource else Offer(), None
+    def _undo(self, name: Name, edit: Edit, asked: Parameters) -> JsonObject:
+        offer, undo, store = Offer(), None, self._inspector.store
+        if may_have_undo(self._inspector, edit):
+            if asked.flag("quick") and not (store and store.reach().has(edit.change.revision - 1)):
+                return {"undo": None, "obstacles": [], "is_deferred": True}
+            offer = offer_undo(self._inspector, edit)
         if offer.arguments:
             command = self._command(["kvshim", "undo", *offer.arguments, "-o", "undo.yaml"])
             undo = {"kind": offer.kind, "command": command, "manifests": offer.manifests}
         elif not name.resource and edit.before is not None:
             show = self._show(name, edit.change.key, edit.change.revision - 1, "--raw")
             undo = {"kind": "raw", "command": f"{show} > value.bin"} if show else None
-        return {"undo": undo, "obstacles": list(map(label, offer.obstacles))}
+        source = self._source_arguments
+        obstacles = [complete_advice(label(each), source, None) for each in offer.obstacles]
+        return {"undo": undo, "obstacles": obstacles, "is_deferred": False}
 
     def _show(self, name: Name, key: bytes, revision: int, *options: str) -> str | None:
         """None for a key that no command line can hold, or that would be read as an option."""

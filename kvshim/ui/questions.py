@@ -66,21 +66,22 @@ class Questions:
         return reach_json(self._inspector.source.reach())
 
     def activity(self, asked: Parameters) -> JsonObject:
-        found = activity(self._inspector, self._history_query(asked), _BUCKETS)
+        found = activity(
+            self._inspector, self._history_query(asked), _BUCKETS, self._require_wanted
+        )
         return {
             "by_time": found.by_time,
             "start": found.start,
             "end": found.end,
             "changes": found.changes,
             "deletions": found.deletions,
+            "has_status": found.has_status,
             "window": window_json(found.window),
         }
 
     def changes(self, asked: Parameters) -> JsonObject:
         limit = asked.number("limit", CHANGES_MAX) or CHANGES_MAX
-        query = replace(
-            self._history_query(asked), until=asked.when(), without_status=asked.flag("quiet")
-        )
+        query = replace(self._history_query(asked), until=asked.when())
         folds = asked.flag("fold") and not query.target.name.resource
         return consistently(lambda: ChangeList(self._inspector, query, folds=folds).read(limit))
 
@@ -95,6 +96,7 @@ class Questions:
             since,
             only_deletions=asked.flag("deleted"),
             with_routine=asked.flag("routine"),
+            without_status=asked.flag("quiet"),
         )
 
     def _target(self, asked: Parameters) -> Target:

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final, NamedTuple
 
 from kvshim.errors import KvshimError
+from kvshim.inspection.history import is_status_update
 from kvshim.inspection.inspector import Inspector, Target
 from kvshim.inspection.periods import NOT_GIVEN, When
 from kvshim.inspection.removals import Removal, Removals
 from kvshim.inspection.source import Edit, Moment, Selection
-from kvshim.inspection.undo import plan_undo
+from kvshim.inspection.undo import Undo, plan_undo
 from kvshim.inspection.undo_scope import Scope
-from kvshim.kubernetes.helm import record_status, recorded_in, release_of
+from kvshim.inspection.undo_window import plan_window
+from kvshim.kubernetes.helm import is_uninstalled, record_status, recorded_in, release_of
 from kvshim.kubernetes.keys import Name, make_key, parse_key
-from kvshim.kubernetes.lifecycle import dependence_on, left_to_controller
-from kvshim.kubernetes.noise import is_noise
+from kvshim.kubernetes.lifecycle import dependence_on, left_to_controller, uid_of
+from kvshim.kubernetes.noise import ALLOCATIONS, ROUTINE_RESOURCES
 from kvshim.kubernetes.values import Value
 
 _KINDS: Final = {"namespaces": "namespace", "customresourcedefinitions": "definition"}
@@ -29,35 +32,64 @@ class Offer(NamedTuple):
     obstacles: tuple[str, ...] = ()
 
 
-def offer_undo(inspector: Inspector, edit: Edit) -> Offer:
-    """Nothing for a creation or a status update. Raises `KvshimError`."""
-    key, decode = edit.change.key, inspector.decoder.decode
-    old, new = (decode(key, each) if each else None for each in (edit.before, edit.after))
-    if old is None or is_noise(old, new):
-        return Offer()
-    name = parse_key(key, inspector.prefix)
-    moment = Moment(edit.change.revision, edit.change.time_ms)
-    kind, subject, revision = _choose(inspector, name, old, moment)
-    if kind == "recreate" and left_to_controller(name, old.content, lambda _: None):
-        return Offer(obstacles=("a controller manages it: undo the change of what it belongs to",))
+def may_have_undo(inspector: Inspector, edit: Edit) -> bool:
+    """False for a creation, a status update, and a key that is not Kubernetes'."""
+    resource = parse_key(edit.change.key, inspector.prefix).resource
+    return bool(resource and edit.before) and not is_status_update(inspector, edit)
 
-    key = make_key(subject, inspector.prefix)
+
+def offer_undo(inspector: Inspector, edit: Edit) -> Offer:
+    """For a change that `may_have_undo`. Raises `KvshimError`."""
+    assert edit.before is not None
+    key, moment = edit.change.key, Moment(edit.change.revision, edit.change.time_ms)
+    name, old = parse_key(key, inspector.prefix), inspector.decoder.decode(key, edit.before)
+    kind, subject, revision = _choose(inspector, name, old, moment)
+    if obstacle := _managed_elsewhere(inspector, kind, name, old):
+        return Offer(obstacles=(obstacle,))
+    try:
+        undo, words = _plan(inspector, kind, subject, revision)
+    except KvshimError as error:
+        return Offer(obstacles=(str(error),))
+    plan, title = undo.plan, f"an undo of {undo.scope} to revision {undo.moment.revision}"
+    if plan.problems:
+        result = "would write only the other objects" if plan.manifests else "would fail"
+        return Offer(obstacles=(*plan.problems, f"{title} {result}"))
+    if kind == "earlier" and name in plan.left_out:
+        return Offer(obstacles=(f"{title} leaves it out: {plan.left_out[name]}",))
+    if not plan.has_commands or (kind in ("revert", "replace") and name not in plan.manifests):
+        return Offer(obstacles=(f"{title} would not change it", *plan.warnings))
+    return Offer(kind, tuple(words), len(plan.manifests))
+
+
+def _managed_elsewhere(inspector: Inspector, kind: str, name: Name, old: Value) -> str:
+    """Why the object should not be undone alone; or empty."""
+    if kind not in ("revert", "replace", "recreate"):
+        return ""
+    if recorded_in(name):
+        return "this is Helm's record of a release: undo an upgrade with `helm rollback`"
+    if name.resource == "serviceaccounts" and kind != "recreate":
+        return ""  # a controller creates `default`, but users change it
+    is_record = name.resource in (*ROUTINE_RESOURCES, *ALLOCATIONS)
+    if is_record or left_to_controller(name, old.content, partial(_present, inspector)):
+        return "a controller manages it: undo the change of what it belongs to"
+    return ""
+
+
+def _plan(
+    inspector: Inspector, kind: str, subject: Name, revision: int | None
+) -> tuple[Undo, list[str]]:
+    """The plan, and the arguments with which `kvshim undo` makes it."""
+    key, when = make_key(subject, inspector.prefix), When(revision=revision)
     scope, words = Scope((Target(subject, Selection.of_key(key), key),)), [str(subject)]
+    if kind == "revert" and subject.resource in _KINDS and revision:
+        # --revision would also bring back all that the namespace or definition has lost since.
+        words += ["--since-revision", str(revision), "--until-revision", str(revision + 1)]
+        return plan_window(inspector, scope, when, When(revision=revision + 1)), words
     if kind == "release" and (release := recorded_in(subject)):
         scope = Scope((), release=release)
         words = ["--release", release.name, "-n", release.namespace]
-    try:
-        plan = plan_undo(inspector, scope, When(revision=revision)).plan
-    except KvshimError as error:
-        return Offer(obstacles=(str(error),))
-    if plan.problems:
-        return Offer(obstacles=tuple(plan.problems))
-    if kind == "earlier" and name in plan.left_out:
-        return Offer(obstacles=(f"an undo of {subject} leaves it out: {plan.left_out[name]}",))
-    if not plan.has_commands or (kind == "revert" and name not in plan.manifests):
-        return Offer(obstacles=(f"an undo would not change {subject}", *plan.warnings))
     words += ["--revision", str(revision)] if revision else []
-    return Offer(kind, tuple(words), len(plan.manifests))
+    return plan_undo(inspector, scope, when), words
 
 
 def _choose(
@@ -81,8 +113,10 @@ def _choose(
             kind = "release"
         # For the last removal, the planner also names what was deleted shortly before it.
         return kind, first.name, None if is_last else revision
-    is_refilled = first is not None and name.resource in _KINDS
-    return "revert" if _exists(inspector, name) and not is_refilled else "recreate", name, revision
+    now = _present(inspector, name)
+    if now is None or (first and name.resource in _KINDS):
+        return "recreate", name, revision
+    return "revert" if uid_of(now.content) == uid_of(old.content) else "replace", name, revision
 
 
 def _first_removal(
@@ -118,5 +152,12 @@ def _removals_up_to(inspector: Inspector, last: Removal) -> list[Removal]:
 
 
 def _exists(inspector: Inspector, name: Name) -> bool:
+    """The record that `helm uninstall --keep-history` leaves does not count."""
+    now = _present(inspector, name)
+    return now is not None and not is_uninstalled(now.content)
+
+
+def _present(inspector: Inspector, name: Name) -> Value | None:
     source, _, newest = inspector.locate(NOT_GIVEN)
-    return source.state(newest.revision).get(make_key(name, inspector.prefix)) is not None
+    stored = source.state(newest.revision).get(make_key(name, inspector.prefix))
+    return None if stored is None else inspector.decoder.decode(stored.key, stored.value)

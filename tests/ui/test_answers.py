@@ -92,7 +92,8 @@ def test_changes_are_counted_in_the_part_of_their_time(tmp_path):
 
     write_store(tmp_path, [(b"a", b"1"), (b"a", b"2"), (b"a", b"3"), (b"a", None), (b"b", b"1")])
     with closing(Inspector(StoreSource.of_data_dir(tmp_path, Times()))) as inspector:
-        found = activity(inspector, HistoryQuery(inspector.select(), When(revision=1)), 4)
+        query = HistoryQuery(inspector.select(), When(revision=1))
+        found = activity(inspector, query, 4, lambda: None)
     assert (found.by_time, found.start, found.end) == (True, 1_000_000, 1_040_000)
     assert (found.changes, found.deletions) == ([1, 1, 2, 1], [0, 0, 1, 0])
 

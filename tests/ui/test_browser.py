@@ -156,8 +156,11 @@ def test_changes_come_first_and_status_updates_on_request(page, demo, expect):
     sign_in(page, demo)
     expect(page.locator(ROWS).nth(9)).to_be_in_viewport()
     expect(page.locator("#changes")).not_to_contain_text("status.")
+    bars = page.locator("#timeline .column:not([style*='--part: 0;'])")
+    without_status = bars.count()
     page.keyboard.press("s")
     expect(page.locator("#changes")).to_contain_text("status.")
+    expect(bars.nth(without_status)).to_be_attached()
 
 
 def test_a_deleted_namespace_unfolds_to_names_that_are_not_cut(page, tmp_path, expect):
@@ -343,6 +346,7 @@ def test_a_namespace_that_was_deleted_and_compacted_is_found_in_the_backups(page
             page.click(f"{ROWS}:has-text('deployments/shop/web')")
             expect(page.locator("#object .code")).to_contain_text("image: web:1")
             expect(page.locator("#versions .change")).to_have_count(2)
+            page.click("#plan-undo")
             _, *arguments = shlex.split(page.text_content(".undo code"))
 
         subprocess.run([KVSHIM, *arguments], cwd=tmp_path, check=True)

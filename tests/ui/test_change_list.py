@@ -2,19 +2,22 @@
 
 from contextlib import closing
 
+from kvshim.inspection import activity
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.store_source import StoreSource
+from kvshim.kubernetes.values import Decoder
 from kvshim.ui import change_list
 from kvshim.ui.parameters import Parameters
 from kvshim.ui.questions import Questions
-from tests.inspection.support import write_store
+from tests.inspection.support import k8s, write_store
+from tests.kubernetes.stored import as_protobuf
 from tests.ui.incidents import CLOSING, OPENED, config, deleted, removed_namespace
 
 
-def listed(data_dir, **parameters):
+def listed(data_dir, question=Questions.changes, **parameters):
     asked = Parameters({name: str(value) for name, value in parameters.items()})
     with closing(Inspector(StoreSource.of_data_dir(data_dir))) as inspector:
-        return Questions(inspector, lambda: None).changes(asked)
+        return question(Questions(inspector, lambda: None), asked)
 
 
 def rows(data_dir, **parameters):
@@ -30,6 +33,29 @@ def test_status_updates_are_hidden_and_read_only_up_to_a_bound(tmp_path):
 
     assert (first["changes"], first["has_more"], first["unread"]["revision"]) == ([], True, 22)
     assert (len(more["changes"]), more["has_more"], more["omitted_status"]) == (1, False, 60)
+
+
+def test_status_updates_of_built_in_objects_are_hidden_without_decoding(tmp_path, monkeypatch):
+    def beat(text):
+        metadata = {"managedFields": [{"manager": text}]}
+        return as_protobuf(k8s("v1", "Node", "", "n", metadata=metadata, status={"phase": text}))
+
+    write_store(tmp_path, [(b"/registry/minions/n", beat(str(number))) for number in range(61)])
+    monkeypatch.delattr(Decoder, "decode")
+    assert listed(tmp_path, quiet=1, limit=1)["omitted_status"] == change_list.HIDDEN_PER_ROW
+
+
+def test_the_histogram_hides_status_updates_or_says_that_it_has_them(tmp_path, monkeypatch):
+    def bars(**parameters):
+        found = listed(tmp_path, Questions.activity, **parameters)
+        return found["changes"], found["has_status"]
+
+    beats = [config("a", status={"beat": number}) for number in range(3)]
+    write_store(tmp_path, [*beats, config("a", data={"a": "1"}), *deleted(config("a"))])
+    assert bars(quiet=1) == ([1, 0, 0, 1, 1], False)
+    assert bars(quiet=1, deleted=1) == ([0, 0, 0, 0, 1], False)
+    monkeypatch.setattr(activity, "UPDATES_MAX", 2)
+    assert bars(quiet=1) == bars() == ([1] * 5, True)
 
 
 def test_a_removed_namespace_is_one_row_that_counts_all_its_objects(tmp_path, monkeypatch):

@@ -50,9 +50,48 @@ def test_a_command_that_would_fail_is_not_offered(follow, writes):
     assert follow([OPENED, *writes], -2) is None
 
 
-def test_the_undo_of_a_namespaces_label_reverts_it(follow):
-    writes = [(SHOP, namespace("shop", labels={"team": team})) for team in "ab"]
-    assert follow(writes, -1)["shop"]["metadata"]["labels"] == {"team": "a"}
+@pytest.mark.parametrize(
+    ("path", "kind", "owner"),
+    [
+        ("ranges/servicenodeports", "RangeAllocation", None),
+        ("events/shop/a", "Event", None),
+        ("pods/shop/a", "Pod", {"apiVersion": "apps/v1", "kind": "ReplicaSet"}),
+        ("secrets/shop/sh.helm.release.v1.web.v1", "Secret", None),
+    ],
+)
+def test_what_kubernetes_or_helm_manages_is_not_reverted_alone(follow, path, kind, owner):
+    def version(label):
+        metadata = {"labels": {"a": label}, "ownerReferences": [owner] if owner else []}
+        content = k8s("v1", kind, "shop", path.rpartition("/")[2], metadata=metadata)
+        return f"/registry/{path}".encode(), as_json(content)
+
+    assert follow([OPENED, version("1"), version("2")], -1) is None
+
+
+def test_the_undo_of_a_namespaces_label_reverts_it_and_nothing_in_it(follow):
+    labelled = [(SHOP, namespace("shop", labels={"team": team})) for team in "abc"]
+    for index, team in [(2, "a"), (3, "b")]:
+        back = follow([config("a"), *labelled, *deleted(config("a"))], index)
+        assert list(back) == ["shop"]
+        assert back["shop"]["metadata"]["labels"] == {"team": team}
+
+
+def test_an_offer_says_that_it_replaces_an_object_that_was_created_again(tmp_path):
+    old, new = (config("a", data={"a": uid}, metadata={"uid": uid}) for uid in "12")
+    write_store(tmp_path, [OPENED, old, *deleted(old), new])
+    with closing(Inspector(StoreSource.of_data_dir(tmp_path))) as inspector:
+        found = OneObject(inspector, []).undo(Parameters({"key": old[0].decode(), "change": "4"}))
+    assert found["undo"]["kind"] == "replace"
+
+
+def test_an_undo_from_backups_is_planned_only_on_request(tmp_path):
+    write_store(tmp_path, [OPENED, config("a"), *deleted(config("a"))])
+    asked = {"key": config("a")[0].decode(), "change": "4"}
+    with closing(StoreSource.of_data_dir(tmp_path)) as source:
+        near, far = (OneObject(Inspector(store, lambda: source), []) for store in (source, None))
+        assert near.undo(Parameters(asked | {"quick": "1"}))["undo"]
+        assert far.undo(Parameters(asked | {"quick": "1"}))["is_deferred"]
+        assert far.undo(Parameters(asked))["undo"]
 
 
 def test_an_object_returns_with_its_definition(follow):
@@ -74,7 +113,8 @@ def test_an_object_returns_with_its_definition(follow):
         assert list(follow(writes, index)) == ["tasks.example.com", "a"]
 
 
-def test_every_write_of_an_uninstall_leads_to_the_whole_release(follow):
+@pytest.mark.parametrize("keeps_history", [False, True])
+def test_every_write_of_an_uninstall_leads_to_the_whole_release(follow, keeps_history):
     def record(status):
         labels = {"owner": "helm", "status": status}
         return config("sh.helm.release.v1.web.v1", metadata={"labels": labels})
@@ -84,7 +124,8 @@ def test_every_write_of_an_uninstall_leads_to_the_whole_release(follow):
     reference = {"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": "owner"}
     owned = config("owned", metadata={"ownerReferences": [reference]})
     writes = [OPENED, record("deployed"), owner, owned, record("uninstalling")]
-    writes += deleted(owner, record(""), owned)
+    end = [record("uninstalled")] if keeps_history else deleted(record(""))
+    writes += [*deleted(owner), *end, *deleted(owned)]
     for index in range(4, len(writes)):
         back = follow(writes, index)
         assert back.pop("sh.helm.release.v1.web.v1")["metadata"]["labels"]["status"] == "deployed"
@@ -99,3 +140,11 @@ def test_deletions_before_that_of_the_namespace_are_undone_from_the_first(follow
 
 def test_the_first_of_two_removals_is_undone_from_its_own_start(follow):
     assert set(follow(removed_namespace("ab") + removed_namespace("c"), 5)) == {"shop", "a", "b"}
+
+
+def test_a_command_in_an_obstacle_reads_the_same_source(tmp_path):
+    write_store(tmp_path, [config("a"), *deleted(config("a"))])  # without its namespace
+    asked = Parameters({"key": config("a")[0].decode(), "change": "3"})
+    with closing(Inspector(StoreSource.of_data_dir(tmp_path))) as inspector:
+        (obstacle,) = OneObject(inspector, ["--from", "my.db"]).undo(asked)["obstacles"]
+    assert "`kvshim history namespaces/shop --from my.db`" in obstacle

@@ -25,11 +25,11 @@ export function spanOf({ span, at, revision }) {
 export function whichChanges(now) {
   const { resource, namespace, q, deleted, routine } = now;
   const seconds = SPANS[spanOf(now)];
-  return { resource, namespace, q, deleted, routine, span: Number.isFinite(seconds) && seconds };
+  return { resource, namespace, q, deleted, routine, quiet: !now.status && 1, span: Number.isFinite(seconds) && seconds };
 }
 
 export function showChanges(now) {
-  const parameters = { ...whichChanges(now), ...when(now), quiet: !now.status && 1, fold: 1 };
+  const parameters = { ...whichChanges(now), ...when(now), fold: 1 };
   if (listed !== JSON.stringify(parameters)) limit = ROWS;
   listed = JSON.stringify(parameters);
   drawOptions(now);
@@ -73,7 +73,7 @@ function drawOptions(now) {
     toggle("status", "Status updates"),
     !now.resource && toggle("routine", "Events and Leases"),
     !chosen && h("span.chosen.muted", null,
-      h("span.key.size", null, "writes, with status"), h("span.key.deletions", null, "deletions")),
+      h("span.key.size", null, "writes"), h("span.key.deletions", null, "deletions")),
     chosen && h("span.chosen", null,
       link("", { sizes: now.sizes ? null : "then" }, { "data-id": "sizes" },
         now.sizes ? "Show the newest contents" : "Show contents at this moment"),

@@ -13,6 +13,8 @@ const FORMATS = { object: "YAML", json: "YAML", text: "Text", bytes: "Bytes", en
 const UNDO = {
   revert: ["Undo this change",
     "Writes the manifest from before this change, so later changes are reverted too."],
+  replace: ["Replace it with this old version",
+    "It was deleted and created again. This writes the manifest from before, to overwrite the new object."],
   recreate: ["Bring it back", "Writes manifests that create it again."],
   namespace: ["Bring back its namespace",
     "The namespace no longer exists. This writes manifests for it and its objects."],
@@ -32,6 +34,7 @@ const undoPart = new Part(byId("undo"), "undo", drawUndo);
 const versions = new Part(byId("versions"), "changes", drawVersions);
 let openKey = null;
 let openChange = null;
+let isUndoRequested = false;
 let drawn = {};
 
 export function showObject(now) {
@@ -51,6 +54,7 @@ export function showObject(now) {
     if (!now.key && hadFocus) returnFocus(openKey);
   }
   if (now.key !== openKey || now.change !== openChange) {
+    isUndoRequested = false;
     undoPart.forget();
     fill(undoPart.element);
   }
@@ -61,14 +65,22 @@ export function showObject(now) {
   versions.show({ key, span: whichChanges(now).span, quiet: !now.status && 1, limit: VERSIONS });
 }
 
-/** The server plans the undo first, which may need the backups. So not while `j` is passing by. */
+/** The server plans the undo first, so not while `j` is passing by. From backups, only on request. */
 export async function showUndo({ key, change }) {
   await new Promise((resolve) => setTimeout(resolve, PASSING_MS));
-  if (key && change && key === openKey && change === openChange) await undoPart.show({ key, change });
+  if (!key || !change || key !== openKey || change !== openChange) return;
+  await undoPart.show({ key, change, quick: !isUndoRequested && 1 });
 }
 
-function drawUndo({ undo, obstacles }) {
+function requestUndo() {
+  isUndoRequested = true;
+  showUndo(route());
+}
+
+function drawUndo({ undo, obstacles, is_deferred: isDeferred }) {
   fill(undoPart.element,
+    isDeferred && [h("button", { id: "plan-undo", onclick: requestUndo }, "Plan the undo"),
+      h("p.muted", null, "This rebuilds that moment from the backups, which may take a while.")],
     undo && [h("h3", null, UNDO[undo.kind][0]),
       undo.manifests > 1 && h("span.badge.info", null, plural(undo.manifests, "object")),
       h("p.muted", null, UNDO[undo.kind][1], " It does not change the cluster."), command(undo.command, "copy-undo")],

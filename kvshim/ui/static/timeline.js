@@ -99,6 +99,8 @@ function build(activity) {
   fill(part.element,
     h("div.plot", null, h("div.columns", null, bars), gaps, slider, cursor),
     h("div.ticks", null, ticks.map((text, index) => h("span", null, text !== ticks[index - 1] && text))),
+    activity.has_status && !route().status && h("p.edge.muted", null,
+      "The bars include status updates. To leave them out, choose a shorter period or fewer objects."),
     windowNotices({ ...period, gaps: [] }));
 }
 
