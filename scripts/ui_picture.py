@@ -19,6 +19,13 @@ from tests.ui.support import running_ui
 
 PICTURE = Path(__file__).parents[1] / "docs" / "ui.png"
 
+HIDE_MACHINE = """
+for (const each of document.querySelectorAll("#source .path, .command span")) {
+  if (each.textContent.includes(" /")) each.remove();
+}
+"""
+"""Removes this machine's name, and the options with temporary paths."""
+
 APPLICATION = """
 ---
 apiVersion: apps/v1
@@ -101,7 +108,7 @@ def photograph(plane: ControlPlane) -> bytes:
         page.wait_for_selector("#copy-undo")
         settle(page)
         page.mouse.move(0, 0)
-        page.evaluate("document.querySelector('#source .path').remove()")  # this machine's name
+        page.evaluate(HIDE_MACHINE)
         return page.screenshot()
 
 
