@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from kvshim.apply.hooks import offline_hooks
 from kvshim.apply.machine import BATCH_ENTRIES_MAX, ApplyMachine
 from kvshim.mvcc.store import Store
 from raft.interface import Entry
+
+GROWTH_BYTES_MIN: Final = 64 << 20
+"""A store may double, or grow by this much, before a replay finishes its compactions."""
 
 
 class Replay:
@@ -22,6 +25,7 @@ class Replay:
         self._store = store
         hooks = replace(offline_hooks(_raise), is_awaited=_nobody_waits)
         self._machine = ApplyMachine(store, hooks)
+        self._compacted_bytes = store.backend.bytes_in_use
 
     def apply(self, entries: Sequence[Entry], *, revision_max: int | None = None) -> bool:
         """Apply those of the entries that the store lacks. Raises `KvshimError`.
@@ -40,11 +44,20 @@ class Replay:
             entries = missing[done : done + batch]
             self._machine.apply(entries)
             done += batch
-            # Skip physical compaction in between: each one reads the whole store, and one suffices
-            # at the end.
             while self._store.applied_index < entries[-1].index:
                 self._machine.run_once()
         return revision_max is not None and self._store.revision >= revision_max
+
+    def limit_growth(self) -> None:
+        """Finish physical compaction if the store has grown a lot. Raises `KvshimError`.
+
+        `apply` does not wait for compactions, because each one reads the whole store.
+        """
+        backend, before = self._store.backend, self._compacted_bytes
+        if backend.bytes_in_use > before + max(before, GROWTH_BYTES_MIN):
+            while self._machine.run_once():
+                pass
+            self._compacted_bytes = backend.bytes_in_use
 
 
 def _raise(error: BaseException) -> NoReturn:

@@ -297,6 +297,7 @@ class _ReplayRun:
         self.finished = self._replay.apply(entries, revision_max=self._revision)
         if self._observer is not None:
             self._observer.after_file()
+        self._replay.limit_growth()
 
     def _mismatch(self, name: ChangesName, changes: Changes) -> str:
         """Why the file does not continue from the last applied entry; empty if it does."""

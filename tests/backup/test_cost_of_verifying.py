@@ -11,9 +11,13 @@ from unittest import mock
 import apsw
 import pytest
 
+from kvshim.apply import replay
+from kvshim.backup import full_backup_upload
 from kvshim.backup.full_backup_upload import BackupMismatch, FullBackupUpload
 from kvshim.backup.names import VERIFIED
 from kvshim.mvcc.view import ReadView
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.pb.kvshim.command_pb2 import Command
 from tests.backup.test_unrestorable import ignore, job_for, source
 from tests.exchange.support import change
 from tests.support.backups import Source
@@ -72,6 +76,27 @@ async def test_verified_backup_syncs_nothing_and_hashes_two_stores(
         await upload.run(ignore)
     assert any((tmp_path / "place").rglob(f"*{VERIFIED}"))
     assert (len(synced), hashes.call_count) == (0, 2)  # the copy, and the replayed previous one
+
+
+async def test_replayed_copy_does_not_grow_with_the_changes(
+    source: Source, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(replay, "GROWTH_BYTES_MIN", 0)
+    for _ in range(8):
+        source.apply([Command(put=rpc_pb2.PutRequest(key=b"k", value=bytes(100_000)))] * 3)
+        source.apply(
+            [Command(compaction=rpc_pb2.CompactionRequest(revision=source.store.revision))]
+        )
+        await source.send()
+    upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)
+    sizes: list[int] = []
+    monkeypatch.setattr(
+        full_backup_upload,
+        "find_damage",
+        lambda store: sizes.append(store.backend.sizes().db_bytes),
+    )
+    await upload.run(ignore)
+    assert sizes[-1] < 600_000
 
 
 async def test_damage_that_no_hash_covers_is_found(source: Source, tmp_path: Path) -> None:
