@@ -62,7 +62,7 @@ def order(name: Name) -> tuple[int, Name]:
 def steps_of(plan: Plan, file: str | None) -> Steps:
     """All that the user runs, in order, once the manifests are in `file`.
 
-    Without a file there is no folder: the commands read `FILE`, and restore no field ownership.
+    Without a file, the commands read `FILE`, and restore no field ownership.
     """
     steps = Steps(list(plan.before), f"{file}{FOLDER_SUFFIX}" if file else "")
     ordered = sorted(plan.manifests, key=order)
