@@ -173,11 +173,14 @@ def _warn(plan: Plan, incident: Incident) -> None:
 
     old, now = incident.objects, incident.current
     others = [
-        name
-        for name in left_out(LeftOut.REPLACED)
-        if name.resource in STATE or name in incident.reverted
+        n for n in left_out(LeftOut.REPLACED) if _other_data(old[n], now[n]) and not recorded_in(n)
     ]
-    if names := name_list(n for n in others if _other_data(old[n], now[n]) and not recorded_in(n)):
+    plan.problems += (
+        f"{name}: it was created again, and differs; name it to revert it, or pass it in --exclude"
+        for name in others
+        if name in incident.reverted
+    )
+    if names := name_list(n for n in others if n.resource in STATE and n not in incident.reverted):
         plan.warnings.append(
             f"Created again since, with other data or another volume: {names}. To get the old one"
             f" back, undo it by name with --revision {incident.revision}; for a claim, follow"

@@ -222,4 +222,4 @@ def test_no_change_of_the_period_is_skipped_without_a_reason(data_dir, kvshim):
     done = kvshim("undo", f"--since-revision={1 + len(GOOD + BAD + before)}")
 
     assert (manifests(done).keys(), left_out(done, LeftOut.FINISHED)) == ({"default"}, {"once"})
-    assert re.search("Warning: .*deployments/shop/web", done.err)
+    assert re.search("Problem: deployments/shop/web", done.err)
