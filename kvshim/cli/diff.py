@@ -86,6 +86,10 @@ def _diff(
     subject = ", ".join(f"{count} {outcome}" for outcome, count in counts)
     subject = subject or ("No deletions" if deleted else "No differences")
     remarks += window_warnings(found.window)
+    if where.source is not None and not until.given:
+        remarks.append(
+            f"Warning: The source ends at {found.window.through}, so later changes are not known."
+        )
     names = {row.warning: row.name for row in rows if row.warning}
     remarks += (f"Warning: {each}: {warning}." for warning, each in names.items())
     if len(rows) < len(found.rows):

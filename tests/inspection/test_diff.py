@@ -153,6 +153,13 @@ def test_diff_names_what_was_compacted_and_a_mistyped_namespace(data_dir, kvshim
     assert "shoop" in done.err.split("\n", 1)[1]
 
 
+def test_diff_until_now_warns_that_a_copy_does_not_reach_the_present(data_dir, kvshim):
+    command, copy = ("diff", "--since-revision=18"), f"--from={data_dir / 'kv-1.db'}"
+    assert "Warning:" in kvshim(*command, copy).err
+    assert "Warning:" not in kvshim(*command, copy, "--until-revision=18").err
+    assert "Warning:" not in kvshim(*command).err
+
+
 def test_diff_reads_a_file_and_a_compacted_snapshot(data_dir, kvshim, tmp_path):
     with closing(open_store(data_dir / "kv-1.db")) as store:
         compact(store, 6)
