@@ -137,7 +137,7 @@ class Shop:
             counts = ("replicas", "updatedReplicas", "readyReplicas")
             wanted = dict.fromkeys(counts, each["spec"]["replicas"])
             wanted["observedGeneration"] = each["metadata"]["generation"]
-            if not wanted.items() <= each["status"].items():
+            if any(each["status"].get(name, 0) != count for name, count in wanted.items()):
                 yield each
         claims = self.objects(CLAIMS).values()
         for each in [*self.objects("pods").values(), *claims]:
