@@ -21,8 +21,8 @@ def time_loops(path: str) -> None:
     loop_class: Any = EventLoop
     init = loop_class.__init__
 
-    def timed_init(loop: Any) -> None:  # noqa: ANN401
-        init(loop)
+    def timed_init(loop: Any, *arguments: object) -> None:  # noqa: ANN401
+        init(loop, *arguments)
         run_once, call_soon = loop._run_once, loop.call_soon
         ran: list[Any] = []
 

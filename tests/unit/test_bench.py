@@ -7,6 +7,7 @@ import json
 import math
 import os
 import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -27,7 +28,7 @@ from bench.runner import Plan
 from bench.scale import Scale
 from bench.trial import Contender, Measurement, Outcome, SideBySide, Trial
 from conformance.real_cluster import host
-from tests.support.datastore import Kind
+from tests.support.datastore import Datastore, Kind
 
 FASTER = Figure("load", "create_per_second", "create/s", Better.HIGHER, 0, Goal(Of.RATIO, 1.3))
 SMALLER = Figure("lag", "lag_p999_ms", "lag", Better.LOWER, 1, Goal(Of.VALUE, 20))
@@ -457,6 +458,13 @@ def test_bench_reads_usage_beside_a_child_that_has_just_ended(tmp_path: Path):
     with subprocess.Popen(["true"]) as child:
         os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
         assert usage.read(os.getpid(), tmp_path).rss_peak_mib > 0
+
+
+def test_bench_can_time_the_event_loop_of_a_node(tmp_path: Path):
+    times = tmp_path / "times"
+    program = [sys.executable, "-P", str(publish.ROOT / "bench" / "timed_node.py"), str(times)]
+    with Datastore(Kind.KVSHIM, tmp_path, program=program) as node:
+        node.require_running()
 
 
 def test_bench_projects_each_cause_by_its_own_frequency():
