@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from kvshim.errors import KvshimError
 from kvshim.inspection.inspector import Inspector
+from kvshim.inspection.periods import When
 from kvshim.inspection.removals import NEAR_MS, Removal, Removals
 from kvshim.inspection.source import Moment, Selection, Source
 from kvshim.inspection.undo_scope import Scope
@@ -159,7 +160,21 @@ class OnsetSearch:
         source.reach()
         later = [each.name for each in removals.between(source, last.revision, self.newest)]
         found = filter(self._is_selected, removals.before(last, self._is_selected, later))
-        return Onset(min((each.began for each in found), default=last))
+        first = min((each.began for each in found), default=last)
+        namespaces = filter(None, self.scope.namespaces)
+        return Onset(min((self._termination(each, first) for each in namespaces), default=first))
+
+    def _termination(self, namespace: str, moment: Moment) -> Moment:
+        """When a namespace began to terminate, if it was terminating at a moment."""
+        inspector, name = self.inspector, Name("namespaces", "", namespace)
+        source, _, before = inspector.locate(When(revision=moment.revision - 1))
+        stored = source.state(before.revision).get(make_key(name, inspector.prefix))
+        if stored is None or not is_leaving(self._object(stored.key, stored.value)):
+            return moment
+        found = Removals(inspector, name.__eq__).between(
+            inspector.source, 0, before.revision, [name]
+        )
+        return next((each.began for each in found), moment)
 
     def _removals(self) -> Removals:
         scope = self.scope

@@ -220,6 +220,14 @@ def test_an_object_leads_to_a_release_that_kept_its_history(history):
     assert set(undo(undo(A.name).advice).back) == names(A, ROLE, V2)
 
 
+@pytest.mark.parametrize("selection", ["--release app", "-l app=db"])
+def test_a_selection_returns_to_before_its_namespace_was_emptied(history, selection):
+    selected = {"annotations": OF_RELEASE, "labels": {"app": "db"}, "ownerReferences": []}
+    emptied = [SHOP(TERMINATING), CLAIM.gone, SET.gone, V1.gone, SHOP.gone]
+    undo = history(V1(helm("deployed")), SET(selected), CLAIM(), *emptied, SHOP({"uid": "new"}))
+    assert set(undo(f"{selection} -n shop").back) >= names(SET, CLAIM)
+
+
 def test_an_upgrade_that_prunes_a_record_is_not_an_uninstall(history):
     undo = history(*INSTALL, V1.gone, B.gone)
     assert (undo("--release app -n shop").code, "--release" in undo(B.name).text) == (1, False)
