@@ -6,7 +6,7 @@ import random
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from bench.footprint.backups import SECONDS_MAX, full_backup, with_backups
@@ -24,6 +24,9 @@ PREFIX = b"/registry/pods/"
 OBJECT_BYTES = 2100
 BATCH = 100
 HOT_OBJECTS = 300
+
+PATIENT = "--election-timeout=15000"
+"""Raises the request timeout to 35 s. On shared cores, the large delete exceeds the usual 7 s."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +116,8 @@ def upkeep(scale: Scale, contenders: Sequence[Contender], directory: Path) -> li
             home = directory / contender.name
             backed = with_backups(contender, home / "backups")
             usual = stack.enter_context(_subject(scale, backed, home / "usual"))
-            large = stack.enter_context(_subject(scale, contender, home / "large"))
+            patient = replace(contender, flags=[*contender.flags, PATIENT])
+            large = stack.enter_context(_subject(scale, patient, home / "large"))
             routine = pool.submit(_routine, usual, scale.day_objects, home / "backups")
             jobs.append((routine, pool.submit(_mass_delete, large, scale), usual.meter))
         return [_outcome(first.result() | second.result(), meter) for first, second, meter in jobs]
