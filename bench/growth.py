@@ -73,8 +73,22 @@ def measure(objects: int, directory: Path) -> Costs:
         with _step(costs, "restore"):
             _run("restore", f"--from={backups}", f"--data-dir={directory / 'new'}", "--rehearse")
         with _step(costs, "join (both nodes)"):
-            _wait_for_data(nodes.add(node))
+            _join(nodes, node)
     return costs
+
+
+def _join(nodes: Nodes, first: Member) -> None:
+    """Add a node, and wait until it has the data. Before that, `first` answers its clients."""
+    source = wait_until(first.status, SECONDS_MAX, first.tail).header
+    joiner = nodes.add(first)
+
+    def has_copy() -> bool:
+        status = joiner.status()
+        if status is None or status.header.member_id == source.member_id:
+            return False
+        return status.header.revision >= source.revision
+
+    wait_until(has_copy, SECONDS_MAX, joiner.tail, every=0.2)
 
 
 def _start(node: Member) -> None:
