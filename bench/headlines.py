@@ -18,7 +18,7 @@ HEADLINES = (  # a figure, its label, its unit, and its column in the README
     ("day_requests_anonymous_mib", "The anonymous part of that", "MiB", "of that, anonymous"),
     ("day_backup_rss_mib", "Memory (RSS) during a full backup", "MiB", "RSS during a backup"),
     ("idle_rss_mib", "Memory (RSS) of an empty node", "MiB", "RSS when empty"),
-    ("kube3_load_cpu_seconds", "CPU time to create 1,200 pods, 3 nodes", "s", ""),
+    ("burst_cpu_seconds", "CPU time for 1,200 pods at once, 3 nodes", "s", ""),
     ("kill_median", "Failover after the leader is killed", "ms", "failover"),
     ("three_writes_per_second", "Writes a second, 3 nodes", "", "writes/s, 3 nodes"),
     ("three_gets_per_second", "Reads a second, 3 nodes", "", ""),
