@@ -49,17 +49,17 @@ test-long/real test-long/alone: AS_TESTED := KVSHIM_PROGRAM=build/other/bin/kvsh
 endif
 # From conda-forge. `make test-all` runs PYTHON_TESTS on each, and `make test-long` a smoke test on the last.
 TESTED_PYTHONS := 3.12 3.13 3.14 3.15
-PYTHON_TESTS := $(addprefix tests/,api backup cluster config exchange inspection node operator pki raft_aio startup)
+PYTHON_TESTS := $(addprefix tests/,backup cli cluster/operator config inspection logs node pki raft/aio serving/api store/exchange system/cluster)
 LOWEST_PYTHON ?= $(PYTHON)
 NEWEST_PYTHON ?= $(PYTHON)
 # The packages that use libraries, and the whole server.
-VERSIONS_TESTS := $(addprefix tests/,api backend config http pki raft_aio raft_transport transport transport_http2)
+VERSIONS_TESTS := $(addprefix tests/,cli config logs pki raft/aio raft/transport serving store/backend)
 PORT ?= 2379
 # Tests wait more than half of the time, so it takes five workers to keep two cores busy.
 WORKERS := -n $(or $(JOBS),5) --dist loadgroup -q
 JOBS ?= 2
 # Tests on virtual time, without any real timeout: .ci/run runs them at the lowest priority.
-SIMULATED := $(addprefix tests/,backup_months powercut sim)
+SIMULATED := $(addprefix tests/system/,backup_months powercut sim)
 REAL := tests $(addprefix --ignore=,$(SIMULATED))
 # Runs the pytest command $(1) on the tests with the marks $(2): those marked `alone` one at a time,
 # then the others in parallel, with the options $(3). Exit code 5 means that there is no such test.
@@ -150,10 +150,10 @@ compatibility: $(SETUP) ## regenerate docs/COMPATIBILITY.md
 	$(BIN)/python -m scripts.compatibility
 
 surface: $(SETUP) ## record additions to the public surface; for a new release, pass RELEASE=0.4.0
-	$(BIN)/python -m tests.released.surface $(RELEASE)
+	$(BIN)/python -m tests.system.released.surface $(RELEASE)
 
 released-stores: $(SETUP) ## add the stores that a commit writes to the upgrade tests (needs PostgreSQL): COMMIT=HEAD
-	$(BIN)/python -m tests.released.make_stores $(COMMIT)
+	$(BIN)/python -m tests.system.released.make_stores $(COMMIT)
 
 lock: $(UV) ## update the pinned dependency versions in requirements/
 	build/uv/bin/python scripts/lock.py
@@ -285,7 +285,7 @@ part/power-cuts:
 	$(MAKE) --no-print-directory power-cuts CUTS=100
 
 part/sources: $(SETUP)
-	$(call in_turn,$(PYTEST) tests/api tests/cluster,not nightly)
+	$(call in_turn,$(PYTEST) tests/serving/api tests/system/cluster,not nightly)
 
 $(addprefix part/python-,$(TESTED_PYTHONS)): part/python-%: build/pythons/%/.setup
 	$(MAKE) --no-print-directory other-python OTHER_PYTHON=$(<D)/bin/python
@@ -313,7 +313,7 @@ real-cluster: ## run the manual's procedures on three real kubeadm nodes (needs 
 real-cluster/files: $(CONFORMANCE_SETUP) $(if $(REAL_CLUSTER_RELEASE),,deb image)
 	$(BIN)/python conformance/build.py etcd etcdctl etcdutl
 
-coverage: $(SETUP) ## measure line coverage by package, with HTML in build/coverage: make coverage TESTS='tests/backup tests/startup'
+coverage: $(SETUP) ## measure line coverage by package, with HTML in build/coverage: make coverage TESTS='tests/backup tests/node/startup'
 	rm -rf build/coverage && mkdir -p build/coverage/data
 	COVERAGE_ROOT='$(CURDIR)' $(BIN)/coverage run -m pytest -m 'not nightly' $(WORKERS) $(or $(TESTS),tests); \
 	tested=$$?; \
@@ -336,25 +336,25 @@ fuzz: $(CONFORMANCE_SETUP) ## fuzz all parsers of client input: make fuzz SECOND
 	$(BIN)/python -m conformance.fuzz $(SECONDS) --seed $(SEED)
 
 soak: $(SETUP) ## simulate many clusters: make soak SEEDS=20000 SEED=0
-	SIM_SEEDS=$(SEEDS) TEST_SEED=$(FIRST) $(PYTEST) tests/sim/test_simulation.py -k stay_safe -n $(JOBS) -q
+	SIM_SEEDS=$(SEEDS) TEST_SEED=$(FIRST) $(PYTEST) tests/system/sim/test_simulation.py -k stay_safe -n $(JOBS) -q
 
 soak-wal: $(SETUP) ## list and write for ten minutes; check that the WAL, files and memory do not grow
-	$(PYTEST) tests/soak/test_wal.py --soak-seconds 600 -q -s
+	$(PYTEST) tests/system/soak/test_wal.py --soak-seconds 600 -q -s
 
 soak-leaks: $(SETUP) ## end 100,000 connections and calls in every way; check for memory and descriptor leaks
-	KVSHIM_LEAK_ENDINGS=100000 $(PYTEST) tests/leaks -q -s
+	KVSHIM_LEAK_ENDINGS=100000 $(PYTEST) tests/system/leaks -q -s
 
 soak-cluster: $(SETUP) $(TESTED) ## inject faults into real clusters, ten minutes per scenario, and check the histories
-	$(AS_TESTED) $(PYTEST) tests/cluster --cluster-seconds 600 -q -s
+	$(AS_TESTED) $(PYTEST) tests/system/cluster --cluster-seconds 600 -q -s
 
 power-cuts: $(SETUP) $(TESTED) ## cut the power of real clusters under load (needs root and xfsprogs): make power-cuts CUTS=200 SEED=7
-	$(AS_TESTED) $(BIN)/python -m tests.real_cuts.many --cuts $(CUTS) --jobs $(JOBS) --seed $(SEED)
+	$(AS_TESTED) $(BIN)/python -m tests.system.real_cuts.many --cuts $(CUTS) --jobs $(JOBS) --seed $(SEED)
 
 operators: $(SETUP) $(TESTED) ## simulate random operator mistakes on real clusters, ten minutes per kind: make operators SECONDS=3600
-	$(AS_TESTED) $(PYTEST) tests/operators/test_operators.py --operators-seconds $(SECONDS) -n $(JOBS) -q
+	$(AS_TESTED) $(PYTEST) tests/system/operators/test_operators.py --operators-seconds $(SECONDS) -n $(JOBS) -q
 
 many: $(SETUP) $(TESTED) ## run a cluster of thirty real nodes, and replace a lost one
-	$(AS_TESTED) KVSHIM_MANY=30 $(PYTEST) tests/cluster/test_many_nodes.py -q -s
+	$(AS_TESTED) KVSHIM_MANY=30 $(PYTEST) tests/system/cluster/test_many_nodes.py -q -s
 
 versions: $(UV) ## try the lowest and the newest libraries that pyproject.toml allows (NEWEST_PYTHON=python3.14)
 	$(call TRY_VERSIONS,lowest-direct,$(LOWEST_PYTHON))

@@ -5,7 +5,7 @@ import gc
 import pytest
 
 from raft.aio.loop import new_event_loop
-from tests.backup_months.virtual_time import VirtualLoop
+from tests.system.backup_months.virtual_time import VirtualLoop
 
 pytest_plugins = ["tests.support.seeds", "tests.support.skips", "tests.support.timing"]
 

@@ -12,10 +12,9 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvshim.backend.backend import Backend
-from kvshim.backup.changes import Moment, encode_changes
-from kvshim.backup.markers import Owner
-from kvshim.backup.names import (
+from kvshim.backup.layout.changes import Moment, encode_changes
+from kvshim.backup.layout.markers import Owner
+from kvshim.backup.layout.names import (
     MANIFEST,
     UPTIME,
     VERIFIED,
@@ -24,8 +23,9 @@ from kvshim.backup.names import (
     FullBackupName,
     TimelineName,
 )
-from kvshim.mvcc.store import Store
-from kvshim.version import FORMAT_VERSION
+from kvshim.base.version import FORMAT_VERSION
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.store import Store
 from raft.interface import Entry, Index, Term
 from raft.storage.log_reader import LogPart
 from raft.storage.log_storage import LogStorage

@@ -23,16 +23,11 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from kvshim.apply.replay import Replay
-from kvshim.backend.backend import Backend
-from kvshim.backend.version_ids import first_id
-from kvshim.backup import full_backup_upload
-from kvshim.backup.changes import Moment, encode_changes
-from kvshim.backup.folder import Folder
-from kvshim.backup.index_format import CREATED, MODIFIED, IndexName, IndexWriter
-from kvshim.backup.jobs import Job, UploadJob
-from kvshim.backup.markers import HistoryId, Owner
-from kvshim.backup.names import (
+from kvshim.backup.destination.folder import Folder
+from kvshim.backup.layout.changes import Moment, encode_changes
+from kvshim.backup.layout.index_format import CREATED, MODIFIED, IndexName, IndexWriter
+from kvshim.backup.layout.markers import HistoryId, Owner
+from kvshim.backup.layout.names import (
     MANIFEST,
     UPTIME,
     VERIFIED,
@@ -42,12 +37,17 @@ from kvshim.backup.names import (
     TimelineName,
     cluster_folder,
 )
-from kvshim.backup.rebuild import ReplayResult, replay_changes
-from kvshim.mvcc.store import Store
+from kvshim.backup.restore.rebuild import ReplayResult, replay_changes
+from kvshim.backup.work import full_backup_upload
+from kvshim.backup.work.jobs import Job, UploadJob
+from kvshim.base.types import NO_LEASE
+from kvshim.base.version import FORMAT_VERSION
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command
-from kvshim.types import NO_LEASE
-from kvshim.version import FORMAT_VERSION
+from kvshim.store.apply.replay import Replay
+from kvshim.store.backend.backend import Backend
+from kvshim.store.backend.version_ids import first_id
+from kvshim.store.mvcc.store import Store
 from raft.interface import Entry, Index, Term
 from raft.storage.log_reader import LogPart
 
@@ -65,7 +65,7 @@ KEY = b"/registry/deployments/shop/web"
 _CLUSTER, _TERM, _BEGIN_MS = 0xC1, Term(2), 1_766_400_000_000
 _COUNTING = """
 import json, sys
-from kvshim.backup.folder import Folder
+from kvshim.backup.destination.folder import Folder
 from kvshim.cli.main import main
 
 names = []

@@ -24,11 +24,11 @@ import grpc
 
 from bench.nodes import Nodes, kvshim
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.cluster.clients import client
-from tests.cluster.member import CHANNEL_OPTIONS, Member
 from tests.support.process import ServerError, StartError
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
+from tests.system.cluster.clients import client
+from tests.system.cluster.member import CHANNEL_OPTIONS, Member
 
 KEYS = 300
 PACE_SECONDS = 0.005

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from bench.ha_probe import Probe
 from bench.nodes import Nodes, kvshim
-from tests.cluster.member import Member
 from tests.support.process import ServerError
 from tests.support.waiting import wait_until
+from tests.system.cluster.member import Member
 
 WRITES = 100
 SECONDS_MAX = 40.0

@@ -23,10 +23,10 @@ import psutil
 from bench import page, report, usage
 from bench.nodes import Nodes
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.cluster.clients import client
-from tests.cluster.member import Member
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
+from tests.system.cluster.clients import client
+from tests.system.cluster.member import Member
 
 SIZES = (200_000, 2_000_000)
 VALUE_BYTES = 100

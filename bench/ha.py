@@ -35,9 +35,9 @@ from bench.ha_page import WHAT, page
 from bench.ha_probe import Probe
 from bench.load import ROOT, LoadError
 from conformance import build
-from tests.cluster.cluster import Cluster
 from tests.support.datastore import Kind
 from tests.support.process import ServerError
+from tests.system.cluster.cluster import Cluster
 
 MEMBERS = 3
 WRITES_BEFORE = 30

@@ -21,13 +21,13 @@ from bench import usage
 from bench.narrow import narrow
 from bench.nodes import Nodes
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.cluster.clients import client
-from tests.cluster.cluster import Cluster
-from tests.cluster.member import Member
 from tests.support.datastore import Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
+from tests.system.cluster.clients import client
+from tests.system.cluster.cluster import Cluster
+from tests.system.cluster.member import Member
 
 MEMBERS = 3
 VALUE_BYTES = 1024

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 import grpc
 
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.cluster.member import CHANNEL_OPTIONS
 from tests.support.waiting import wait_until
+from tests.system.cluster.member import CHANNEL_OPTIONS
 
 PACE_SECONDS = 0.01
 CALL_SECONDS = 5.0

@@ -14,13 +14,13 @@ from types import TracebackType
 from typing import Self
 
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.cluster.clients import client
-from tests.cluster.member import Member
 from tests.support.datastore import Kind
 from tests.support.ports import free_ports
 from tests.support.process import StartError
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
+from tests.system.cluster.clients import client
+from tests.system.cluster.member import Member
 
 COMMAND_SECONDS_MAX = 30.0
 READY_SECONDS_MAX = 40.0

@@ -21,11 +21,11 @@ from bench import report
 from bench.ha_probe import Probe
 from bench.load import ROOT
 from conformance import build
-from tests.cluster.cluster import Cluster
-from tests.cluster.member import Member
 from tests.support.datastore import Kind
 from tests.support.process import ServerError
 from tests.support.waiting import WaitTimeout, wait_until
+from tests.system.cluster.cluster import Cluster
+from tests.system.cluster.member import Member
 
 PACE_SECONDS = 0.05
 CALL_SECONDS = 15.0

@@ -14,10 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from conformance import build
-from tests.cluster.namespaces import permitted
-from tests.cluster.thin_links import across_internet, line, put, revision, term
 from tests.support.datastore import Kind
 from tests.support.waiting import WaitTimeout, wait_until
+from tests.system.cluster.namespaces import permitted
+from tests.system.cluster.thin_links import across_internet, line, put, revision, term
 
 SIZE = 1 << 20
 SECONDS_MAX = 180

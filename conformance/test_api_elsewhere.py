@@ -1,4 +1,4 @@
-"""Runs the tests of `tests/api` where `make test` does not.
+"""Runs the tests of `tests/serving/api` where `make test` does not.
 
 On etcd they prove that they demand what etcd does. On a front end, and on kvshim's other
 transport, they prove that clients see no difference.
@@ -38,7 +38,7 @@ ENDED = re.compile(r"(\d+) (\w+)")
 def test_api_tests_pass_elsewhere(where: str, record_property: Recorder):
     if "etcd" in where and not (ROOT / "build" / "etcd").exists():
         pytest.fail("build/etcd is missing; `python conformance/build.py etcd` builds it")
-    command = [sys.executable, "-m", "pytest", "tests/api", where, "-q", "-x"]
+    command = [sys.executable, "-m", "pytest", "tests/serving/api", where, "-q", "-x"]
     done = subprocess.run(
         [*command, "-p", "no:cacheprovider"],
         cwd=ROOT,

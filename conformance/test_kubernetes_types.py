@@ -10,12 +10,12 @@ import subprocess
 import pytest
 
 from conformance.kubernetes.kubectl import PROGRAM as KUBECTL
-from kvshim.kubernetes.paths import format_path
-from kvshim.kubernetes.render import to_yaml
-from kvshim.kubernetes.table import table
-from kvshim.kubernetes.values import Decoder, Secrets
+from kvshim.inspection.kubernetes.paths import format_path
+from kvshim.inspection.kubernetes.render import to_yaml
+from kvshim.inspection.kubernetes.table import table
+from kvshim.inspection.kubernetes.values import Decoder, Secrets
 from scripts import kubernetes_types
-from tests.kubernetes.stored import AWKWARD_TEXTS
+from tests.inspection.kubernetes.stored import AWKWARD_TEXTS
 
 DECODER = Decoder(secrets=Secrets.SHOW)
 

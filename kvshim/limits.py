@@ -11,7 +11,7 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import Final
 
-from kvshim import errors
+from kvshim.base import errors
 from kvshim.logs import LogEvent, Logger
 
 LOG_SECONDS_MIN: Final = 3600.0

@@ -1,7 +1,7 @@
 """Writes docs/COMPATIBILITY.md: `python -m scripts.compatibility`.
 
 RPCs and options come from the messages' descriptors, flags from the flag tables, tests and
-differences from docs/compatibility.toml. `tests/unit/test_compatibility.py` fails if the page is
+differences from docs/compatibility.toml. `tests/project/test_compatibility.py` fails if the page is
 stale, if an RPC is not served, or if a named test does not exist.
 """
 
@@ -18,7 +18,7 @@ from typing import Any
 
 from google.protobuf.descriptor import Descriptor, ServiceDescriptor
 
-import kvshim.api
+import kvshim.serving.api
 from kvshim.config.flag import Disposition
 from kvshim.config.flag_tables import ETCD_FLAGS
 from kvshim.pb.etcd import election_pb2, lock_pb2, rpc_pb2
@@ -39,7 +39,7 @@ interface, with a test for each; `.ci/run`, `make test-all` and `make users` run
 that does not exist.
 
 The name, number and type of every message field are compared with etcd's own Go modules
-(`conformance/test_descriptors.py`), and the tests in `tests/api` also run against real etcd
+(`conformance/test_descriptors.py`), and the tests in `tests/serving/api` also run against real etcd
 (`conformance/test_api_elsewhere.py`). See also the results of
 [Kubernetes' and etcd's own test suites, and of other programs that use etcd](suites.md).
 """
@@ -91,8 +91,8 @@ def _options(message: Descriptor) -> Iterator[str]:
 def served() -> frozenset[str]:
     """Return the paths that the services handle. This needs no running node."""
     paths = set()
-    for module in pkgutil.iter_modules(kvshim.api.__path__):
-        imported = importlib.import_module(f"kvshim.api.{module.name}")
+    for module in pkgutil.iter_modules(kvshim.serving.api.__path__):
+        imported = importlib.import_module(f"kvshim.serving.api.{module.name}")
         for _, kind in inspect.getmembers(imported, inspect.isclass):
             if kind.__module__ == imported.__name__ and hasattr(kind, "methods"):
                 paths |= {method.path for method in object.__new__(kind).methods()}

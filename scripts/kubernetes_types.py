@@ -1,4 +1,4 @@
-"""Generates kvshim/kubernetes/types.json from Kubernetes' Go modules.
+"""Generates kvshim/inspection/kubernetes/types.json from Kubernetes' Go modules.
 
     python -m scripts.kubernetes_types            write the table (`make kubernetes-types`)
     python -m scripts.kubernetes_types --check    exit 1 if the committed table is stale
@@ -10,7 +10,7 @@ version. The table holds names, numbers and types only, from three sources:
 - Go's struct tags have their names in JSON, and say which are left out when they are zero.
 - The API server's discovery document has the resources and their short names.
 
-`kvshim.kubernetes.table` describes the format.
+`kvshim.inspection.kubernetes.table` describes the format.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from pathlib import Path
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorSet
 
 ROOT = Path(__file__).resolve().parent.parent
-TABLE = ROOT / "kvshim" / "kubernetes" / "types.json"
+TABLE = ROOT / "kvshim/inspection/kubernetes/types.json"
 
 SCALARS = {
     FieldDescriptorProto.TYPE_BOOL: "bool",
@@ -38,7 +38,7 @@ SCALARS = {
     FieldDescriptorProto.TYPE_INT64: "int64",
     FieldDescriptorProto.TYPE_STRING: "string",
 }
-# Messages with a JSON form of their own, which `kvshim.kubernetes.protobuf` implements.
+# Messages with a JSON form of their own, which `kvshim.inspection.kubernetes.protobuf` implements.
 SPECIAL = {
     "meta.v1.Time": "time",
     "meta.v1.MicroTime": "microtime",

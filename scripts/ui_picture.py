@@ -14,8 +14,8 @@ from tempfile import TemporaryDirectory
 from conformance.kubernetes.client import MERGE_PATCH, ApiClient
 from conformance.kubernetes.controllers import NODE, reconciling
 from conformance.undo.control_plane import ControlPlane, control_plane
-from tests.ui.browser import chromium, new_page, settle, sign_in
-from tests.ui.support import running_ui
+from tests.inspection.ui.browser import chromium, new_page, settle, sign_in
+from tests.inspection.ui.support import running_ui
 
 PICTURE = Path(__file__).parents[1] / "docs" / "ui.png"
 

@@ -7,9 +7,9 @@ import pytest
 
 from kvshim.cli import local_nodes
 from kvshim.config import TransportKind
-from tests.sim.summary import pytest_terminal_summary
 from tests.support.datastore import Kind
 from tests.support.interrupts import interrupts_reach_children
+from tests.system.sim.summary import pytest_terminal_summary
 
 __all__ = ["pytest_terminal_summary"]
 

@@ -22,7 +22,7 @@ from bench.footprint.volume import volume
 from bench.load import LOADGEN, LoadError
 from bench.scale import Scale
 from bench.trial import Contender, Figures, Measurement, Outcome, SideBySide
-from kvshim.backup.housekeeping import SURVEY_SECONDS
+from kvshim.backup.sending.housekeeping import SURVEY_SECONDS
 from tests.support.datastore import Datastore, Kind
 
 DAY_SECONDS = 86_400

@@ -18,16 +18,16 @@ import psutil
 
 from bench.load import LoadError
 from bench.trial import Figures, Measurement, Outcome, Trial
-from kvshim.backend.backend import Backend
+from kvshim.base.types import NO_LEASE
 from kvshim.logs import LogEvent
-from kvshim.mvcc.store import Store
-from kvshim.types import NO_LEASE
-from tests.kubernetes.stored import as_protobuf
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.store import Store
+from tests.inspection.kubernetes.stored import as_protobuf
+from tests.inspection.ui.support import running_ui
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
-from tests.ui.support import running_ui
 
 GROWTH = 10
 PUTS_PER_SECOND = 100

@@ -8,8 +8,8 @@ from dataclasses import asdict
 from bench import load, usage
 from bench.load import WRITES, together_per_second
 from bench.trial import SHORT_ROUNDS, Measurement, Outcome, Trial
-from tests.cluster.cluster import Cluster
 from tests.support import datastore
+from tests.system.cluster.cluster import Cluster
 
 
 def three(trial: Trial) -> Outcome:

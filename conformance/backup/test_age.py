@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from conformance.build import TARGETS, binary, build
-from kvshim.backup.encryption import AgeCipher, cipher_for, key_of, read_secrets
+from kvshim.backup.layout.encryption import AgeCipher, cipher_for, key_of, read_secrets
 
 DATA = b"every Secret of a cluster" * 10_000
 

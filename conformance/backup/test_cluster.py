@@ -15,7 +15,7 @@ import pytest
 
 from conformance.backup.relay import ConnectionFault, http_answer, relay_to
 from conformance.backup.stores import KINDS, NIGHTLY, ObjectServer
-from kvshim.backup.opening import open_destination
+from kvshim.backup.destination.opening import open_destination
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import pattern, says, wording

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from conformance.backup.stores import EACH_KIND, NIGHTLY, ObjectServer, s3_admin
-from kvshim.backup.destinations import Destination, DestinationError
-from kvshim.backup.object_store import PART_BYTES
-from kvshim.backup.opening import open_destination
+from kvshim.backup.destination.destinations import Destination, DestinationError
+from kvshim.backup.destination.object_store import PART_BYTES
+from kvshim.backup.destination.opening import open_destination
 from tests.support.messages import pattern, wording
 
 pytestmark = pytest.mark.timeout(1200)  # the first test builds or installs the server

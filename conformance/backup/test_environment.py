@@ -10,8 +10,8 @@ import pytest
 
 from conformance.backup.relay import ConnectionFault, http_answer, relay_to
 from conformance.backup.stores import ObjectServer, moto_with_tls, running
-from kvshim.backup.destinations import Destination, DestinationError
-from kvshim.backup.opening import open_destination
+from kvshim.backup.destination.destinations import Destination, DestinationError
+from kvshim.backup.destination.opening import open_destination
 from tests.support.certs import CertFiles, write_certs
 from tests.support.messages import pattern, wording
 

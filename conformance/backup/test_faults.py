@@ -19,9 +19,9 @@ import pytest
 
 from conformance.backup.relay import ConnectionFault, Direction, Relay, http_answer, relay_to
 from conformance.backup.stores import ObjectServer
-from kvshim.backup.destinations import DestinationError
-from kvshim.backup.object_clients import RequestTimes
-from kvshim.backup.object_store import PART_BYTES, ObjectStore
+from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.destination.object_clients import RequestTimes
+from kvshim.backup.destination.object_store import PART_BYTES, ObjectStore
 from tests.support.messages import says, wording
 
 pytestmark = pytest.mark.timeout(1200)

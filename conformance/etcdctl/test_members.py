@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from conformance.etcdctl.pair import Answer, Pair, common_answer
-from tests.cluster.cluster import Cluster
 from tests.support.datastore import ETCDCTL, Datastore, Kind
+from tests.system.cluster.cluster import Cluster
 
 ID = re.compile(r" *\b[0-9a-f]{14,16}\b|\b\d{17,20}\b")
 NEXT_SECOND = 1.1

@@ -8,7 +8,9 @@ import time
 
 import atheris
 
-with atheris.instrument_imports(include=["kvshim.transport", "kvshim.http", "kvshim.gateway"]):
+with atheris.instrument_imports(
+    include=["kvshim.serving.transport", "kvshim.serving.http", "kvshim.serving.gateway"]
+):
     from conformance.fuzz import targets
 
 CPU_SECONDS_MAX = 2.0

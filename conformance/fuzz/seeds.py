@@ -10,12 +10,12 @@ from pathlib import Path
 from hpack import Encoder
 
 from conformance.fuzz.targets import TARGETS
-from kvshim.gateway.mapping import to_json
 from kvshim.pb.etcd import rpc_pb2 as pb
+from kvshim.serving.gateway.mapping import to_json
+from tests.serving.transport.http2.peer import PREFACE, message, raw_frame, request_headers
+from tests.serving.transport.http2.sessions import session
 from tests.support.plain_commands import random_entry
 from tests.support.plain_requests import READERS, random_bytes
-from tests.transport_http2.peer import PREFACE, message, raw_frame, request_headers
-from tests.transport_http2.sessions import session
 
 REQUESTS = 8
 SESSIONS = 12

@@ -13,29 +13,29 @@ from typing import Any
 
 from hpack import Decoder, HPACKError
 
-from kvshim.errors import RequestError
-from kvshim.gateway.mapping import parse, to_json
-from kvshim.gateway.values import NotJson, ValueReader
-from kvshim.http.connection import HttpConnection as Http1Connection
-from kvshim.http.limits import HttpLimits as Http1Limits
+from kvshim.base.errors import RequestError
+from kvshim.base.requests import read_txn
 from kvshim.limits import LimitHits
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.requests import read_txn
-from kvshim.transport.codec import decode
-from kvshim.transport.http2.events import Event
-from kvshim.transport.http2.fields import FieldDecoder
-from kvshim.transport.http2.limits import Http2Limits
-from kvshim.transport.http2.messages import GZIP, MessageReader
-from kvshim.transport.http2.wire import PREFACE, Http2ConnectionError
-from kvshim.transport.http_exchange import Exchange
-from kvshim.transport.protocol_detect import ProtocolDetector
+from kvshim.serving.gateway.mapping import parse, to_json
+from kvshim.serving.gateway.values import NotJson, ValueReader
+from kvshim.serving.http.connection import HttpConnection as Http1Connection
+from kvshim.serving.http.limits import HttpLimits as Http1Limits
+from kvshim.serving.transport.codec import decode
+from kvshim.serving.transport.http2.events import Event
+from kvshim.serving.transport.http2.fields import FieldDecoder
+from kvshim.serving.transport.http2.limits import Http2Limits
+from kvshim.serving.transport.http2.messages import GZIP, MessageReader
+from kvshim.serving.transport.http2.wire import PREFACE, Http2ConnectionError
+from kvshim.serving.transport.http_exchange import Exchange
+from kvshim.serving.transport.protocol_detect import ProtocolDetector
+from tests.serving.transport.http2.peer import Peer
+from tests.serving.transport.http2.sessions import answer_everything, check
+from tests.serving.transport.serving import LogBook
 from tests.support.messages import pattern, wording
 from tests.support.plain_commands import check as check_command
 from tests.support.plain_requests import READERS
 from tests.support.plain_requests import check as check_request
-from tests.transport.serving import LogBook
-from tests.transport_http2.peer import Peer
-from tests.transport_http2.sessions import answer_everything, check
 
 MESSAGE_BYTES_MAX = 4096
 HEADER_LIST_BYTES_MAX = Http2Limits().header_list_bytes_max

@@ -6,11 +6,11 @@ import json
 import pytest
 
 from conformance.kubernetes.apiserver import ApiServer
-from kvshim.kubernetes import cbor
-from kvshim.kubernetes.encryption import EncryptionConfig
-from kvshim.kubernetes.keys import parse_key
-from kvshim.kubernetes.table import table
-from kvshim.kubernetes.values import Decoder, Secrets
+from kvshim.inspection.kubernetes import cbor
+from kvshim.inspection.kubernetes.encryption import EncryptionConfig
+from kvshim.inspection.kubernetes.keys import parse_key
+from kvshim.inspection.kubernetes.table import table
+from kvshim.inspection.kubernetes.values import Decoder, Secrets
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly(part="conformance")

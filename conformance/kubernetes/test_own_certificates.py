@@ -7,9 +7,9 @@ import pytest
 
 from conformance.kubernetes.apiserver import ApiServer, Endpoints
 from conformance.kubernetes.objects import namespace_object
-from tests.cluster.joined_nodes import TlsNode
 from tests.support.datastore import ETCDCTL
 from tests.support.waiting import wait_until
+from tests.system.cluster.joined_nodes import TlsNode
 
 
 @pytest.mark.nightly(part="conformance")

@@ -29,10 +29,10 @@ from conformance.kubernetes.objects import (
     namespace_object,
     namespaced,
 )
-from tests.cluster.cluster import Cluster
-from tests.cluster.member import Member
 from tests.support.datastore import Kind
 from tests.support.waiting import wait_until
+from tests.system.cluster.cluster import Cluster
+from tests.system.cluster.member import Member
 
 NAMESPACE = "hurt"
 PATH = config_maps(NAMESPACE)

@@ -13,9 +13,9 @@ from conformance.kubernetes.apiserver import ApiServer, Endpoints
 from conformance.kubernetes.client import ApiError, WatchRecorder
 from conformance.kubernetes.conftest import keep_logs
 from conformance.kubernetes.objects import config_map, config_maps, namespace_object
-from tests.cluster.cluster import Cluster
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
+from tests.system.cluster.cluster import Cluster
 
 NAMESPACE = "recovered"
 OBJECTS = 30

@@ -7,9 +7,9 @@ from conformance.kubernetes.apiserver import ApiServer, Endpoints
 from conformance.kubernetes.client import ApiError
 from conformance.kubernetes.objects import namespace_object
 from kvshim.logs import LogEvent
-from tests.cluster.joined_nodes import TlsNode, wait_on_nodes
 from tests.support.clocks import TO_1970, ClockedNode, needs_gcc
 from tests.support.waiting import wait_until
+from tests.system.cluster.joined_nodes import TlsNode, wait_on_nodes
 
 NAMESPACES = "/api/v1/namespaces"
 RECONNECT_SECONDS_MAX = 180

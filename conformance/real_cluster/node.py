@@ -17,8 +17,8 @@ from conformance.real_cluster import cgroups, host
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.network import NUMBERS, OUTSIDE, Network, address_of, pods_of
 from conformance.real_cluster.releases import Release
-from tests.real_cuts.disk import FS_IOC_SHUTDOWN, NO_LOG_FLUSH
 from tests.support.waiting import wait_until
+from tests.system.real_cuts.disk import FS_IOC_SHUTDOWN, NO_LOG_FLUSH
 
 BOOT = Path(__file__).with_name("boot.sh")
 CONTROL_PLANES = (1, 2, 3, 4)

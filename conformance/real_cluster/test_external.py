@@ -7,7 +7,7 @@ import pytest
 from conformance.real_cluster import external, kubeadm
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.node import CommandFailed, Node
-from kvshim.version import FORMAT_VERSION
+from kvshim.base.version import FORMAT_VERSION
 from tests.support.waiting import wait_until
 
 PREVIOUS_FORMAT = 7

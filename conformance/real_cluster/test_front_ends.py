@@ -13,8 +13,8 @@ from conformance.real_cluster import external, hosted, kubeadm
 from conformance.real_cluster.hosted import KUBECTL
 from conformance.real_cluster.network import OUTSIDE
 from conformance.real_cluster.node import CommandFailed
+from kvshim.base.version import FORMAT_VERSION
 from kvshim.logs import LogEvent
-from kvshim.version import FORMAT_VERSION
 from tests.support.waiting import wait_until
 
 LIVENESS_SECONDS = 70

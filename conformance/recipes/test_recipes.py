@@ -16,8 +16,8 @@ import pytest
 
 from conformance.build import TARGETS, binary, build
 from conformance.summary import Counts, Recorder, count
-from tests.cluster.cluster import Cluster
 from tests.support.datastore import Datastore, Kind
+from tests.system.cluster.cluster import Cluster
 
 STEADY_SECONDS = 4
 HURT_SECONDS = 14

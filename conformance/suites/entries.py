@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from kvshim.backend.datadir import RAFT_NAME
 from kvshim.pb.kvshim.command_pb2 import Command
+from kvshim.store.backend.datadir import RAFT_NAME
 from raft.interface import Entry, EntryKind, Index
 from raft.storage.log_storage import LogStorage
 

@@ -53,7 +53,7 @@ LEFT_OUT: Final = {
 }
 """These tests check nothing that a client or an operator sees."""
 
-FILES = "reads or corrupts etcd's data files; tests/cluster corrupts kvshim's instead"
+FILES = "reads or corrupts etcd's data files; tests/system/cluster corrupts kvshim's instead"
 ALL_FIRST = "one initial member never joins, and a new kvshim cluster waits for all"
 HELD_UP = "delays a compaction with --compaction-sleep-interval, which kvshim ignores"
 V2 = "`--v2-deprecation` is ignored, whatever its value"

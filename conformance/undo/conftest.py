@@ -10,7 +10,7 @@ from conformance.kubernetes.controllers import reconciling
 from conformance.undo.control_plane import ControlPlane, Terminal, control_plane
 from conformance.undo.shops import HERE, Shop, Tool, Twins
 from conformance.undo.simulated import Storage
-from kvshim.text import shell
+from kvshim.base.text import shell
 
 # The demo has compactions, on a control plane of its own.
 APISERVER_FLAGS = ("--etcd-compaction-interval=0", "--event-ttl=1h")

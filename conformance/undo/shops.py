@@ -12,7 +12,7 @@ import yaml
 from conformance.kubernetes.client import MERGE_PATCH, Object
 from conformance.undo.control_plane import SECONDS_MAX, ControlPlane
 from conformance.undo.simulated import EMPTY, VOLUMES, Storage
-from kvshim.text import shell
+from kvshim.base.text import shell
 from tests.support.waiting import wait_until
 
 HERE = Path(__file__).parent

@@ -16,11 +16,11 @@ import pytest
 
 from conformance.users.patroni import PASSWORD, Database, missing
 from conformance.users.test_patroni import FAILOVER_SECONDS_MAX, FORM_SECONDS_MAX, Site
-from tests.cluster.cluster import Cluster
-from tests.front_ends.conftest import FrontEnd
-from tests.front_ends.test_kills import Writer
+from tests.node.front_ends.conftest import FrontEnd
+from tests.node.front_ends.test_kills import Writer
 from tests.support.datastore import Kind
 from tests.support.waiting import wait_until
+from tests.system.cluster.cluster import Cluster
 
 WRITERS = 4
 WRITES = 200

@@ -20,11 +20,11 @@ import yaml
 
 from conformance.build import TARGETS, binary
 from conformance.build import build as build_program
-from kvshim.version import KVSHIM_VERSION
-from tests.cluster.namespaces import Namespaces, permitted
+from kvshim.base.version import KVSHIM_VERSION
 from tests.support.container import Image, build, missing
 from tests.support.process import Server
 from tests.support.waiting import wait_until
+from tests.system.cluster.namespaces import Namespaces, permitted
 
 CERTIFICATES = ("etcd-ca", "etcd-server", "etcd-peer", "etcd-healthcheck-client")
 PROBES = ("startupProbe", "readinessProbe", "livenessProbe")

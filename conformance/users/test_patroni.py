@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from conformance.users.patroni import LOOP_SECONDS, TTL_SECONDS, Database, missing
-from tests.cluster.cluster import Cluster
 from tests.support.datastore import Kind
 from tests.support.waiting import wait_until
+from tests.system.cluster.cluster import Cluster
 
 FORM_SECONDS_MAX = 90.0
 FAILOVER_SECONDS_MAX = TTL_SECONDS + 30.0

@@ -1,7 +1,7 @@
 """Calls on the admin socket: one typed table of them, with their requests and replies. Pure.
 
 A command makes a call with `AdminClient.call`; a component answers it with `CALL.answered_by`.
-`kvshim.operator.admin_socket` converts both values to JSON. The command and the node may be of
+`cluster.operator.admin_socket` converts both values to JSON. The command and the node may be of
 different versions, so names and keys never change, and a new field needs a default.
 """
 
@@ -13,8 +13,8 @@ from enum import Enum, auto
 from typing import Annotated, Any, Final, Generic, TypeVar
 
 from kvshim.admin.status import NodeStatus
+from kvshim.base.json_values import HEX, OMIT_NONE, Key
 from kvshim.config.role_numbers import RoleNumbers
-from kvshim.json_values import HEX, OMIT_NONE, Key
 
 _Request = TypeVar("_Request")
 _Reply = TypeVar("_Reply")

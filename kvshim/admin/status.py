@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Annotated, Final, TypeAlias
 
+from kvshim.base.json_values import HEX, INLINE, OMIT_NONE, Key
 from kvshim.config.role_numbers import RoleNumbers
-from kvshim.json_values import HEX, INLINE, OMIT_NONE, Key
 
 FRONT_END: Final = "front end"
 """The role of each member whose log is in PostgreSQL."""

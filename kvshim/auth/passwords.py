@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvshim.errors import PasswordTooLong
+from kvshim.base.errors import PasswordTooLong
 
 PASSWORD_BYTES_MAX: Final = 72
 """bcrypt ignores all further bytes."""

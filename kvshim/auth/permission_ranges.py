@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable
 
-from kvshim.types import KeyRange
+from kvshim.base.types import KeyRange
 
 
 class MergedRanges:

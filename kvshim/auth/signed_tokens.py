@@ -23,8 +23,8 @@ from cryptography.hazmat.primitives.serialization import (
 from jwt.algorithms import HMACAlgorithm
 
 from kvshim.auth.state import CallerIdentity
+from kvshim.base.errors import InvalidAuthToken, StartupError, VerifyOnly
 from kvshim.config import SignedTokenConfig
-from kvshim.errors import InvalidAuthToken, StartupError, VerifyOnly
 
 _Private: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 _Public: TypeAlias = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey

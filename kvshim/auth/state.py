@@ -12,9 +12,9 @@ from types import MappingProxyType
 from typing import Final, TypeVar
 
 from kvshim.auth.permission_ranges import MergedRanges
-from kvshim.errors import AuthOldRevision, PermissionDenied, UserEmpty, UserNotFound
+from kvshim.base.errors import AuthOldRevision, PermissionDenied, UserEmpty, UserNotFound
+from kvshim.base.types import KeyRange
 from kvshim.pb.etcd.auth_pb2 import Permission, Role, User
-from kvshim.types import KeyRange
 
 ROOT: Final = "root"
 """The user that must exist while authentication is on, and the role that may do everything."""

@@ -25,26 +25,26 @@ from kvshim.admin.calls import (
     PruneRequest,
 )
 from kvshim.admin.status import BackupReport, Cause, Severity
-from kvshim.apply.members import founding_of
-from kvshim.backend.last_backup import remove_copies
-from kvshim.backup.names import PIN_NAME, REHEARSAL
-from kvshim.backup.sender_assignment import AssignmentRequest, SenderAssignment
-from kvshim.component import first_of
-from kvshim.errors import KvshimError
-from kvshim.integrity.content_hash import ContentHash
-from kvshim.integrity.corruption_handler import CorruptionHandler
-from kvshim.json_values import JsonObject, to_json
+from kvshim.backup.layout.names import PIN_NAME, REHEARSAL
+from kvshim.backup.sending.sender_assignment import AssignmentRequest, SenderAssignment
+from kvshim.base.component import first_of
+from kvshim.base.errors import KvshimError
+from kvshim.base.json_values import JsonObject, to_json
+from kvshim.cluster.integrity.content_hash import ContentHash
+from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.member_calls import BACKUP_ASSIGNMENT, BACKUP_HASH
+from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.operator.backup_causes import cannot_take_over, causes_of
+from kvshim.cluster.operator.diagnosis import rehearsal
 from kvshim.logs import LogEvent
-from kvshim.membership.context import MemberContext
-from kvshim.membership.member_calls import BACKUP_ASSIGNMENT, BACKUP_HASH
-from kvshim.membership.peers import Peers
-from kvshim.operator.backup_causes import cannot_take_over, causes_of
-from kvshim.operator.diagnosis import rehearsal
+from kvshim.store.apply.members import founding_of
+from kvshim.store.backend.last_backup import remove_copies
 from raft.transport import CallRefused
 
 if TYPE_CHECKING:
-    from kvshim.backup.member_host import LogFiles
-    from kvshim.backup.sender import BackupSender
+    from kvshim.backup.sending.member_host import LogFiles
+    from kvshim.backup.sending.sender import BackupSender
 
 KNOWN_SECONDS: Final = 20.0
 """A member that is connected this long without asking for an assignment has no --backup-to."""
@@ -84,7 +84,7 @@ class Backups:
         )
         self.sender: BackupSender | None = None
         if context.config.backup is not None:
-            from kvshim.backup.member_host import MemberHost  # most nodes load none of it
+            from kvshim.backup.sending.member_host import MemberHost  # most nodes load none of it
 
             host = MemberHost(context, peers, corruption_handler, storage, self._assignment)
             self.sender = host.make_sender(context.config.backup, contents)

@@ -14,19 +14,19 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from kvshim.backup.destinations import Destination
-from kvshim.backup.job_reports import (
+from kvshim.backup.destination.destinations import Destination
+from kvshim.backup.destination.opening import open_destination
+from kvshim.backup.work.job_reports import (
     Failed,
     JobReport,
     OnReport,
     Rebuilt,
     encode_report,
 )
-from kvshim.backup.jobs import AnyJob, RebuildJob, SurveyJob, UploadJob, decode_job
-from kvshim.backup.opening import open_destination
-from kvshim.errors import KvshimError
-from kvshim.shortage import is_shortage
-from kvshim.threads import start_thread
+from kvshim.backup.work.jobs import AnyJob, RebuildJob, SurveyJob, UploadJob, decode_job
+from kvshim.base.errors import KvshimError
+from kvshim.base.shortage import is_shortage
+from kvshim.base.threads import start_thread
 
 _NICE: Final = 10
 """Gives a tenth of a busy process's CPU share.
@@ -42,13 +42,13 @@ async def run_job(
 ) -> None:
     """Run a job; `now` is the monotonic clock. Raises `KvshimError` and `OSError`."""
     if isinstance(job, UploadJob):
-        from kvshim.backup.full_backup_upload import (
+        from kvshim.backup.work.full_backup_upload import (
             FullBackupUpload,  # a survey needs none of the store's code
         )
 
         await FullBackupUpload(job, destination, now).run(report)
     else:
-        from kvshim.backup.survey import survey
+        from kvshim.backup.work.survey import survey
 
         await survey(job, destination, report, now)
 
@@ -77,7 +77,7 @@ def main() -> int:
 
 async def _run(job: AnyJob) -> None:
     if isinstance(job, RebuildJob):
-        from kvshim.backup.store_rebuild import rebuild_store
+        from kvshim.backup.work.store_rebuild import rebuild_store
 
         _report(Rebuilt(await rebuild_store(job)))
         return

@@ -10,13 +10,13 @@ from typing import TypeVar
 
 import click
 
+from kvshim.base.errors import KvshimError
+from kvshim.base.text import shell
 from kvshim.cli.local_nodes import main_process_data_dir, running_data_dirs
 from kvshim.cli.output import say
 from kvshim.cli.service_variables import SERVICE_DATA_DIR, service_data_dir
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, owners_of
 from kvshim.config.normalize import expand_path, resolve_data_dir
-from kvshim.errors import KvshimError
-from kvshim.operator.admin_socket import SOCKET_NAME, AdminClient, owners_of
-from kvshim.text import shell
 
 _Command = TypeVar("_Command", bound=Callable[..., object])
 

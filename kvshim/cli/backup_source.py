@@ -13,18 +13,23 @@ from typing import Final, Self
 import click
 
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
-from kvshim.backup.catalog import clusters
-from kvshim.backup.destinations import Destination, DestinationError, path_of, redacted_url
-from kvshim.backup.encryption import Keyring, read_secrets
-from kvshim.backup.folder import ID_NAME
-from kvshim.backup.histories import History
-from kvshim.backup.names import PIN_NAME, cluster_named
-from kvshim.backup.opening import open_destination, open_to_read
+from kvshim.backup.destination.destinations import (
+    Destination,
+    DestinationError,
+    path_of,
+    redacted_url,
+)
+from kvshim.backup.destination.folder import ID_NAME
+from kvshim.backup.destination.opening import open_destination, open_to_read
+from kvshim.backup.layout.catalog import clusters
+from kvshim.backup.layout.encryption import Keyring, read_secrets
+from kvshim.backup.layout.histories import History
+from kvshim.backup.layout.names import PIN_NAME, cluster_named
+from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refuse_unreadable
 from kvshim.cli.service_variables import service_data_dir, service_variables
+from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.backup_url import check_backup_url
-from kvshim.operator.admin_socket import NoAnswer
-from kvshim.text import shell
 
 _KEY_VARIABLE: Final = "KVSHIM_BACKUP_KEY_FILE"
 _CLOUD_PREFIXES: Final = ("AWS_", "AZURE_", "GOOGLE_")

@@ -5,8 +5,8 @@ Pure text, made from the configuration.
 
 from __future__ import annotations
 
+from kvshim.base.text import shell
 from kvshim.config import Config, TransportKind, Url
-from kvshim.text import shell
 
 _ANY_HOSTS = {"0.0.0.0": "127.0.0.1", "::": "::1", "localhost": "127.0.0.1"}
 

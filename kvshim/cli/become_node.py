@@ -13,8 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
+from kvshim.base.errors import StartupError
 from kvshim.cli.signal_exit import hold_signals
-from kvshim.errors import StartupError
 
 _NAME_BYTES_MAX: Final = 15
 """Linux truncates the name of a process."""

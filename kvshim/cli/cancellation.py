@@ -12,8 +12,8 @@ import threading
 from collections.abc import Coroutine
 from typing import Any, Final, TypeVar
 
+from kvshim.base.errors import KvshimError
 from kvshim.cli.main import STOPPED_CODE
-from kvshim.errors import KvshimError
 
 _T = TypeVar("_T")
 

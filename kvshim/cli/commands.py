@@ -52,39 +52,41 @@ INSPECT: Final = "Inspect"
 # fmt: off
 GROUPS: Final = {
     "Cluster": (
-        Command("status", "status", "Show cluster health, problems and members", (
+        Command("status", "cluster.status", "Show cluster health, problems and members", (
             "kvshim status",
             "kvshim status --watch",
             "kvshim status --check",
             "kvshim status --endpoints https://10.0.0.1:2379 --cluster --cacert ca.crt",
         )),
-        Command("add-node", "add_node", "Print the command that joins another node", (
+        Command("add-node", "cluster.add_node", "Print the command that joins another node", (
             "kvshim add-node",
             "kvshim add-node --renew node-2",
         )),
-        Command("join", "join", "Join a cluster and start this node", (
+        Command("join", "cluster.join", "Join a cluster and start this node", (
             "kvshim join 10.0.0.1:2380#TOKEN",
             "kvshim join 10.0.0.1:2380 --token-file token --install-service",
         )),
-        Command("remove-node", "remove_node", "Remove a member from the cluster", (
+        Command("remove-node", "cluster.remove_node", "Remove a member from the cluster", (
             "kvshim remove-node node-3",
         )),
-        Command("roles", "roles", "Show or set the number of voters and standbys", (
+        Command("roles", "cluster.roles", "Show or set the number of voters and standbys", (
             "kvshim roles",
             "kvshim roles --voters 5 --standbys 1",
         )),
-        Command("certs", "certs", "Show certificates, or issue one for a client", (
+        Command("certs", "cluster.certs", "Show certificates, or issue one for a client", (
             "kvshim certs",
             "kvshim certs -o json",
         )),
-        Command("certs client", "client_cert", "Issue a client certificate, as for an API server", (
+        Command("certs client", "cluster.client_cert",
+                "Issue a client certificate, as for an API server", (
             "kvshim certs client --into /etc/kubernetes/pki/kvshim",
             "kvshim certs client --into alice --name alice --days 90",
         )),
-        Command("notify", "notify", "Test notifications", (
+        Command("notify", "cluster.notify", "Test notifications", (
             "kvshim notify test",
         )),
-        Command("notify test", "notify", "Send a test message, and call the heartbeat URL", (
+        Command("notify test", "cluster.notify",
+                "Send a test message, and call the heartbeat URL", (
             "kvshim notify test",
             "kvshim notify test --notify-file /etc/kvshim/notify.urls",
         )),
@@ -94,95 +96,98 @@ GROUPS: Final = {
         )),
     ),
     "Data": (
-        Command("backup", "backup", "List, verify, create or prune backups", (
+        Command("backup", "data.backup", "List, verify, create or prune backups", (
             "kvshim backup list",
             "kvshim backup now",
         )),
-        Command("backup list", "backup", "Show the restorable periods and full backups", (
+        Command("backup list", "data.backup", "Show the restorable periods and full backups", (
             "kvshim backup list",
             "kvshim backup list s3://backups/prod -o json",
         )),
-        Command("backup verify", "backup", "Check that the backups can be restored", (
+        Command("backup verify", "data.backup", "Check that the backups can be restored", (
             "kvshim backup verify --max-age 5m",
             "kvshim backup verify s3://backups/prod --all --key-file backup.key",
         )),
-        Command("backup now", "backup", "Create and verify a full backup", (
+        Command("backup now", "data.backup", "Create and verify a full backup", (
             "kvshim backup now",
             "kvshim backup now --pin before-upgrade",
         )),
-        Command("backup unpin", "backup", "Let a pinned backup expire", (
+        Command("backup unpin", "data.backup", "Let a pinned backup expire", (
             "kvshim backup unpin before-upgrade",
         )),
-        Command("backup dismiss", "backup", "End the warning about an earlier cluster's backups", (
+        Command("backup dismiss", "data.backup",
+                "End the warning about an earlier cluster's backups", (
             "kvshim backup dismiss",
         )),
-        Command("backup prune", "backup", "Delete expired backups, or those of an old cluster", (
+        Command("backup prune", "data.backup",
+                "Delete expired backups, or those of an old cluster", (
             "kvshim backup prune --dry-run",
             "kvshim backup prune s3://backups/prod --cluster 5f3a9c0e1b2d4a67",
         )),
-        Command("restore", "restore", "Restore a backup to a point in time, as a new cluster", (
+        Command("restore", "data.restore",
+                "Restore a backup to a point in time, as a new cluster", (
             "kvshim restore --from s3://backups/prod --data-dir /var/lib/kvshim",
             "kvshim restore --from /mnt/nas/kvshim --at '10m ago' --dry-run",
             "kvshim restore --from /mnt/nas/kvshim --data-dir trial --rehearse --start",
         )),
-        Command("import", "import_data", "Import the data of etcd, kine or k8s-dqlite", (
+        Command("import", "data.import_data", "Import the data of etcd, kine or k8s-dqlite", (
             "kvshim import snapshot.db --data-dir /var/lib/kvshim",
             "kvshim import --from-endpoint http://127.0.0.1:2379 --data-dir kvshim.data",
         )),
-        Command("export", "export_data", "Export a stopped node's data as an etcd snapshot", (
+        Command("export", "data.export_data", "Export a stopped node's data as an etcd snapshot", (
             "kvshim export snapshot.db --data-dir /var/lib/kvshim",
         )),
-        Command("move", "move", "Move a running cluster's log to PostgreSQL", (
+        Command("move", "cluster.move", "Move a running cluster's log to PostgreSQL", (
             "kvshim move --to postgresql://kvshim@db.example.com/kvshim",
         )),
     ),
     INSPECT: (
-        Command("du", "du", "Show what is big, and what is written most", (
+        Command("du", "inspecting.du", "Show what is big, and what is written most", (
             "kvshim du",
             "kvshim du --by namespace",
             "kvshim du configmaps --by key --limit 10",
             "kvshim du --sort writes --since 1h",
             "kvshim du --from snapshot.db",
         )),
-        Command("history", "history", "Show the changes of an object or a namespace", (
+        Command("history", "inspecting.history", "Show the changes of an object or a namespace", (
             "kvshim history deploy/web -n shop --diff",
             "kvshim history -n shop --since 2h",
             "kvshim history namespaces --deleted --since 7d",
             "kvshim history --prefix /service/batman/",
         )),
-        Command("diff", "diff", "Show what differs between two moments", (
+        Command("diff", "inspecting.diff", "Show what differs between two moments", (
             "kvshim diff --since 1h",
             "kvshim diff -n shop --since 2h --until 1h --diff",
             "kvshim diff deployments --since 1d --from s3://backups/prod -o json",
         )),
-        Command("show", "show", "Show an object as it is, or as it was", (
+        Command("show", "inspecting.show", "Show an object as it is, or as it was", (
             "kvshim show deploy/web -n shop",
             "kvshim show configmaps/shop/settings --at '2h ago'",
             "kvshim show nodes/node-1 --from s3://backups/prod -o json",
         )),
-        Command("sql", "sql", "Query the objects with SQL", (
+        Command("sql", "inspecting.sql", "Query the objects with SQL", (
             'kvshim sql "SELECT namespace, count(*) FROM objects GROUP BY 1"',
             "kvshim sql \"SELECT name, field(object, 'spec.nodeName') FROM objects\"",
             "kvshim sql --at '2h ago' -o csv < pods.sql",
         )),
-        Command("undo", "undo", "Print manifests that bring back what was deleted", (
+        Command("undo", "inspecting.undo", "Print manifests that bring back what was deleted", (
             "kvshim undo namespaces/shop -o shop.yaml",
             "kvshim undo deploy/web -n shop -o web.yaml",
             "kvshim undo -n shop --at '10m ago' -o shop.yaml",
             "kvshim undo -n shop --since 30m -o shop.yaml",
             "kvshim undo ns/shop --from snapshot.db --include-existing -o shop.yaml",
         )),
-        Command("ui", "ui", "Show health, sizes and changes in a browser", (
+        Command("ui", "inspecting.ui", "Show health, sizes and changes in a browser", (
             "kvshim ui",
             "kvshim ui --demo",
             "kvshim ui --from snapshot.db --port 8379",
         )),
     ),
     "Repair": (
-        Command("repair", "repair", "Replace a member's corrupt store with the leader's", (
+        Command("repair", "cluster.repair", "Replace a member's corrupt store with the leader's", (
             "kvshim repair --member node-2",
         )),
-        Command("recover", "recover", "Rebuild a cluster that has permanently lost quorum", (
+        Command("recover", "data.recover", "Rebuild a cluster that has permanently lost quorum", (
             "kvshim recover --data-dir /var/lib/kvshim",
             "kvshim recover --data-dir /var/lib/kvshim --from-this-node",
         )),

@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from kvshim.backend.own_files import LOCK_NAME
-from kvshim.operator.abstract_socket import ADDRESS_NAME
-from kvshim.operator.admin_socket import SOCKET_NAME
+from kvshim.cluster.operator.abstract_socket import ADDRESS_NAME
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME
+from kvshim.store.backend.own_files import LOCK_NAME
 
 PROCESSES: Final = Path("/proc")
 

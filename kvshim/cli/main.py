@@ -16,10 +16,10 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final, cast
 
+from kvshim.base.errors import KvshimError
+from kvshim.base.lazy import collector_paused
 from kvshim.cli.output import say
 from kvshim.cli.signal_exit import exit_now, exit_on_hangup, exit_on_signals
-from kvshim.errors import KvshimError
-from kvshim.lazy import collector_paused
 
 STOPPED_CODE: Final = 130
 """Exit code of a command that was interrupted by a signal."""

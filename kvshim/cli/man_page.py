@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from kvshim.base.version import KVSHIM_VERSION
 from kvshim.cli.commands import COMMANDS, Command, Option
 from kvshim.cli.syntax import HELP_OPTION, RETIRED_NOTE, SOURCES_NOTE, flag_sections, syntax_of
-from kvshim.version import KVSHIM_VERSION
 
 _DESCRIPTION: Final = (
     "kvshim is an etcd v3 server that stores its data in SQLite and replicates it with Raft."

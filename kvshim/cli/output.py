@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import Final, TextIO
 
-from kvshim.text import printable
+from kvshim.base.text import printable
 
 
 class Style(IntEnum):

@@ -20,8 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import STATUS, Empty
-from kvshim.backend.datadir import DataDir, InUse, unrelated_files
-from kvshim.backend.member_file import REHEARSED, read_member
+from kvshim.base.text import shell
 from kvshim.cli import systemd
 from kvshim.cli.admin_options import node_at
 from kvshim.cli.commands import Syntax
@@ -36,6 +35,7 @@ from kvshim.cli.service_variables import (
 )
 from kvshim.cli.status_text import BACKUP_ADVICE
 from kvshim.cli.systemd import ServiceError, quoted
+from kvshim.cluster.operator.admin_socket import NOT_BEGUN, AdminError
 from kvshim.config import ClusterState, LoadedConfig, UsageError, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.backup_url import absolute_destination
@@ -45,8 +45,8 @@ from kvshim.config.environment import CONFIG_FILE_VARIABLE, as_flags
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.normalize import expand_path
 from kvshim.config.values import parse_strings
-from kvshim.operator.admin_socket import NOT_BEGUN, AdminError
-from kvshim.text import shell
+from kvshim.store.backend.datadir import DataDir, InUse, unrelated_files
+from kvshim.store.backend.member_file import REHEARSED, read_member
 
 SYNTAX: Final = Syntax(
     "[flags]",

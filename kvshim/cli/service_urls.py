@@ -13,11 +13,11 @@ import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from kvshim.base.files import write_atomically
 from kvshim.cli.output import say
 from kvshim.cli.systemd import URL_COPIES, ServiceError
 from kvshim.config.build_notify import url_file
 from kvshim.config.load import unchecked_settings
-from kvshim.files import write_atomically
 from kvshim.notifications.delivery import Recipients
 
 

@@ -12,6 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import assert_never
 
+from kvshim.base.errors import KvshimError, MemberRemoved, StorageError
+from kvshim.base.lazy import collector_paused
+from kvshim.base.version import KVSHIM_VERSION
 from kvshim.cli.banner import banner
 from kvshim.cli.output import say
 from kvshim.config import (
@@ -29,12 +32,9 @@ from kvshim.config.build import build_data_dir
 from kvshim.config.build_notify import build_notify
 from kvshim.config.load import unchecked_settings
 from kvshim.config.model import NotifyConfig
-from kvshim.errors import KvshimError, MemberRemoved, StorageError
-from kvshim.lazy import collector_paused
 from kvshim.logs import LogEvent, NodeLog
 from kvshim.node.python_output import python_output_logged
-from kvshim.transport.grpcio_environment import prepare as prepare_grpc
-from kvshim.version import KVSHIM_VERSION
+from kvshim.serving.transport.grpcio_environment import prepare as prepare_grpc
 
 _EVENTS = {
     NoticeKind.NO_EFFECT: LogEvent.FLAG_NO_EFFECT,

@@ -22,7 +22,7 @@ from kvshim.admin.status import (
     View,
 )
 from kvshim.cli.output import LABELS, Style, table
-from kvshim.operator.diagnosis import REHEARSAL_CODE
+from kvshim.cluster.operator.diagnosis import REHEARSAL_CODE
 
 BACKUP_ADVICE: Final = (
     "Continuous backups are off: to turn them on, give every member --backup-to=FOLDER or"

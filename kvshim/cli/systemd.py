@@ -15,10 +15,10 @@ from importlib import resources
 from pathlib import Path
 from typing import Final
 
-from kvshim.backend.own_files import chown_own
+from kvshim.base.errors import KvshimError
+from kvshim.base.files import write_atomically
 from kvshim.cli.service_variables import VARIABLES
-from kvshim.errors import KvshimError
-from kvshim.files import write_atomically
+from kvshim.store.backend.own_files import chown_own
 
 UNIT: Final = "kvshim.service"
 UNIT_FILE: Final = Path("/etc/systemd/system") / UNIT

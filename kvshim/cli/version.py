@@ -10,10 +10,10 @@ import platform
 from collections.abc import Sequence
 from importlib.metadata import version
 
+from kvshim.base.version import ETCD_VERSION, FORMAT_VERSION, KVSHIM_VERSION
 from kvshim.cli.commands import Syntax
 from kvshim.cli.compiled import is_compiled
 from kvshim.cli.output import say
-from kvshim.version import ETCD_VERSION, FORMAT_VERSION, KVSHIM_VERSION
 
 SYNTAX = Syntax(
     "", "Show the versions of kvshim, of the etcd API that it serves, and of its data format."

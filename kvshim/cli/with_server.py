@@ -15,10 +15,10 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NoReturn
 
+from kvshim.base.errors import KvshimError
 from kvshim.cli.commands import Syntax
 from kvshim.cli.output import say
 from kvshim.cli.signal_exit import keep_system_exit
-from kvshim.errors import KvshimError
 from kvshim.testing import ServerError, server
 
 SYNTAX: Final = Syntax(

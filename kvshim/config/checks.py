@@ -11,14 +11,14 @@ from collections.abc import Iterable, Sequence
 from importlib.util import find_spec
 from itertools import chain
 
+from kvshim.base.lazy import install_advice
+from kvshim.base.text import shell
 from kvshim.config.backup_url import OBJECT_STORES
 from kvshim.config.ciphers import KNOWN_SUITES
 from kvshim.config.errors import ConfigError
 from kvshim.config.model import ClusterState, Config, TlsVersion, TransportKind
 from kvshim.config.settings import NoticeKind, Settings, SettingSource, SettingWarning
 from kvshim.config.url import Url, bind_problem
-from kvshim.lazy import install_advice
-from kvshim.text import shell
 
 ELECTION_MS_MAX = 50_000
 DOMAIN_CHARACTERS_MAX = 128

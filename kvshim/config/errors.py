@@ -6,7 +6,7 @@ etcd's: 2 for a command line that cannot be parsed, 1 for contradictory settings
 
 from __future__ import annotations
 
-from kvshim.errors import KvshimError
+from kvshim.base.errors import KvshimError
 
 
 class ConfigError(KvshimError):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from kvshim.base.text import go_duration
 from kvshim.config.model import (
     QUOTA_BYTES_DEFAULT,
     AutoCompaction,
@@ -19,7 +20,6 @@ from kvshim.config.model import (
 )
 from kvshim.config.settings import Settings
 from kvshim.config.url import ANYWHERE, Scheme, Url
-from kvshim.logs import go_duration
 
 
 def flags_for_joiner(config: Config) -> list[str]:

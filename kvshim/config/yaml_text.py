@@ -11,8 +11,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias, cast
 
+from kvshim.base.lazy import LazyModule
 from kvshim.config.decoding import decoded
-from kvshim.lazy import LazyModule
 
 if TYPE_CHECKING:
     import yaml

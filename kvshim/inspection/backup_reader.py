@@ -12,24 +12,24 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import IO, Final
 
-from kvshim.backend.backend import Backend
-from kvshim.backend.disk_reserve import require_space
-from kvshim.backend.files import remove_database
-from kvshim.backend.options import SCRATCH
-from kvshim.backup import catalog
-from kvshim.backup.catalog import FullBackup, Timeline
-from kvshim.backup.change_recorder import ChangeRecorder
-from kvshim.backup.copier import SPARE_BYTES
-from kvshim.backup.destinations import Destination, DestinationError, ProgressCallback
-from kvshim.backup.encryption import KeyFileError, Keyring
-from kvshim.backup.index_format import FORMAT, IndexReader, is_intact
-from kvshim.backup.manifest import manifest_of
-from kvshim.backup.rebuild import ReplayResult, fetch_full_backup, replay_changes
-from kvshim.backup.restore_plan import RestorePoint, plan_restore
-from kvshim.backup.times import format_time
+from kvshim.backup.destination.destinations import Destination, DestinationError, ProgressCallback
+from kvshim.backup.layout import catalog
+from kvshim.backup.layout.catalog import FullBackup, Timeline
+from kvshim.backup.layout.encryption import KeyFileError, Keyring
+from kvshim.backup.layout.index_format import FORMAT, IndexReader, is_intact
+from kvshim.backup.layout.manifest import manifest_of
+from kvshim.backup.layout.times import format_time
+from kvshim.backup.restore.change_recorder import ChangeRecorder
+from kvshim.backup.restore.rebuild import ReplayResult, fetch_full_backup, replay_changes
+from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
+from kvshim.backup.work.copier import SPARE_BYTES
 from kvshim.inspection.backup_segments import Segment
 from kvshim.inspection.source import NotKept, Progress
-from kvshim.mvcc.store import Store
+from kvshim.store.backend.backend import Backend
+from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.files import remove_database
+from kvshim.store.backend.options import SCRATCH
+from kvshim.store.mvcc.store import Store
 
 _INSTEAD: Final = ", or set TMPDIR to a different directory"
 

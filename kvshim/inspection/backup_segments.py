@@ -12,14 +12,14 @@ from dataclasses import dataclass, field
 from itertools import pairwise, zip_longest
 from typing import cast
 
-from kvshim.backup.catalog import FullBackup, Timeline
-from kvshim.backup.destinations import Destination, StoredFile
-from kvshim.backup.histories import History
-from kvshim.backup.index_format import INDEX, IndexName
-from kvshim.backup.names import CHANGES, ChangesName
-from kvshim.backup.rebuild import FILES_AT_ONCE
-from kvshim.backup.restore_selection import first_manifest
-from kvshim.backup.spans import changes_kept_from, runs_of
+from kvshim.backup.destination.destinations import Destination, StoredFile
+from kvshim.backup.layout.catalog import FullBackup, Timeline
+from kvshim.backup.layout.histories import History
+from kvshim.backup.layout.index_format import INDEX, IndexName
+from kvshim.backup.layout.names import CHANGES, ChangesName
+from kvshim.backup.layout.spans import changes_kept_from, runs_of
+from kvshim.backup.restore.rebuild import FILES_AT_ONCE
+from kvshim.backup.restore.restore_selection import first_manifest
 from kvshim.inspection.source import Moment, Period
 
 

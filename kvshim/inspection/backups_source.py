@@ -14,17 +14,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from kvshim.backend.files import remove_database
-from kvshim.backend.version_ids import first_id, revision_of, sub_of
-from kvshim.backup.destinations import Destination, redacted_url
-from kvshim.backup.encryption import Keyring
-from kvshim.backup.histories import History, read_histories, replaced_by
-from kvshim.backup.index_format import CREATED, DELETED, IndexBlockValues, IndexReader
-from kvshim.backup.opening import open_to_read
-from kvshim.backup.restore_selection import BackupNotFound, choose_lineage
-from kvshim.backup.restore_target import Target, TimeSeenTwice, newest_target, target_at
-from kvshim.errors import StorageError
-from kvshim.files import rename_unsynced
+from kvshim.backup.destination.destinations import Destination, redacted_url
+from kvshim.backup.destination.opening import open_to_read
+from kvshim.backup.layout.encryption import Keyring
+from kvshim.backup.layout.histories import History, read_histories, replaced_by
+from kvshim.backup.layout.index_format import CREATED, DELETED, IndexBlockValues, IndexReader
+from kvshim.backup.restore.restore_selection import BackupNotFound, choose_lineage
+from kvshim.backup.restore.restore_target import Target, TimeSeenTwice, newest_target, target_at
+from kvshim.base.errors import StorageError
+from kvshim.base.files import rename_unsynced
 from kvshim.inspection.backup_reader import BackupReader
 from kvshim.inspection.backup_segments import Segment, Segments, read_segments
 from kvshim.inspection.scratch import scratch_dir
@@ -42,6 +40,8 @@ from kvshim.inspection.source import (
     no_progress,
 )
 from kvshim.inspection.store_source import StoreSource
+from kvshim.store.backend.files import remove_database
+from kvshim.store.backend.version_ids import first_id, revision_of, sub_of
 
 _T = TypeVar("_T")
 

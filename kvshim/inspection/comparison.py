@@ -12,14 +12,14 @@ from typing import Final, NamedTuple
 
 from kvshim.inspection.history import HistoryQuery, WithoutRoutine
 from kvshim.inspection.inspector import Inspector
+from kvshim.inspection.kubernetes import diff
+from kvshim.inspection.kubernetes.keys import Name, parse_key
+from kvshim.inspection.kubernetes.lifecycle import left_to_controller
+from kvshim.inspection.kubernetes.noise import differs_only_in_status, is_noise, without_noise
+from kvshim.inspection.kubernetes.values import Format, Value
 from kvshim.inspection.periods import When, Window
 from kvshim.inspection.source import Change, Reach, Selection, Source, consistently
 from kvshim.inspection.undo_scope import Scope
-from kvshim.kubernetes import diff
-from kvshim.kubernetes.keys import Name, parse_key
-from kvshim.kubernetes.lifecycle import left_to_controller
-from kvshim.kubernetes.noise import differs_only_in_status, is_noise, without_noise
-from kvshim.kubernetes.values import Format, Value
 
 _FIELDS_MAX: Final = 8
 _KEYS_AT_ONCE: Final = 1000

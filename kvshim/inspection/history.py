@@ -9,16 +9,16 @@ from itertools import islice
 from typing import Final
 
 from kvshim.inspection.inspector import Inspector, Target
-from kvshim.inspection.periods import NOT_GIVEN, When, Window
-from kvshim.inspection.source import Change, Edit, Reach, Selection, consistently
-from kvshim.kubernetes import diff
-from kvshim.kubernetes.keys import Name, parse_key, resource_prefix
-from kvshim.kubernetes.noise import (
+from kvshim.inspection.kubernetes import diff
+from kvshim.inspection.kubernetes.keys import Name, parse_key, resource_prefix
+from kvshim.inspection.kubernetes.noise import (
     COMPACTOR_KEY,
     ROUTINE_RESOURCES,
     differs_only_in_status,
     is_noise,
 )
+from kvshim.inspection.periods import NOT_GIVEN, When, Window
+from kvshim.inspection.source import Change, Edit, Reach, Selection, consistently
 
 DEFAULT_WINDOW_MS: Final = 24 * 3_600_000
 

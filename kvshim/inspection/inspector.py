@@ -7,7 +7,18 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 
-from kvshim.errors import KvshimError
+from kvshim.base.errors import KvshimError
+from kvshim.inspection.kubernetes.encryption import EncryptionConfig
+from kvshim.inspection.kubernetes.keys import (
+    DEFAULT_PREFIX,
+    PREFIX_MARKER,
+    Name,
+    make_key,
+    parse_key,
+    resource_prefix,
+)
+from kvshim.inspection.kubernetes.names import UnknownName, resolve
+from kvshim.inspection.kubernetes.values import Decoder, Secrets
 from kvshim.inspection.periods import When, Window, window_of
 from kvshim.inspection.source import (
     Moment,
@@ -22,17 +33,6 @@ from kvshim.inspection.source import (
     no_progress,
 )
 from kvshim.inspection.store_source import StoreSource
-from kvshim.kubernetes.encryption import EncryptionConfig
-from kvshim.kubernetes.keys import (
-    DEFAULT_PREFIX,
-    PREFIX_MARKER,
-    Name,
-    make_key,
-    parse_key,
-    resource_prefix,
-)
-from kvshim.kubernetes.names import UnknownName, resolve
-from kvshim.kubernetes.values import Decoder, Secrets
 
 
 class BadName(KvshimError):

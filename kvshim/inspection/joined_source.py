@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from typing import Final
 
-from kvshim.errors import KvshimError
+from kvshim.base.errors import KvshimError
 from kvshim.inspection.backups_source import BackupsSource
 from kvshim.inspection.source import (
     AmbiguousTime,

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvshim.errors import KvshimError
+from kvshim.base.errors import KvshimError
+from kvshim.base.text import shell
+from kvshim.base.types import KeyValue
 from kvshim.inspection.inspector import BadName, Inspector, Target
+from kvshim.inspection.kubernetes.keys import Name
+from kvshim.inspection.kubernetes.values import Value
 from kvshim.inspection.periods import When
 from kvshim.inspection.source import Moment, Reach, consistently
-from kvshim.kubernetes.keys import Name
-from kvshim.kubernetes.values import Value
-from kvshim.text import shell
-from kvshim.types import KeyValue
 
 
 class NotFound(KvshimError):

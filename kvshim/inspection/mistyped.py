@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import difflib
 
+from kvshim.base.text import shell
 from kvshim.inspection.inspector import Inspector, Target
+from kvshim.inspection.kubernetes.helm import Release, recorded_in
+from kvshim.inspection.kubernetes.keys import Name, parse_key, resource_prefix
 from kvshim.inspection.periods import Window
 from kvshim.inspection.source import Selection, consistently
-from kvshim.kubernetes.helm import Release, recorded_in
-from kvshim.kubernetes.keys import Name, parse_key, resource_prefix
-from kvshim.text import shell
 
 
 def name_hint(inspector: Inspector, target: Target, window: Window) -> list[str]:

@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import COMMIT, Empty
-from kvshim.backend.files import wal_of
-from kvshim.backend.member_file import MemberNote, read_member
-from kvshim.errors import StartupError
-from kvshim.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
+from kvshim.base.errors import StartupError
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import MemberNote, read_member
 
 _CALL_SECONDS_MAX: Final = 3.0
 _SILENT_SECONDS: Final = 30.0

@@ -9,13 +9,13 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
-from kvshim.backend.files import wal_of
-from kvshim.backend.member_file import read_member
-from kvshim.backend.paged_reader import PagedReader, store_in
-from kvshim.backup.times import STEP_BACK_MS_MAX
-from kvshim.errors import KvshimError
+from kvshim.backup.layout.times import STEP_BACK_MS_MAX
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.upkeep.times_file import PRECISION_MS, TimeNote, TimesFile
 from kvshim.inspection.source import AmbiguousTime
-from kvshim.upkeep.times_file import PRECISION_MS, TimeNote, TimesFile
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import read_member
+from kvshim.store.backend.paged_reader import PagedReader, store_in
 
 _NOTE_SECONDS: Final = 1.5
 """A running node notes a write within this time."""

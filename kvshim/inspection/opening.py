@@ -10,18 +10,18 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import BACKUP_SETTINGS, BackupSettings, Empty
-from kvshim.apply.members import cluster_of, founding_of
-from kvshim.backend.member_file import CACHE, MemberNote, read_member
-from kvshim.backend.paged_reader import PagedReader, store_in
-from kvshim.backup.encryption import Keyring, read_secrets
-from kvshim.errors import KvshimError, Outdated
+from kvshim.backup.layout.encryption import Keyring, read_secrets
+from kvshim.base.errors import KvshimError, Outdated
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
 from kvshim.inspection.backups_source import BackupsSource, OwnCluster
 from kvshim.inspection.joined_source import JoinedSource
 from kvshim.inspection.node_notes import NodeNotes
 from kvshim.inspection.noted_times import NotedTimes
 from kvshim.inspection.source import Progress, Source, no_progress
 from kvshim.inspection.store_source import StoreSource
-from kvshim.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
+from kvshim.store.apply.members import cluster_of, founding_of
+from kvshim.store.backend.member_file import CACHE, MemberNote, read_member
+from kvshim.store.backend.paged_reader import PagedReader, store_in
 
 _CALL_SECONDS_MAX: Final = 5.0
 

@@ -8,14 +8,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from kvshim.backend.query_sandbox import Cell, Limits, QueryError, run_query
 from kvshim.inspection.inspector import Inspector
+from kvshim.inspection.kubernetes.encryption import ENCRYPTED
+from kvshim.inspection.kubernetes.keys import parse_key
+from kvshim.inspection.kubernetes.paths import BadPath
+from kvshim.inspection.kubernetes.values import Decoder
 from kvshim.inspection.periods import When
 from kvshim.inspection.source import Moment, Reach, Selection, State, consistently
-from kvshim.kubernetes.encryption import ENCRYPTED
-from kvshim.kubernetes.keys import parse_key
-from kvshim.kubernetes.paths import BadPath
-from kvshim.kubernetes.values import Decoder
+from kvshim.store.backend.query_sandbox import Cell, Limits, QueryError, run_query
 
 _INTEGERS: Final = range(-(1 << 63), 1 << 63)
 

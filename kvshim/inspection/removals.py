@@ -11,14 +11,14 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from kvshim.inspection.inspector import Inspector
+from kvshim.inspection.kubernetes.helm import record_status, recorded_in
+from kvshim.inspection.kubernetes.keys import Name, make_key, parse_key
+from kvshim.inspection.kubernetes.lifecycle import has_finished, is_leaving, left_to_controller
+from kvshim.inspection.kubernetes.noise import ROUTINE_RESOURCES
+from kvshim.inspection.kubernetes.paths import lookup
+from kvshim.inspection.kubernetes.values import Value
 from kvshim.inspection.periods import When
 from kvshim.inspection.source import Change, Moment, NotKept, Selection, Source
-from kvshim.kubernetes.helm import record_status, recorded_in
-from kvshim.kubernetes.keys import Name, make_key, parse_key
-from kvshim.kubernetes.lifecycle import has_finished, is_leaving, left_to_controller
-from kvshim.kubernetes.noise import ROUTINE_RESOURCES
-from kvshim.kubernetes.paths import lookup
-from kvshim.kubernetes.values import Value
 
 NEAR_MS: Final = 60_000
 _PAUSE_MS: Final = 5_000

@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from kvshim.errors import KvshimError
+from kvshim.base.errors import KvshimError
 
 _ON_DISK: Final = "/var/tmp"
 """/tmp is often in memory, which the node and Kubernetes need."""

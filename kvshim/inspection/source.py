@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final, NamedTuple, Protocol, TypeVar
 
-from kvshim.backup.times import format_start, format_time
-from kvshim.errors import KvshimError
-from kvshim.errors import Outdated as Outdated  # noqa: PLC0414 - part of this interface
-from kvshim.types import KeyRange, KeyValue
+from kvshim.backup.layout.times import format_start, format_time
+from kvshim.base.errors import KvshimError
+from kvshim.base.errors import Outdated as Outdated  # noqa: PLC0414 - part of this interface
+from kvshim.base.types import KeyRange, KeyValue
 
 _T = TypeVar("_T")
 

@@ -7,10 +7,9 @@ from functools import partial
 from pathlib import Path
 from typing import Self
 
-from kvshim.backend.paged_reader import PagedReader, store_in
-from kvshim.backend.version_ids import SUB_BITS, SUB_MAX
-from kvshim.backup.times import format_time
-from kvshim.errors import KvshimError
+from kvshim.backup.layout.times import format_time
+from kvshim.base.errors import KvshimError
+from kvshim.base.types import KeyValue, LeaseID, Revision
 from kvshim.inspection.source import (
     Change,
     Edit,
@@ -22,7 +21,8 @@ from kvshim.inspection.source import (
     Selection,
     Times,
 )
-from kvshim.types import KeyValue, LeaseID, Revision
+from kvshim.store.backend.paged_reader import PagedReader, store_in
+from kvshim.store.backend.version_ids import SUB_BITS, SUB_MAX
 
 
 class _UnknownTimes:

@@ -8,7 +8,27 @@ from enum import Enum, auto
 from itertools import chain
 from typing import Final
 
+from kvshim.base.text import shell
 from kvshim.inspection.inspector import BadName, Inspector, Target
+from kvshim.inspection.kubernetes.helm import is_uninstalled, record_status, recorded_in
+from kvshim.inspection.kubernetes.keys import Name, make_key, parse_key
+from kvshim.inspection.kubernetes.kubectl import line
+from kvshim.inspection.kubernetes.lifecycle import (
+    CONTAINERS,
+    dependence_on,
+    dependents,
+    has_finished,
+    is_leaving,
+    left_to_controller,
+    may_be_work,
+    true_conditions,
+)
+from kvshim.inspection.kubernetes.manifests import is_terminating, items
+from kvshim.inspection.kubernetes.paths import lookup
+from kvshim.inspection.kubernetes.plan import Cluster, LeftOut, Plan
+from kvshim.inspection.kubernetes.undo import Incident, name_list, plan_incident
+from kvshim.inspection.kubernetes.values import Format, Value
+from kvshim.inspection.kubernetes.volumes import rescue
 from kvshim.inspection.periods import NOT_GIVEN, When
 from kvshim.inspection.removals import Removal, Removals
 from kvshim.inspection.source import (
@@ -24,26 +44,6 @@ from kvshim.inspection.source import (
 from kvshim.inspection.undo_moment import CHANGE, DELETION, OnsetSearch
 from kvshim.inspection.undo_moment import CannotUndo as CannotUndo  # noqa: PLC0414 - raised here
 from kvshim.inspection.undo_scope import Scope
-from kvshim.kubernetes.helm import is_uninstalled, record_status, recorded_in
-from kvshim.kubernetes.keys import Name, make_key, parse_key
-from kvshim.kubernetes.kubectl import line
-from kvshim.kubernetes.lifecycle import (
-    CONTAINERS,
-    dependence_on,
-    dependents,
-    has_finished,
-    is_leaving,
-    left_to_controller,
-    may_be_work,
-    true_conditions,
-)
-from kvshim.kubernetes.manifests import is_terminating, items
-from kvshim.kubernetes.paths import lookup
-from kvshim.kubernetes.plan import Cluster, LeftOut, Plan
-from kvshim.kubernetes.undo import Incident, name_list, plan_incident
-from kvshim.kubernetes.values import Format, Value
-from kvshim.kubernetes.volumes import rescue
-from kvshim.text import shell
 
 _WITH_VOLUMES: Final = ("statefulsets", "persistentvolumeclaims")
 """Read even if they still exist, so that the plan names the claims that an owner will find."""

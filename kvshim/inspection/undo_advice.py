@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from itertools import count
 from pathlib import Path
 
-from kvshim.text import shell
+from kvshim.base.text import shell
 
 
 def complete_advice(text: str, source: Sequence[str], file: Path | None) -> str:

@@ -7,18 +7,18 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
-from kvshim.errors import KvshimError
+from kvshim.base.errors import KvshimError
 from kvshim.inspection.inspector import Inspector
+from kvshim.inspection.kubernetes.helm import is_uninstalled, record_status, recorded_in
+from kvshim.inspection.kubernetes.keys import Name, make_key, parse_key
+from kvshim.inspection.kubernetes.lifecycle import is_leaving
+from kvshim.inspection.kubernetes.manifests import Manifest
+from kvshim.inspection.kubernetes.undo import intent
+from kvshim.inspection.kubernetes.values import Format
 from kvshim.inspection.periods import When
 from kvshim.inspection.removals import NEAR_MS, Removal, Removals
 from kvshim.inspection.source import Moment, Selection, Source
 from kvshim.inspection.undo_scope import Scope
-from kvshim.kubernetes.helm import is_uninstalled, record_status, recorded_in
-from kvshim.kubernetes.keys import Name, make_key, parse_key
-from kvshim.kubernetes.lifecycle import is_leaving
-from kvshim.kubernetes.manifests import Manifest
-from kvshim.kubernetes.undo import intent
-from kvshim.kubernetes.values import Format
 
 DELETION: Final = "its deletion"
 CHANGE: Final = "its last change"

@@ -7,9 +7,9 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from kvshim.inspection.inspector import Inspector, Target
-from kvshim.kubernetes.helm import Release, release_of
-from kvshim.kubernetes.keys import Name
-from kvshim.kubernetes.labels import LabelSelector
+from kvshim.inspection.kubernetes.helm import Release, release_of
+from kvshim.inspection.kubernetes.keys import Name
+from kvshim.inspection.kubernetes.labels import LabelSelector
 
 
 @dataclass(frozen=True)

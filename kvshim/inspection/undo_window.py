@@ -7,20 +7,20 @@ from typing import Final
 
 from kvshim.inspection.comparison import NetChange, Outcome, net_changes
 from kvshim.inspection.inspector import Inspector
+from kvshim.inspection.kubernetes.helm import as_failed, record_status, recorded_in
+from kvshim.inspection.kubernetes.keys import Name, make_key
+from kvshim.inspection.kubernetes.lifecycle import is_default_account, left_to_controller, uid_of
+from kvshim.inspection.kubernetes.manifests import is_terminating
+from kvshim.inspection.kubernetes.noise import is_noise
+from kvshim.inspection.kubernetes.paths import lookup
+from kvshim.inspection.kubernetes.plan import Cluster, LeftOut, Objects, Plan
+from kvshim.inspection.kubernetes.restoring import revert
+from kvshim.inspection.kubernetes.undo import differs, name_list
+from kvshim.inspection.kubernetes.values import Format, Value
 from kvshim.inspection.periods import When, Window
 from kvshim.inspection.source import Reach, consistently
 from kvshim.inspection.undo import CannotUndo, Undo, plan_undo
 from kvshim.inspection.undo_scope import Scope
-from kvshim.kubernetes.helm import as_failed, record_status, recorded_in
-from kvshim.kubernetes.keys import Name, make_key
-from kvshim.kubernetes.lifecycle import is_default_account, left_to_controller, uid_of
-from kvshim.kubernetes.manifests import is_terminating
-from kvshim.kubernetes.noise import is_noise
-from kvshim.kubernetes.paths import lookup
-from kvshim.kubernetes.plan import Cluster, LeftOut, Objects, Plan
-from kvshim.kubernetes.restoring import revert
-from kvshim.kubernetes.undo import differs, name_list
-from kvshim.kubernetes.values import Format, Value
 
 _ALLOCATIONS: Final = ("ranges", "ipaddresses")
 """The API server writes these for Services."""

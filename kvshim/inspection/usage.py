@@ -10,9 +10,9 @@ from enum import StrEnum, auto
 from typing import Final
 
 from kvshim.inspection.inspector import Inspector, Target
+from kvshim.inspection.kubernetes.keys import Name, parse_key
 from kvshim.inspection.periods import NOT_GIVEN, When, Window, window_of
 from kvshim.inspection.source import Reach, Selection, Source, consistently
-from kvshim.kubernetes.keys import Name, parse_key
 
 _PROGRESS_ROWS: Final = 4096
 _DEFAULT_WINDOW_MS: Final = 600_000

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final
 
+from kvshim.base.errors import Code
 from kvshim.config import MetricsLevel
-from kvshim.errors import Code
 from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import APPLY_SECONDS, DISK_SECONDS
 from kvshim.metrics.tally import Distribution, Tally, TallyFamily, TallyHistogramFamily

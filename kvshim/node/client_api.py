@@ -1,33 +1,33 @@
-"""The methods that clients can call: the services of `kvshim.api`, made for one node.
+"""The methods that clients can call: the services of `kvshim.serving.api`, made for one node.
 
 Event loop.
 """
 
 from __future__ import annotations
 
-from kvshim.api.auth import AuthService
-from kvshim.api.authorization import Authorizer
-from kvshim.api.client_proposals import ClientProposals
-from kvshim.api.cluster import ClusterService
-from kvshim.api.election import ElectionService
-from kvshim.api.header import Headers
-from kvshim.api.health import HealthService
-from kvshim.api.interceptors import intercept
-from kvshim.api.kv import KVService
-from kvshim.api.lease import LeaseService
-from kvshim.api.local_client import LocalClient
-from kvshim.api.lock import LockService
-from kvshim.api.maintenance import MaintenanceService
-from kvshim.api.range_stream import RangeStreamService
-from kvshim.api.reflection import ReflectionService, service_names
-from kvshim.api.snapshots import Snapshots
-from kvshim.api.watch import WatchService
-from kvshim.errors import NotSupportedForLearner
+from kvshim.base.errors import NotSupportedForLearner
+from kvshim.base.rpc import Method
 from kvshim.node.components import Components
+from kvshim.node.startup.timing import lease_ttl_min_seconds
 from kvshim.pb.kvshim.member_pb2 import Member
-from kvshim.rpc import Method
-from kvshim.startup.timing import lease_ttl_min_seconds
-from kvshim.transport.options import GRPC_OVERHEAD_BYTES
+from kvshim.serving.api.auth import AuthService
+from kvshim.serving.api.authorization import Authorizer
+from kvshim.serving.api.client_proposals import ClientProposals
+from kvshim.serving.api.cluster import ClusterService
+from kvshim.serving.api.election import ElectionService
+from kvshim.serving.api.header import Headers
+from kvshim.serving.api.health import HealthService
+from kvshim.serving.api.interceptors import intercept
+from kvshim.serving.api.kv import KVService
+from kvshim.serving.api.lease import LeaseService
+from kvshim.serving.api.local_client import LocalClient
+from kvshim.serving.api.lock import LockService
+from kvshim.serving.api.maintenance import MaintenanceService
+from kvshim.serving.api.range_stream import RangeStreamService
+from kvshim.serving.api.reflection import ReflectionService, service_names
+from kvshim.serving.api.snapshots import Snapshots
+from kvshim.serving.api.watch import WatchService
+from kvshim.serving.transport.options import GRPC_OVERHEAD_BYTES
 
 
 class ClientApi:

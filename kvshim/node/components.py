@@ -15,69 +15,73 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from kvshim.admin.calls import ROLES, Empty
-from kvshim.api.authenticator import Authenticator
-from kvshim.apply.hooks import ApplyHooks
-from kvshim.apply.machine import ApplyMachine
-from kvshim.backend.datadir import DataDir
-from kvshim.backend.hooks import StoreHooks
 from kvshim.backup.component import Backups
-from kvshim.backup.names import REHEARSAL
-from kvshim.component import Component
+from kvshim.backup.layout.names import REHEARSAL
+from kvshim.base.component import Component
+from kvshim.base.errors import CorruptStore, StartupError
+from kvshim.base.lazy import install_advice
+from kvshim.base.threads import start_pool
+from kvshim.base.version import FORMAT_VERSION
+from kvshim.cluster.integrity.component import Integrity
+from kvshim.cluster.joining.component import Joining
+from kvshim.cluster.joining.ignored_flags import warn_of_ignored_flags
+from kvshim.cluster.joining.member_tls import MemberTls
+from kvshim.cluster.leases.component import Leases
+from kvshim.cluster.leases.expiry_log import ExpiryLog
+from kvshim.cluster.leases.lessor import Lessor
+from kvshim.cluster.leases.proposals import LeaseProposals
+from kvshim.cluster.membership.cluster_version import ClusterVersion
+from kvshim.cluster.membership.component import ClusterMembership
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.log_handle import LogHandle
+from kvshim.cluster.membership.peer_times import PeerTimes
+from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.membership.removal import Removal
+from kvshim.cluster.operator.admin_socket import AdminServer
+from kvshim.cluster.operator.client_expiry import ClientExpiry
+from kvshim.cluster.operator.component import Operator
+from kvshim.cluster.proposals.leadership import Leadership
+from kvshim.cluster.proposals.own_proposals import OwnProposals
+from kvshim.cluster.proposals.proposer import Proposer
+from kvshim.cluster.reads.reader import Reader
+from kvshim.cluster.upkeep.alarms import Alarms
+from kvshim.cluster.upkeep.compactor import Compactor
+from kvshim.cluster.upkeep.component import Upkeep
+from kvshim.cluster.upkeep.disk_space import DiskSpace
+from kvshim.cluster.upkeep.idle_commit import IdleCommit
+from kvshim.cluster.upkeep.physical_compaction import PhysicalCompaction
+from kvshim.cluster.upkeep.quota import Quota
+from kvshim.cluster.upkeep.time_notes import TimeNotes
+from kvshim.cluster.upkeep.times_file import TimesFile
 from kvshim.config import Config, WithoutQuorum
 from kvshim.config.joiner_flags import flags_for_joiner, shared_flags
-from kvshim.errors import CorruptStore, StartupError
-from kvshim.front_ends.log_move import LogMove
-from kvshim.integrity.component import Integrity
-from kvshim.joining.component import Joining
-from kvshim.joining.ignored_flags import warn_of_ignored_flags
-from kvshim.joining.member_tls import MemberTls
-from kvshim.lazy import install_advice
-from kvshim.leases.component import Leases
-from kvshim.leases.expiry_log import ExpiryLog
-from kvshim.leases.lessor import Lessor
-from kvshim.leases.proposals import LeaseProposals
 from kvshim.limits import LimitHits
 from kvshim.logs import Logger
-from kvshim.membership.cluster_version import ClusterVersion
-from kvshim.membership.component import ClusterMembership
-from kvshim.membership.context import MemberContext
-from kvshim.membership.log_handle import LogHandle
-from kvshim.membership.peer_times import PeerTimes
-from kvshim.membership.peers import Peers
-from kvshim.membership.removal import Removal
 from kvshim.metrics.registry import Metrics
 from kvshim.node.delivery import OutcomeDispatcher
+from kvshim.node.front_ends.log_move import LogMove
 from kvshim.node.notify import is_service
 from kvshim.node.postponed_install import PostponedInstall
 from kvshim.node.reports import Reports
+from kvshim.node.startup.cluster_info import peer_options
+from kvshim.node.startup.own_log import Bootstrapped, OwnLog, OwnStorage
+from kvshim.node.startup.quorum_advice import QuorumAdvice
+from kvshim.node.startup.raft_log import bootstrap_member
+from kvshim.node.startup.storage import READER_THREADS
+from kvshim.node.startup.timing import (
+    raft_election_ms,
+    request_timeout_seconds,
+    with_scaled_timeouts,
+)
 from kvshim.notifications.component import Notifications
-from kvshim.operator.admin_socket import AdminServer
-from kvshim.operator.client_expiry import ClientExpiry
-from kvshim.operator.component import Operator
 from kvshim.pb.kvshim.member_pb2 import DiskTimes
-from kvshim.proposals.leadership import Leadership
-from kvshim.proposals.own_proposals import OwnProposals
-from kvshim.proposals.proposer import Proposer
-from kvshim.reads.reader import Reader
-from kvshim.startup.cluster_info import peer_options
-from kvshim.startup.own_log import Bootstrapped, OwnLog, OwnStorage
-from kvshim.startup.quorum_advice import QuorumAdvice
-from kvshim.startup.raft_log import bootstrap_member
-from kvshim.startup.storage import READER_THREADS
-from kvshim.startup.timing import raft_election_ms, request_timeout_seconds, with_scaled_timeouts
-from kvshim.threads import start_pool
-from kvshim.upkeep.alarms import Alarms
-from kvshim.upkeep.compactor import Compactor
-from kvshim.upkeep.component import Upkeep
-from kvshim.upkeep.disk_space import DiskSpace
-from kvshim.upkeep.idle_commit import IdleCommit
-from kvshim.upkeep.physical_compaction import PhysicalCompaction
-from kvshim.upkeep.quota import Quota
-from kvshim.upkeep.time_notes import TimeNotes
-from kvshim.upkeep.times_file import TimesFile
-from kvshim.version import FORMAT_VERSION
-from kvshim.watch.budget import WatchBudget
-from kvshim.watch.hub import Hub
+from kvshim.serving.api.authenticator import Authenticator
+from kvshim.store.apply.hooks import ApplyHooks
+from kvshim.store.apply.machine import ApplyMachine
+from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.hooks import StoreHooks
+from kvshim.store.watch.budget import WatchBudget
+from kvshim.store.watch.hub import Hub
 from raft.options import NodeHooks
 from raft.transport import Formats
 
@@ -520,7 +524,7 @@ async def _bootstrap(config: Config, data_dir: DataDir, logger: Logger) -> Boots
     """Open the data, with a log on Raft or in PostgreSQL. Only front ends load its library."""
     if config.datastore_endpoint:
         try:
-            from kvshim.front_ends.bootstrap import bootstrap_front_end
+            from kvshim.node.front_ends.bootstrap import bootstrap_front_end
         except ImportError as error:
             raise StartupError(
                 "--datastore-endpoint needs a library that is not installed: "

@@ -11,21 +11,21 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from threading import get_ident
 
-from kvshim.apply.outcome import AlarmChanged, BatchOutcome, Outcome, StoreReplaced
-from kvshim.leases.lessor import Lessor
-from kvshim.membership.cluster_version import ClusterVersion
-from kvshim.membership.members import MemberRegistry
+from kvshim.base.types import Revision
+from kvshim.cluster.leases.lessor import Lessor
+from kvshim.cluster.membership.cluster_version import ClusterVersion
+from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.cluster.operator.alarm_causes import alarm_cause
+from kvshim.cluster.proposals.proposer import Proposer
+from kvshim.cluster.reads.reader import Reader
+from kvshim.cluster.upkeep.alarms import Alarms
+from kvshim.cluster.upkeep.disk_space import DiskSpace
+from kvshim.cluster.upkeep.idle_commit import IdleCommit
+from kvshim.cluster.upkeep.physical_compaction import PhysicalCompaction
+from kvshim.cluster.upkeep.quota import Quota
 from kvshim.node.reports import Reports
-from kvshim.operator.alarm_causes import alarm_cause
-from kvshim.proposals.proposer import Proposer
-from kvshim.reads.reader import Reader
-from kvshim.types import Revision
-from kvshim.upkeep.alarms import Alarms
-from kvshim.upkeep.disk_space import DiskSpace
-from kvshim.upkeep.idle_commit import IdleCommit
-from kvshim.upkeep.physical_compaction import PhysicalCompaction
-from kvshim.upkeep.quota import Quota
-from kvshim.watch.hub import Hub
+from kvshim.store.apply.outcome import AlarmChanged, BatchOutcome, Outcome, StoreReplaced
+from kvshim.store.watch.hub import Hub
 
 
 @dataclass(slots=True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvshim.errors import ClusterHasNoLeader
+from kvshim.base.errors import ClusterHasNoLeader
 from kvshim.node.components import Components
 from kvshim.pb.etcd import rpc_pb2
 
@@ -11,7 +11,7 @@ PROBE_KEY = b"health"
 
 
 class NodeHealth:
-    """Implements `kvshim.http.health.HealthSource`. Event loop."""
+    """Implements `kvshim.serving.http.health.HealthSource`. Event loop."""
 
     def __init__(self, parts: Components) -> None:
         self._parts = parts

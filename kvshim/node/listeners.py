@@ -8,30 +8,30 @@ from dataclasses import replace
 from functools import partial
 from typing import Protocol, assert_never
 
+from kvshim.base.rpc import Method
+from kvshim.base.version import ETCD_VERSION, etcd_cluster_version
+from kvshim.cluster.membership.client_forwarding import ForwardedClients, Forwarding
 from kvshim.config import TransportKind, Url
-from kvshim.gateway.gateway import Gateway
-from kvshim.http.connections import ClientFront
-from kvshim.http.health import HealthPages
-from kvshim.http.pages import Versions, debug_routes, metrics_routes, version_routes
-from kvshim.http.routes import Router, Routes
-from kvshim.http.server import HttpServer
-from kvshim.http.site import Pages, Site
 from kvshim.limits import Limit
 from kvshim.logs import LogEvent
-from kvshim.membership.client_forwarding import ForwardedClients, Forwarding
 from kvshim.node.client_api import ClientApi
 from kvshim.node.components import Components
 from kvshim.node.debug_vars import debug_vars
 from kvshim.node.health import NodeHealth
 from kvshim.node.open_files import client_limits
-from kvshim.rpc import Method
-from kvshim.transport.connection_limit import ConnectionLimit
-from kvshim.transport.http2.server import Http2Server
-from kvshim.transport.inflight import InFlight
-from kvshim.transport.options import ServerOptions
-from kvshim.transport.tls.client_certs import ClientCertificatePolicy
-from kvshim.transport.tls.clients import resolve_client_tls
-from kvshim.version import ETCD_VERSION, etcd_cluster_version
+from kvshim.serving.gateway.gateway import Gateway
+from kvshim.serving.http.connections import ClientFront
+from kvshim.serving.http.health import HealthPages
+from kvshim.serving.http.pages import Versions, debug_routes, metrics_routes, version_routes
+from kvshim.serving.http.routes import Router, Routes
+from kvshim.serving.http.server import HttpServer
+from kvshim.serving.http.site import Pages, Site
+from kvshim.serving.transport.connection_limit import ConnectionLimit
+from kvshim.serving.transport.http2.server import Http2Server
+from kvshim.serving.transport.inflight import InFlight
+from kvshim.serving.transport.options import ServerOptions
+from kvshim.serving.transport.tls.client_certs import ClientCertificatePolicy
+from kvshim.serving.transport.tls.clients import resolve_client_tls
 
 SECURE_IN_ETCD = "serving client traffic securely"
 INSECURE_IN_ETCD = "serving client traffic insecurely; this is strongly discouraged!"
@@ -144,7 +144,7 @@ def _transports(
             )
         case TransportKind.GRPCIO:
             # Loading grpc takes 20 MiB, so only nodes that use it do so.
-            from kvshim.transport.grpcio_server import GrpcioServer
+            from kvshim.serving.transport.grpcio_server import GrpcioServer
 
             transports.append(
                 GrpcioServer(

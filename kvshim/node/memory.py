@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from itertools import count
 from typing import Protocol
 
-from kvshim.periodic import next_tick
+from kvshim.base.periodic import next_tick
 
 GC_THRESHOLDS = (50_000, 20, 50)
 """Rarer collections than by default: requests leave few cycles, and each pause delays all."""

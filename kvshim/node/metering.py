@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
-from kvshim.backend.disk_reserve import DiskUsage, disk_usage
+from kvshim.base.types import KeyRange
+from kvshim.base.version import ETCD_VERSION, etcd_cluster_version
+from kvshim.cluster.joining.certificate_expiry import expiries
+from kvshim.cluster.membership.component import ClusterMembership
+from kvshim.cluster.upkeep.alarms import alarm_name
 from kvshim.config import feature_gates
 from kvshim.config.model import NO_QUOTA
-from kvshim.joining.certificate_expiry import expiries
 from kvshim.logs import NodeLog
-from kvshim.membership.component import ClusterMembership
 from kvshim.metrics.instruments import Values
-from kvshim.mvcc.store import Store
 from kvshim.node.components import Components
 from kvshim.node.peer_metering import wire_peers
-from kvshim.types import KeyRange
-from kvshim.upkeep.alarms import alarm_name
-from kvshim.version import ETCD_VERSION, etcd_cluster_version
+from kvshim.store.backend.disk_reserve import DiskUsage, disk_usage
+from kvshim.store.mvcc.store import Store
 
 if TYPE_CHECKING:
-    from kvshim.backup.sender import BackupSender
+    from kvshim.backup.sending.sender import BackupSender
 
 
 def wire_metrics(parts: Components, log: NodeLog) -> None:

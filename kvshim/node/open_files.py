@@ -15,11 +15,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
 
+from kvshim.base.shortage import POSTPONED
 from kvshim.config import Config
 from kvshim.logs import LogEvent, Logger
-from kvshim.shortage import POSTPONED
-from kvshim.transport.connection_limit import PROBES_MAX
-from kvshim.transport.http2.limits import Http2Limits
+from kvshim.serving.transport.connection_limit import PROBES_MAX
+from kvshim.serving.transport.http2.limits import Http2Limits
 
 OWN_FILES: Final = 1024
 """Reserved for databases, logs, and connections of members, joiners, monitoring and operators."""

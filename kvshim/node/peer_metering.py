@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from kvshim.membership.members import MemberRegistry
-from kvshim.membership.peers import Peers
+from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.cluster.membership.peers import Peers
 from kvshim.metrics.instruments import Values
 from kvshim.metrics.registry import Metrics
 from raft.transport import Traffic

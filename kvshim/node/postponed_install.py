@@ -9,8 +9,8 @@ import asyncio
 from typing import Final
 
 from kvshim.admin.status import Cause, Severity
-from kvshim.membership.context import MemberContext
-from kvshim.shortage import report_shortage
+from kvshim.base.shortage import report_shortage
+from kvshim.cluster.membership.context import MemberContext
 
 SHOWN_SECONDS: Final = 3.0
 """Several attempts long, so that the cause stays for as long as they fail."""

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from kvshim.apply.hooks import BatchTiming
-from kvshim.apply.outcome import AlarmChanged
+from kvshim.base.types import Revision
+from kvshim.cluster.upkeep.alarms import alarm_name
 from kvshim.logs import LogEvent, Logger
 from kvshim.metrics.registry import Metrics
-from kvshim.mvcc.scrub import Damage
 from kvshim.node.slow_disk import SlowDisk
-from kvshim.types import Revision
-from kvshim.upkeep.alarms import alarm_name
+from kvshim.store.apply.hooks import BatchTiming
+from kvshim.store.apply.outcome import AlarmChanged
+from kvshim.store.mvcc.scrub import Damage
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,13 +15,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from kvshim.backend.datadir import DataDir
-from kvshim.component import Job, first_of
+from kvshim.base.component import Job, first_of
+from kvshim.base.errors import DataLost, KvshimError, MemberRetired, StartupError, StorageError
+from kvshim.base.shortage import is_shortage
+from kvshim.base.threads import start_pool
+from kvshim.cluster.membership.duplicate_member import refuse_copy
+from kvshim.cluster.membership.removal import refuse_removed
 from kvshim.config import Config
-from kvshim.errors import DataLost, KvshimError, MemberRetired, StartupError, StorageError
 from kvshim.logs import LogEvent, Logger, NodeLog
-from kvshim.membership.duplicate_member import refuse_copy
-from kvshim.membership.removal import refuse_removed
 from kvshim.metrics.runtime import Sampler
 from kvshim.node.components import Components, build
 from kvshim.node.listeners import Listeners
@@ -31,10 +32,9 @@ from kvshim.node.notify import STOPPING, notify
 from kvshim.node.open_files import LoopFailures, raise_limit
 from kvshim.node.shutdown import Shutdown, unexpected_stop
 from kvshim.node.start_progress import StartProgress
-from kvshim.shortage import is_shortage
-from kvshim.startup.file_repair import repair_files
-from kvshim.startup.moved_log import follow_moved_log
-from kvshim.threads import start_pool
+from kvshim.node.startup.file_repair import repair_files
+from kvshim.node.startup.moved_log import follow_moved_log
+from kvshim.store.backend.datadir import DataDir
 from raft.aio.loop import new_event_loop
 from raft.aio.scheduler import CALLBACK_FAILED
 from raft.interface import LogError, UnexpectedLogError
@@ -75,7 +75,7 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
             gc.unfreeze()
         return 0
     except DataLost as finding:
-        from kvshim.startup.data_survey import advised
+        from kvshim.node.startup.data_survey import advised
 
         raise advised(finding, data_dir, config) from None
     except Exception as error:

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from kvshim.operator.cluster_facts import SLOW_WRITE_SECONDS
+from kvshim.cluster.operator.cluster_facts import SLOW_WRITE_SECONDS
 
 WRITES: Final = 50
 """The median is over this many writes, so that single spikes of a good disk do not count."""

@@ -13,11 +13,11 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from kvshim.backend.repairs import RepairRecord
-from kvshim.json_values import JsonObject, from_json, to_json
-from kvshim.membership.member_calls import NOTIFIED, MemberCalls
+from kvshim.base.json_values import JsonObject, from_json, to_json
+from kvshim.cluster.membership.member_calls import NOTIFIED, MemberCalls
 from kvshim.notifications.ledger import Ledger, shared
 from kvshim.notifications.schedule import Schedule
+from kvshim.store.backend.repairs import RepairRecord
 from raft.transport.options import CallRefused
 from raft.types import LogError
 

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from kvshim.admin.calls import NOTIFY_TEST, AdminHandler, Empty, NotifyTestReply
 from kvshim.admin.status import Cause, NodeStatus
-from kvshim.backend.repairs import recorded_repairs
-from kvshim.errors import KvshimError
-from kvshim.json_values import to_json
-from kvshim.membership.context import MemberContext
-from kvshim.membership.member_calls import NOTIFIED, MemberCalls
+from kvshim.base.errors import KvshimError
+from kvshim.base.json_values import to_json
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.member_calls import NOTIFIED, MemberCalls
+from kvshim.store.backend.repairs import recorded_repairs
 
 if TYPE_CHECKING:
     from kvshim.notifications.notifier import Notifier

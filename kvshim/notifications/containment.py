@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from kvshim.errors import KvshimError
+from kvshim.base.errors import KvshimError
+from kvshim.base.shortage import is_shortage, report_shortage
 from kvshim.logs import LogEvent, Logger
-from kvshim.shortage import is_shortage, report_shortage
 
 
 @contextmanager

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import NotifyTestReply
-from kvshim.backup.child import running_child
-from kvshim.child_process import python_command, python_replaced
-from kvshim.json_values import to_json
-from kvshim.lazy import install_advice
+from kvshim.backup.work.child import running_child
+from kvshim.base.child_process import python_command, python_replaced
+from kvshim.base.json_values import to_json
+from kvshim.base.lazy import install_advice
 from kvshim.notifications.messages import Message
 from kvshim.notifications.url_files import UrlFileError, read_urls
 

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from kvshim.files import write_atomically
-from kvshim.json_values import from_json, to_json
+from kvshim.base.files import write_atomically
+from kvshim.base.json_values import from_json, to_json
 from kvshim.notifications.ledger import Ledger, merged
 
 LEDGER_NAME: Final = "notified.json"

@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import Final
 
 from kvshim.admin.status import Cause, Health, Severity
-from kvshim.text import printable
+from kvshim.base.text import printable
 
 _SUMMARY_CHARACTERS_MAX: Final = 100
 

@@ -16,9 +16,15 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.status import Cause, Severity
-from kvshim.backend.datadir import InUse
+from kvshim.base.errors import (
+    BEFORE_ADVICE,
+    KvshimError,
+    MemberRemoved,
+    MemberRetired,
+    StorageError,
+)
+from kvshim.base.text import shell
 from kvshim.config.model import NotifyConfig
-from kvshim.errors import BEFORE_ADVICE, KvshimError, MemberRemoved, MemberRetired, StorageError
 from kvshim.logs import LogEvent, Logger
 from kvshim.notifications.containment import contained
 from kvshim.notifications.delivery import Recipients
@@ -27,7 +33,7 @@ from kvshim.notifications.ledger_file import load_ledger, save_ledger
 from kvshim.notifications.messages import compose, signature
 from kvshim.notifications.problems import Observation
 from kvshim.notifications.schedule import Schedule
-from kvshim.text import shell
+from kvshim.store.backend.datadir import InUse
 
 SEND_SECONDS_MAX: Final = 15.0
 """The node's exit waits for this. systemd allows a stop 20 s."""

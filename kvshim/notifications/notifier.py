@@ -17,12 +17,12 @@ from typing import Final
 
 from kvshim.admin.calls import NotifyTestReply
 from kvshim.admin.status import NOT_DIAGNOSED, Cause, NodeStatus, Severity
-from kvshim.backend.repairs import recorded_repairs
-from kvshim.component import first_of
+from kvshim.base.component import first_of
+from kvshim.base.periodic import next_tick
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.member_calls import MemberCalls
 from kvshim.config.model import NotifyConfig
 from kvshim.logs import LogEvent
-from kvshim.membership.context import MemberContext
-from kvshim.membership.member_calls import MemberCalls
 from kvshim.notifications.agreement import Agreement
 from kvshim.notifications.containment import contained
 from kvshim.notifications.delivery import HEARTBEAT, Recipients, recipients_of, try_all
@@ -33,7 +33,7 @@ from kvshim.notifications.not_serving import start_delay
 from kvshim.notifications.outbox import Outbox
 from kvshim.notifications.problems import observation_of
 from kvshim.notifications.schedule import Schedule
-from kvshim.periodic import next_tick
+from kvshim.store.backend.repairs import recorded_repairs
 
 HEARTBEAT_SECONDS: Final = 60.0
 

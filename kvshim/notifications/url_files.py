@@ -10,8 +10,8 @@ import stat
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.errors import KvshimError
 from kvshim.config.decoding import decoded
-from kvshim.errors import KvshimError
 
 _FILE_BYTES_MAX: Final = 64 * 1024
 _COMMENT: Final = re.compile(r"^\s*[#;].*|\s#.*")

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from kvshim.errors import KvshimError
-from kvshim.lazy import LazyModule
+from kvshim.base.errors import KvshimError
+from kvshim.base.lazy import LazyModule
 from kvshim.pki.issuing import CLOCK_SKEW, EARLIEST, LATEST, at, self_signed, signed
 
 if TYPE_CHECKING:

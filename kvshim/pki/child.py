@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable
 from typing import Final, TypeVar, TypeVarTuple, cast
 
-from kvshim.child_process import python_command, python_replaced, with_own_pythonpath
+from kvshim.base.child_process import python_command, python_replaced, with_own_pythonpath
 from kvshim.pki.certificates import PkiError
 
 CHILD_SECONDS_MAX: Final = 30.0

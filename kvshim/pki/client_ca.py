@@ -12,7 +12,7 @@ import hashlib
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final
 
-from kvshim.lazy import LazyModule
+from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import (
     CertificateAuthority,
     PkiError,

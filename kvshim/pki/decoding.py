@@ -18,7 +18,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from kvshim.lazy import LazyModule
+from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import PkiError, Validity, alternative_names
 from raft.aio import python_version
 

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
 
-from kvshim.files import write_atomically
+from kvshim.base.files import write_atomically
 from kvshim.pki import operations
 from kvshim.pki.certificates import (
     CertificateAuthority,

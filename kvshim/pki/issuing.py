@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Final
 
-from kvshim.lazy import LazyModule
+from kvshim.base.lazy import LazyModule
 
 if TYPE_CHECKING:
     from cryptography import x509

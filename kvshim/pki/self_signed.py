@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
-from kvshim.lazy import LazyModule
+from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import PrivateKey, general_name, key_pem, new_key
 from kvshim.pki.issuing import CLOCK_SKEW, EARLIEST, LATEST, subject
 

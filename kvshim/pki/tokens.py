@@ -16,7 +16,7 @@ import secrets
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Self
 
-from kvshim.lazy import LazyModule
+from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import PkiError
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from kvshim.child_process import python_command, with_own_pythonpath
-from kvshim.errors import KvshimError
+from kvshim.base.child_process import python_command, with_own_pythonpath
+from kvshim.base.errors import KvshimError
 from kvshim.testing import environment
 
 SILENT_SECONDS_MAX: Final = 30.0

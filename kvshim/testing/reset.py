@@ -9,7 +9,7 @@ from http.client import HTTPConnection, HTTPException
 from typing import Final
 from urllib.parse import urlsplit
 
-from kvshim.json_values import JsonObject
+from kvshim.base.json_values import JsonObject
 
 _SECONDS_MAX: Final = 5.0
 _EVERY_KEY: Final = {"key": "AA==", "range_end": "AA=="}  # etcd's convention: from \0, to \0

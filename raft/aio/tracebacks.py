@@ -3,7 +3,7 @@
 A traceback keeps its frames alive, and their variables. If one of these leads back to the error, as
 a future or a stream reader that has stored it does, the whole connection with its buffers waits for
 the garbage collector, which a node runs rarely. Code that ends a connection or a call by an error
-therefore drops the error's traceback. `tests/leaks` finds the places that do not.
+therefore drops the error's traceback. `tests/system/leaks` finds the places that do not.
 """
 
 from __future__ import annotations

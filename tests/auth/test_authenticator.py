@@ -5,10 +5,10 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
-from kvshim.api.authenticator import Authenticator
 from kvshim.auth.registry import AuthRegistry
 from kvshim.auth.state import AuthState
 from kvshim.config.model import AuthConfig, TokenKind
+from kvshim.serving.api.authenticator import Authenticator
 
 LOGIN = 70
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvshim.auth.passwords import hash_password, password_matches
-from kvshim.errors import PasswordTooLong
+from kvshim.base.errors import PasswordTooLong
 
 # Made by etcd 3.7.3 for the password "ann" with --bcrypt-cost=4.
 OF_ETCD = b"$2a$04$LQV9HZPuAW3hLIIL/OQIoeApEV73oGinmN7ddV0QV/1nJjNeS5Psu"

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvshim.auth.permission_ranges import MergedRanges
-from kvshim.types import KeyRange
+from kvshim.base.types import KeyRange
 
 BORDERS = [b"", b"\x00", b"a", b"a\x00", b"b", b"b\x00", b"c", b"d", b"\xff", b"\xff\xff"]
 KEYS = sorted({border + tail for border in BORDERS for tail in (b"", b"\x00", b"\x00\x00")})

@@ -20,10 +20,10 @@ from cryptography.hazmat.primitives.serialization import (
 
 from kvshim.auth.signed_tokens import SignedTokens
 from kvshim.auth.state import CallerIdentity
+from kvshim.base.errors import InvalidAuthToken, StartupError
 from kvshim.config import SignedTokenConfig
-from kvshim.errors import InvalidAuthToken, StartupError
+from tests.serving.transport.certs import Authority
 from tests.support.messages import says, wording
-from tests.transport.certs import Authority
 
 PEM, PLAIN = Encoding.PEM, NoEncryption()
 

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from kvshim.backup import catalog
-from kvshim.backup.folder import Folder
-from kvshim.backup.sender_assignment import SenderAssignment
+from kvshim.backup.destination.folder import Folder
+from kvshim.backup.layout import catalog
+from kvshim.backup.sending.sender_assignment import SenderAssignment
 from tests.support.backup_senders import Flaky, Member, send_to, settled
 from tests.support.backups import CLUSTER, Source
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from kvshim.backup.changes import Moment, encode_changes
-from kvshim.backup.manifest import Manifest
-from kvshim.backup.markers import Gap, HistoryId, Mark, Owner, Predecessor
-from kvshim.backup.names import (
+from kvshim.backup.layout.changes import Moment, encode_changes
+from kvshim.backup.layout.manifest import Manifest
+from kvshim.backup.layout.markers import Gap, HistoryId, Mark, Owner, Predecessor
+from kvshim.backup.layout.names import (
     MANIFEST,
     UPTIME,
     VERIFIED,

@@ -6,7 +6,12 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 
-from kvshim.backup.destinations import PAGE_FILES, DestinationError, ProgressCallback, StoredFile
+from kvshim.backup.destination.destinations import (
+    PAGE_FILES,
+    DestinationError,
+    ProgressCallback,
+    StoredFile,
+)
 
 
 class MemoryDestination:

@@ -4,8 +4,8 @@ import asyncio
 import shlex
 from pathlib import Path
 
-from kvshim.apply.members import store_members
-from kvshim.backup.folder import Folder
+from kvshim.backup.destination.folder import Folder
+from kvshim.store.apply.members import store_members
 from tests.support.backups import BEGIN_MS, Source
 
 

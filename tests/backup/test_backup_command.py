@@ -12,14 +12,15 @@ from typing import Any
 
 import pytest
 
-from kvshim.backup.encryption import cipher_for
-from kvshim.backup.folder import Folder
-from kvshim.backup.histories import read_histories
-from kvshim.backup.names import VERIFIED, cluster_folder
-from kvshim.cli import backup, backup_prune, backup_source
+from kvshim.backup.destination.folder import Folder
+from kvshim.backup.layout.encryption import cipher_for
+from kvshim.backup.layout.histories import read_histories
+from kvshim.backup.layout.names import VERIFIED, cluster_folder
+from kvshim.base.errors import KvshimError
+from kvshim.cli import backup_source
+from kvshim.cli.data import backup, backup_prune
 from kvshim.cli.main import main
-from kvshim.errors import KvshimError
-from kvshim.operator.admin_socket import AdminClient
+from kvshim.cluster.operator.admin_socket import AdminClient
 from tests.backup.generated_backups import T0, Writer
 from tests.backup.memory_destination import MemoryDestination
 from tests.support.backups import CLUSTER, Source

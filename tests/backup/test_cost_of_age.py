@@ -5,17 +5,18 @@ import threading
 import time
 from types import SimpleNamespace
 
-from kvshim.backup import configured_destination, object_clients
-from kvshim.backup.destinations import PAGE_FILES
-from kvshim.backup.encryption import Keyring
-from kvshim.backup.folder import Folder
-from kvshim.backup.histories import read_histories
-from kvshim.backup.jobs import Job, SurveyJob
-from kvshim.backup.names import ChangesName, EntryName
-from kvshim.backup.opening import open_destination
-from kvshim.backup.restore_plan import RestorePoint, plan_restore
-from kvshim.backup.spans import read_runs
-from kvshim.backup.survey import survey
+from kvshim.backup.destination import object_clients
+from kvshim.backup.destination.destinations import PAGE_FILES
+from kvshim.backup.destination.folder import Folder
+from kvshim.backup.destination.opening import open_destination
+from kvshim.backup.layout.encryption import Keyring
+from kvshim.backup.layout.histories import read_histories
+from kvshim.backup.layout.names import ChangesName, EntryName
+from kvshim.backup.layout.spans import read_runs
+from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
+from kvshim.backup.sending import configured_destination
+from kvshim.backup.work.jobs import Job, SurveyJob
+from kvshim.backup.work.survey import survey
 from tests.backup.generated_backups import HOUR, Writer
 from tests.backup.memory_destination import MemoryDestination
 from tests.backup.mock_s3 import URL, mock_s3

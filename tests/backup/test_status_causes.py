@@ -1,8 +1,8 @@
 """The causes that `kvshim status` reports for backups."""
 
 from kvshim.admin.status import BackupReport
-from kvshim.json_values import from_json
-from kvshim.operator.backup_causes import causes_of
+from kvshim.base.json_values import from_json
+from kvshim.cluster.operator.backup_causes import causes_of
 from tests.support.messages import wording
 
 ONE, TWO, THREE = 1, 2, 3

@@ -3,8 +3,8 @@
 import base64
 from contextlib import closing
 
-from tests.exchange.support import change, open_store
-from tests.kubernetes.stored import as_protobuf
+from tests.inspection.kubernetes.stored import as_protobuf
+from tests.store.exchange.support import change, open_store
 
 SECONDS_MAX = 240
 """For a command in a process of its own. It lowers its priority, so a busy machine starves it."""

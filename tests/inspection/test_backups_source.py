@@ -10,22 +10,22 @@ from contextlib import ExitStack, closing
 import pyrage
 import pytest
 
-from kvshim.backup import index_format
-from kvshim.backup.encryption import KeyFileError, Keyring
-from kvshim.backup.folder import Folder
-from kvshim.backup.index_format import IndexName, IndexWriter
-from kvshim.backup.markers import Gap, HistoryId, Mark, Owner, Predecessor
-from kvshim.backup.names import PRUNED, FullBackupName
-from kvshim.backup.restore_selection import BackupNotFound, SeveralClusters
-from kvshim.backup.times import format_start
+from kvshim.backup.destination.folder import Folder
+from kvshim.backup.layout import index_format
+from kvshim.backup.layout.encryption import KeyFileError, Keyring
+from kvshim.backup.layout.index_format import IndexName, IndexWriter
+from kvshim.backup.layout.markers import Gap, HistoryId, Mark, Owner, Predecessor
+from kvshim.backup.layout.names import PRUNED, FullBackupName
+from kvshim.backup.layout.times import format_start
+from kvshim.backup.restore.restore_selection import BackupNotFound, SeveralClusters
+from kvshim.base.errors import KvshimError, Outdated, StorageError
 from kvshim.cli.main import STOPPED_CODE
-from kvshim.errors import KvshimError, Outdated, StorageError
 from kvshim.inspection import backup_reader
 from kvshim.inspection.backups_source import BackupsSource, OwnCluster
 from kvshim.inspection.joined_source import RELIST_SECONDS, JoinedSource
 from kvshim.inspection.source import NotKept, Selection
 from kvshim.inspection.store_source import StoreSource
-from kvshim.mvcc import txn
+from kvshim.store.mvcc import txn
 from tests.backup.mock_s3 import URL, mock_s3
 from tests.inspection.support import SECONDS_MAX, files_in
 from tests.inspection.watched_cluster import WatchedSource, backed_up_cluster, history_of
@@ -338,8 +338,8 @@ def test_rebuilt_store_is_private_and_needs_free_space(written, opened, tmp_path
 
 STOPPED_IN_A_REPLAY = """
 import os, signal, sys
-from kvshim.backup.change_recorder import ChangeRecorder
-from kvshim.backup.times import format_start
+from kvshim.backup.restore.change_recorder import ChangeRecorder
+from kvshim.backup.layout.times import format_start
 from kvshim.cli.main import main
 
 def stop(_):

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.exchange.support import compact, export, open_store
+from tests.inspection.kubernetes.stored import as_json, as_protobuf
 from tests.inspection.support import deployment, files_in, k8s, pod, secret, write_store
-from tests.kubernetes.stored import as_json, as_protobuf
+from tests.store.exchange.support import compact, export, open_store
 from tests.support.messages import says, wording
 from tests.support.program import KVSHIM
 

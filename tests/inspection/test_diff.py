@@ -8,10 +8,10 @@ from contextlib import closing
 import pytest
 
 from kvshim.inspection import comparison
-from tests.exchange.support import compact, export, open_store
+from tests.inspection.kubernetes.stored import as_protobuf, field
 from tests.inspection.support import deployment, k8s, pod, secret, write_store
 from tests.inspection.watched_cluster import backed_up_cluster
-from tests.kubernetes.stored import as_protobuf, field
+from tests.store.exchange.support import compact, export, open_store
 from tests.support.messages import says, wording
 
 WEB, SECRET = b"/registry/deployments/shop/web", b"/registry/secrets/shop/db"

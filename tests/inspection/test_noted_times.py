@@ -6,12 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvshim.backend.backend import Backend
-from kvshim.backend.member_file import MemberNote, write_member
+from kvshim.cluster.upkeep.times_file import TimeNote, TimesFile
 from kvshim.inspection.noted_times import NotedTimes
 from kvshim.inspection.source import AmbiguousTime
-from kvshim.mvcc.store import Store
-from kvshim.upkeep.times_file import TimeNote, TimesFile
+from kvshim.store.backend.backend import Backend
+from kvshim.store.backend.member_file import MemberNote, write_member
+from kvshim.store.mvcc.store import Store
 from tests.inspection.support import write_store
 from tests.support.waiting import wait_until
 

@@ -5,14 +5,14 @@ from datetime import datetime
 
 import pytest
 
-from kvshim.upkeep.times_file import TIMES_NAME
-from tests.cluster import backup_checks
-from tests.cluster.backup_checks import SECONDS_MAX, put, restored_keys
-from tests.cluster.clients import client
+from kvshim.cluster.upkeep.times_file import TIMES_NAME
 from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, NoHistory, made_up_program, previous_version
 from tests.support.waiting import wait_until
+from tests.system.cluster import backup_checks
+from tests.system.cluster.backup_checks import SECONDS_MAX, put, restored_keys
+from tests.system.cluster.clients import client
 
 
 def changes(done):

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from kvshim.cli.admin_options import CommandUsageError
-from kvshim.cli.source_options import refuse_reversed
+from kvshim.cli.inspecting.source_options import refuse_reversed
 from kvshim.inspection.history import HistoryQuery, history
 from kvshim.inspection.inspector import BadName, Inspector
 from kvshim.inspection.lookup import look_up
@@ -14,8 +14,8 @@ from kvshim.inspection.periods import When, window_of
 from kvshim.inspection.source import Moment, NotKept, Period, Reach
 from kvshim.inspection.store_source import StoreSource
 from kvshim.inspection.usage import UsageQuery, usage
-from tests.exchange.support import compact, open_store
 from tests.inspection.support import write_store
+from tests.store.exchange.support import compact, open_store
 
 HOUR = 3_600_000
 

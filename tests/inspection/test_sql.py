@@ -7,9 +7,9 @@ import threading
 import apsw
 import pytest
 
-from kvshim.backend.query_sandbox import Limits, QueryError, run_query
+from kvshim.store.backend.query_sandbox import Limits, QueryError, run_query
+from tests.inspection.kubernetes.stored import as_protobuf
 from tests.inspection.support import files_in, k8s, pod, write_store
-from tests.kubernetes.stored import as_protobuf
 from tests.support.messages import says, wording
 
 ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c)"
@@ -132,7 +132,7 @@ def test_the_time_limit_does_not_wait_for_one_long_call(monkeypatch):
         db.create_scalar_function("last_call", lambda _: ended.set())
 
     monkeypatch.setattr(apsw, "connection_hooks", [add_functions])
-    monkeypatch.setattr("kvshim.backend.query_sandbox._STOP_SECONDS", 0.01)
+    monkeypatch.setattr("kvshim.store.backend.query_sandbox._STOP_SECONDS", 0.01)
     try:
         with pytest.raises(QueryError, match="--timeout"):
             run_query(

@@ -8,15 +8,15 @@ from contextlib import closing
 
 import pytest
 
-from kvshim.backend import paged_reader
-from kvshim.backend.member_file import CACHE, MemberNote, write_member
-from kvshim.errors import KvshimError
+from kvshim.base.errors import KvshimError
+from kvshim.base.types import KeyRange
 from kvshim.inspection.source import NotKept, Outdated, Selection, consistently
 from kvshim.inspection.store_source import StoreSource
-from kvshim.types import KeyRange
-from tests.exchange.support import change, compact, open_store
+from kvshim.store.backend import paged_reader
+from kvshim.store.backend.member_file import CACHE, MemberNote, write_member
 from tests.inspection.support import files_in
-from tests.mvcc.conftest import Driver
+from tests.store.exchange.support import change, compact, open_store
+from tests.store.mvcc.conftest import Driver
 from tests.support.seeds import seeds
 
 KEYS = [b"a", b"a\x00", b"ab", b"b", b"b/1", b"b/2", b"c", b"\xff", b"\xff\xff"]
@@ -164,8 +164,8 @@ def test_a_new_generation_between_pages_begins_again(tmp_path, store):
 
 CRASH = """
 import os, sys, pathlib
-from kvshim.backend.backend import Backend
-from kvshim.mvcc.store import Store
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.store import Store
 store = Store(Backend.open(pathlib.Path(sys.argv[1])))
 with store.write() as batch:
     txn = batch.begin()

@@ -10,9 +10,9 @@ import yaml
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.store_source import StoreSource
 from kvshim.inspection.undo import CannotUndo, plan_undo
-from tests.exchange.support import compact, open_store
+from tests.inspection.kubernetes.stored import as_protobuf
 from tests.inspection.support import files_in, k8s, secret, write_store
-from tests.kubernetes.stored import as_protobuf
+from tests.store.exchange.support import compact, open_store
 from tests.support.messages import pattern, says, wording
 
 SHOP, WEB = b"/registry/namespaces/shop", b"/registry/deployments/shop/web"

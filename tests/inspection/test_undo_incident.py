@@ -6,11 +6,11 @@ import shlex
 import pytest
 import yaml
 
+from kvshim.inspection.kubernetes.keys import parse_key
+from kvshim.inspection.kubernetes.plan import LeftOut
 from kvshim.inspection.store_source import StoreSource
-from kvshim.kubernetes.keys import parse_key
-from kvshim.kubernetes.plan import LeftOut
+from tests.inspection.kubernetes.stored import as_json
 from tests.inspection.support import k8s, write_store
-from tests.kubernetes.stored import as_json
 
 TERMINATING = {"deletionTimestamp": "2026-01-02T03:04:05Z"}
 COMPLETE = {"conditions": [{"type": "Complete", "status": "True"}]}

@@ -10,10 +10,10 @@ from contextlib import closing
 import pytest
 import yaml
 
-from kvshim.kubernetes.plan import LeftOut
-from tests.exchange.support import compact, open_store
+from kvshim.inspection.kubernetes.plan import LeftOut
+from tests.inspection.kubernetes.stored import as_protobuf
 from tests.inspection.support import k8s, secret, write_store
-from tests.kubernetes.stored import as_protobuf
+from tests.store.exchange.support import compact, open_store
 from tests.support.messages import says, wording
 
 SECRET = b"/registry/secrets/shop/db"

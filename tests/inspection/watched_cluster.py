@@ -5,13 +5,13 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import NamedTuple
 
-from kvshim.apply.hooks import offline_hooks
-from kvshim.apply.machine import ApplyMachine
-from kvshim.backup.folder import Folder
-from kvshim.backup.sender_assignment import SenderAssignment
+from kvshim.backup.destination.folder import Folder
+from kvshim.backup.sending.sender_assignment import SenderAssignment
 from kvshim.inspection.source import Selection, consistently
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
+from kvshim.store.apply.hooks import offline_hooks
+from kvshim.store.apply.machine import ApplyMachine
 from tests.support.backup_senders import Flaky, Member, send_to, settled
 from tests.support.backups import Source
 

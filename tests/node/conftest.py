@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.backend.datadir import DataDir
 from kvshim.config import LoadedConfig, load
 from kvshim.config.model import LogConfig, LogFormat, LogLevel
 from kvshim.logs import open_logger
 from kvshim.node.components import Components, build
+from kvshim.store.backend.datadir import DataDir
 
 
 @pytest.fixture

@@ -15,23 +15,23 @@ from random import Random
 import pytest
 from google.protobuf.message import Message
 
-from kvshim.apply.commands import decode_command
-from kvshim.apply.hooks import offline_hooks
-from kvshim.apply.machine import ApplyMachine
-from kvshim.backend.backend import Backend, BackendOptions
-from kvshim.backend.datadir import DataDir
+from kvshim.base.errors import RequestError
+from kvshim.base.rpc import Unary, reader_of
 from kvshim.config import LoadedConfig, load
 from kvshim.config.model import LogConfig, LogFormat, LogLevel
-from kvshim.errors import RequestError
 from kvshim.logs import open_logger
-from kvshim.mvcc.hashing import hash_all
-from kvshim.mvcc.store import Store
 from kvshim.node.client_api import ClientApi
 from kvshim.node.components import Components, build
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command, LoginRequest
-from kvshim.rpc import Unary, reader_of
-from kvshim.transport.codec import decode
+from kvshim.serving.transport.codec import decode
+from kvshim.store.apply.commands import decode_command
+from kvshim.store.apply.hooks import offline_hooks
+from kvshim.store.apply.machine import ApplyMachine
+from kvshim.store.backend.backend import Backend, BackendOptions
+from kvshim.store.backend.datadir import DataDir
+from kvshim.store.mvcc.hashing import hash_all
+from kvshim.store.mvcc.store import Store
 from raft.interface import Entry
 from raft.storage.log_storage import LogStorage
 from tests.support.requests import random_command, random_request

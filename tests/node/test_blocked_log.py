@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.api.authenticator import NAME_CHARACTERS_LOGGED
-from kvshim.log_output import QUEUE_BYTES_MAX
 from kvshim.logs import LogEvent
+from kvshim.logs.output import QUEUE_BYTES_MAX
+from kvshim.serving.api.authenticator import NAME_CHARACTERS_LOGGED
 from tests.support.ports import free_ports
 from tests.support.process import inherited_environment
 from tests.support.program import KVSHIM

@@ -1,10 +1,10 @@
-"""Every call that a member answers is declared in `kvshim.membership.member_calls`."""
+"""Every call that a member answers is declared in `kvshim.cluster.membership.member_calls`."""
 
 from __future__ import annotations
 
-from kvshim.membership.member_calls import Callers
+from kvshim.cluster.membership.member_calls import Callers
 from kvshim.node.components import Components
-from tests.membership.test_member_calls import TABLE
+from tests.cluster.membership.test_member_calls import TABLE
 
 OF_FRONT_ENDS = {"discard-cache"}
 """Calls that only front ends answer."""

@@ -8,9 +8,7 @@ from pathlib import Path
 
 from hpack import Encoder
 
-from tests.support.datastore import Datastore, Kind
-from tests.support.grpc_client import EtcdClient
-from tests.transport_http2.peer import (
+from tests.serving.transport.http2.peer import (
     DATA,
     END_HEADERS,
     END_STREAM,
@@ -23,6 +21,8 @@ from tests.transport_http2.peer import (
     raw_frame,
     request_headers,
 )
+from tests.support.datastore import Datastore, Kind
+from tests.support.grpc_client import EtcdClient
 
 METHODS = ("Cluster/MemberList", "Lease/LeaseLeases", "KV/Txn", "Auth/AuthStatus")
 CANCEL = (8).to_bytes(4)

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvshim.errors import RequestError, RequestTimedOut, RequestTimedOutByConnectionLost
+from kvshim.base.errors import RequestError, RequestTimedOut, RequestTimedOutByConnectionLost
 from kvshim.node.components import Components
 from kvshim.pb.kvshim.member_pb2 import Member
 

@@ -7,12 +7,12 @@ from typing import Any, cast
 
 import pytest
 
-from kvshim.apply.outcome import AlarmChanged, BatchOutcome
-from kvshim.backend.disk_reserve import DiskUsage
+from kvshim.base.types import Revision
 from kvshim.node.components import Components
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.member_pb2 import Member
-from kvshim.types import Revision
+from kvshim.store.apply.outcome import AlarmChanged, BatchOutcome
+from kvshim.store.backend.disk_reserve import DiskUsage
 from tests.support.messages import says, wording
 
 MIB = 1 << 20

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvshim.errors import ClusterHasNoLeader
+from kvshim.base.errors import ClusterHasNoLeader
 from kvshim.node.components import Components
 from kvshim.node.health import NodeHealth
 from tests.support.messages import says, wording

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from kvshim.logs import LogEvent
-from tests.cluster.joined_nodes import Node, TlsNode, wait_on_nodes
+from tests.serving.transport.certs import Authority
 from tests.support.ports import free_ports
-from tests.transport.certs import Authority
+from tests.system.cluster.joined_nodes import Node, TlsNode, wait_on_nodes
 
 NEEDLESS = {
     "apprise": "notifications, which a child process sends",
@@ -28,9 +28,9 @@ NEEDLESS = {
     "google.protobuf.json_format": "the JSON gateway",
     "grpc": "--transport=grpcio",
     "jwt": "--auth-token=jwt",
-    "kvshim.kubernetes": "the commands that look inside the store",
+    "kvshim.inspection.kubernetes": "the commands that look inside the store",
     "kvshim.notifications.notifier": "--notify-file and --heartbeat-url-file",
-    "kvshim.startup.recovery": "kvshim recover",
+    "kvshim.node.startup.recovery": "kvshim recover",
     "prometheus_client": "tests",
     "rich": "help and progress bars",
     "shutil": "the other commands; it loads three compression libraries",

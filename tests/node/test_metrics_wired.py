@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
-from kvshim.apply.outcome import AlarmChanged
 from kvshim.logs import NodeLog
 from kvshim.node.components import Components
 from kvshim.node.health import NodeHealth
 from kvshim.node.metering import wire_metrics
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.apply.outcome import AlarmChanged
 from tests.support.logs import QUIET
 
 

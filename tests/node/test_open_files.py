@@ -16,13 +16,13 @@ import pytest
 
 from kvshim.logs import LogEvent
 from kvshim.node.open_files import LoopFailures
-from tests.api.test_auth_certificate import TlsClient, TlsDatastore
-from tests.api.users import add_root, auth
+from tests.serving.api.test_auth_certificate import TlsClient, TlsDatastore
+from tests.serving.api.users import add_root, auth
+from tests.serving.transport.certs import Authority
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
-from tests.transport.certs import Authority
 
 FILES = 128
 

@@ -12,13 +12,13 @@ import grpc
 import pytest
 
 from kvshim.logs import LogEvent
-from tests.cluster.joined_nodes import error_of, run
 from tests.support.datastore import REPOSITORY, Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.process import http_get
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
+from tests.system.cluster.joined_nodes import error_of, run
 
 LOSES_ITS_LIBRARY = """
 import os, sys

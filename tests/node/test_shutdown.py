@@ -78,11 +78,14 @@ sys.exit(main())
 @pytest.mark.parametrize(
     ("method", "waits"),
     [
-        ("kvshim.backend.checkpointer:Checkpointer:_run", False),
-        ("kvshim.backend.checkpointer:Checkpointer:_run", True),
+        ("kvshim.store.backend.checkpointer:Checkpointer:_run", False),
+        ("kvshim.store.backend.checkpointer:Checkpointer:_run", True),
         ("kvshim.node.shutdown:Shutdown:_run", False),
         ("kvshim.node.shutdown:Shutdown:_run", True),
-        ("kvshim.front_ends.log_move:LogMove:confirm", False),  # a node that waits has no log yet
+        (
+            "kvshim.node.front_ends.log_move:LogMove:confirm",
+            False,
+        ),  # a node that waits has no log yet
         ("raft:loop_caller:_resolve", False),  # a callback for which the start waits
     ],
 )

@@ -10,11 +10,11 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kvshim.admin.status import Cause, Health, Severity
-from kvshim.backend.repairs import Part, begin_repair, end_repair
 from kvshim.config.model import NotifyConfig
 from kvshim.notifications import ledger_file, notifier
 from kvshim.notifications.component import Notifications
 from kvshim.notifications.delivery import Recipients
+from kvshim.store.backend.repairs import Part, begin_repair, end_repair
 from tests.support.receiver import Received
 
 pytestmark = pytest.mark.virtual_time

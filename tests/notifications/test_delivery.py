@@ -10,21 +10,21 @@ from unittest.mock import patch
 
 import pytest
 
-from kvshim.backend.datadir import InUse
+from kvshim.base.errors import MemberRemoved, StartupError, StorageError
 from kvshim.cli.main import main
+from kvshim.cluster.operator.newest_data import Comparison
 from kvshim.config import load
 from kvshim.config.joiner_flags import flags_for_joiner, shared_flags
 from kvshim.config.model import NotifyConfig
-from kvshim.errors import MemberRemoved, StartupError, StorageError
 from kvshim.node.shutdown import unexpected_stop
+from kvshim.node.startup.data_survey import with_advice
 from kvshim.notifications import delivery
 from kvshim.notifications.delivery import HEARTBEAT, Recipients
 from kvshim.notifications.ledger_file import load_ledger
 from kvshim.notifications.messages import Event, Message, compose
 from kvshim.notifications.not_serving import LoneSender
 from kvshim.notifications.url_files import UrlFileError, read_urls
-from kvshim.operator.newest_data import Comparison
-from kvshim.startup.data_survey import with_advice
+from kvshim.store.backend.datadir import InUse
 from tests.support.certs import write_self_signed
 from tests.support.messages import pattern, says, wording
 from tests.support.ports import free_ports

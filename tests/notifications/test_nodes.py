@@ -6,15 +6,15 @@ import subprocess
 
 import pytest
 
-from kvshim.backend.repairs import Part, begin_repair, end_repair
 from kvshim.logs import LogEvent
-from tests.cluster.cluster import Cluster
+from kvshim.store.backend.repairs import Part, begin_repair, end_repair
 from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording
 from tests.support.postgres import find_programs
 from tests.support.program import KVSHIM
 from tests.support.receiver import SECRET
 from tests.support.waiting import wait_until
+from tests.system.cluster.cluster import Cluster
 
 pytestmark = pytest.mark.long
 nightly = pytest.mark.nightly(part="clusters")

@@ -1,4 +1,4 @@
-"""Faults that tests/database_histories has found."""
+"""Faults that tests/system/database_histories has found."""
 
 import asyncio
 

@@ -12,22 +12,22 @@ import time
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from kvshim.apply.dispatch import Applier
-from kvshim.apply.join_tokens import find_token
-from kvshim.backend.backend import Backend
-from kvshim.errors import RequestError
-from kvshim.joining.admission import Admission
-from kvshim.joining.certificates import CertificateRenewer
-from kvshim.joining.joiner import calls_before_joining
-from kvshim.joining.peer_trust import PeerTrust
+from kvshim.base.errors import RequestError
+from kvshim.cluster.joining.admission import Admission
+from kvshim.cluster.joining.certificates import CertificateRenewer
+from kvshim.cluster.joining.joiner import calls_before_joining
+from kvshim.cluster.joining.peer_trust import PeerTrust
+from kvshim.cluster.membership.member_calls import CLUSTER_INFO, answer_caller
 from kvshim.logs import make_logger
-from kvshim.membership.member_calls import CLUSTER_INFO, answer_caller
-from kvshim.mvcc.store import Store
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, Member, Members
 from kvshim.pki.certificates import CertificateAuthority, inspect, key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
 from kvshim.pki.issuing import at, self_signed
 from kvshim.pki.tls_contexts import PeerContexts
+from kvshim.store.apply.dispatch import Applier
+from kvshim.store.apply.join_tokens import find_token
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.store import Store
 from raft.transport.options import CallRefused, Identity, TransportOptions
 from raft.transport.transport import PeerTransport
 
@@ -99,7 +99,7 @@ class Voter:
     def now(self):
         return self.shared.now + self.ahead
 
-    # `kvshim.joining.admission.Cluster`
+    # `kvshim.cluster.joining.admission.Cluster`
 
     def members(self):
         return self.shared.members

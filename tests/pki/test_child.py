@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.joining import child_queue
-from kvshim.joining.admission import FAILED_ATTEMPTS_MAX
-from kvshim.joining.child_queue import ChildQueue
-from kvshim.joining.joiner import JoinFailed
+from kvshim.cluster.joining import child_queue
+from kvshim.cluster.joining.admission import FAILED_ATTEMPTS_MAX
+from kvshim.cluster.joining.child_queue import ChildQueue
+from kvshim.cluster.joining.joiner import JoinFailed
 from kvshim.pki import child, operations
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.child import run_child

@@ -13,8 +13,8 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
 from kvshim.cli.main import main
-from kvshim.joining import certificates
-from kvshim.joining.joiner import Newcomer, join
+from kvshim.cluster.joining import certificates
+from kvshim.cluster.joining.joiner import Newcomer, join
 from kvshim.logs import LogEvent
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.certificates import (

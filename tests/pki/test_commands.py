@@ -9,14 +9,14 @@ from types import SimpleNamespace
 import pytest
 
 from kvshim.admin.calls import AddNodeRequest
-from kvshim.backend.member_file import MemberNote, write_member
 from kvshim.cli.main import main
+from kvshim.cluster.membership.joined import Joined
+from kvshim.cluster.operator.admin_socket import AdminServer
 from kvshim.config import LoadedConfig, load
 from kvshim.logs import make_logger
-from kvshim.membership.joined import Joined
-from kvshim.operator.admin_socket import AdminServer
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
+from kvshim.store.backend.member_file import MemberNote, write_member
 from tests.pki.cluster import KeptLines, cluster_of_one, make_expired
 from tests.support.messages import says, wording
 
@@ -252,7 +252,7 @@ async def test_join_without_an_answer_is_one_sentence(first, tmp_path, capsys):
 
 
 async def test_join_refuses_a_directory_in_use(first, tmp_path, capsys):
-    from kvshim.backend.datadir import DataDir
+    from kvshim.store.backend.datadir import DataDir
 
     where = await add_node(tmp_path, capsys)
     held = DataDir.open(tmp_path / "second")

@@ -9,10 +9,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode, decode_file
 from kvshim.pki.files import Pki
-from kvshim.transport.tls.options import TlsOptions, expiry_warning
+from kvshim.serving.transport.tls.options import TlsOptions, expiry_warning
 from raft.aio import python_version
+from tests.serving.transport.certs import UNUSABLE_HOSTS, Authority
 from tests.support.messages import pattern, wording
-from tests.transport.certs import UNUSABLE_HOSTS, Authority
 
 
 @pytest.fixture(autouse=True, params=["this Python", "untested Python"])

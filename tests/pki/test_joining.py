@@ -8,14 +8,12 @@ import time
 
 import pytest
 
-from kvshim.apply.join_tokens import find_token
-from kvshim.backend.member_file import MemberNote, write_member
-from kvshim.errors import RequestTimedOut
-from kvshim.joining.admission import FAILED_ATTEMPTS_MAX, TOKEN_TTL_SECONDS
-from kvshim.joining.joiner import JoinFailed, Newcomer, join
+from kvshim.base.errors import RequestTimedOut
+from kvshim.cluster.joining.admission import FAILED_ATTEMPTS_MAX, TOKEN_TTL_SECONDS
+from kvshim.cluster.joining.joiner import JoinFailed, Newcomer, join
+from kvshim.cluster.membership.joined import Joined
+from kvshim.cluster.membership.member_calls import CA_KEY
 from kvshim.logs import LogEvent
-from kvshim.membership.joined import Joined
-from kvshim.membership.member_calls import CA_KEY
 from kvshim.pb.kvshim.join_pb2 import (
     CaKeyRequest,
     JoinAnswer,
@@ -34,6 +32,8 @@ from kvshim.pki.files import Pki
 from kvshim.pki.peer_identity import authorize
 from kvshim.pki.tls_contexts import joining_context, probe_context
 from kvshim.pki.tokens import JoinToken
+from kvshim.store.apply.join_tokens import find_token
+from kvshim.store.backend.member_file import MemberNote, write_member
 from raft.transport.options import CallRefused
 from tests.pki.cluster import (
     CLUSTER_ID,

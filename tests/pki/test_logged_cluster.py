@@ -5,19 +5,19 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from kvshim.apply.commands import Command, decode_command
-from kvshim.apply.dispatch import Applier
-from kvshim.apply.members import apply_change, members_of, store_members
-from kvshim.backend.backend import Backend
-from kvshim.joining import admission_calls
-from kvshim.joining.admission import AdmissionRefused
-from kvshim.joining.admission_calls import LoggedCluster
-from kvshim.membership.members import MemberRegistry
-from kvshim.mvcc.store import Store
+from kvshim.cluster.joining import admission_calls
+from kvshim.cluster.joining.admission import AdmissionRefused
+from kvshim.cluster.joining.admission_calls import LoggedCluster
+from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.cluster.proposals.proposer import Proposer
+from kvshim.cluster.reads.reader import Reader
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pb.kvshim.token_pb2 import Token, TokenAddRequest, TokenAddResponse
-from kvshim.proposals.proposer import Proposer
-from kvshim.reads.reader import Reader
+from kvshim.store.apply.commands import Command, decode_command
+from kvshim.store.apply.dispatch import Applier
+from kvshim.store.apply.members import apply_change, members_of, store_members
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.store import Store
 from raft.interface import ConfChangeRefused, Index
 from tests.support.messages import pattern, wording
 

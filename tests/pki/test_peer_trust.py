@@ -6,12 +6,12 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from kvshim.backend.member_file import read_member
-from kvshim.joining import certificates, peer_trust
+from kvshim.cluster.joining import certificates, peer_trust
 from kvshim.logs import LogEvent
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.certificates import key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
+from kvshim.store.backend.member_file import read_member
 from raft.transport.options import CallRefused
 from tests.pki.cluster import CLUSTER_ID, YEAR, Calls, Voter, cluster_of_one
 from tests.support.messages import pattern, says, wording

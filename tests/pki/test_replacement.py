@@ -7,12 +7,12 @@ from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
-from kvshim.backend import own_files
-from kvshim.backend.datadir import DataDir
+from kvshim.base.errors import RequestTimedOut
 from kvshim.cli import service, systemd
-from kvshim.errors import RequestTimedOut
-from kvshim.joining.admission import TOKEN_TTL_SECONDS
+from kvshim.cluster.joining.admission import TOKEN_TTL_SECONDS
 from kvshim.pki.files import Pki
+from kvshim.store.backend import own_files
+from kvshim.store.backend.datadir import DataDir
 from tests.pki.test_commands import JOINING, add_node, first, run  # noqa: F401 - a fixture
 from tests.support.messages import says, wording
 

@@ -4,9 +4,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from kvshim.errors import MemberRefused
-from kvshim.joining import retirement
-from kvshim.membership.reconfiguration import PeerConnections
+from kvshim.base.errors import MemberRefused
+from kvshim.cluster.joining import retirement
+from kvshim.cluster.membership.reconfiguration import PeerConnections
 from tests.pki.test_logged_cluster import log, newcomer  # noqa: F401 - a fixture
 from tests.support.messages import pattern, wording
 

@@ -6,10 +6,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from kvshim.base.threads import start_pool
 from kvshim.logs import LogEvent
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.child import run_child
-from kvshim.threads import start_pool
 from tests.pki.cluster import YEAR, cluster_of_one
 
 NO_DESCRIPTOR = OSError(errno.EMFILE, "Too many open files")
@@ -28,8 +28,8 @@ async def test_tokens_and_renewal_work_after_a_shortage(tmp_path, monkeypatch, f
     async with cluster_of_one(tmp_path) as first:
         first.shared.now += 0.7 * YEAR
         with monkeypatch.context() as shortage:
-            shortage.setattr("kvshim.joining.child_queue.in_child", always_in_child)
-            shortage.setattr("kvshim.joining.certificates.in_child", always_in_child)
+            shortage.setattr("kvshim.cluster.joining.child_queue.in_child", always_in_child)
+            shortage.setattr("kvshim.cluster.joining.certificates.in_child", always_in_child)
             shortage.setattr(function, Mock(side_effect=error))
             with pytest.raises(PkiError):
                 await first.admission.make_token()

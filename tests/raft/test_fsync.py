@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.backend.backend import Backend
+from kvshim.store.backend.backend import Backend
 from raft.fsync import sync_path
 from raft.storage.log_storage import LogStorage
 from tests.raft.test_storage import entries

@@ -9,7 +9,7 @@ from raft.core.messages import Heartbeat, HeartbeatResponse
 from raft.interface import Index, Term
 from raft.options import NodeOptions
 from raft.stalls import Stalls
-from tests.raft_core.memory_log import MemoryLog
+from tests.raft.core.memory_log import MemoryLog
 
 ME, LEADER = MemberId(1), MemberId(2)
 HEARTBEAT = [Heartbeat(LEADER, ME, Term(3), Index(9), round=7)]

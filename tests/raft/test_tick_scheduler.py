@@ -29,7 +29,7 @@ from raft.core.messages import (
 )
 from raft.interface import Index, Term
 from raft.tick_scheduler import TICKS_MISSED_MAX, TickScheduler
-from tests.raft_core.memory_log import MemoryLog
+from tests.raft.core.memory_log import MemoryLog
 from tests.support.seeds import seeds
 
 TICK = 0.05

@@ -10,12 +10,14 @@ from typing import Any
 
 import pytest
 
-from kvshim.apply.backup_retention import KEEP_DAILY_MS_DEFAULT, KEEP_MS_DEFAULT, ClusterRetention
-from kvshim.backup import catalog, configured_destination
-from kvshim.backup.copier import Copier
-from kvshim.backup.destinations import DestinationError, StoredFile
-from kvshim.backup.folder import Folder
-from kvshim.backup.job_reports import (
+from kvshim.backup.destination.destinations import DestinationError, StoredFile
+from kvshim.backup.destination.folder import Folder
+from kvshim.backup.layout import catalog
+from kvshim.backup.sending import configured_destination
+from kvshim.backup.sending.sender import BackupSender
+from kvshim.backup.sending.sender_assignment import Assignment, AssignmentRequest, SenderAssignment
+from kvshim.backup.work.copier import Copier
+from kvshim.backup.work.job_reports import (
     Failed,
     JobReport,
     JobResult,
@@ -23,16 +25,19 @@ from kvshim.backup.job_reports import (
     decode_report,
     encode_report,
 )
-from kvshim.backup.jobs import SurveyJob, UploadJob, decode_job, encode_job
-from kvshim.backup.sender import BackupSender
-from kvshim.backup.sender_assignment import Assignment, AssignmentRequest, SenderAssignment
+from kvshim.backup.work.jobs import SurveyJob, UploadJob, decode_job, encode_job
 from kvshim.backup.worker import run_job
-from kvshim.config import BackupConfig
-from kvshim.errors import KvshimError, RevisionCompacted
-from kvshim.membership.integrity_messages import (
+from kvshim.base.errors import KvshimError, RevisionCompacted
+from kvshim.cluster.membership.integrity_messages import (
     HashReply,
 )
-from kvshim.mvcc.store_hash import hash_content
+from kvshim.config import BackupConfig
+from kvshim.store.apply.backup_retention import (
+    KEEP_DAILY_MS_DEFAULT,
+    KEEP_MS_DEFAULT,
+    ClusterRetention,
+)
+from kvshim.store.mvcc.store_hash import hash_content
 from raft.interface import Index, LogStatus, Membership, Term
 from tests.support.backups import Source
 from tests.support.waiting import async_wait_until
@@ -216,20 +221,20 @@ def send_to(place: Flaky, monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(configured_destination, "open_destination", opened)
     for name, value in {
-        "sender.TICK_SECONDS": 0.002,
-        "sender.NO_LEADER_SECONDS": 0.05,
-        "sender.RETRY_SECONDS": 0.005,
-        "sender.FAILURE_SECONDS": 0.05,
-        "progress.RETRY_SECONDS": 0.005,
-        "progress.RETRY_SECONDS_MAX": 0.02,
-        "housekeeping.CHECK_SECONDS": 0.05,
-        "housekeeping.SURVEY_SECONDS": 0.2,
-        "copier.SPARE_BYTES": 0,
-        "copier._POLL_SECONDS": 0.002,
-        "full_backup_upload._POLL_SECONDS": 0.005,
-        "full_backup_upload.CHANGES_SECONDS_MAX": 1.0,
-        "sender_assignment.SILENT_SECONDS": 0.2,
-        "sender_assignment.GATHER_SECONDS": 0.01,
+        "sending.sender.TICK_SECONDS": 0.002,
+        "sending.sender.NO_LEADER_SECONDS": 0.05,
+        "sending.sender.RETRY_SECONDS": 0.005,
+        "sending.sender.FAILURE_SECONDS": 0.05,
+        "sending.progress.RETRY_SECONDS": 0.005,
+        "sending.progress.RETRY_SECONDS_MAX": 0.02,
+        "sending.housekeeping.CHECK_SECONDS": 0.05,
+        "sending.housekeeping.SURVEY_SECONDS": 0.2,
+        "work.copier.SPARE_BYTES": 0,
+        "work.copier._POLL_SECONDS": 0.002,
+        "work.full_backup_upload._POLL_SECONDS": 0.005,
+        "work.full_backup_upload.CHANGES_SECONDS_MAX": 1.0,
+        "sending.sender_assignment.SILENT_SECONDS": 0.2,
+        "sending.sender_assignment.GATHER_SECONDS": 0.01,
     }.items():
         monkeypatch.setattr(f"kvshim.backup.{name}", value)
 

@@ -13,13 +13,11 @@ from pathlib import Path
 
 from zstandard import ZstdCompressor
 
-from kvshim.apply.replay import Replay
-from kvshim.backend.backend import Backend
-from kvshim.backup.changes import Moment, encode_changes
-from kvshim.backup.destinations import Destination
-from kvshim.backup.encryption import Cipher
-from kvshim.backup.manifest import Manifest
-from kvshim.backup.names import (
+from kvshim.backup.destination.destinations import Destination
+from kvshim.backup.layout.changes import Moment, encode_changes
+from kvshim.backup.layout.encryption import Cipher
+from kvshim.backup.layout.manifest import Manifest
+from kvshim.backup.layout.names import (
     MANIFEST,
     ChangesName,
     EntryName,
@@ -27,12 +25,14 @@ from kvshim.backup.names import (
     TimelineName,
     cluster_folder,
 )
-from kvshim.mvcc.hashing import hash_all, hash_kv
-from kvshim.mvcc.store import Store
+from kvshim.base.types import KeyRange
+from kvshim.base.version import FORMAT_VERSION
 from kvshim.pb.etcd import auth_pb2, rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
-from kvshim.types import KeyRange
-from kvshim.version import FORMAT_VERSION
+from kvshim.store.apply.replay import Replay
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.hashing import hash_all, hash_kv
+from kvshim.store.mvcc.store import Store
 from raft.interface import Entry, Index, Term
 from raft.storage.format import entry_crc
 from raft.storage.log_reader import LogPart, read_after

@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
-from kvshim.operator.admin_socket import SOCKET_NAME, AdminClient
-from tests.cluster.joined_nodes import Node
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from tests.support.previous_versions import Previous
+from tests.system.cluster.joined_nodes import Node
 
 SOURCE = Path(__file__).with_suffix(".c")
 needs_gcc = pytest.mark.skipif(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from kvshim.proposals.leadership import Leadership
+from kvshim.cluster.proposals.leadership import Leadership
 from raft import interface as raft
 
 ME, OTHER = 1, 2

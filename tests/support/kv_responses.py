@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvshim.mvcc.encoding import header_at
-from kvshim.mvcc.ranges import RangeResult
+from kvshim.base.rpc import EncodedResponse
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.rpc import EncodedResponse
+from kvshim.store.mvcc.encoding import header_at
+from kvshim.store.mvcc.ranges import RangeResult
 
 TYPES = {
     "put": rpc_pb2.PutResponse,

@@ -3,7 +3,7 @@
     assert says(stderr, wording("config_file.empty", path=path))
     with pytest.raises(ConfigError, match=pattern(wording("flags.name_empty", "--name"))):
 
-In an expected text, `…` stands for any text. `tests/unit/test_wordings.py` keeps the golden file
+In an expected text, `…` stands for any text. `tests/project/test_wordings.py` keeps the golden file
 true to the source.
 """
 

@@ -1,4 +1,4 @@
-"""Compares `kvshim.apply.commands` with protobuf: both read the same entries of the log."""
+"""Compares `kvshim.store.apply.commands` with protobuf: both read the same entries of the log."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
-from kvshim.apply.commands import Command
-from kvshim.apply.entries import UnreadableCommand, read_command
-from kvshim.mvcc.encoding import frame, varint
+from kvshim.base.requests import Request
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim import command_pb2
-from kvshim.requests import Request
+from kvshim.store.apply.commands import Command
+from kvshim.store.apply.entries import UnreadableCommand, read_command
+from kvshim.store.mvcc.encoding import frame, varint
 from tests.support.plain_requests import assert_same, random_bytes
 from tests.support.requests import random_command, unknown
 

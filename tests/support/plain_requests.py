@@ -1,4 +1,4 @@
-"""Compares `kvshim.requests` with protobuf: both read the same bytes, and must agree.
+"""Compares `kvshim.base.requests` with protobuf: both read the same bytes, and must agree.
 
 The bytes are odd in every way that the encoding allows, and in some that it forbids.
 """
@@ -12,9 +12,9 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.message import DecodeError, Message
 
-from kvshim import requests
-from kvshim.mvcc.encoding import varint
+from kvshim.base import requests
 from kvshim.pb.etcd import rpc_pb2 as pb
+from kvshim.store.mvcc.encoding import varint
 from tests.support.requests import fill, nested, unknown
 
 READERS: dict[type[Message], Callable[[bytes], requests.Request]] = {

@@ -24,9 +24,9 @@ print(*(importlib.import_module(package).__file__ for package in sys.argv[1:]))
 print(getattr(version, "FORMAT_VERSION", 1))
 """
 SET_VERSION = """
-import kvshim.version
-kvshim.version.FORMAT_VERSION = {version}
-from kvshim.apply.versions import LEAST_VERSIONS
+import kvshim.base.version
+kvshim.base.version.FORMAT_VERSION = {version}
+from kvshim.store.apply.versions import LEAST_VERSIONS
 LEAST_VERSIONS.update({least})
 """
 LAST_COMMIT = "HEAD~1"

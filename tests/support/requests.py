@@ -12,9 +12,9 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.message import Message
 
-from kvshim.mvcc.encoding import frame
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command
+from kvshim.store.mvcc.encoding import frame
 
 BIGGEST = (1 << 63) - 1
 NUMBERS = (0, 0, 1, 2, 3, 5, 100, -1, 1 << 31, 1 << 39, 1 << 40, BIGGEST, -BIGGEST - 1)

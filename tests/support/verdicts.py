@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from kvshim.admin.status import Cause, Severity
-from kvshim.cli.status import ask_node
-from kvshim.operator.admin_socket import AdminError
+from kvshim.cli.cluster.status import ask_node
+from kvshim.cluster.operator.admin_socket import AdminError
 from tests.support.waiting import wait_until
 
 

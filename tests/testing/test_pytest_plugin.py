@@ -79,6 +79,6 @@ def test_pytest_plugin_and_servers_do_not_load_each_other():
     program = "import sys; {}; import kvshim.{}; assert '{}' not in sys.modules"
     for line in (
         program.format("sys.modules['pytest'] = None", "testing", "kvshim.pytest_plugin"),
-        program.format("import pytest", "pytest_plugin", "kvshim.errors"),
+        program.format("import pytest", "pytest_plugin", "kvshim.base.errors"),
     ):
         subprocess.run([sys.executable, "-c", line], check=True, timeout=30)

@@ -1,0 +1,82 @@
+"""Detects backups on the data disk: they would be lost with it, and may fill it."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from kvshim.backup.destination.destinations import DestinationError, path_of
+from kvshim.backup.destination.folder import ID_NAME, unmounted
+from kvshim.base.files import write_text_durably
+from kvshim.config.backup_url import OBJECT_STORES
+from kvshim.store.backend.disk_reserve import disk_usage
+
+RECORD_NAME: Final = "backup-folder.json"
+
+RESERVED_BYTES: Final = 1 << 30
+"""Free space reserved for the data; on a small disk, a quarter of the disk."""
+
+
+class DataDisk:
+    """Compares the backup destination's location with the data directory's. Methods block."""
+
+    def __init__(self, url: str, directory: Path) -> None:
+        self._url = url
+        self._directory = directory
+        self.shared = False
+        """Are the backups on the data disk?"""
+
+    def check_mounted(self) -> None:
+        """Raise `DestinationError` if a previously used folder has lost its marker file."""
+        if not self._url.startswith(OBJECT_STORES) and (self._was_used() or self._is_damaged()):
+            path = path_of(self._url)
+            if path.is_dir() and not (path / ID_NAME).exists():
+                raise unmounted(path)
+
+    def check(self) -> None:
+        """Check the opened destination, and record a folder for `check_mounted`.
+
+        Raises `DestinationError` for a folder in the data directory, and `StorageError`.
+        """
+        if self._url.startswith(OBJECT_STORES):
+            return
+        path, directory = path_of(self._url).resolve(), self._directory.resolve()
+        if path.is_relative_to(directory):
+            raise DestinationError(
+                f"{path} is inside the data directory: choose a different backup destination"
+            )
+        self.shared = path.stat().st_dev == directory.stat().st_dev
+        if not self._was_used():
+            write_text_durably(self._directory / RECORD_NAME, self._record)
+
+    @property
+    def _record(self) -> str:
+        return json.dumps({"folder": str(path_of(self._url))}) + "\n"
+
+    def _was_used(self) -> bool:
+        with suppress(OSError, ValueError):
+            return (self._directory / RECORD_NAME).read_text() == self._record
+        return False
+
+    def _is_damaged(self) -> bool:
+        """A damaged record may have named this folder. `check` writes it again."""
+        try:
+            json.loads((self._directory / RECORD_NAME).read_bytes())
+        except (OSError, ValueError) as error:
+            return not isinstance(error, FileNotFoundError)
+        return False
+
+    def check_free_space(self) -> None:
+        """Raise `DestinationError` if a write would leave too little free space for the data."""
+        if not self.shared:
+            return
+        usage = disk_usage(self._directory)
+        reserved = min(RESERVED_BYTES, usage.total // 4)
+        if usage.free < reserved:
+            raise DestinationError(
+                f"backups share a disk with the data directory, and only {usage.free >> 20} MiB "
+                f"are free ({reserved >> 20} MiB are reserved for the data): choose a different "
+                "backup destination"
+            )

@@ -1,0 +1,103 @@
+"""Backup destinations: a folder, or an object store.
+
+File names are relative to the URL, with `/` between folders. A file is complete or absent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable
+from pathlib import Path
+from typing import Final, NamedTuple, Protocol, TypeAlias
+
+from kvshim.base.errors import KvshimError
+from kvshim.config.backup_url import SECRETS
+from kvshim.config.normalize import expand_path
+
+ProgressCallback: TypeAlias = Callable[[int, int], None]
+"""Called with the number of bytes transferred, and the total."""
+
+PAGE_FILES: Final = 1000
+"""The most files in a page of a listing, as in S3."""
+
+
+class DestinationError(KvshimError):
+    """The destination is unusable, or a transfer failed. The message says why."""
+
+
+class LostFile(DestinationError):
+    """The file is missing from the destination, or permanently unreadable."""
+
+
+class DeleteRefused(DestinationError):
+    """The destination works, but does not allow files to be deleted."""
+
+
+class StoredFile(NamedTuple):
+    """A file, with its size in bytes."""
+
+    name: str
+    size: int
+
+
+class Destination(Protocol):
+    """Where backups are stored. All methods raise `DestinationError`, and have a timeout."""
+
+    @property
+    def id(self) -> str:
+        """Equal on all members that send to the same destination."""
+        ...
+
+    async def put(self, name: str, data: bytes) -> None:
+        """Write a small file, replacing any existing one."""
+        ...
+
+    async def put_file(self, name: str, path: Path) -> None:
+        """Write a large file."""
+        ...
+
+    async def get(self, name: str) -> bytes:
+        """Read a small file."""
+        ...
+
+    async def get_file(self, name: str, path: Path, on_progress: ProgressCallback) -> None:
+        """Read a large file into a new local one."""
+        ...
+
+    async def exists(self, name: str) -> bool:
+        """Does the file exist? Takes one request."""
+        ...
+
+    def pages(
+        self, folder: str, after: str = "", until: str = ""
+    ) -> AsyncIterator[list[StoredFile]]:
+        """The files of a folder without subfolders, sorted by name, in non-empty pages.
+
+        Only names with `folder + after < name < folder + until`; an empty `until` is no limit.
+        """
+        ...
+
+    async def files(self, folder: str, after: str = "", until: str = "") -> list[StoredFile]:
+        """Like `pages`, but in one list, and with the files in subfolders."""
+        ...
+
+    async def folders(self, folder: str = "") -> list[str]:
+        """Names of the folders in a folder; each ends in `/`."""
+        ...
+
+    async def delete(self, names: Iterable[str]) -> None:
+        """Remove files, in any order. Missing files are ignored.
+
+        Raises `DeleteRefused` after trying the other files. If many are refused, only a sample of
+        them is tried.
+        """
+        ...
+
+
+def path_of(url: str) -> Path:
+    """The folder that a URL or a path names."""
+    return expand_path(url.removeprefix("file://"))
+
+
+def redacted_url(url: str) -> str:
+    """The URL without secrets."""
+    return SECRETS.sub("//", url).partition("?")[0]

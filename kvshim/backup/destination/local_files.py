@@ -1,0 +1,57 @@
+"""Local files that are uploaded or downloaded. Errors about them name the local file."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from kvshim.backup.destination.destinations import DestinationError
+
+
+def created(path: Path) -> BinaryIO:
+    """A new file that only its owner can read, since backups hold secrets. Raises `OSError`."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    return os.fdopen(descriptor, "wb")
+
+
+def size_of(path: Path) -> int:
+    """The size of a readable file. Raises `DestinationError` if it cannot be read."""
+    try:
+        with path.open("rb") as file:
+            return os.fstat(file.fileno()).st_size
+    except OSError as error:
+        raise DestinationError(f"cannot read {path}: {error.strerror}") from error
+
+
+@contextmanager
+def received(path: Path) -> Iterator[Callable[[bytes], None]]:
+    """Write a new file through the returned function. An incomplete file is removed.
+
+    Raises `DestinationError`, for example if the disk is full.
+    """
+    with _named(path):
+        file = created(path)
+    try:
+        with _named(path):
+            file.close()
+        yield lambda data: _append(path, data)
+    except BaseException:
+        with suppress(OSError):
+            path.unlink(missing_ok=True)
+        raise
+
+
+def _append(path: Path, data: bytes) -> None:
+    with _named(path), path.open("ab") as file:
+        file.write(data)
+
+
+@contextmanager
+def _named(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise DestinationError(f"cannot write {path}: {error.strerror}") from error

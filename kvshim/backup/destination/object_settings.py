@@ -1,0 +1,131 @@
+"""Reads an object store's settings from the environment.
+
+obstore reads the variables itself, and takes them literally: a key that ends in a newline crashes
+one of its threads, and an empty variable, as templates often produce, counts as a value.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, MutableMapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from kvshim.backup.destination.destinations import DestinationError, redacted_url
+from kvshim.config.normalize import normalize_variable
+
+
+@dataclass(frozen=True, slots=True)
+class Cloud:
+    """The environment variables of one kind of object store."""
+
+    prefix: str
+    credentials: str
+    """The credential variables, as error messages name them."""
+    endpoints: tuple[str, ...]
+    identity: tuple[str, ...]
+    """One of these is set, unless the machine has an identity in its cloud."""
+    bucket: str = "bucket"
+    aliases: Mapping[str, str] = field(default_factory=dict)
+    """Variables of the cloud's own tools, and the obstore settings that they map to."""
+
+
+CLOUDS: Final = {
+    "s3": Cloud(
+        "AWS_",
+        "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
+        (
+            "AWS_ACCESS_KEY_ID",
+            "AWS_WEB_IDENTITY_TOKEN_FILE",
+            "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        ),
+    ),
+    "gs": Cloud(
+        "GOOGLE_",
+        "GOOGLE_APPLICATION_CREDENTIALS",
+        ("GOOGLE_BASE_URL",),
+        (
+            "GOOGLE_APPLICATION_CREDENTIALS",
+            "GOOGLE_SERVICE_ACCOUNT",
+            "GOOGLE_SERVICE_ACCOUNT_PATH",
+            "GOOGLE_SERVICE_ACCOUNT_KEY",
+            "GOOGLE_BEARER_TOKEN",
+        ),
+    ),
+    "az": Cloud(
+        "AZURE_",
+        "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
+        ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"),
+        (
+            "AZURE_STORAGE_ACCOUNT_KEY",
+            "AZURE_STORAGE_ACCESS_KEY",
+            "AZURE_STORAGE_MASTER_KEY",
+            "AZURE_STORAGE_KEY",
+            "AZURE_STORAGE_SAS_KEY",
+            "AZURE_STORAGE_SAS_TOKEN",
+            "AZURE_STORAGE_TOKEN",
+            "AZURE_CLIENT_SECRET",
+            "AZURE_STORAGE_CLIENT_SECRET",
+            "AZURE_FEDERATED_TOKEN_FILE",
+        ),
+        "container",
+        {"AZURE_STORAGE_ACCOUNT": "account_name", "AZURE_STORAGE_KEY": "account_key"},
+    ),
+}
+"""By URL scheme."""
+
+
+def tidy(environ: MutableMapping[str, str], cloud: Cloud) -> None:
+    """Remove quotes, white space and comments from a cloud's variables. Drop empty variables."""
+    for name, text in list(environ.items()):
+        if not name.startswith(cloud.prefix) or text.startswith("{"):
+            continue
+        meant = normalize_variable(text)
+        if not meant:
+            del environ[name]
+        elif meant != text:
+            environ[name] = meant
+
+
+def config_of(environ: Mapping[str, str], cloud: Cloud) -> dict[str, str]:
+    """Settings that obstore does not find in the environment."""
+    return {setting: environ[name] for name, setting in cloud.aliases.items() if name in environ}
+
+
+def client_of(environ: Mapping[str, str], cloud: Cloud) -> dict[str, bool | bytes]:
+    """Connection options. Raises `DestinationError` for an address or a CA that cannot be used."""
+    options: dict[str, bool | bytes] = {}
+    for name in cloud.endpoints:
+        if name in environ:
+            _check_endpoint(name, environ[name])
+            if environ[name].lower().startswith("http://"):
+                options["allow_http"] = True  # the endpoint is explicitly http://
+    if environ.get(f"{cloud.prefix}ALLOW_HTTP", "").lower() in ("1", "true", "yes", "on"):
+        options["allow_http"] = True
+    if (bundle := environ.get("AWS_CA_BUNDLE")) is not None and cloud.prefix == "AWS_":
+        try:
+            options["root_certificate"] = Path(bundle).read_bytes()
+        except OSError as error:
+            raise DestinationError(
+                f"cannot read AWS_CA_BUNDLE ({bundle}): {error.strerror}"
+            ) from None
+    return options
+
+
+def has_identity(environ: Mapping[str, str], cloud: Cloud) -> bool:
+    """Do the variables contain credentials? If not, the instance metadata service is queried."""
+    return any(name in environ for name in cloud.identity)
+
+
+def _check_endpoint(name: str, url: str) -> None:
+    scheme, separator, rest = url.partition("://")
+    shown = redacted_url(url)
+    if not separator or scheme.lower() not in ("http", "https"):
+        raise DestinationError(f"{name} is {shown}: it must start with https:// or http://")
+    if not rest or re.search(r"[\s?#@\"<>\\^`{|}]", rest):
+        raise DestinationError(
+            f"{name} is {shown}: it must contain only a scheme, a host and a port"
+        )

@@ -1,0 +1,48 @@
+"""Opens the backup destination that a URL names: a folder, or an object store. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from importlib import import_module
+
+from kvshim.backup.destination.destinations import (
+    Destination,
+    DestinationError,
+    path_of,
+    redacted_url,
+)
+from kvshim.base.lazy import install_advice
+from kvshim.config.backup_url import OBJECT_STORES, check_backup_url
+
+
+async def open_destination(url: str, known_id: str = "") -> Destination:
+    """Open the destination at a URL or path. Raises `DestinationError`.
+
+    With `known_id`, also raises if the destination has changed, as after a disk was unmounted.
+    """
+    if url.startswith(OBJECT_STORES):
+        try:
+            await asyncio.to_thread(import_module, "kvshim.backup.destination.object_store")
+            from kvshim.backup.destination.object_store import ObjectStore
+        except ImportError:
+            raise DestinationError(
+                f"{redacted_url(url)} needs a library that is missing: {install_advice('backup')}"
+            ) from None
+        return await ObjectStore.open(url)
+    from kvshim.backup.destination.folder import Folder
+
+    return await Folder.open(path_of(url), known_id)
+
+
+async def open_to_read(url: str) -> Destination:
+    """Like `open_destination`, but never marks a folder as one for backups: it may be the empty
+    mount point of a missing disk."""
+    if "://" in url and not url.startswith("file://"):
+        try:
+            check_backup_url(url)
+        except ValueError as reason:
+            raise DestinationError(f"{redacted_url(url)} cannot be used: {reason}") from None
+        return await open_destination(url)
+    from kvshim.backup.destination.folder import Folder
+
+    return Folder(path_of(url))

@@ -1,0 +1,281 @@
+"""The contents of a backup destination, derived from its file names.
+
+A week has 150,000 files of changes, so a `Timeline` holds only a window of them: the newest ones,
+or the range that `with_changes` was asked for.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Iterable, Iterator
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from typing import Final, cast
+
+from kvshim.backup.destination.destinations import Destination, StoredFile
+from kvshim.backup.layout.encryption import Cipher, Keyring
+from kvshim.backup.layout.markers import ABOUT, IDLE, Dismissal, Gap, Mark, Owner, Predecessor
+from kvshim.backup.layout.names import (
+    CHANGES,
+    ENCRYPTED,
+    FULL_BACKUPS,
+    KEYS,
+    MANIFEST,
+    PIN,
+    UPTIME,
+    VERIFIED,
+    ChangesName,
+    EntryName,
+    FullBackupName,
+    TimelineName,
+    cluster_folder,
+    cluster_named,
+)
+
+FILE_ENTRIES_MAX: Final = 2_000
+"""The most entries in a file of changes, which bounds how far a listing must look back."""
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class FullBackup:
+    """A full backup."""
+
+    name: FullBackupName
+    suffixes: tuple[str, ...] = ()
+    """The suffixes of its files."""
+    size: int = 0
+
+    @property
+    def index(self) -> int:
+        """The last log entry that it contains."""
+        return self.name.at.index
+
+    @property
+    def is_complete(self) -> bool:
+        """True if both its database and its manifest exist."""
+        return MANIFEST in self.suffixes and any(each.startswith(".db") for each in self.suffixes)
+
+    @property
+    def was_complete(self) -> bool:
+        """True if it has a file that is written after the database and deleted before it."""
+        return bool(self.pins or {MANIFEST, VERIFIED} & set(self.suffixes))
+
+    @property
+    def encrypted(self) -> bool:
+        return f".db.zst{ENCRYPTED}" in self.suffixes
+
+    @property
+    def verified(self) -> bool:
+        return VERIFIED in self.suffixes
+
+    @property
+    def pins(self) -> list[str]:
+        return self._values(PIN)
+
+    @property
+    def uptime_ms(self) -> int | None:
+        """The cluster's running time when it was taken; None if 0.2.0 took it."""
+        return max(map(int, self._values(UPTIME)), default=None)
+
+    def _values(self, prefix: str) -> list[str]:
+        return [each.removeprefix(prefix) for each in self.suffixes if each.startswith(prefix)]
+
+
+@dataclass(slots=True)
+class Timeline:
+    """A full backup, and the changes and full backups that follow it, under one key."""
+
+    cluster_id: int
+    name: TimelineName
+    full_backups: list[FullBackup] = field(default_factory=list)
+    """Sorted by entry."""
+    unfinished: list[FullBackup] = field(default_factory=list)
+    """Full backups that lack a file: the upload is in progress or was abandoned, or it was lost."""
+    changes: list[ChangesName] = field(default_factory=list)
+    """The window, sorted by first entry."""
+    key: str = ""
+    """The name of the key that encrypts the whole timeline; empty without encryption."""
+    owner: Owner | None = None
+    """None in a timeline of 0.2.0."""
+    predecessors: list[Predecessor] = field(default_factory=list)
+    gaps: list[Gap] = field(default_factory=list)
+    dismissals: list[Dismissal] = field(default_factory=list)
+    idle: Mark | None = None
+    """The newest marker of an idle cluster."""
+    end: tuple[EntryName, int] = (EntryName(0, 0), 0)
+    """The last entry that can be restored, and the latest time at which it was still the last."""
+    newest: Mark = field(default_factory=lambda: Mark(0, 0))
+    """The latest recorded activity, even if it cannot be restored."""
+
+    @property
+    def folder(self) -> str:
+        """The folder of the timeline in the destination."""
+        return f"{cluster_folder(self.cluster_id)}{self.name}/"
+
+    @property
+    def begins_ms(self) -> int:
+        """The earliest point in time that can be restored."""
+        return self.full_backups[0].name.time_ms if self.full_backups else self.name.begun_ms
+
+    @property
+    def first_index(self) -> int:
+        """The entry at which the timeline began, or else its oldest known entry."""
+        if self.owner is not None:
+            return self.owner.first_index
+        known = [backup.index for backup in (*self.full_backups, *self.unfinished)]
+        return min([*known, *(each.first - 1 for each in self.changes[:1])], default=0)
+
+    def cipher(self, keys: Keyring) -> Cipher | None:
+        """The cipher that decrypts it; None if it is not encrypted. Raises `KeyFileError`."""
+        if not any(backup.encrypted for backup in self.full_backups):
+            return None
+        return keys.named(self.key, self.cluster_id)
+
+    def full_backup_before(self, index: int) -> FullBackup | None:
+        """The newest full backup that contains no entry after `index`."""
+        return next(
+            (backup for backup in reversed(self.full_backups) if backup.index <= index), None
+        )
+
+    def since(self, index: int, last: int | None = None) -> list[ChangesName]:
+        """Files that continue from entry `index` without a gap, up to `last` if they reach it."""
+        chain: list[ChangesName] = []
+        for changes in self.changes:
+            if last is not None and index >= last:
+                break
+            if changes.last.index <= index:
+                continue  # a duplicate, or older
+            if changes.first > index + 1:
+                break
+            chain.append(changes)
+            index = changes.last.index
+        return chain
+
+    def leads(self, index: int, last: int) -> bool:
+        """Does the window hold all changes from entry `index` to entry `last`?"""
+        chain = self.since(index, last)
+        return index >= last or (bool(chain) and chain[-1].last.index >= last)
+
+
+async def clusters(destination: Destination) -> list[int]:
+    """Ids of the clusters that have backups in the destination."""
+    found = (cluster_named(folder.rstrip("/")) for folder in await destination.folders())
+    return [cluster_id for cluster_id in found if cluster_id is not None]
+
+
+async def timeline_names(destination: Destination, cluster_id: int) -> list[TimelineName]:
+    """Names of a cluster's timelines, the oldest first."""
+    folders = await destination.folders(cluster_folder(cluster_id))
+    found = (TimelineName.parse(folder.rstrip("/")) for folder in folders)
+    return sorted(name for name in found if name is not None)
+
+
+async def timelines(destination: Destination, cluster_id: int) -> list[Timeline]:
+    """All timelines of a cluster, the oldest first."""
+    names = await timeline_names(destination, cluster_id)
+    return [await timeline(destination, cluster_id, name) for name in names]
+
+
+async def timeline(destination: Destination, cluster_id: int, name: TimelineName) -> Timeline:
+    """Read one timeline, with the changes since its newest full backup."""
+    found = await with_full_backups(destination, Timeline(cluster_id, name))
+    for file in await destination.files(found.folder + KEYS):
+        found.key = file.name.rpartition("/")[2]
+    for about in _names(found, await destination.files(found.folder + ABOUT)):
+        found.owner = found.owner or Owner.parse(about)
+        if (predecessor := Predecessor.parse(about)) is not None:
+            found.predecessors.append(predecessor)
+        if (gap := Gap.parse(about)) is not None:
+            found.gaps.append(gap)
+        if (dismissal := Dismissal.parse(about)) is not None:
+            found.dismissals.append(dismissal)
+    # List markers before changes: one uploaded in between would make the changes look incomplete.
+    found.idle = await _newest_idle(destination, found)
+    found = await with_changes(
+        destination, found, found.full_backups[-1].index if found.full_backups else 0
+    )
+    found.end, found.newest = _end(found), _newest(found)
+    return found
+
+
+async def with_full_backups(destination: Destination, found: Timeline) -> Timeline:
+    """The timeline with a fresh listing of its full backups."""
+    backups = list(_full_backups(found, await destination.files(found.folder + FULL_BACKUPS)))
+    complete = [backup for backup in backups if backup.is_complete]
+    return replace(
+        found,
+        full_backups=complete,
+        unfinished=[backup for backup in backups if not backup.is_complete],
+    )
+
+
+async def with_changes(
+    destination: Destination, found: Timeline, index: int, last: int | None = None
+) -> Timeline:
+    """The timeline with the changes from entry `index` to the one after `last`, or to its end."""
+    until = "" if last is None else f"{last + 2:020}"
+    changes = await _changes(destination, found, max(0, index - FILE_ENTRIES_MAX), index, until)
+    if index > FILE_ENTRIES_MAX and (not changes or changes[0].first > index + 1):
+        changes = await _changes(destination, found, 0, index, until)  # 0.2.0 wrote longer files
+    return replace(found, changes=changes)
+
+
+async def _changes(
+    destination: Destination, found: Timeline, first: int, index: int, until: str
+) -> list[ChangesName]:
+    """The files that start at or after entry `first`, and contain `index` or later entries.
+
+    An empty file, which a power cut of the destination may leave, counts as missing.
+    """
+    start, least = len(found.folder) + len(CHANGES) + 21, f"{index:020}"
+    names: list[ChangesName] = []
+    async for page in destination.pages(found.folder + CHANGES, f"{first:020}", until):
+        wanted = (file for file in page if file.size and file.name[start : start + 20] >= least)
+        names += filter(None, map(ChangesName.parse, _names(found, wanted)))
+    return sorted(names)
+
+
+async def _newest_idle(destination: Destination, found: Timeline) -> Mark | None:
+    pages = cast(AsyncGenerator[list[StoredFile], None], destination.pages(found.folder + IDLE))
+    async with aclosing(pages):
+        async for page in pages:
+            if mark := next(filter(None, map(Mark.parse, _names(found, page))), None):
+                return mark
+    return None
+
+
+def _end(found: Timeline) -> tuple[EntryName, int]:
+    if not found.full_backups:
+        return EntryName(0, 0), found.name.begun_ms
+    newest = found.full_backups[-1].name
+    at = newest.at
+    time_ms = max([newest.time_ms, *(each.time_ms for each in found.changes if each.last == at)])
+    for changes in found.since(at.index):
+        at, time_ms = changes.last, max(time_ms, changes.time_ms)
+    if found.idle is not None and found.idle.index == at.index:
+        time_ms = max(time_ms, found.idle.time_ms)
+    return at, time_ms
+
+
+def _newest(found: Timeline) -> Mark:
+    marks = [Mark(found.first_index, found.name.begun_ms), *filter(None, [found.idle])]
+    backups = (backup for backup in (*found.full_backups, *found.unfinished) if backup.was_complete)
+    marks += (Mark(backup.index, backup.name.time_ms) for backup in backups)
+    return max([*marks, *(Mark(each.last.index, each.time_ms) for each in found.changes)])
+
+
+def _names(found: Timeline, files: Iterable[StoredFile]) -> Iterator[str]:
+    length = len(found.folder)
+    return (file.name[length:] for file in files)
+
+
+def _full_backups(found: Timeline, files: list[StoredFile]) -> Iterator[FullBackup]:
+    suffixes: dict[FullBackupName, list[str]] = {}
+    sizes: dict[FullBackupName, int] = {}
+    for file, file_name in zip(files, _names(found, files), strict=True):
+        parsed = FullBackupName.parse(file_name)
+        if parsed is not None:
+            name, suffix = parsed
+            suffixes.setdefault(name, []).append(suffix)
+            sizes[name] = sizes.get(name, 0) + file.size
+    for name in sorted(suffixes, key=lambda each: (each.at.index, each.time_ms)):
+        yield FullBackup(name, tuple(suffixes[name]), sizes[name])

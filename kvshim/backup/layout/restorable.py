@@ -1,0 +1,54 @@
+"""The newest state of a history in a destination, and the command that restores it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Self
+
+from kvshim.backup.layout.histories import History
+from kvshim.backup.layout.markers import HistoryId
+from kvshim.backup.layout.names import EntryName
+from kvshim.backup.layout.times import format_time
+from kvshim.cluster.operator.newest_data import Candidate, End, Machine, Origin
+
+
+@dataclass(frozen=True, slots=True)
+class Restorable:
+    """A history that has a complete full backup."""
+
+    cluster_id: int
+    history: HistoryId | None
+    tag: str
+    at: EntryName
+    time_ms: int
+    has_gap: bool
+    """Later changes exist, but a file before them is missing."""
+    dismissal: str
+    """The file that `kvshim backup dismiss` creates for it."""
+    contents: str = ""
+    """How much it holds, in words; empty if that is unknown."""
+
+    @classmethod
+    def of(cls, history: History) -> Self:
+        timeline = history.latest
+        at, time_ms = timeline.end
+        has_gap = history.newest.index > at.index
+        dismissal = timeline.folder + history.dismissal.file
+        return cls(history.cluster_id, history.id, history.tag, at, time_ms, has_gap, dismissal)
+
+    @property
+    def label(self) -> str:
+        """A value for `--cluster` that stays unique if another history gets the same id."""
+        return f"{self.cluster_id:x}-{self.tag}"
+
+    def candidate(self, machine: Machine, options: Sequence[str], *, is_fork: bool) -> Candidate:
+        """`options` are those of `NodeSetup.restore_options`."""
+        return Candidate(
+            Origin.BACKUPS,
+            f"the backups of cluster {self.label} as of {format_time(self.time_ms)}",
+            End(self.at.term, self.at.index),
+            machine,
+            [*options, "--cluster", self.label, *["--allow-missing"] * self.has_gap],
+            is_fork,
+        )

@@ -1,0 +1,95 @@
+"""The backups from which a node could continue, for `cluster.operator.newest_data`. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvshim.backup.destination.destinations import Destination, DestinationError
+from kvshim.backup.destination.folder import ID_NAME, Folder
+from kvshim.backup.destination.opening import open_to_read
+from kvshim.backup.layout import catalog
+from kvshim.backup.layout.changes import decode_changes
+from kvshim.backup.layout.encryption import KeyFileError, Keyring, read_secrets
+from kvshim.backup.layout.histories import History, not_replaced, read_histories, relatives
+from kvshim.backup.layout.position import PART_BYTES, read_following
+from kvshim.backup.layout.restorable import Restorable
+from raft.core.types import Compacted
+from raft.interface import Index, LogError
+from raft.storage.log_reader import read_after
+
+
+@dataclass(frozen=True, slots=True)
+class OwnHistory:
+    """What identifies a node's history. 0 and None stand for unknown."""
+
+    cluster_id: int = 0
+    founding: int = 0
+    committed: int = 0
+    log_path: Path | None = None
+
+
+async def find_backups(
+    url: str, key_file: str, own: OwnHistory, *, has_data: bool
+) -> list[tuple[Restorable, bool]]:
+    """The histories that matter to a node, and whether each is a fork. Raises `KvshimError`.
+
+    Unrelated clusters count only for a node that has neither data nor backups.
+    """
+    destination = await open_to_read(url)
+    found = [each for each in await read_histories(destination) if each.restorable_timelines]
+    if not found and isinstance(destination, Folder) and not await destination.exists(ID_NAME):
+        raise DestinationError("the folder is empty or missing; check that its disk is mounted")
+    same = [each for each in found if _may_be_own(each, own)]
+    if not same:
+        return [(Restorable.of(each), True) for each in not_replaced(found, found) if not has_data]
+    latest = max(same, key=lambda each: each.timelines[-1].name)
+    others = not_replaced(list(dict.fromkeys([*same, *relatives(latest, found)])), found)
+    forks = [each for each in others if each is not latest and not each.is_dismissed]
+    return [
+        (Restorable.of(latest), await _differs(destination, latest, own, key_file)),
+        *((Restorable.of(each), True) for each in forks),
+    ]
+
+
+def _may_be_own(history: History, own: OwnHistory) -> bool:
+    return history.cluster_id == own.cluster_id and (
+        history.id is None or own.founding in (0, history.id.founding)
+    )
+
+
+async def _differs(
+    destination: Destination, history: History, own: OwnHistory, key_file: str
+) -> bool:
+    """Do the backups contradict the last committed entries that both they and the log hold?"""
+    if (path := own.log_path) is None:
+        return False
+    index = min(own.committed, history.latest.end[0].index)
+    begun = [each for each in history.restorable_timelines if each.first_index <= index]
+    if not begun:
+        return False
+    timeline = await catalog.with_changes(destination, begun[-1], index, index)
+    ends = [each.name.at for each in timeline.full_backups]
+    ends += [each.last for each in timeline.changes]
+    with suppress(Compacted, LogError):
+        at = max((each for each in ends if each.index <= index), default=None)
+        if at and await asyncio.to_thread(read_following, path, at, at.index) is None:
+            return True
+    for name in [each for each in timeline.changes if each.first <= index < each.last.index][:1]:
+        with suppress(Compacted, LogError, KeyFileError, DestinationError):
+            data = await destination.get(timeline.folder + name.file)
+            keys = Keyring(_secrets(key_file))
+            cipher = await asyncio.to_thread(timeline.cipher, keys)
+            sent = await asyncio.to_thread(decode_changes, name, data, cipher)
+            before = Index(name.first - 1)
+            part = await asyncio.to_thread(read_after, path, before, Index(index), PART_BYTES)
+            pairs = zip(sent.entries, part.entries if part else (), strict=False)
+            return any((one.term, one.data) != (other.term, other.data) for one, other in pairs)
+    return False
+
+
+def _secrets(key_file: str) -> Sequence[str]:
+    return read_secrets(Path(key_file)) if key_file else ()

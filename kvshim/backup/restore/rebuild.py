@@ -1,0 +1,380 @@
+"""Builds a store from a full backup and the entries after it.
+
+Used by restores and verification. The calling thread is the store's only user; other threads
+download and decompress files meanwhile. A replay stops at a damaged or missing file, and its result
+says why.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import os
+import shutil
+import time
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import BinaryIO, Final, Protocol, cast
+
+from kvshim.backup.destination.destinations import (
+    Destination,
+    DestinationError,
+    LostFile,
+    ProgressCallback,
+)
+from kvshim.backup.layout.catalog import FullBackup, Timeline
+from kvshim.backup.layout.changes import Changes, Moment, decode_changes
+from kvshim.backup.layout.encryption import Cipher, KeyFileError
+from kvshim.backup.layout.manifest import Manifest, manifest_of
+from kvshim.backup.layout.names import FULL_BACKUPS, ChangesName, EntryName
+from kvshim.base.errors import KvshimError
+from kvshim.base.version import FORMAT_VERSION
+from kvshim.store.apply.replay import Replay
+from kvshim.store.backend.files import remove_database
+from kvshim.store.mvcc.store import Store
+from raft.interface import Entry
+from raft.storage.format import entry_crc
+
+PACKED: Final = ".packed"
+"""Suffix of a download that is not decompressed yet."""
+
+FILES_AT_ONCE: Final = 8
+"""Files fetched ahead: an hour has 720 files, and an object store takes about 50 ms for each."""
+
+OUTAGE_SECONDS_MAX: Final = 120.0
+OUTAGE_RETRY_SECONDS: Final = 2.0
+"""Retry a file after a network error: without it, all later changes would be lost."""
+
+_CHUNK_BYTES: Final = 1 << 20
+
+
+class NewerFormat(KvshimError):
+    """A newer version of kvshim wrote the backup."""
+
+
+class DamagedBackup(DestinationError):
+    """The full backup does not match its manifest."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplayResult:
+    """The state of the store after a replay."""
+
+    at: EntryName
+    entries: int
+    """Number of entries applied."""
+    time_ms: int
+    """Time of the newest moment that the store holds completely; 0 if there is none."""
+    problem: str = ""
+    """Why the replay ended early; empty if it did not."""
+
+
+class ReplayObserver(Protocol):
+    """Follows a replay, and may read its store."""
+
+    def at_moment(self, time_ms: int) -> None:
+        """All that the store holds was committed before this time."""
+
+    def after_file(self) -> None:
+        """A file of changes has been applied."""
+
+
+def check_format_version(cluster_version: int) -> None:
+    """Raise `NewerFormat` for a cluster version that this binary cannot read."""
+    if cluster_version > FORMAT_VERSION:
+        raise NewerFormat(
+            f"the backup has cluster version {cluster_version}, but this kvshim supports only up "
+            f"to {FORMAT_VERSION}: restore it with the version of kvshim that wrote it, or a newer "
+            "one"
+        )
+
+
+# -- the full backup
+
+
+async def fetch_full_backup(  # noqa: PLR0917
+    destination: Destination,
+    timeline: Timeline,
+    backup: FullBackup,
+    cipher: Cipher | None,
+    path: Path,
+    on_progress: ProgressCallback,
+) -> Manifest:
+    """Download a full backup and write the original database to the new file `path`.
+
+    The compressed file temporarily needs space next to it. Raises `DamagedBackup`,
+    `DestinationError`, `KeyFileError`, `NewerFormat` and `OSError`; then neither file is left.
+    """
+    manifest = await manifest_of(destination, timeline, backup)
+    check_format_version(manifest.cluster_version)
+    if backup.encrypted and cipher is None:
+        raise KeyFileError("the backup is encrypted: pass --key-file")
+    packed = path.with_name(path.name + PACKED)
+    packed.unlink(missing_ok=True)
+    size = 0
+
+    def fetched(done: int, of: int) -> None:
+        nonlocal size
+        size = of
+        on_progress(done, of + manifest.size)
+
+    def written(done: int) -> None:
+        on_progress(size + done, size + manifest.size)
+
+    name = backup.name.file(encrypted=backup.encrypted)
+    try:
+        await destination.get_file(timeline.folder + name, packed, fetched)
+        unpacking = _Decompression(path, manifest.size, written)
+        await asyncio.to_thread(unpacking.run, packed, cipher if backup.encrypted else None)
+        if damage := _damage(unpacking, manifest):
+            raise DamagedBackup(f"{name} is damaged: {damage}")
+    except BaseException:
+        remove_database(path)
+        raise
+    finally:
+        packed.unlink(missing_ok=True)
+    return manifest
+
+
+class _Decompression:
+    """Unpacks a stream into a new file, and computes its size and SHA-256."""
+
+    def __init__(self, path: Path, bytes_max: int, on_progress: Callable[[int], None]) -> None:
+        self._path = path
+        self._bytes_max = bytes_max
+        self._on_progress = on_progress
+        self.size = 0
+        self.digest = hashlib.sha256()
+        self.broken = ""
+
+    def run(self, packed: Path, cipher: Cipher | None) -> None:
+        """Run on a thread. Raises `OSError`, and `KeyFileError` for a wrong key."""
+        from zstandard import ZstdDecompressor
+
+        descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        with packed.open("rb") as source, os.fdopen(descriptor, "wb") as self._file:
+            self._inside = ZstdDecompressor().stream_writer(cast(BinaryIO, _WriteSink(self._keep)))
+            target = cast(BinaryIO, _WriteSink(self._unpack))
+            if cipher is None:
+                shutil.copyfileobj(source, target, _CHUNK_BYTES)
+                return
+            try:
+                cipher.decrypt_file(source, target)
+            except OSError as error:
+                if error.errno is not None:
+                    raise
+                self.broken = str(error)  # the key is correct, but the encrypted data is damaged
+
+    def _unpack(self, data: bytes) -> None:
+        from zstandard import ZstdError
+
+        if not self.broken:
+            try:
+                self._inside.write(data)
+            except ZstdError as error:
+                self.broken = str(error)
+
+    def _keep(self, data: bytes) -> None:
+        self.size += len(data)
+        if self.size > self._bytes_max:  # damaged data must not fill the disk
+            return
+        self.digest.update(data)
+        self._file.write(data)
+        self._on_progress(self.size)
+
+
+class _WriteSink:
+    """The part of a file's interface that the libraries write to."""
+
+    def __init__(self, take: Callable[[bytes], None]) -> None:
+        self._take = take
+
+    def write(self, data: bytes) -> int:
+        self._take(data)
+        return len(data)
+
+    def flush(self) -> None:
+        pass
+
+
+def _damage(found: _Decompression, manifest: Manifest) -> str:
+    if found.broken:
+        return found.broken
+    if found.size != manifest.size:
+        return f"its size is {found.size} bytes, expected {manifest.size}"
+    return "" if found.digest.hexdigest() == manifest.sha256 else "SHA-256 checksum mismatch"
+
+
+# -- the entries after it
+
+
+async def replay_changes(
+    destination: Destination,
+    timeline: Timeline,
+    cipher: Cipher | None,
+    store: Store,
+    *,
+    index: int | None = None,
+    revision: int | None = None,
+    on_progress: ProgressCallback,
+    observer: ReplayObserver | None = None,
+) -> ReplayResult:
+    """Apply the changes in a timeline's window after the store's last entry.
+
+    Stops at the entry `index` or at `revision`; without either, applies everything. A damaged file
+    is skipped if another file holds the same entries. Raises `DestinationError` if the destination
+    does not respond, `NewerFormat`, and any error from applying an entry.
+    """
+    run = _ReplayRun(timeline, store, index, revision, on_progress, observer=observer)
+    while chain := run.chain():
+        async with aclosing(_fetched(destination, timeline, chain, cipher)) as files:
+            async for name, changes in files:
+                if run.take(name, changes):
+                    break
+        if run.finished:
+            break
+    return run.result()
+
+
+class _ReplayRun:
+    """One replay, file by file."""
+
+    def __init__(
+        self,
+        timeline: Timeline,
+        store: Store,
+        index: int | None,
+        revision: int | None,
+        on_progress: ProgressCallback,
+        *,
+        observer: ReplayObserver | None,
+    ) -> None:
+        self._observer = observer
+        self._left = replace(timeline, changes=list(timeline.changes))
+        self._store = store
+        self._index = index
+        self._revision = revision
+        self._on_progress = on_progress
+        self._replay = Replay(store)
+        known = EntryName(store.applied_index, store.applied_term)
+        backups = [backup.name.at for backup in timeline.full_backups]
+        self._at = next((at for at in backups if at.agrees(known)), known)
+        self._first = self._at.index
+        last = max((changes.last.index for changes in timeline.changes), default=0)
+        self._goal = max(self._first, last if index is None else index)
+        self._moments: list[Moment] = []
+        self._problem = ""
+        self.finished = False
+
+    def chain(self) -> Sequence[ChangesName]:
+        """Files to apply next, as far as they are known."""
+        return self._left.since(self._at.index, self._index)
+
+    def take(self, name: ChangesName, changes: Changes | str) -> bool:
+        """Apply a file, or discard it. Returns True if the chain must be recomputed."""
+        problem = changes if isinstance(changes, str) else self._mismatch(name, changes)
+        if problem:
+            self._problem = self._problem or problem
+            self._left.changes.remove(name)
+            return True
+        assert isinstance(changes, Changes)
+        check_format_version(changes.cluster_version)
+        entries = [e for e in changes.entries if self._index is None or e.index <= self._index]
+        self._apply(entries, changes.moments)
+        self._moments.extend(changes.moments)
+        store = self._store
+        complete = store.applied_index == name.last.index
+        self._at = name.last if complete else EntryName(store.applied_index, store.applied_term)
+        self._on_progress(self._at.index - self._first, self._goal - self._first)
+        return self.finished
+
+    def _apply(self, entries: Sequence[Entry], moments: Sequence[Moment]) -> None:
+        """Apply a file's entries; for an observer, one moment at a time."""
+        if self._observer is not None:
+            for moment in moments:
+                if moment.index >= self._store.applied_index:
+                    up_to_it = entries[: moment.index - entries[0].index + 1]
+                    self._replay.apply(up_to_it, revision_max=self._revision)
+                    self._observer.at_moment(moment.time_ms)
+        self.finished = self._replay.apply(entries, revision_max=self._revision)
+        if self._observer is not None:
+            self._observer.after_file()
+        self._replay.limit_growth()
+
+    def _mismatch(self, name: ChangesName, changes: Changes) -> str:
+        """Why the file does not continue from the last applied entry; empty if it does."""
+        before = changes.previous
+        if name.first <= self._at.index:
+            entry = changes.entries[self._at.index - name.first]
+            crc = entry_crc(entry.index, entry.term, entry.data, entry.kind)
+            before = EntryName(entry.index, entry.term, crc)
+        if before.agrees(self._at):
+            return ""
+        return (
+            f"{name.file} does not continue the preceding backup file: they disagree on entry "
+            f"{self._at.index}"
+        )
+
+    def result(self) -> ReplayResult:
+        """How far the replay got."""
+        at = self._at
+        reached = [moment.time_ms for moment in self._moments if moment.index <= at.index]
+        problem = ""
+        if self._revision is None and at.index < self._goal:
+            problem = self._problem or f"entry {at.index + 1} is missing"
+        elif self._revision is not None and not self.finished:
+            problem = self._problem
+        return ReplayResult(at, at.index - self._first, max(reached, default=0), problem)
+
+
+async def _fetched(
+    destination: Destination,
+    timeline: Timeline,
+    names: Sequence[ChangesName],
+    cipher: Cipher | None,
+) -> AsyncGenerator[tuple[ChangesName, Changes | str], None]:
+    """Read files ahead, in order: each file's content, or what is wrong with it."""
+    waiting: deque[tuple[ChangesName, asyncio.Task[Changes | str]]] = deque()
+    left = iter(names)
+    try:
+        while True:
+            while len(waiting) < FILES_AT_ONCE and (name := next(left, None)) is not None:
+                fetching = asyncio.create_task(read_changes(destination, timeline, name, cipher))
+                waiting.append((name, fetching))
+            if not waiting:
+                return
+            name, fetching = waiting[0]
+            found = await fetching
+            waiting.popleft()
+            yield name, found
+    finally:
+        tasks = [task for _, task in waiting]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def read_changes(
+    destination: Destination, timeline: Timeline, name: ChangesName, cipher: Cipher | None
+) -> Changes | str:
+    """A file's content, or why it is unusable. Raises `DestinationError` on an outage."""
+    if name.encrypted and cipher is None:
+        raise KeyFileError("the backup is encrypted: pass --key-file")
+    began = time.monotonic()
+    while True:
+        try:
+            data = await destination.get(timeline.folder + name.file)
+            break
+        except DestinationError as error:
+            # This raises if the whole destination is failing, not just one file.
+            await destination.files(timeline.folder + FULL_BACKUPS)
+            if isinstance(error, LostFile) or time.monotonic() > began + OUTAGE_SECONDS_MAX:
+                return str(error)
+            await asyncio.sleep(OUTAGE_RETRY_SECONDS)
+    try:
+        return await asyncio.to_thread(decode_changes, name, data, cipher)
+    except (DestinationError, KeyFileError) as error:
+        return f"{name.file}: {error}"

@@ -1,0 +1,295 @@
+"""Plans a restore, and builds the store.
+
+`plan_restore` changes nothing: it reads names, manifests and a few small files.
+`RestorePlan.rebuild` downloads the full backup and applies the changes after it. The calling thread
+is the store's only user.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from kvshim.backup.destination.destinations import Destination, DestinationError, ProgressCallback
+from kvshim.backup.layout import catalog
+from kvshim.backup.layout.catalog import FullBackup, Timeline
+from kvshim.backup.layout.encryption import Cipher, KeyFileError, Keyring
+from kvshim.backup.layout.histories import History, read_histories, relatives, replaced_by
+from kvshim.backup.layout.manifest import Manifest
+from kvshim.backup.layout.markers import Predecessor
+from kvshim.backup.layout.times import format_moment
+from kvshim.backup.restore.rebuild import (
+    ReplayResult,
+    check_format_version,
+    fetch_full_backup,
+    read_changes,
+    replay_changes,
+)
+from kvshim.backup.restore.restore_selection import (
+    BackupNotFound,
+    SeveralClusters,
+    choose_lineage,
+    describe,
+    first_manifest,
+    highest_revision,
+    named,
+)
+from kvshim.backup.restore.restore_target import (
+    Target,
+    newest_target,
+    pinned_target,
+    target_at,
+    target_of_revision,
+)
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.revision_jump import first_revision
+from kvshim.store.mvcc.store import Store
+
+
+class IncompleteBackup(BackupNotFound):
+    """Only a state older than the requested one can be restored."""
+
+    def __init__(self, missing: str, time_ms: int) -> None:
+        super().__init__(
+            f"{missing}. Nothing was restored; to accept the state of {format_moment(time_ms)}"
+            " instead, pass --allow-missing"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePoint:
+    """The state to restore: at a time, at a revision, a pinned one, or else the newest."""
+
+    time_ms: int | None = None
+    revision: int | None = None
+    cluster: str = ""
+    pin: str = ""
+    allow_missing: bool = False
+    occurrence: int | None = None
+    """Chooses among the states of a time that clocks showed more than once; 1 is the first."""
+
+
+@dataclass(frozen=True, slots=True)
+class RebuiltStore:
+    """The result of building a store."""
+
+    backup: FullBackup
+    replayed: ReplayResult
+    time_ms: int
+    """The store includes every write acknowledged before this time."""
+    revision: int
+    problems: Sequence[str]
+    """Damage that was found, even if an older full backup compensated for it."""
+    missing: str
+    """Describes the part of the requested state that is missing; empty if none is."""
+    predecessors: Sequence[Predecessor]
+    """The restored cluster and then its relatives, as the plan found them."""
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePlan:
+    """The plan of a restore."""
+
+    destination: Destination
+    keys: Keyring
+    wanted: RestorePoint
+    target: Target
+    starts: Sequence[tuple[Timeline, FullBackup]]
+    """Full backups to start from, the best first."""
+    backup: FullBackup
+    """The first of them whose manifest can be read."""
+    manifest: Manifest
+    """Its manifest."""
+    family: Sequence[History]
+    """The history to restore, and then its relatives."""
+    newest_revision: int
+    """Highest revision that a cluster in the destination may have had."""
+
+    def new_revision(self, now_ms: int) -> int:
+        """First revision of the new cluster. Raises `StorageError` if none is left."""
+        return first_revision(self.newest_revision, now_ms)
+
+    async def rebuild(
+        self, path: Path, start_progress: Callable[[str], ProgressCallback]
+    ) -> tuple[Store, RebuiltStore]:
+        """Build the store in the new file `path`. The caller closes it.
+
+        `start_progress` is called with the title of each phase. If a full backup is damaged, the
+        previous one is used. Raises `KvshimError`; then `path` may exist.
+        """
+        problems: list[str] = []
+        for timeline, backup in self.starts:
+            window = await catalog.with_changes(
+                self.destination, timeline, backup.index, self.target.index
+            )
+            self._check_reaches_target(window, backup, problems)
+            try:
+                cipher = timeline.cipher(self.keys)
+                fetching = start_progress("Fetching the full backup")
+                await fetch_full_backup(self.destination, timeline, backup, cipher, path, fetching)
+            except DestinationError as error:
+                # This raises if the whole destination is failing, not just one file.
+                await catalog.with_full_backups(self.destination, timeline)
+                problems.append(str(error))
+                continue
+            except KeyFileError as error:
+                if not problems and not await self._is_key_correct(window):
+                    raise
+                problems.append(f"{backup.name.stem}: {error}")
+                continue
+            store = Store(Backend.open(path))
+            try:
+                on_progress = start_progress("Applying changes")
+                return store, await self._replay(
+                    store, window, cipher, backup, problems, on_progress
+                )
+            except BaseException:
+                store.close()
+                raise
+        raise DestinationError(f"no full backup is intact: {'; '.join(problems)}")
+
+    def _check_reaches_target(
+        self, window: Timeline, backup: FullBackup, problems: Sequence[str]
+    ) -> None:
+        """Avoid downloading a full backup whose changes do not reach the target."""
+        if self.wanted.allow_missing or self.wanted.revision is not None:
+            return
+        if not window.leads(backup.index, self.target.index):
+            times = (each.time_ms for each in window.since(backup.index))
+            missing = "; ".join(problems) or "a file of incremental changes is missing"
+            raise IncompleteBackup(missing, max([backup.name.time_ms, *times]))
+
+    async def _is_key_correct(self, window: Timeline) -> bool:
+        """Is the key correct? If so, a backup that it cannot decrypt is damaged."""
+        cipher = window.cipher(self.keys)
+        if window.key:
+            return True
+        for name in window.changes[-2:]:
+            if not isinstance(await read_changes(self.destination, window, name, cipher), str):
+                return True
+        return False
+
+    async def _replay(  # noqa: PLR0917
+        self,
+        store: Store,
+        window: Timeline,
+        cipher: Cipher | None,
+        backup: FullBackup,
+        problems: Sequence[str],
+        on_progress: ProgressCallback,
+    ) -> RebuiltStore:
+        target, revision = self.target, self.wanted.revision
+        replayed = await replay_changes(
+            self.destination,
+            window,
+            cipher,
+            store,
+            index=target.index,
+            revision=revision,
+            on_progress=on_progress,
+        )
+        time_ms, missing = replayed.time_ms or backup.name.time_ms, replayed.problem
+        if revision is None and not missing:
+            time_ms, missing = target.time_ms, target.missing
+        elif revision is not None and store.revision != revision:
+            reason = f" ({replayed.problem})" if replayed.problem else ""
+            missing = (
+                f"revision {revision} cannot be restored: the preceding backups end at revision "
+                f"{store.revision}{reason}"
+            )
+        if missing and not self.wanted.allow_missing:
+            raise IncompleteBackup(missing, time_ms)
+        predecessors = self._predecessors()
+        return RebuiltStore(
+            backup, replayed, time_ms, store.revision, problems, missing, predecessors
+        )
+
+    def _predecessors(self) -> list[Predecessor]:
+        """Forks share a founding id, and so one record: the one with the latest activity."""
+        newest: dict[tuple[int, int], Predecessor] = {}
+        for each in (history.as_predecessor() for history in self.family):
+            key = (each.cluster_id, each.founding)
+            newest[key] = max(each, newest.get(key, each))
+        return list(newest.values())
+
+
+async def plan_restore(
+    destination: Destination, wanted: RestorePoint, keys: Keyring
+) -> RestorePlan:
+    """Plan a restore. Raises `KvshimError`."""
+    found = await read_histories(destination)
+    target = await _target(destination, found, wanted, keys)
+    if target.missing and not wanted.allow_missing:
+        raise IncompleteBackup(target.missing, target.time_ms)
+    starts = _starts(target)
+    first = await first_manifest(destination, starts)
+    if first is None:
+        raise DestinationError("no full backup is usable: all manifests are damaged")
+    timeline, backup, manifest = first
+    check_format_version(manifest.cluster_version)
+    await _check_changes_version(destination, timeline, timeline.cipher(keys), target.index)
+    last_revision = manifest.revision + target.index - backup.index
+    if wanted.revision is not None and wanted.revision > last_revision and not wanted.allow_missing:
+        raise BackupNotFound(
+            f"revision {wanted.revision} is not in the backups: the nearest earlier revision is at "
+            f"most {last_revision}. To restore that instead, pass --allow-missing"
+        )
+    family = relatives(target.history, found)
+    newest_revision = await highest_revision(destination, found)
+    return RestorePlan(
+        destination, keys, wanted, target, starts, backup, manifest, family, newest_revision
+    )
+
+
+async def _target(
+    destination: Destination, found: Sequence[History], wanted: RestorePoint, keys: Keyring
+) -> Target:
+    if wanted.pin:
+        return pinned_target(await _history_with_pin(destination, found, wanted), wanted.pin)
+    lineage = await choose_lineage(destination, found, wanted.cluster, wanted.time_ms)
+    if wanted.revision is not None:
+        return await target_of_revision(destination, lineage, wanted.revision)
+    if wanted.time_ms is not None:
+        return await target_at(destination, lineage, keys, wanted.time_ms, wanted.occurrence)
+    target = newest_target(lineage[0])
+    successors = [each for each in found if lineage[0] in replaced_by(each, found)]
+    if successors and not wanted.cluster:
+        missing = (
+            f"the backed-up cluster was replaced by {successors[0].label}, which never completed "
+            "its first full backup"
+        )
+        return replace(target, missing=missing)
+    return target
+
+
+async def _history_with_pin(
+    destination: Destination, found: Sequence[History], wanted: RestorePoint
+) -> History:
+    asked = named(found, wanted.cluster) if wanted.cluster else found
+    having = [each for each in asked if wanted.pin in each.pins]
+    if not having:
+        pins = ", ".join(pin for each in asked for pin in each.pins) or "none"
+        raise BackupNotFound(f"no backup is pinned as {wanted.pin}; existing pins: {pins}")
+    if len(having) > 1:
+        raise SeveralClusters([await describe(destination, each, found) for each in having])
+    return having[0]
+
+
+def _starts(target: Target) -> list[tuple[Timeline, FullBackup]]:
+    """The full backups up to the target: its own timeline's first, then newest first."""
+    last = target.index if target.backup is None else target.backup.index
+    fitting = [each for each in reversed(target.history.full_backups) if each[1].index <= last]
+    return sorted(
+        fitting, key=lambda each: (each[1] != target.backup, each[0].name != target.timeline.name)
+    )
+
+
+async def _check_changes_version(
+    destination: Destination, timeline: Timeline, cipher: Cipher | None, index: int
+) -> None:
+    """Raise `NewerFormat` before any download. The version never goes down."""
+    for name in [each for each in timeline.changes if each.first <= index][-1:]:
+        changes = await read_changes(destination, timeline, name, cipher)
+        if not isinstance(changes, str):
+            check_format_version(changes.cluster_version)

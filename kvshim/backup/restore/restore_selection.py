@@ -1,0 +1,145 @@
+"""Selects the cluster to restore. It never guesses: docs/adr/0031."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kvshim.backup.destination.destinations import Destination, DestinationError
+from kvshim.backup.layout.catalog import FullBackup, Timeline, with_full_backups
+from kvshim.backup.layout.histories import History, not_replaced, replaced_by
+from kvshim.backup.layout.manifest import Manifest, manifest_of
+from kvshim.backup.layout.times import format_start, format_time
+from kvshim.base.errors import KvshimError
+
+
+class BackupNotFound(KvshimError):
+    """No backup matches the request. The message says what is available."""
+
+
+class SeveralClusters(BackupNotFound):
+    """The operator must choose. `candidates` has a line for each."""
+
+    def __init__(self, candidates: Sequence[str]) -> None:
+        super().__init__(
+            "the destination contains backups of several clusters, and none of them replaced all "
+            "the others: choose one with --cluster"
+        )
+        self.candidates = candidates
+
+
+def named(found: Sequence[History], label: str) -> list[History]:
+    """The histories that `--cluster` names. Raises `BackupNotFound` if there are none."""
+    cluster, _, tag = label.partition("-")
+    chosen = [
+        each for each in found if each.cluster_id == int(cluster, 16) and tag in ("", each.tag)
+    ]
+    if not chosen:
+        there = ", ".join(each.label for each in found) or "none"
+        raise BackupNotFound(
+            f"there is no backup of cluster {label}; clusters with backups: {there}"
+        )
+    return chosen
+
+
+async def choose(
+    destination: Destination, candidates: Sequence[History], found: Sequence[History]
+) -> History:
+    """The candidate that replaced all others. Raises `SeveralClusters`."""
+    heads = not_replaced(candidates, found)
+    if len(heads) > 1:
+        raise SeveralClusters([await describe(destination, each, found) for each in candidates])
+    return heads[0]
+
+
+async def choose_lineage(
+    destination: Destination, found: Sequence[History], label: str, time_ms: int | None
+) -> list[History]:
+    """The cluster to restore, and then the candidates that it replaced. Raises `BackupNotFound`.
+
+    A cluster that began after `time_ms` is not a candidate.
+    """
+    asked = named(found, label) if label else found
+    candidates = [each for each in asked if time_ms is None or each.begun_ms <= time_ms] or asked
+    if not any(each.restorable_timelines for each in candidates):
+        raise BackupNotFound("there is no complete full backup to restore from")
+    head = await choose(
+        destination, [each for each in candidates if each.restorable_timelines], found
+    )
+    return [
+        head,
+        *(
+            each
+            for each in replaced_by(head, found)
+            if each in candidates and each.restorable_timelines
+        ),
+    ]
+
+
+async def describe(destination: Destination, history: History, found: Sequence[History]) -> str:
+    """One line by which an operator can recognize a cluster."""
+    if not history.restorable_timelines:
+        return f"--cluster {history.label}: no complete full backup"
+    latest = history.latest
+    line = (
+        f"--cluster {history.label}: {format_start(history.full_backups[0][1].name.time_ms)} to"
+        f" {format_time(latest.end[1])}"
+    )
+    if contents := await contents_of(destination, history):
+        line += f", {contents}"
+    return line + origin(history, found)
+
+
+async def contents_of(destination: Destination, history: History) -> str:
+    """How much a restorable history holds; empty if that is unknown. Raises `DestinationError`."""
+    if (newest := await newest_manifest(destination, history)) is None:
+        return ""
+    _, backup, manifest = newest
+    return (
+        f"{manifest.keys} keys at {format_start(backup.name.time_ms)} and"
+        f" {history.latest.end[0].index - backup.index} changes since"
+    )
+
+
+def origin(history: History, found: Sequence[History]) -> str:
+    """Which clusters a history was created from or meant to replace; empty if none."""
+    labels = []
+    for predecessor in history.predecessors:
+        linked = [each for each in found if predecessor in history.links_to(each)]
+        labels += [
+            each.label
+            + (" (which kept running)" if predecessor.was_outlived_by(each.newest) else "")
+            for each in linked
+        ] or [f"{predecessor.cluster_id:x}"]
+    return f", successor of {', '.join(dict.fromkeys(labels))}" if labels else ""
+
+
+async def first_manifest(
+    destination: Destination, backups: Sequence[tuple[Timeline, FullBackup]]
+) -> tuple[Timeline, FullBackup, Manifest] | None:
+    """The first of these full backups whose manifest is readable. Raises `DestinationError`."""
+    for timeline, backup in backups:
+        try:
+            return timeline, backup, await manifest_of(destination, timeline, backup)
+        except DestinationError:
+            await with_full_backups(destination, timeline)  # raises if the whole destination fails
+    return None
+
+
+async def newest_manifest(
+    destination: Destination, history: History
+) -> tuple[Timeline, FullBackup, Manifest] | None:
+    """The newest manifest of a history that can be read. Raises `DestinationError`."""
+    return await first_manifest(destination, history.full_backups[::-1])
+
+
+async def highest_revision(destination: Destination, found: Sequence[History]) -> int:
+    """An upper bound on the revisions of all clusters in the destination.
+
+    An entry increases the revision by at most one.
+    """
+    highest = 0
+    for history in found:
+        if (newest := await newest_manifest(destination, history)) is not None:
+            _, backup, manifest = newest
+            highest = max(highest, manifest.revision + history.newest.index - backup.index)
+    return highest

@@ -1,0 +1,95 @@
+"""A member's configured backup destination, and its encryption key. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from kvshim.backup.destination.blocking_calls import BlockingCalls, CallTimeout
+from kvshim.backup.destination.data_disk import DataDisk
+from kvshim.backup.destination.destinations import Destination, DestinationError, redacted_url
+from kvshim.backup.destination.folder import SECONDS_MAX
+from kvshim.backup.destination.opening import open_destination
+from kvshim.backup.layout.encryption import Cipher, KeyFileError, Keyring, read_secrets
+from kvshim.backup.sending.host import BackupHost
+from kvshim.config import BackupConfig
+from kvshim.logs import LogEvent
+
+
+class ConfiguredDestination:
+    """Opens the destination on first use, retrying at each use until that succeeds."""
+
+    def __init__(self, config: BackupConfig, host: BackupHost) -> None:
+        self._key_file = config.key_file
+        self._host = host
+        self._destination: Destination | None = None
+        self._calls = BlockingCalls()
+        self.url = config.url
+        self.shown = redacted_url(config.url)
+        self.disk = DataDisk(config.url, host.log_path.parent)
+        self.secrets: tuple[str, ...] = ()
+        self.ciphers: list[Cipher] = []
+        """The first one is used for new backups."""
+        self.key_error = ""
+        """Why the key file can no longer be read."""
+
+    @property
+    def id(self) -> str:
+        """Equal on all members that send to the same destination; empty until it is open."""
+        return "" if self._destination is None else self._destination.id
+
+    @property
+    def cipher(self) -> Cipher | None:
+        return self.ciphers[0] if self.ciphers else None
+
+    @property
+    def key(self) -> str:
+        """The name of the key that encrypts; empty without one."""
+        return self.ciphers[0].name if self.ciphers else ""
+
+    async def open(self) -> Destination:
+        """Raises `KvshimError`."""
+        if self._destination is None:
+            await self.read_keys()
+            await self._on_disk(self.disk.check_mounted)
+            destination = await open_destination(self.url)
+            await self._on_disk(self.disk.check)
+            if self.disk.shared:
+                self._host.logger.warn(LogEvent.BACKUP_BESIDE_DATA, place=self.shown)
+            self._destination = destination
+        return self._destination
+
+    async def _on_disk(self, work: Callable[[], None]) -> None:
+        try:
+            await self._calls.run(work, SECONDS_MAX)
+        except CallTimeout:
+            raise DestinationError(f"{self.shown} is not responding: check its server") from None
+
+    async def read_keys(self) -> None:
+        """Reload the key file, so that its current content can decrypt new backups.
+
+        Raises `KeyFileError` if the file has never been readable. After one successful read, an
+        error leaves the previous keys in use.
+        """
+        if self._key_file is None:
+            return
+        try:
+            keys = Keyring(await asyncio.to_thread(read_secrets, self._key_file))
+            if keys.secrets != self.secrets:
+                ciphers: list[Cipher] = await asyncio.to_thread(
+                    list, keys.ciphers(self._host.cluster_id)
+                )
+                self.secrets, self.ciphers = keys.secrets, ciphers
+                if self._key_file.stat().st_mode & 0o077:
+                    self._host.logger.warn(
+                        LogEvent.SETTING_ADVICE,
+                        name="--backup-key-file",
+                        reason=(
+                            f"{self._key_file} is accessible to other users: run chmod 600 on it"
+                        ),
+                    )
+            self.key_error = ""
+        except KeyFileError as error:
+            if not self.ciphers:
+                raise
+            self.key_error = str(error)

@@ -1,0 +1,220 @@
+"""Takes full backups on schedule or on request, and starts timelines with them. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.layout.markers import Owner
+from kvshim.backup.layout.names import KEYS, MANIFEST, PREDECESSOR, TimelineName, cluster_folder
+from kvshim.backup.layout.position import Position
+from kvshim.backup.sending.housekeeping import Housekeeping
+from kvshim.backup.sending.progress import Backoff, NextTimeline, Progress
+from kvshim.backup.sending.resuming import LEADER_SECONDS_MAX
+from kvshim.backup.work.copier import Copier, LocalCopy
+from kvshim.backup.work.job_reports import (
+    JobReport,
+    Uploaded,
+    Verified,
+)
+from kvshim.backup.work.jobs import UploadJob
+from kvshim.logs import LogEvent
+from raft.aio.futures import shielded
+from raft.interface import ProposalDropped
+
+REPLAY_ENTRIES_MAX: Final = 300_000
+"""After this many entries a full backup is due: a restore applies them in 30 seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class UploadResult:
+    """Result of an upload. `reason` says why the copy is not verified."""
+
+    stem: str
+    revision: int
+    verified: bool
+    reason: str = ""
+
+
+class FullBackups:
+    """Takes one full backup at a time."""
+
+    def __init__(self, progress: Progress, copier: Copier, housekeeping: Housekeeping) -> None:
+        self._progress = progress
+        self._copier = copier
+        self._housekeeping = housekeeping
+        self._lock = asyncio.Lock()
+        self._tasks: set[asyncio.Task[UploadResult]] = set()
+        self._backoff = Backoff(progress.clock)
+        self.awaited_index = 0
+        """A running verification is waiting for the changes up to this entry."""
+        self.failures_total = 0
+        self.failure = ""
+        """Why the last scheduled full backup could not be uploaded."""
+        self.unverified = ""
+        """Why the newest one could not be verified."""
+
+    def start_if_due(self) -> None:
+        if self._tasks:
+            return
+        if not self._is_due():
+            if self._progress.position is not None:
+                self.failure = ""  # another member has taken the backup
+        elif self._backoff.is_over:
+            self._start("").add_done_callback(self._record_result)
+
+    async def make(self, pin: str = "") -> UploadResult:
+        """Take a full backup now, even if another member is the sender. Raises `KvshimError`."""
+        return await shielded(self._start(pin))
+
+    async def finish(self) -> None:
+        """Wait for the full backups in progress."""
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def cancel(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await self.finish()
+
+    def _is_due(self) -> bool:
+        progress, position = self._progress, self._progress.position
+        if position is None:
+            return progress.next_timeline is not None
+        entries = position.at.index - position.full_backup_index
+        age_ms = abs(progress.clock.wall_ms() - position.full_backup_ms)
+        if not position.full_backup_index or entries >= REPLAY_ENTRIES_MAX:
+            return True
+        return entries > 0 and age_ms >= progress.config.copy_interval_s * 1000
+
+    def _start(self, pin: str) -> asyncio.Task[UploadResult]:
+        task = asyncio.create_task(self._make(pin))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _record_result(self, task: asyncio.Task[UploadResult]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self.failure = f"the full backup failed: {self._progress.reason_for(error)}"
+            self._backoff.failed()
+            self.failures_total += 1
+
+    async def _make(self, pin: str) -> UploadResult:
+        progress = self._progress
+        async with self._lock:
+            await progress.destination.open()
+            await progress.destination.read_keys()
+            await asyncio.to_thread(progress.destination.disk.check_free_space)
+            try:
+                local = await self._copy_store()
+                position = await self._position_for(local)
+                job = await self._job_for(local, position, pin)
+                self.awaited_index = local.entry.index
+                result = await progress.run_job(job, partial(self._handle_report, job))
+            finally:
+                await asyncio.to_thread(self._copier.clean)
+        result.require(Uploaded)
+        is_verified = result.find(Verified) is not None
+        reason = "" if is_verified else result.error  # a later error costs only the index
+        done = UploadResult(job.name.stem, local.revision, is_verified, reason)
+        self.unverified = done.reason
+        self._housekeeping.survey_soon()
+        shown, logger = progress.destination.shown, progress.host.logger
+        await progress.host.record_full_backup(done.revision, shown)
+        logger.info(
+            LogEvent.BACKUP_COPIED, revision=done.revision, place=shown, proved=done.verified
+        )
+        if not done.verified:
+            logger.warn(LogEvent.BACKUP_NOT_PROVED, place=shown, reason=done.reason)
+        return done
+
+    async def _copy_store(self) -> LocalCopy:
+        progress = self._progress
+        progress.check_position()
+        await self._housekeeping.locate(at_once=True)
+        time_ms = progress.clock.wall_ms()
+        try:
+            async with asyncio.timeout(LEADER_SECONDS_MAX):
+                index = await progress.host.read_index()
+        except (ProposalDropped, TimeoutError):
+            raise DestinationError("the cluster has no leader") from None
+        return await self._copier.copy(time_ms, index)
+
+    async def _position_for(self, local: LocalCopy) -> Position:
+        progress = self._progress
+        await self._housekeeping.locate(at_once=True)
+        if progress.position is not None:
+            if not progress.can_continue(progress.position):
+                raise DestinationError(
+                    "this member's backup key or clock has changed, or differs from that of the "
+                    "member that sends backups"
+                )
+            return progress.position
+        assert progress.next_timeline is not None
+        planned = progress.next_timeline
+        try:
+            position = await self._begin_timeline(planned, local)
+        except BaseException:  # this attempt may have used up the number
+            progress.next_timeline = replace(planned, number=planned.number + 1)
+            raise
+        progress.move_to(position)
+        progress.moments.forget(position.at.index, position.time_ms)
+        name = str(position.timeline)
+        progress.host.logger.info(LogEvent.BACKUP_TIMELINE, timeline=name, revision=local.revision)
+        return position
+
+    async def _begin_timeline(self, planned: NextTimeline, local: LocalCopy) -> Position:
+        """Write the markers of a timeline that begins with `local`."""
+        progress, host = self._progress, self._progress.host
+        assert progress.history is not None
+        destination, key = await progress.destination.open(), progress.destination.key
+        name = TimelineName(planned.number, local.time_ms)
+        position = Position(
+            name, progress.history, local.entry, local.time_ms, key, host.cluster_version()
+        )
+        owner = Owner(
+            progress.history, planned.history_begun_ms or name.begun_ms, local.entry.index
+        )
+        markers = [owner.file, *(each.file for each in host.predecessors())]
+        for marker in [*markers, KEYS + key] if key else markers:
+            await destination.put(position.folder(host.cluster_id) + marker, b"")
+        marker = cluster_folder(host.cluster_id) + PREDECESSOR
+        old = host.restored_from()
+        if old not in (0, host.cluster_id) and not await destination.exists(marker):
+            await destination.put(marker, cluster_folder(old).rstrip("/").encode())
+        return position
+
+    async def _job_for(self, local: LocalCopy, position: Position, pin: str) -> UploadJob:
+        progress, entry = self._progress, local.entry
+        job = progress.job()  # before anything is awaited, so its key is the timeline's
+        return UploadJob(
+            job=job,
+            cluster_version=position.cluster_version,
+            timeline=(position.timeline.number, position.timeline.begun_ms),
+            entry=(entry.index, entry.term, entry.crc),
+            time_ms=local.time_ms,
+            path=str(local.path),
+            hashes=await self._copier.hashes_at(local.revision),
+            send_seconds=progress.config.send_interval_s,
+            pin=pin,
+        )
+
+    def _handle_report(self, job: UploadJob, report: JobReport) -> None:
+        """A large backup is restorable minutes before it is verified."""
+        progress, name = self._progress, job.name
+        position = progress.position
+        if isinstance(report, Uploaded):
+            progress.observe_stamp(report.stamp_ms)
+            self.failure = ""
+            self._backoff.reset()
+        if position is None or position.timeline != TimelineName(*job.timeline):
+            return
+        if isinstance(report, Uploaded) and name.at.index >= position.full_backup_index:
+            position = replace(
+                position, full_backup_index=name.at.index, full_backup_ms=name.time_ms
+            )
+            progress.move_to(replace(position, manifest=name.stem + MANIFEST))
+        if isinstance(report, Verified):
+            progress.move_to(replace(position, verified_ms=name.time_ms))

@@ -1,0 +1,200 @@
+"""Connects the backup sender to a running member. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Protocol
+
+from kvshim.admin.status import Cause
+from kvshim.backup.layout.markers import Predecessor
+from kvshim.backup.layout.names import REHEARSAL
+from kvshim.backup.layout.predecessors import predecessors_of, restored_from
+from kvshim.backup.layout.restorable import Restorable
+from kvshim.backup.sending.host import NotCaughtUp, SystemClock
+from kvshim.backup.sending.left_behind import warning
+from kvshim.backup.sending.resuming import LEADER_SECONDS_MAX
+from kvshim.backup.sending.sender import BackupSender
+from kvshim.backup.sending.sender_assignment import Assignment, AssignmentRequest, SenderAssignment
+from kvshim.backup.work.copier import Copier, HashSource
+from kvshim.backup.work.job_reports import JobResult, OnReport, Verified
+from kvshim.backup.work.jobs import AnyJob, UploadJob, run_in_child
+from kvshim.base.errors import CorruptStore, RequestError, StorageError
+from kvshim.base.json_values import from_json
+from kvshim.cluster.integrity.content_hash import ContentHash
+from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
+from kvshim.cluster.integrity.store_check import check_store
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.integrity_messages import (
+    HashReply,
+    HashRequest,
+)
+from kvshim.cluster.membership.member_calls import BACKUP_ASSIGNMENT, BACKUP_HASH
+from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.config import BackupConfig
+from kvshim.logs import LogEvent
+from kvshim.pb.kvshim.command_pb2 import HistoryLostRequest, HistoryLostResponse
+from kvshim.store.apply.backup_retention import ClusterRetention, retention_of
+from kvshim.store.apply.commands import Command
+from kvshim.store.apply.members import founding_of
+from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.last_backup import BackupRecord, record_backup
+from kvshim.store.mvcc.revision_jump import first_revision
+from raft.interface import Index, LogStatus, ProposalDropped
+
+
+class LogFiles(Protocol):
+    """The part of a member's storage that backups read."""
+
+    @property
+    def data_dir(self) -> DataDir: ...
+
+    def log_bytes_written(self) -> float: ...
+
+
+class MemberHost:
+    """The `BackupHost` of a running member."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        peers: Peers,
+        corruption_handler: CorruptionHandler,
+        storage: LogFiles,
+        assignment: SenderAssignment,
+    ) -> None:
+        self._context = context
+        self._peers = peers
+        self._corruption_handler = corruption_handler
+        self._storage = storage
+        self._assignment = assignment
+        self.cluster_id = context.cluster_id
+        self.member_id: int = context.registry.own_id
+        self.log_path = storage.data_dir.raft_path
+        self.logger = context.logger
+
+    def make_sender(self, config: BackupConfig, contents: ContentHash) -> BackupSender:
+        """This member's sender. `contents` hashes its store."""
+        store = self._context.store
+        copier = Copier(
+            self._context.data_dir,
+            self.log_path,
+            store,
+            lambda: store.backend.bytes_in_use,
+            lambda: [contents.at, *self._other_hash()],
+        )
+        return BackupSender(config, self, copier, SystemClock(), self._run_job)
+
+    async def _run_job(self, job: AnyJob, on_report: OnReport) -> JobResult:
+        """A full backup that cannot be verified may be the faithful copy of a damaged store."""
+        result = await run_in_child(job, on_report)
+        if isinstance(job, UploadJob) and result.find(Verified) is None:
+            with suppress(StorageError):
+                if finding := await check_store(self._context):
+                    self._corruption_handler.on_corrupt(CorruptStore(finding))
+        return result
+
+    def log_status(self) -> LogStatus:
+        return self._context.log.status()
+
+    def log_bytes_written(self) -> float:
+        return self._storage.log_bytes_written()
+
+    async def read_index(self) -> Index:
+        return await self._context.log.read_index()
+
+    def cluster_version(self) -> int:
+        return self._context.version.current
+
+    def founding(self) -> int:
+        with self._context.store.read_short() as view:
+            return founding_of(view)
+
+    def predecessors(self) -> Sequence[Predecessor]:
+        with self._context.store.read_short() as view:
+            return predecessors_of(view)
+
+    def restored_from(self) -> int:
+        with self._context.store.read_short() as view:
+            return restored_from(view)
+
+    def retention(self) -> ClusterRetention:
+        """This member's own flags count even before they are published."""
+        with self._context.store.read_short() as view:
+            kept, own = retention_of(view), self._context.config.backup_retention
+        return ClusterRetention(
+            max(kept.keep_ms, own.keep_ms or 0),
+            max(kept.keep_daily_ms, own.keep_daily_ms or 0),
+            kept.unpublished,
+        )
+
+    async def caught_up(self) -> None:
+        try:
+            async with asyncio.timeout(LEADER_SECONDS_MAX):
+                await self._context.reader.applied(await self.read_index())
+        except (ProposalDropped, RequestError, TimeoutError):
+            raise NotCaughtUp(
+                "the cluster has no leader, or this member has not caught up"
+            ) from None
+
+    def can_send(self) -> bool:
+        """A spare's store may be stale. A joining member learns late that this is a rehearsal."""
+        context = self._context
+        holds = any(member.id == context.registry.own_id for member in context.registry.holders)
+        in_doubt = self._corruption_handler.is_replacing or context.alarms.own_corrupt
+        if not holds or not context.store.applied_index or in_doubt:
+            return False
+        with context.store.read_short() as view:
+            return not view.meta(REHEARSAL)
+
+    async def ask_leader(self, request: AssignmentRequest) -> Assignment:
+        if self._context.leadership.leads:
+            return self._assignment.ask(request)
+        answer = await self._peers.calls.ask_leader(BACKUP_ASSIGNMENT, request.to_json())
+        return from_json(Assignment, answer)
+
+    async def rolled_back(self, lost_revision: int) -> None:
+        context = self._context
+        if not context.registry.is_sole_voter:
+            return
+        await self.caught_up()
+        present = context.store.revision
+        revision = first_revision(max(present, lost_revision), int(time.time() * 1000))
+        command = Command("history_lost", HistoryLostRequest(revisions=revision - present))
+        try:
+            await context.proposer.propose(command, HistoryLostResponse)
+        except RequestError as error:
+            raise NotCaughtUp(f"cannot raise the revision after a rollback: {error}") from None
+        self.logger.error(LogEvent.ROLLED_BACK, old_revision=present, revision=revision)
+
+    def warning(self, other: Restorable) -> Cause:
+        """The warning about backups that this cluster has left behind."""
+        context, members = self._context, self._context.registry.members
+        setup = NodeSetup.of(context.config)
+        name = context.config.name if len(members) > 1 else ""
+        machine = replace(setup.machine(context.data_dir), name=name)
+        urls = [url for each in members if each.id == self.member_id for url in each.peer_urls]
+        return warning(other, self, machine, setup.restore_options(context.data_dir, urls))
+
+    async def record_full_backup(self, revision: int, destination: str) -> None:
+        record = BackupRecord(time.time(), "backup-to", destination, revision)
+        with suppress(StorageError):
+            await asyncio.to_thread(record_backup, self._context.data_dir, record)
+
+    def _other_hash(self) -> list[HashSource]:
+        """One other member that holds the data, if there is one."""
+        registry = self._context.registry
+        reached = self._peers.reached() - {registry.own_id}
+        others = [member.id for member in registry.holders if member.id in reached]
+        return [partial(self._hash_of, member) for member in others[:1]]
+
+    async def _hash_of(self, member: int, revision: int) -> HashReply | None:
+        try:
+            return await self._peers.calls.ask(member, BACKUP_HASH, HashRequest(revision))
+        except Exception:  # a network error or an older version: skip this member
+            return HashReply(refused="no answer")

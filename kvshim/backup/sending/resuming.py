@@ -1,0 +1,96 @@
+"""Decides which history in a destination is this cluster's, and where it ends. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from kvshim.backup.layout.markers import HistoryId
+from kvshim.backup.layout.position import Position, read_following
+from kvshim.backup.sending.host import BackupHost, NotCaughtUp
+from kvshim.backup.work.job_reports import (
+    FoundHistory,
+)
+from raft.core.types import Compacted
+from raft.interface import ProposalDropped
+
+LEADER_SECONDS_MAX: Final = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Resumed:
+    """This cluster's history."""
+
+    history: HistoryId
+    found: FoundHistory | None
+    """None if the destination has no files of it."""
+    position: Position | None
+    """None if the log does not continue it."""
+    lost_revision: int | None = None
+    """After a rollback: an upper bound on the revisions in the backups."""
+
+
+class _Log(Enum):
+    """The result of looking up a history's last entry in the log."""
+
+    HOLDS = auto()
+    DIFFERS = auto()
+    TRUNCATED = auto()
+
+
+async def resume(
+    host: BackupHost, found: Sequence[FoundHistory], known: HistoryId | None
+) -> Resumed:
+    """Find this cluster's history; `known` is the one that it last sent to.
+
+    Raises `NotCaughtUp` if the log is too far behind to decide.
+    """
+    founding = host.founding()
+    newest_first = sorted(found, key=lambda each: -each.number)
+    own = [each for each in newest_first if each.history and each.history.founding == founding]
+    own = [each for each in own if each.history == known] if known else own
+    old = [each for each in newest_first if each.history is None]
+    verdicts = []
+    for each in (*own, *old):
+        verdicts.append(verdict := await _compare(host, each.position))
+        if verdict is _Log.HOLDS:
+            history = each.history or known or (_fork(founding) if own else HistoryId(founding))
+            return Resumed(history, each, each.position)
+    if not own:
+        return Resumed(known or HistoryId(founding), None, None)
+    if verdicts[0] is _Log.DIFFERS and founding:
+        return Resumed(_fork(founding), None, None, max(each.revision_max for each in own))
+    # All clusters created by 0.1.0 have founding id 0, so only the log can identify them.
+    if verdicts[0] is _Log.DIFFERS or not (founding or known or own[0].position is None):
+        return Resumed(_fork(founding), None, None)
+    assert own[0].history is not None
+    return Resumed(own[0].history, own[0], None)
+
+
+def _fork(founding: int) -> HistoryId:
+    return HistoryId(founding, secrets.randbits(32) or 1)
+
+
+async def _compare(host: BackupHost, position: Position | None) -> _Log:
+    """Only committed entries count: a deposed leader may hold others."""
+    if position is None:
+        return _Log.TRUNCATED
+    at = position.at
+    if host.log_status().commit_index < at.index:
+        try:
+            async with asyncio.timeout(LEADER_SECONDS_MAX):
+                if await host.read_index() < at.index:
+                    return _Log.DIFFERS
+        except (ProposalDropped, TimeoutError):
+            raise NotCaughtUp("the cluster has no leader") from None
+        if host.log_status().commit_index < at.index:
+            raise NotCaughtUp("this member's log is behind the backups")
+    try:
+        part = await asyncio.to_thread(read_following, host.log_path, at, at.index)
+    except Compacted:
+        return _Log.TRUNCATED if at.term <= host.log_status().term else _Log.DIFFERS
+    return _Log.DIFFERS if part is None else _Log.HOLDS

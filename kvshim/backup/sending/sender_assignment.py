@@ -1,0 +1,163 @@
+"""Assigns one backup sender to each destination. Runs on the leader. Pure except for the clock.
+
+The leader chooses a member that can send, and that can continue the current timeline. Among those
+it prefers followers, because the leader is busier, and then the current sender. Two simultaneous
+senders are harmless.
+
+Together with the send interval of 4 s, these timeouts keep the data loss below 10 s if the sender
+fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Annotated, Any, Final, Self
+
+from kvshim.admin.status import BackupReport
+from kvshim.backup.layout.position import Position
+from kvshim.base.json_values import JsonObject, Key, from_json, to_json
+
+SILENT_SECONDS: Final = 2.5
+"""Members ask once a second. A sender that has not asked for this long is replaced."""
+
+GONE_SECONDS: Final = 8.0
+"""The report of a member that has not asked for this long is no longer shown."""
+
+GATHER_SECONDS: Final = 1.5
+"""The leader waits this long for members that start together before assigning a sender."""
+
+
+@dataclass(frozen=True, slots=True)
+class AssignmentRequest:
+    """What a member with --backup-to sends to the leader. 0.2.0 sends only the report."""
+
+    report: BackupReport
+    first_index: int = 0
+    """The oldest entry in the member's log."""
+    position: Position | None = None
+    clock_ms: int = 0
+    """The member's wall clock."""
+    stamp_ms: int = 0
+    """The newest running time that the member has seen on a full backup."""
+
+    def to_json(self) -> JsonObject:
+        """On the wire the report's keys are at the top level, and its id is named `member`."""
+        values = to_json(self)
+        report = values.pop("report")
+        member = report.pop("member_id")
+        return {**report, **values, "member": member}
+
+    @classmethod
+    def from_json(cls, values: Mapping[str, Any]) -> Self:
+        """Raises `ValueError`."""
+        return from_json(cls, {**values, "report": {**values, "member_id": values.get("member")}})
+
+
+@dataclass(frozen=True, slots=True)
+class Assignment:
+    """The leader's answer. A leader on 0.2.0 sends only `may_send`."""
+
+    may_send: Annotated[bool, Key("turn")]
+    position: Position | None = None
+    """The last position that the sender reported."""
+    clock_ms: int = 0
+    """The sender's wall clock now, as the leader estimates it."""
+    stamp_ms: int = 0
+    """The newest running time that a member of this destination has seen."""
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """A member with --backup-to, and its last request."""
+
+    asked_at: float
+    request: AssignmentRequest
+
+    @property
+    def destination(self) -> str:
+        return self.request.report.destination_id
+
+
+@dataclass(slots=True)
+class _DestinationState:
+    """What the leader knows about one destination."""
+
+    known_since: float
+    sender: int | None = None
+    position: Position | None = None
+    clock_offset_ms: float = 0.0
+    """The sender's wall clock minus the leader's monotonic clock."""
+
+
+class SenderAssignment:
+    """Assigns senders. Every member has one, and uses it while it is the leader."""
+
+    def __init__(self, own_id: int, now: Callable[[], float]) -> None:
+        self._own_id = own_id
+        self._now = now
+        self._candidates: dict[int, Candidate] = {}
+        self._destinations: dict[str, _DestinationState] = {}
+
+    def ask(self, request: AssignmentRequest) -> Assignment:
+        """Answer a member's request: may it send now, and how far have the backups got?
+
+        A sender loses its assignment only when it asks, and no other member starts before that.
+        """
+        now, member = self._now(), request.report.member_id
+        if not self.candidates():
+            self._destinations.clear()  # left from an earlier term
+        candidate = self._candidates[member] = Candidate(now, request)
+        rivals = {
+            other: each
+            for other, each in self._candidates.items()
+            if each.destination == candidate.destination and each.asked_at > now - SILENT_SECONDS
+        }
+        state = self._destinations.setdefault(candidate.destination, _DestinationState(now))
+        if state.sender not in rivals:  # an earlier leader may have assigned this member
+            state.sender = member if request.report.sends else None
+        if state.sender == member and request.report.sends:
+            state.position = request.position
+            state.clock_offset_ms = request.clock_ms - now * 1000
+        best = min(rivals, key=lambda other: self._rank(other, state))
+        is_gathered = now >= state.known_since + GATHER_SECONDS or request.position is not None
+        if state.sender is None and member == best and is_gathered:
+            state.sender = member
+        elif state.sender == member != best:
+            state.sender = None
+        return Assignment(
+            may_send=state.sender == member,
+            position=state.position,
+            clock_ms=int(state.clock_offset_ms + now * 1000),
+            stamp_ms=max(each.request.stamp_ms for each in rivals.values()),
+        )
+
+    def candidates(self) -> Mapping[int, Candidate]:
+        """Members that want to send, by id."""
+        late = self._now() - GONE_SECONDS
+        self._candidates = {
+            member: candidate
+            for member, candidate in self._candidates.items()
+            if candidate.asked_at > late
+        }
+        return self._candidates
+
+    def _rank(self, member: int, state: _DestinationState) -> tuple[bool, bool, bool, bool, int]:
+        request, is_sender = self._candidates[member].request, member == state.sender
+        return (
+            bool(request.report.error),
+            not (is_sender or _can_continue(request, state.position)),
+            member == self._own_id,
+            not is_sender,
+            member,
+        )
+
+
+def _can_continue(request: AssignmentRequest, position: Position | None) -> bool:
+    """A member that has just joined lacks the entries before its snapshot."""
+    return (
+        position is not None
+        and bool(position.full_backup_index)
+        and request.report.key == position.key
+        and request.first_index <= position.at.index + 1
+    )

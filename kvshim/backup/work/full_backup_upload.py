@@ -1,0 +1,270 @@
+"""The job that uploads a full backup, downloads it again and verifies it.
+
+Runs in `kvshim.backup.worker`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from kvshim.backup.destination.destinations import Destination
+from kvshim.backup.layout import catalog
+from kvshim.backup.layout.catalog import FullBackup, Timeline
+from kvshim.backup.layout.encryption import Cipher, cipher_for
+from kvshim.backup.layout.histories import History, group
+from kvshim.backup.layout.manifest import Manifest, manifest_of
+from kvshim.backup.layout.names import MANIFEST, PIN, UPTIME, VERIFIED, TimelineName
+from kvshim.backup.restore.rebuild import fetch_full_backup, replay_changes
+from kvshim.backup.work.copier import SPARE_BYTES
+from kvshim.backup.work.index_upload import IndexUpload
+from kvshim.backup.work.job_reports import (
+    OnReport,
+    Uploaded,
+    Verified,
+)
+from kvshim.backup.work.jobs import UploadJob
+from kvshim.backup.work.retention import newest_uptime
+from kvshim.base.errors import KvshimError
+from kvshim.base.text import shell
+from kvshim.base.types import KeyRange, Revision
+from kvshim.store.apply.members import founding_of
+from kvshim.store.backend.backend import Backend
+from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.files import remove_database
+from kvshim.store.backend.options import SCRATCH
+from kvshim.store.mvcc.hashing import HashRun, hash_all, hash_rest
+from kvshim.store.mvcc.integrity_check import find_damage
+from kvshim.store.mvcc.store import Store
+from kvshim.store.mvcc.view import ReadView
+
+CHANGES_SECONDS_MAX: Final = 60.0
+"""How long verification waits for the changes that lead up to a full backup."""
+
+_ALL_KEYS: Final = KeyRange(b"", None)
+_LEVEL: Final = 3
+_POLL_SECONDS: Final = 1.0
+
+
+class BackupMismatch(KvshimError):
+    """The full backup has the wrong content. The message says what is wrong."""
+
+
+class FullBackupUpload:
+    """Uploads one full backup, and verifies that it can be restored. `now` is monotonic."""
+
+    def __init__(self, job: UploadJob, destination: Destination, now: Callable[[], float]) -> None:
+        self._job = job
+        self._destination = destination
+        self._now = now
+        secrets, cluster_id = job.job.secrets, job.job.cluster_id
+        self._cipher: Cipher | None = cipher_for(secrets[0], cluster_id) if secrets else None
+        self._timeline = Timeline(cluster_id, TimelineName(*job.timeline))
+        self._stem = self._timeline.folder + job.name.stem
+        self._path = Path(job.path)
+        self._index: IndexUpload | None = None
+
+    async def run(self, report: OnReport) -> None:
+        """Run all steps. Raises `KvshimError` and `OSError`."""
+        pin = self._job.pin
+        if pin and pin in (await self._history()).pins:
+            raise KvshimError(
+                f"a backup is already pinned as {pin}: choose another name, or run `kvshim backup "
+                f"unpin {shell(pin)}`"
+            )
+        sent, stamp_ms = await self.send()
+        report(Uploaded(self._job.name.stem, stamp_ms))
+        await self.verify(sent)
+        if pin:
+            await self._destination.put(self._stem + PIN + pin, b"")
+            await self._stored()
+        report(Verified(self._job.name.stem))
+        if self._index is not None:
+            await self._index.upload(self._destination, self._timeline, self._cipher)
+
+    async def send(self) -> tuple[Manifest, int]:
+        """Compress and upload the copy, then its manifest. Removes the local copy.
+
+        Returns the manifest, and the cluster's running time that the backup is stamped with.
+        """
+        path = self._path
+        packed = path.with_name(path.name + ".packed")
+        manifest = _check_local_copy(path, self._job)
+        try:
+            _pack(path, packed, self._cipher)
+            remove_database(path)
+            name = self._job.name.file(encrypted=self._cipher is not None)
+            await self._destination.put_file(self._timeline.folder + name, packed)
+        finally:
+            packed.unlink(missing_ok=True)
+        newest_ms = newest_uptime(await self._history())
+        stamp_ms = self._job.job.uptime.now_ms(newest_ms, self._now()) + 1
+        await self._destination.put(f"{self._stem}{UPTIME}{stamp_ms}", b"")
+        await self._destination.put(self._stem + MANIFEST, manifest.encode())
+        return manifest, stamp_ms
+
+    async def verify(self, sent: Manifest) -> None:
+        """Download the backup and compare it with the manifest `sent`.
+
+        The previous full backup plus all later changes must give the same content.
+        """
+        require_space(self._path.parent, 2 * sent.size, SPARE_BYTES)
+        timeline, backup = await self._stored()
+        await self._compare(timeline, backup, sent)
+        before = timeline.full_backup_before(backup.index - 1)
+        if before is not None:
+            await self._compare(await self._wait_for_changes(timeline, before), before, sent)
+        since = "" if before is None else before.name.stem
+        record = json.dumps({"members_compared": sent.members_compared, "changes_since": since})
+        await self._destination.put(self._stem + VERIFIED, record.encode() + b"\n")
+
+    async def _history(self) -> History:
+        """The timelines of the job's history, plus the job's own, even if 0.2.0 created it."""
+        job = self._job.job
+        own = [
+            timeline
+            for history in group(await catalog.timelines(self._destination, job.cluster_id))
+            for timeline in history.timelines
+            if history.id == job.history or timeline.name == self._timeline.name
+        ]
+        return History(job.cluster_id, job.history, own or [self._timeline])
+
+    async def _stored(self) -> tuple[Timeline, FullBackup]:
+        """The uploaded backup, from a fresh listing of the destination."""
+        timeline = await catalog.with_full_backups(self._destination, self._timeline)
+        for backup in timeline.full_backups:
+            if backup.name == self._job.name:
+                return timeline, backup
+        raise BackupMismatch(
+            f"{self._job.name.stem} is missing from the backup destination after its upload"
+        )
+
+    async def _wait_for_changes(self, timeline: Timeline, before: FullBackup) -> Timeline:
+        """The timeline, once the changes up to this backup are stored or the wait times out."""
+        last = self._job.name.at.index
+        waited, seconds = 0.0, _POLL_SECONDS
+        while True:
+            found = await catalog.with_changes(self._destination, timeline, before.index, last)
+            sent = any(each.last.index >= last for each in found.changes)
+            if sent or waited > CHANGES_SECONDS_MAX + self._job.send_seconds:
+                return found
+            await asyncio.sleep(seconds)
+            waited += seconds
+            seconds = max(seconds, waited / 10)
+
+    async def _compare(self, timeline: Timeline, backup: FullBackup, sent: Manifest) -> None:
+        path, last = self._path, self._job.name.at.index
+        what = backup.name.stem
+        try:
+            fetched = await fetch_full_backup(
+                self._destination, timeline, backup, self._cipher, path, _ignore
+            )
+            with _open_store(path) as store:
+                if backup.index < last:
+                    what += f" with the changes up to entry {last}"
+                    self._index = IndexUpload(store, backup, self._job.name.at)
+                    replayed = await replay_changes(
+                        self._destination,
+                        timeline,
+                        self._cipher,
+                        store,
+                        index=last,
+                        on_progress=_ignore,
+                        observer=self._index,
+                    )
+                    self._index.finish()
+                    if replayed.problem:
+                        raise BackupMismatch(f"{what} cannot be restored: {replayed.problem}")
+                if damage := find_damage(store):
+                    raise BackupMismatch(f"{what} was damaged when read back: {damage}")
+                if backup.index == last and fetched.sha256 == sent.sha256:
+                    return  # these are the bytes that the content hash was made of
+                with store.read() as view:
+                    if hash_all(view) != sent.content_hash:
+                        raise BackupMismatch(f"{what} had different content when read back")
+        finally:
+            remove_database(path)
+
+
+async def founding_in(
+    destination: Destination, timeline: Timeline, cipher: Cipher | None, path: Path
+) -> int:
+    """Read the founding id from a timeline's newest full backup. Raises `KvshimError`."""
+    backup = timeline.full_backups[-1]
+    manifest = await manifest_of(destination, timeline, backup)
+    require_space(path.parent, manifest.size + backup.size, SPARE_BYTES)
+    remove_database(path)
+    try:
+        await fetch_full_backup(destination, timeline, backup, cipher, path, _ignore)
+        with _open_store(path) as store, store.read() as view:
+            return founding_of(view)
+    finally:
+        remove_database(path)
+
+
+def _check_local_copy(path: Path, job: UploadJob) -> Manifest:
+    """Build the manifest. Raises `BackupMismatch` if the copy differs from the members' data."""
+    with _open_store(path) as store, store.read() as view:
+        revision, compacted = view.revision, view.compact_revision
+        own = {at: _hash(view, Revision(at)) for at in {compacted, *(at for _, at in job.hashes)}}
+        for hashed, at in job.hashes:
+            if own[at] != hashed:
+                raise BackupMismatch(
+                    f"the full backup at revision {view.revision} does not match the members' "
+                    "data: run `kvshim status`"
+                )
+        content, keys = hash_rest(view, own[compacted]), view.count(_ALL_KEYS)
+    return Manifest(
+        revision=revision,
+        compact_revision=compacted,
+        hash=own[compacted],
+        content_hash=content,
+        size=path.stat().st_size,
+        sha256=_sha256(path),
+        cluster_version=job.cluster_version,
+        keys=keys,
+        members_compared=len(job.hashes),
+    )
+
+
+def _hash(view: ReadView, compacted: Revision) -> int:
+    """HashKV as computed by a member whose store is compacted at `compacted`."""
+    newest = view.revision
+    run = HashRun(compacted, newest, newest if view.any_alive(newest) else compacted)
+    return run.finish(view).hash
+
+
+def _pack(path: Path, packed: Path, cipher: Cipher | None) -> None:
+    from zstandard import ZstdCompressor
+
+    descriptor = os.open(packed, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    with path.open("rb") as source, os.fdopen(descriptor, "wb") as target:
+        compressor = ZstdCompressor(level=_LEVEL)
+        if cipher is None:
+            compressor.copy_stream(source, target)
+        else:
+            cipher.encrypt_file(compressor.stream_reader(source), target)
+
+
+def _sha256(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+@contextmanager
+def _open_store(path: Path) -> Iterator[Store]:
+    store = Store(Backend.open(path, SCRATCH))
+    try:
+        yield store
+    finally:
+        store.close()
+
+
+def _ignore(_done: int, _of: int) -> None:
+    pass

@@ -1,0 +1,60 @@
+"""Escapes users' text for terminals and shells. Pure.
+
+Names of members and logins, paths, URLs and errors from peers may hold any character. They are
+stored and passed on unchanged, and escaped where they are shown: the log and `kvshim.cli.output`
+apply `printable` to everything. A value inside an advised command goes through `shell`.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable
+from typing import Final
+
+_UNPRINTABLE: Final = re.compile(
+    r"[\x00-\x1f\x7f-\x9f"  # control characters, which begin escape sequences and lines
+    r"\u2028\u2029"  # line and paragraph separators
+    r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069"  # bidirectional controls, which reorder text
+    r"\ud800-\udfff]"  # the bytes of a path that are not UTF-8
+)
+
+
+def printable(text: str) -> str:
+    r"""`text` as one line, with control characters written as in Python: `\n`, `\x1b`, `\u202e`."""
+    return _replace(text, lambda character: character.encode("unicode_escape").decode())
+
+
+def printable_json(document: str) -> str:
+    """The same for JSON without indentation. Its values stay equal."""
+    return _replace(document, lambda character: f"\\u{ord(character):04x}")
+
+
+def shell(*words: object) -> str:
+    """Arguments of a command, quoted so that a shell reads each as one word, unchanged."""
+    return " ".join(_quote(str(word)) for word in words)
+
+
+def _quote(word: str) -> str:
+    if not _UNPRINTABLE.search(word):
+        return shlex.quote(word)
+    # In '...' they would be raw. $'...' is POSIX since 2024, and much older in bash, zsh and ash.
+    return "$'" + _replace(word.replace("\\", "\\\\").replace("'", "\\'"), _octal_bytes) + "'"
+
+
+def _octal_bytes(character: str) -> str:
+    of_path = "\udc80" <= character <= "\udcff"
+    encoded = character.encode("utf-8", "surrogateescape" if of_path else "surrogatepass")
+    return "".join(f"\\{byte:03o}" for byte in encoded)
+
+
+def _replace(text: str, escape: Callable[[str], str]) -> str:
+    return _UNPRINTABLE.sub(lambda found: escape(found[0]), text)
+
+
+def go_duration(seconds: float) -> str:
+    """A duration in Go's format, as in etcd's lines: `1.5s`, `2.839394ms`, `98.946µs`."""
+    for unit, size in (("s", 1.0), ("ms", 1e-3)):
+        if seconds >= size:
+            return f"{round(seconds / size, 6):.15g}{unit}"
+    return f"{round(seconds * 1e6, 3):.15g}µs"

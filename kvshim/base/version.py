@@ -1,0 +1,22 @@
+"""Versions that clients and operators see."""
+
+from kvshim import __version__
+
+KVSHIM_VERSION = __version__
+
+ETCD_VERSION = "3.7.3"
+"""The version in `Status` and `/version`: the etcd whose API is served, docs/COMPATIBILITY.md."""
+
+FORMAT_VERSION = 9
+"""The newest cluster version that this binary supports: it covers the content of log entries, kv.db
+and snapshots, and the calls between members. A cluster runs at the lowest version of its members
+(docs/adr/0016). `kvshim.store.apply.versions` lists what each version added."""
+
+_SERVED_BY_ALL = {1: "3.6.0", 5: "3.7.0"}
+"""The cluster version from which all members serve an etcd version. A new minor version of
+`ETCD_VERSION` needs a new `FORMAT_VERSION` and a line here. Version 5 added nothing else."""
+
+
+def etcd_cluster_version(version: int) -> str:
+    """The etcd version, `major.minor.0`, that all members serve at this cluster version."""
+    return _SERVED_BY_ALL[max(least for least in _SERVED_BY_ALL if least <= version)]

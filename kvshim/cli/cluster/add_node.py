@@ -1,0 +1,81 @@
+"""`kvshim add-node`: gets a join token from the local node, and prints the join command."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from kvshim.admin.calls import ADD_NODE, AddNodeRequest
+from kvshim.base.errors import KvshimError
+from kvshim.cli.admin_options import (
+    CommandUsageError,
+    data_dir_option,
+    data_dir_to_change,
+    node_at,
+    run_command,
+)
+from kvshim.cli.output import say
+from kvshim.config.url import is_local
+
+
+def run(arguments: Sequence[str]) -> int:
+    return run_command(_add_node, arguments)
+
+
+@click.command("add-node")
+@data_dir_option
+@click.option(
+    "--renew",
+    metavar="MEMBER",
+    default="",
+    help="Issue a token that renews this member's certificate (ID or name), if it expired while"
+    " the member was down.",
+)
+@click.option(
+    "--replace",
+    metavar="MEMBER",
+    help="Issue a token for a machine that takes the place of this member (ID or name), which is"
+    " down and has lost its data. Nothing changes until that machine joins.",
+)
+@click.option(
+    "--address",
+    metavar="HOST[:PORT]",
+    default="",
+    help="Address at which other nodes reach this one; applies when the first node is added."
+    " Default: the address of the default route, port 2380.",
+)
+def _add_node(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
+    """Print the command that joins another machine to this cluster.
+
+    Run this on a voter. The command contains a secret token, which admits one node and expires
+    after 15 minutes.
+    """
+    if replace is not None and (renew or not replace):
+        raise CommandUsageError("--replace needs a member, and cannot be used with --renew")
+    request = AddNodeRequest(renew, address, replace or "")
+    answer = node_at(data_dir_to_change(data_dir)).call(ADD_NODE, request)
+    if replace and " --replace=" not in answer.command:
+        raise KvshimError(
+            "the running node is too old for --replace: restart it with this version of kvshim"
+        )
+    say(answer.command)
+    minutes = max(1, round((answer.expires_ms / 1000 - time.time()) / 60))
+    where = "on that member, with its --data-dir" if renew else "on the node to add"
+    if replace:
+        where = "on the replacing machine, with --install-service or the node's usual flags"
+    _hint(f"Run it {where}. The token can be used once, within {minutes} minutes.")
+    if is_local(answer.address):
+        _hint(
+            f"{answer.address} is reachable only from this machine: to join other machines,"
+            " restart this node with a peer URL that they can reach."
+        )
+
+
+def _hint(text: str) -> None:
+    """Print a hint on a terminal only; scripts read the command from stdout."""
+    if sys.stderr.isatty():
+        say(text, file=sys.stderr)

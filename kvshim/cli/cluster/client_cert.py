@@ -1,0 +1,169 @@
+"""`kvshim certs client --into DIR`: issues a client certificate, and prints the flags to use it.
+
+The command runs on a voter and reads its files, so the node need not run. A running node adds the
+addresses on which clients reach the members.
+"""
+
+from __future__ import annotations
+
+import json
+import ssl
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import timedelta
+from pathlib import Path
+from typing import Final
+
+import click
+
+from kvshim.admin.calls import STATUS, Empty
+from kvshim.base.errors import KvshimError
+from kvshim.base.files import write_atomically
+from kvshim.base.text import printable_json, shell
+from kvshim.cli.admin_options import (
+    FilePath,
+    data_dir_option,
+    data_dir_to_change,
+    node_at,
+    run_command,
+)
+from kvshim.cli.cluster.missing_certs import why_none
+from kvshim.cli.output import say
+from kvshim.pki.certificates import PkiError, inspect, key_pem, new_key
+from kvshim.pki.client_ca import CLIENT_VALIDITY, ClientAuthority
+from kvshim.pki.clock import is_set
+from kvshim.pki.files import Pki, certificate_in
+
+_CA: Final = "ca.crt"
+_CERTIFICATE: Final = "client.crt"
+_KEY: Final = "client.key"
+_NAMES: Final = (_CA, _CERTIFICATE, _KEY)
+_PLACEHOLDER_URL: Final = "https://HOST:2379"
+_DAYS_MAX: Final = 20 * 365
+_ASK_SECONDS_MAX: Final = 5.0
+
+
+def run(arguments: Sequence[str]) -> int:
+    return run_command(_client, arguments)
+
+
+@click.command("certs client")
+@click.option(
+    "--into",
+    "folder",
+    type=FilePath(),
+    metavar="DIR",
+    required=True,
+    help="Directory to write the files to.",
+)
+@click.option(
+    "--name",
+    metavar="NAME",
+    default="kube-apiserver",
+    show_default=True,
+    help="Common name of the certificate; with authentication enabled, the user name.",
+)
+@click.option(
+    "--days",
+    type=click.IntRange(1, _DAYS_MAX),
+    default=CLIENT_VALIDITY.days,
+    show_default=True,
+    help="Validity in days.",
+)
+@data_dir_option
+def _client(folder: Path, name: str, days: int, data_dir: Path) -> None:
+    """Issue a certificate for a client of nodes that run with --client-tls. Run this on a voter.
+
+    Writes ca.crt, client.crt and client.key, and prints the settings for an API server. Run it
+    again to renew the certificate.
+    """
+    pki = Pki.of(data_dir_to_change(data_dir))
+    authority = _authority(pki, data_dir)
+    folder = folder.absolute()
+    _check_folder(folder, pki)
+    key = new_key()
+    certificate = authority.issue(
+        key.public_key(), name, time.time(), validity=timedelta(days=days)
+    )
+    if not (folder / _CA).exists():  # written first: a later run recognizes the folder by it
+        _write(folder / _CA, ssl.DER_cert_to_PEM_cert(pki.ca_certificate()).encode())
+    _write(folder / _KEY, key_pem(key))
+    _write(folder / _CERTIFICATE, ssl.DER_cert_to_PEM_cert(certificate).encode())
+    until = time.strftime("%Y-%m-%d", time.gmtime(inspect(certificate).not_after))
+    say(f"Issued a certificate for {name}, valid until {until}.", "")
+    if not is_set(time.time()):
+        say("Warning: this machine's clock is not set. Set it, and run this command again.", "")
+    servers = _servers(data_dir)
+    say(*_settings(folder, servers or [_PLACEHOLDER_URL]))
+    if not servers:
+        say("", "Replace HOST with a node that has --client-tls and an https:// client URL.")
+
+
+def _authority(pki: Pki, data_dir: Path) -> ClientAuthority:
+    if not pki.exists():
+        raise PkiError(why_none(data_dir))
+    authority = pki.client_authority()
+    if authority is None:
+        raise PkiError(
+            "this node does not hold the CA's key: run this command on a node that `kvshim status`"
+            " lists as voter or leader"
+        )
+    return authority
+
+
+def _check_folder(folder: Path, pki: Pki) -> None:
+    """Raise `PkiError` if the folder holds foreign files, such as Kubernetes' own ca.crt."""
+    taken = next((folder / name for name in _NAMES if (folder / name).exists()), None)
+    if taken is None:
+        return
+    with suppress(PkiError):
+        if certificate_in(folder / _CA) == pki.ca_certificate():
+            return
+    raise PkiError(
+        f"{taken} already exists and does not belong to this cluster: pass another directory in"
+        " --into"
+    )
+
+
+def _write(path: Path, data: bytes) -> None:
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        write_atomically(path, data)
+    except OSError as error:
+        raise PkiError(f"cannot write {path}: {error.strerror or error}") from None
+
+
+def _servers(data_dir: Path) -> list[str]:
+    """The members' client addresses with TLS; empty if no local node runs."""
+    try:
+        members = node_at(data_dir, _ASK_SECONDS_MAX).call(STATUS, Empty()).view.members
+    except KvshimError:
+        return []
+    urls = [url for member in members for url in member.client_urls]
+    return [url for url in dict.fromkeys(urls) if url.startswith("https:")]
+
+
+def _settings(folder: Path, servers: Sequence[str]) -> list[str]:
+    ca, certificate, key = (folder / name for name in _NAMES)
+    return [
+        "kube-apiserver:",
+        f"  --etcd-servers={shell(','.join(servers))}",
+        f"  --etcd-cafile={shell(ca)}",
+        f"  --etcd-certfile={shell(certificate)}",
+        f"  --etcd-keyfile={shell(key)}",
+        "",
+        "kubeadm, in its ClusterConfiguration:",
+        "  etcd:",
+        "    external:",
+        f"      endpoints: [{', '.join(map(_yaml, servers))}]",
+        f"      caFile: {_yaml(ca)}",
+        f"      certFile: {_yaml(certificate)}",
+        f"      keyFile: {_yaml(key)}",
+    ]
+
+
+def _yaml(value: object) -> str:
+    """A path or URL as a YAML string. If a shell needs no quotes for it, YAML does not either."""
+    text = str(value)
+    return text if shell(text) == text else printable_json(json.dumps(text, ensure_ascii=False))

@@ -1,0 +1,356 @@
+"""`kvshim join <address>#<token>`: makes this machine a member of a cluster, then starts it.
+
+The token is a secret, and other users of the machine can read arguments. So the token may be left
+out: then the command asks at a prompt, or reads stdin or `--token-file`. All other flags are those
+of the node that is started.
+"""
+
+from __future__ import annotations
+
+import getpass
+import os
+import platform
+import re
+import socket
+import sys
+from collections.abc import Callable, MutableMapping, Sequence
+from dataclasses import dataclass, replace
+from ipaddress import ip_address
+from pathlib import Path
+
+from kvshim.base.text import shell
+from kvshim.cli import service
+from kvshim.cli.admin_options import CommandUsageError
+from kvshim.cli.become_node import become_node
+from kvshim.cli.cancellation import run_cancellable
+from kvshim.cli.commands import Option, Syntax
+from kvshim.cli.output import say
+from kvshim.cluster.joining.joiner import (
+    JoinRefused,
+    Newcomer,
+    TokenUnusable,
+    calls_before_joining,
+    join,
+    url_of,
+)
+from kvshim.cluster.membership.joined import Joined
+from kvshim.cluster.membership.own_address import PEER_PORT
+from kvshim.config import ClusterState, Config, LoadedConfig, load
+from kvshim.config.arguments import parse_arguments
+from kvshim.config.decoding import decoded
+from kvshim.config.environment import as_flags, given_variables
+from kvshim.config.joiner_flags import advertised
+from kvshim.config.own_host import is_own_host
+from kvshim.config.url import ANYWHERE, Scheme, Url, parse_url, parse_urls
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.pki.certificates import PkiError
+from kvshim.pki.files import Pki
+from kvshim.pki.tokens import JoinToken
+
+SYNTAX = Syntax(
+    "HOST:PORT[#TOKEN] [options] [flags]",
+    "Make this machine a member of a cluster, and start the node. To get the full command with its"
+    " token, run `kvshim add-node` on a voter.\n\n"
+    "Without #TOKEN, the token is read from a prompt or from stdin, which keeps it out of the"
+    " process list. Running the command again is safe.",
+    (
+        Option(("--token-file",), "Read the token from this file.", "FILE"),
+        Option(
+            ("--replace",),
+            "Take the place of this member, and move its files aside. `kvshim add-node --replace`"
+            " prints this option.",
+            "ID",
+        ),
+        Option(("--install-service",), "Start the node as a systemd service. Needs root."),
+        Option(("--no-start",), "Join, and print the command that starts the node."),
+    ),
+    takes_node_flags=True,
+)
+
+_TOKEN_CHARACTERS_MAX = 512
+
+
+@dataclass(frozen=True, slots=True)
+class _JoinOptions:
+    """The parsed command line."""
+
+    address: str
+    token: str
+    token_file: str
+    starts: bool
+    installs: bool
+    flags: tuple[str, ...]
+    replaces: int
+
+
+def run(arguments: Sequence[str]) -> int:
+    """Join the cluster, then become its node. Otherwise returns the exit code."""
+    options = _parse(arguments)
+    flags = _with_environment(options.flags, os.environ)
+    if options.installs:
+        flags = service.with_service_settings(flags)
+    elif options.replaces:
+        _refuse_beside_service(flags)
+    options = replace(options, flags=_with_advertised_urls(options.address, flags))
+    loaded = load(options.flags, os.environ, joins=True)
+    if not isinstance(loaded, LoadedConfig):
+        raise CommandUsageError("pass --help or --version without join")
+    config = loaded.config
+    if options.installs:
+        service.check(config.data_dir)
+    token = JoinToken.parse(_token_text(options))
+    newcomer = _newcomer(config, options.address)
+    try:
+        joined = _join(config, options, token, newcomer)
+    except TokenUnusable as error:
+        # This may be a container's command, years later. A running member renews without a token.
+        if options.installs or not options.starts or not Pki.of(config.data_dir).exists():
+            raise
+        say(f"Warning: the token did not renew this node's certificate: {error}", file=sys.stderr)
+        joined = None
+    if joined is None:
+        say("This node has already joined that cluster.", file=sys.stderr)
+        joined = Joined.load(config.data_dir)
+    else:
+        say(f"Joined as member {joined.member_id:x}.", file=sys.stderr)
+    flags = _start_flags(options.flags, config, joined) if joined else list(options.flags)
+    if options.installs:
+        service.install(flags, config.data_dir)
+        return 0
+    say("To start this node later, run:", f"  {shell('kvshim', *flags)}", file=sys.stderr)
+    if options.starts:
+        become_node(flags)
+    return 0
+
+
+def _refuse_beside_service(flags: Sequence[str]) -> None:
+    """A replacement in the default directory would leave the service without its member."""
+    given = parse_arguments(flags).settings.given
+    if not given("data-dir") and not given("config-file") and service.is_installed():
+        raise CommandUsageError(
+            "kvshim runs as a service on this machine: run `systemctl stop kvshim`, then this"
+            " command with --install-service; or pass --data-dir"
+        )
+
+
+def _with_environment(flags: Sequence[str], environ: MutableMapping[str, str]) -> list[str]:
+    """Convert variables to flags, because a later start may have a different environment."""
+    given = as_flags(flags, environ)
+    for variable in given_variables(environ):
+        del environ[variable]
+    return given
+
+
+def _parse(arguments: Sequence[str]) -> _JoinOptions:
+    address, token_file, starts, installs, flags = "", "", True, False, []
+    rest, replaces = list(arguments), 0
+    if rest and not rest[0].startswith("-"):
+        address = rest.pop(0)
+    while "#" in address and rest and not rest[0].startswith("-"):
+        address += rest.pop(0)  # a line break in the token split it into two arguments
+    while rest:
+        argument = rest.pop(0)
+        name, equals, value = argument.partition("=")
+        if name == "--token-file":
+            if not equals and not rest:
+                raise CommandUsageError("--token-file needs a value")
+            token_file = value if equals else rest.pop(0)
+        elif name == "--replace":
+            replaces = _member_id(value if equals or not rest else rest.pop(0))
+        elif argument == "--no-start":
+            starts = False
+        elif argument == "--install-service":
+            installs = True
+        else:
+            flags.append(argument)
+    address, _, token = "".join(address.split()).partition("#")
+    if not address:
+        raise CommandUsageError("missing address: run kvshim join <host:port>#<token>")
+    if token and token_file:
+        raise CommandUsageError(
+            "the token was given twice: pass it after the # or in --token-file, not both"
+        )
+    if installs and not starts:
+        raise CommandUsageError("--install-service and --no-start cannot be used together")
+    url_of(address)
+    return _JoinOptions(address, token, token_file, starts, installs, tuple(flags), replaces)
+
+
+def _member_id(text: str) -> int:
+    if not re.fullmatch("[1-9a-f][0-9a-f]{0,15}", text):
+        raise CommandUsageError(
+            "--replace needs a member ID: run `kvshim add-node --replace NAME` on a voter to get"
+            " the full command"
+        )
+    return int(text, 16)
+
+
+def _token_text(options: _JoinOptions) -> str:
+    if options.token:
+        text = options.token
+    elif options.token_file:
+        try:
+            text = decoded(Path(options.token_file).read_bytes())[:_TOKEN_CHARACTERS_MAX]
+        except (OSError, ValueError) as error:
+            reason = getattr(error, "strerror", None) or error
+            raise CommandUsageError(
+                f"cannot read the token from {options.token_file}: {reason}"
+            ) from None
+    elif sys.stdin.isatty():
+        text = _read_token(_ask_for_token)
+    else:
+        text = _read_token(lambda: sys.stdin.readline(_TOKEN_CHARACTERS_MAX))
+    return _token_in(text)
+
+
+def _ask_for_token() -> str:
+    try:
+        return getpass.getpass("Join token: ")
+    except EOFError:  # Ctrl-D
+        return ""
+
+
+def _token_in(text: str) -> str:
+    """The token in a text, which may be the whole line that `add-node` printed."""
+    return text.rpartition("#")[2].partition(" -")[0]
+
+
+def _read_token(read_line: Callable[[], str]) -> str:
+    """Read lines until the token is complete or input ends: terminals and email wrap long lines."""
+    text = ""
+    while JoinToken.is_truncated(_token_in(text)) and (line := read_line()):
+        text += line
+    return text
+
+
+def _with_advertised_urls(address: str, flags: Sequence[str]) -> tuple[str, ...]:
+    """The flags, with an advertised client address if only listening addresses are given."""
+    settings = parse_arguments(flags).settings
+    known = settings.given("advertise-client-urls")
+    if known or not settings.text("listen-client-urls") or not settings.given("listen-client-urls"):
+        return tuple(flags)
+    urls = advertised(settings.urls("listen-client-urls"), _own_host(address))
+    return (*flags, f"--advertise-client-urls={urls}")
+
+
+def _newcomer(config: Config, address: str) -> Newcomer:
+    """The description of this node for the cluster. A missing peer address is detected."""
+    urls = config.initial_advertise_peer_urls if config.advertise_peer_urls_given else ()
+    if not urls or not all(url.tls for url in urls):
+        if any(url.host != "localhost" for url in urls):
+            raise CommandUsageError(
+                "joined members use TLS for peer traffic: use https:// in"
+                " --initial-advertise-peer-urls"
+            )
+        listen_urls = [url for url in config.listen_peer_urls if url.tls]
+        everywhere = Url(Scheme.HTTPS, ANYWHERE, PEER_PORT)
+        urls = parse_urls(advertised(listen_urls or [everywhere], _own_host(address)))
+    name = config.name if config.name != "default" else platform.node() or config.name
+    return Newcomer(
+        name,
+        tuple(map(str, urls)),
+        tuple(map(str, config.advertise_client_urls)),
+        config.failure_domain,
+    )
+
+
+def _in_place_of(old: Member, newcomer: Newcomer, config: Config) -> Newcomer:
+    """Take over what no flag sets: name, failure domain, and addresses that this machine has."""
+    hosts = [parse_url(url).host for url in old.peer_urls]
+    is_given = config.peer_urls_given or config.advertise_peer_urls_given
+    keeps_urls = not is_given and all(map(is_own_host, hosts))
+    return replace(
+        newcomer,
+        name=old.name if old.name and config.name == "default" else newcomer.name,
+        peer_urls=tuple(old.peer_urls) if keeps_urls else newcomer.peer_urls,
+        failure_domain=newcomer.failure_domain or old.failure_domain,
+    )
+
+
+def _own_host(address: str) -> str:
+    """The address by which this machine reaches the cluster. Nothing is sent."""
+    url = url_of(address)
+    try:
+        family, kind, _, _, target = socket.getaddrinfo(url.host, url.port, type=socket.SOCK_DGRAM)[
+            0
+        ]
+        with socket.socket(family, kind) as probe:
+            probe.connect(target)
+            return str(probe.getsockname()[0])
+    except OSError as error:
+        raise PkiError(f"cannot reach {address}: {error.strerror or error}") from None
+
+
+def _start_flags(given: Sequence[str], config: Config, joined: Joined) -> list[str]:
+    """The given flags, plus those that keep the name and addresses with which the node joined.
+
+    With these, an empty directory (such as an unmounted disk) never bootstraps a new cluster. A
+    node that joined earlier may get another name or address, as at any start.
+    """
+    announced = config.initial_advertise_peer_urls
+    is_given = config.advertise_peer_urls_given and all(url.tls for url in announced)
+    urls = ",".join(map(str, announced) if is_given else joined.peer_urls)
+    own = {
+        "name": joined.name if config.name == "default" else config.name,
+        "data-dir": str(config.data_dir.absolute()),
+        "initial-advertise-peer-urls": urls,
+        "initial-cluster-state": ClusterState.EXISTING.value,
+    }
+    if not all(url.tls for url in config.listen_peer_urls):
+        own["listen-peer-urls"] = ",".join(map(str, map(_listen_url, parse_urls(urls))))
+    texts = {**parse_arguments(given).settings.texts, **own}
+    return [f"--{name}={service.absolute(name, text)}" for name, text in texts.items()]
+
+
+def _listen_url(url: Url) -> Url:
+    """The listen address for an advertised `url`, which may have a host name or a NAT address."""
+    if url.is_local:
+        return url
+    family = socket.AF_INET6 if ":" in url.host else socket.AF_INET
+    try:
+        with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            probe.bind((str(ip_address(url.host)), 0))
+    except (ValueError, OSError):
+        return replace(url, host=ANYWHERE)
+    return url
+
+
+def _join(
+    config: Config, options: _JoinOptions, token: JoinToken, newcomer: Newcomer
+) -> Joined | None:
+    from kvshim.node.startup.replaced_member import take_place
+    from kvshim.store.backend.datadir import DataDir, InUse
+
+    data_dir, address = config.data_dir, options.address
+    lock = service.open_between_starts if options.installs else DataDir.open
+    try:
+        directory = lock(data_dir)  # locks out a node, or a second join
+    except InUse:
+        if not Pki.of(data_dir).exists():
+            raise
+        raise JoinRefused(
+            f"a node is already running on {data_dir} as a cluster member: see kvshim status"
+            + (", and stop that node if it is the one to replace" if options.replaces else "")
+        ) from None
+    calls = calls_before_joining(data_dir)
+    try:
+        if options.replaces:
+            place = run_cancellable(take_place(data_dir, address, token, options.replaces, calls))
+            if place.old_files is not None:
+                say(
+                    f"Moved the old member's files to {place.old_files}: delete them once"
+                    " `kvshim status` says OK.",
+                    file=sys.stderr,
+                )
+            if place.member is not None:
+                newcomer = _in_place_of(place.member, newcomer, config)
+        return run_cancellable(join(data_dir, address, token, newcomer, calls))
+    except JoinRefused as refusal:
+        if Pki.of(data_dir).exists() or options.replaces:
+            raise
+        raise JoinRefused(
+            f"{refusal}; if this node has joined before, check that its disk is mounted:"
+            f" {data_dir} contains no data"
+        ) from None
+    finally:
+        directory.close()

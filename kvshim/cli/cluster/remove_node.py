@@ -1,0 +1,45 @@
+"""`kvshim remove-node <id|name>`: has the local node remove a member from the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from kvshim.admin.calls import REMOVE_NODE, MemberRequest, RemoveNodeReply
+from kvshim.cli.admin_options import (
+    data_dir_option,
+    data_dir_to_change,
+    node_at,
+    run_command,
+)
+from kvshim.cli.output import say
+from kvshim.cluster.operator.admin_socket import AdminError
+from kvshim.store.backend.member_file import read_member
+
+
+def run(arguments: Sequence[str]) -> int:
+    return run_command(_remove_node, arguments)
+
+
+@click.command("remove-node")
+@click.argument("member")
+@data_dir_option
+def _remove_node(member: str, data_dir: Path) -> None:
+    """Remove a member by its ID or name. The member does not have to be running.
+
+    Its ID is never reused. The only voter first hands over to a standby. To bring back a machine
+    that has lost its data, use `kvshim add-node --replace` instead.
+    """
+    before = read_member(data_dir_to_change(data_dir))
+    try:
+        answer = node_at(data_dir).call(REMOVE_NODE, MemberRequest(member))
+    except AdminError:
+        # A node that removes itself may end before it has answered.
+        note = read_member(data_dir)
+        if note is None or not note.removed or (before is not None and before.removed):
+            raise
+        answer = RemoveNodeReply(note.member_id, "")
+    name = f" ({answer.name})" if answer.name else ""
+    say(f"Removed member {answer.id:x}{name}.")

@@ -1,0 +1,194 @@
+"""`kvshim status`: shows whether the cluster can write, what is wrong, and what to do about it."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, NoReturn
+
+import click
+
+from kvshim.admin.calls import STATUS, Empty
+from kvshim.admin.status import NOT_DIAGNOSED, NodeStatus, Status
+from kvshim.base.json_values import to_json
+from kvshim.base.text import shell
+from kvshim.cli.admin_options import (
+    CommandUsageError,
+    data_dir_to_read,
+    data_dir_unless,
+    node_at,
+    output_option,
+    run_command,
+)
+from kvshim.cli.output import say, say_json
+from kvshim.cli.signal_exit import exit_on_signals
+from kvshim.cli.status_text import STYLES, check_line, lines
+from kvshim.cluster.operator.admin_socket import AdminError, NoAnswer
+
+CANNOT_WRITE: Final = 3
+NEEDS_ATTENTION: Final = 5
+"""Exit codes that scripts rely on."""
+
+STATUS_SECONDS_MAX: Final = 10.0
+"""A node answers within two seconds, on a slow disk within eight. A slower node counts as hung."""
+
+WATCH_SECONDS: Final = 2.0
+
+PASSWORD_VARIABLE: Final = "ETCDCTL_PASSWORD"
+"""The variable that etcdctl uses."""
+
+_HOME_AND_CLEAR: Final = "\x1b[H\x1b[2J"
+
+_pem = click.Path(path_type=Path, exists=True, dir_okay=False, readable=True)
+
+
+def run(arguments: Sequence[str]) -> int:
+    return run_command(_status, arguments)
+
+
+@click.command("status")
+@data_dir_unless("endpoints")
+@output_option
+@click.option("--watch", is_flag=True, help="Refresh every two seconds until interrupted.")
+@click.option(
+    "--check",
+    is_flag=True,
+    help="Print one line, and exit with 0 if the cluster is healthy, 3 if it cannot write, or 5 if"
+    " it can write but needs attention.",
+)
+@click.option(
+    "--endpoints",
+    metavar="URL,...",
+    multiple=True,
+    help="Query these client URLs instead of the local node.",
+)
+@click.option("--cluster", is_flag=True, help="With --endpoints: also query all other members.")
+@click.option("--cacert", type=_pem, help="CA certificate to verify the endpoints with.")
+@click.option("--cert", type=_pem, help="Client certificate.")
+@click.option("--key", type=_pem, help="Key of the client certificate.")
+@click.option(
+    "--user",
+    metavar="NAME[:PASSWORD]",
+    help="User name for the endpoints. Omit the password, which other users could see, to read it"
+    f" from {PASSWORD_VARIABLE} or a prompt.",
+)
+def _status(
+    *,
+    data_dir: Path,
+    output: str,
+    watch: bool,
+    check: bool,
+    endpoints: Sequence[str],
+    cluster: bool,
+    cacert: Path | None,
+    cert: Path | None,
+    key: Path | None,
+    user: str | None,
+) -> int:
+    """Show whether the cluster can write, its problems and how to fix them, and its members.
+
+    Queries the local node, or any servers given in --endpoints. Exits with 0 if the cluster can
+    write, 3 if it cannot, and 1 if no node responds.
+    """
+    named = [each.strip() for each in ",".join(endpoints).split(",") if each.strip()]
+    if not named and (cluster or cacert or cert or key or user):
+        raise CommandUsageError("--cluster, --cacert, --cert, --key and --user need --endpoints")
+    if watch and check:
+        raise CommandUsageError("--watch and --check cannot be used together")
+    with _open_source(data_dir, named, (cacert, cert, key, user), whole_cluster=cluster) as ask:
+        if watch:
+            _watch(ask, output)
+        try:
+            found = ask()
+        except NoAnswer as error:
+            raise NoAnswer(f"{error}{'' if named else _if_stopped(data_dir)}") from None
+    if output == "json":
+        say_json(to_json(found))
+    elif check:
+        say(check_line(found), styles={})
+    else:
+        say(*lines(found), styles=STYLES)
+    if not found.health.can_write:
+        return CANNOT_WRITE
+    return NEEDS_ATTENTION if check and not found.health.healthy else 0
+
+
+def _if_stopped(data_dir: Path) -> str:
+    """The comparison locks the directory, which would stop a node that is starting."""
+    if not (data_dir / "member.json").exists():
+        return ""
+    command = f"kvshim recover --data-dir {shell(data_dir)}"
+    return f"; if it cannot start, run `{command}` to find the newest data"
+
+
+@contextmanager
+def _open_source(
+    data_dir: Path,
+    endpoints: Sequence[str],
+    login: tuple[Path | None, Path | None, Path | None, str | None],
+    *,
+    whole_cluster: bool,
+) -> Iterator[Callable[[], Status]]:
+    """A function that asks the local node or the endpoints. The function raises `NoAnswer`."""
+    if not endpoints:
+        data_dir = data_dir_to_read(data_dir)
+        yield lambda: ask_node(data_dir)
+        return
+    from kvshim.cli.cluster.status_endpoints import Credentials, Endpoints, ask_cluster
+
+    cacert, cert, key, user = login
+    name, colon, password = (user or "").partition(":")  # the format of etcdctl
+    if user is not None and not colon:
+        password = _password()
+    with Endpoints(Credentials(cacert, cert, key, name or None, password)) as connections:
+        yield lambda: ask_cluster(connections, endpoints, whole_cluster=whole_cluster)
+
+
+def ask_node(data_dir: Path) -> NodeStatus:
+    """The local node's status, with a diagnosis. Raises `AdminError`."""
+    found = node_at(data_dir, STATUS_SECONDS_MAX).call(STATUS, Empty())
+    if found.health is not NOT_DIAGNOSED:
+        return found
+    # The node runs an older version, which does not diagnose the cluster.
+    from kvshim.cluster.operator.status_values import with_diagnosis
+
+    has_leader = bool(found.view.leader_id)
+    return with_diagnosis(found, reads=has_leader, writes=has_leader)
+
+
+def _watch(ask: Callable[[], Status], output: str) -> NoReturn:
+    """Refresh the status until a signal ends the program, with exit code 0."""
+    exit_on_signals(0)
+    while True:
+        began = time.monotonic()
+        moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        try:
+            found = ask()
+        except AdminError as error:
+            values, text = {"error": str(error)}, [str(error)]
+        else:
+            values, text = to_json(found), lines(found)
+        if output == "json":
+            say_json({"time": moment, **values}, indent=None)
+        else:
+            if sys.stdout.isatty():
+                sys.stdout.write(_HOME_AND_CLEAR)
+            say(moment, *text, "", styles=STYLES)
+        time.sleep(max(0.0, WATCH_SECONDS - (time.monotonic() - began)))
+
+
+def _password() -> str:
+    given = os.environ.get(PASSWORD_VARIABLE)
+    if given is not None:
+        return given
+    if not sys.stdin.isatty():
+        raise CommandUsageError(
+            "cannot prompt for the password, because stdin is not a terminal: set"
+            f" {PASSWORD_VARIABLE}"
+        )
+    return getpass.getpass("Password: ")

@@ -1,0 +1,400 @@
+"""`kvshim recover --from-this-node`: makes a new cluster after quorum is permanently lost.
+
+The command runs on a stopped member. It prints the member's state and what may be lost, asks for
+confirmation, and makes a new single-member cluster (`node.startup.recovery`). Without the flag it
+compares the member with the others and with the backups (`kvshim.cluster.operator.newest_data`).
+"""
+
+from __future__ import annotations
+
+import sys
+import textwrap
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import click
+
+from kvshim.base.errors import DataLost, StartupError
+from kvshim.base.text import printable, shell
+from kvshim.cli import kubeadm
+from kvshim.cli.admin_options import (
+    CommandUsageError,
+    FilePath,
+    data_dir_option,
+    data_dir_to_change,
+    run_command,
+)
+from kvshim.cli.backup_source import use_service_credentials
+from kvshim.cli.output import say
+from kvshim.cli.service_variables import service_data_dir, service_variables
+from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, Comparison, End, Origin
+from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
+from kvshim.node.startup.data_survey import compare_now, with_advice
+from kvshim.node.startup.local_data import LocalData, read_local
+from kvshim.node.startup.offline_member import (
+    OfflineMember,
+    RecoverError,
+    is_listening,
+    read_offline_member,
+)
+from kvshim.node.startup.recovery import (
+    BACKUPS_NAME,
+    accept_lost_wal,
+    check_store_intact,
+    finish,
+    record_lost_wal,
+    recover,
+    store_damage,
+    unfinished,
+    why_new_ca,
+)
+from kvshim.node.startup.recovery_plan import RecoveryPlan
+from kvshim.node.startup.start_check import check_start, recover_command
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.pki.files import Pki
+from kvshim.store.backend.datadir import RAFT_NAME, DataDir
+from kvshim.store.backend.member_file import CACHE, MEMBER_NAME
+
+
+def run(arguments: Sequence[str]) -> int:
+    return run_command(_recover, arguments)
+
+
+@click.command("recover")
+@click.option(
+    "--from-this-node", is_flag=True, help="Create the new cluster from this node's data."
+)
+@data_dir_option
+@click.option(
+    "--backup-dir",
+    type=FilePath(),
+    metavar="DIR",
+    help="Directory for a copy of the data before recovery. Default: <data-dir>/backups.",
+)
+@click.option(
+    "--new-ca",
+    is_flag=True,
+    help="Create a new CA. Use this if the lost voters, which hold the old CA's key, may be"
+    " compromised.",
+)
+@click.option(
+    ACCEPT_LOSS, is_flag=True, help="Recover even if a member or the backups have newer data."
+)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+def _recover(
+    *,
+    from_this_node: bool,
+    data_dir: Path,
+    backup_dir: Path | None,
+    new_ca: bool,
+    accept_data_loss: bool,
+    yes: bool,
+) -> None:
+    """Create a new single-member cluster from this node, after quorum is permanently lost.
+
+    Without --from-this-node, only compare this node, the members that answer and the backups, and
+    show what each would lose, with its command.
+
+    If a majority of the voters can still be started, start them instead. Stop this node first. An
+    interrupted recovery can safely be run again.
+    """
+    if not from_this_node and (yes or new_ca or backup_dir or accept_data_loss):
+        raise CommandUsageError(
+            "--yes, --new-ca, --backup-dir and --accept-data-loss apply only to kvshim recover"
+            " --from-this-node"
+        )
+    data_dir = data_dir_to_change(data_dir)
+    if not any((data_dir / name).exists() for name in (RAFT_NAME, MEMBER_NAME)):
+        raise RecoverError(
+            f"{data_dir} contains no kvshim data: check --data-dir{_if_service_lost(data_dir)}"
+        )
+    use_service_credentials(data_dir)
+    with closing(_open_stopped(data_dir)) as directory:
+        facts = gather(directory)
+        if (plan := unfinished(facts)) is not None:
+            _resume(directory, plan, finishes=from_this_node)
+            return
+        found, local = _inspect(directory, facts, accepts_loss=accept_data_loss)
+        compared = compare_now(local, NodeSetup.recorded(data_dir))
+        if not from_this_node:
+            _show(facts, found, compared)
+            return
+        if isinstance(found, DataLost):
+            raise RecoverError(with_advice(found, compared))
+        if not accept_data_loss:
+            _refuse_if_behind(compared)
+        for clause in compared.unchecked:
+            say(f"Warning: {clause}.")
+        if _is_sole_member(facts, found) and not new_ca:
+            _recover_sole_member(directory, facts, found, yes=yes)
+            return
+        ca = why_new_ca(Pki.of(data_dir), requested=new_ca) if found.has_own_ca else ""
+        for line in (*_description(found), *_consequences(found, ca), *_loss_lines(facts)):
+            _print_wrapped(line)
+        _confirm(yes=yes)
+        backups = backup_dir or data_dir / BACKUPS_NAME
+        recover(directory, found, backups, _print_wrapped, new_ca=new_ca)
+    _print_next_steps(data_dir, has_own_ca=found.has_own_ca, others=bool(found.others))
+
+
+def _if_service_lost(data_dir: Path) -> str:
+    """Advice for the service's empty directory. Only its settings are left to name the backups."""
+    variables = service_variables()
+    if not variables or data_dir.resolve() != service_data_dir().resolve():
+        return ""
+    advice = (
+        ", and that its disk is mounted. If the data is lost, replace this member with kvshim"
+        " add-node --replace NAME on a voter"
+    )
+    if not (url := variables.get("KVSHIM_BACKUP_TO")):
+        return advice
+    setup = NodeSetup(url, variables.get("KVSHIM_BACKUP_KEY_FILE", ""))
+    here = setup.machine(data_dir)
+    restore = here.kvshim("restore", *setup.restore_options(data_dir, ()))
+    return f"{advice}. If no other member is left, {here.run(restore)}"
+
+
+def _resume(directory: DataDir, plan: RecoveryPlan, *, finishes: bool) -> None:
+    if not finishes:
+        say(f"A recovery was interrupted here. To finish it: {recover_command(directory.path)}")
+        return
+    say("Resuming an interrupted recovery; the new cluster is already committed.")
+    finish(directory, plan, _print_wrapped)
+    _print_next_steps(directory.path, has_own_ca=Pki.of(directory.path).exists())
+
+
+def _inspect(
+    directory: DataDir, facts: DataDirFacts, *, accepts_loss: bool
+) -> tuple[OfflineMember | DataLost, LocalData]:
+    """The member's state, or why it cannot be recovered; and what is usable of its data."""
+    record_lost_wal(directory, facts)
+    found: OfflineMember | DataLost
+    try:
+        found = _read_member(directory, facts)
+    except DataLost as finding:
+        found = finding
+    local = read_local(replace(gather(directory), lost_wal=None))  # the loss is recorded now
+    if isinstance(found, DataLost):
+        return found, replace(local, is_recoverable=False)
+    path = directory.generation_path(found.generation)
+    if not accepts_loss and (damage := store_damage(path)):
+        found = DataLost(f"{path} is corrupt ({damage}), and is used only with {ACCEPT_LOSS}")
+        return found, replace(local, end=None, store=None, is_recoverable=False)
+    end = End(found.last_term, found.last_index)
+    can_start = not found.damage and not facts.note.move and _may_start(facts)
+    return found, replace(local, end=end, is_recoverable=True, can_start=can_start)
+
+
+def _read_member(directory: DataDir, facts: DataDirFacts) -> OfflineMember:
+    """Raises `DataLost` if the member cannot be recovered."""
+    if facts.note.began == CACHE:
+        raise RecoverError(f"{facts.path} is the cache of a front end: see docs/front-ends.md")
+    if facts.log_damage or not facts.log_exists:
+        raise DataLost(facts.log_damage or f"{directory.raft_path} is missing")
+    if facts.log and isinstance(store := facts.stores.get(facts.log.generation), str):
+        raise DataLost(store)
+    found = read_offline_member(directory)
+    if facts.lost_wal is not None:
+        check_store_intact(directory)
+    return found
+
+
+def _may_start(facts: DataDirFacts) -> bool:
+    try:
+        check_start(facts)
+    except DataLost:
+        return False
+    except StartupError:
+        pass  # no data is lost, and the start says what to do
+    return True
+
+
+def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: Comparison) -> None:
+    if isinstance(found, DataLost):
+        say(f"Found: {found}.")
+    else:
+        for line in (*_description(found), *_loss_lines(facts)):
+            _print_wrapped(line)
+    if compared.candidates:
+        say("Candidates:", *compared.lines())
+    if compared.silent:
+        say("Nothing was changed. Compare this output with that of the other surviving members.")
+    say(f"Advice: {compared.advice()}")
+    if isinstance(found, DataLost):
+        raise RecoverError("this node's own data cannot be recovered; nothing was changed")
+
+
+def _refuse_if_behind(compared: Comparison) -> None:
+    own = next(each for each in compared.candidates if each.origin is Origin.THIS_NODE)
+    if ahead := compared.ahead_of(own):
+        raise RecoverError(
+            f"this node lacks data of {' and '.join(each.title for each in ahead)}, so nothing was "
+            f"changed. Pass {ACCEPT_LOSS} to discard that data; otherwise {compared.advice()}"
+        )
+
+
+def _is_sole_member(facts: DataDirFacts, found: OfflineMember) -> bool:
+    """True if this voter is the only member and no log move is pending: quorum cannot be lost."""
+    if found.damage:
+        return False  # the revisions of lost writes must not be used again
+    return not found.others and not found.member.learner and not facts.note.move
+
+
+def _recover_sole_member(
+    directory: DataDir, facts: DataDirFacts, found: OfflineMember, *, yes: bool
+) -> None:
+    """Accept the loss of the newest writes, if the WAL is missing. There is no majority to lose."""
+    say(f"This node is the only member of the cluster {found.cluster_id:x}.")
+    if facts.lost_wal is None:
+        say("There is nothing to recover. Start it.")
+        return
+    for line in _loss_lines(facts):
+        _print_wrapped(line)
+    _confirm(yes=yes)
+    accept_lost_wal(directory)
+    say("The remaining data is consistent. Start the node.")
+
+
+def _loss_lines(facts: DataDirFacts) -> Iterator[str]:
+    if facts.note.move:
+        yield (
+            f"Warning: kvshim move was moving the log to {facts.note.moves_to}, and may have"
+            " completed. If you continue, all later writes to that database are lost. If the"
+            " database can be brought back, do that and start the members instead: then nothing is"
+            " lost."
+        )
+    if facts.lost_wal is not None:
+        yield (
+            f"{facts.lost_wal.name} is missing, although the node was not stopped cleanly. If you"
+            " continue, the most recent writes, which it held, are permanently lost. Nothing is"
+            " lost if another program, such as sqlite3, has since opened the database and closed"
+            " it cleanly."
+        )
+
+
+def _open_stopped(data_dir: Path) -> DataDir:
+    try:
+        return DataDir.open(data_dir)
+    except StartupError as error:
+        raise RecoverError(f"{error}; if the node is running, stop it first") from None
+
+
+def _description(found: OfflineMember) -> Iterator[str]:
+    own = found.member
+    role = "standby (learner)" if own.learner else "voter"
+    yield f"Found: member {_named(own)}, {role}, of the cluster {found.cluster_id:x}."
+    yield (f"  Its log ends at entry {found.last_index} of term {found.last_term}.")
+    yield (
+        f"  Its store has applied entries up to {found.applied_index}, revision {found.revision};"
+        f" entries up to {found.committed_index} are known to be committed."
+    )
+    if found.damage:
+        yield f"  {found.damage}."
+        yield f"  Acknowledged writes after entry {found.last_index} may be lost."
+    if found.others:
+        yield "  The other members:"
+    answering = 0
+    for other in found.others:
+        answer = is_listening(other)
+        answering += answer
+        kind = "learner" if other.learner else "voter"
+        yield (
+            f"    {_named(other)}, {kind}, {','.join(other.peer_urls) or 'no address'}:"
+            f" {'STILL REACHABLE' if answer else 'no answer'}"
+        )
+    if answering:
+        yield (
+            "Warning: other members are reachable. If a majority of the voters can be started, do"
+            " that instead and lose nothing. Otherwise stop them before you continue."
+        )
+
+
+def _consequences(found: OfflineMember, why_ca: str) -> Iterator[str]:
+    """The consequences of recovering from this member alone."""
+    yield ""
+    if found.others:
+        yield "What may be lost:"
+        yield (
+            "  - Writes that the other members acknowledged but never replicated to this node."
+            " Their number is unknown."
+        )
+        if found.member.learner:
+            yield "  - This node is a standby, so it may lack more writes than a voter would."
+    yield from _uncertain(found)
+    yield "What will be done:"
+    yield "  - The current data is saved as a backup."
+    if found.others:
+        yield (
+            "  - This node becomes the only member of a new cluster with a new ID. The other"
+            " members are rejected until they rejoin. Join tokens are revoked."
+        )
+    else:
+        yield "  - The cluster gets a new ID. Join tokens are revoked."
+    yield (
+        "  - The revision is raised and all earlier ones are compacted, so that none is used"
+        " twice. Watchers must list again."
+    )
+    if why_ca:
+        yield (f"  - A new CA is created, {why_ca}. Clients of --client-tls need new certificates.")
+    if found.others:
+        yield (
+            "Never restart the other members with their old data: a majority of them would run the"
+            " old cluster alongside this one (split brain)."
+        )
+
+
+def _uncertain(found: OfflineMember) -> Iterator[str]:
+    if count := found.uncertain_entries:
+        yield "What is kept, although it may not have been committed:"
+        yield (
+            f"  - The last {count} entries of the log are kept. They may have been"
+            " acknowledged, or clients may have been told that they timed out."
+        )
+
+
+def _confirm(*, yes: bool) -> None:
+    if yes:
+        return
+    if not sys.stdin.isatty():
+        raise RecoverError("stdin is not a terminal: pass --yes to confirm; nothing was changed")
+    if input('Type "yes" to continue: ').strip() != "yes":
+        raise RecoverError("nothing was changed")
+
+
+def _print_next_steps(data_dir: Path, *, has_own_ca: bool, others: bool = True) -> None:
+    say("")
+    if not has_own_ca and kubeadm.manages_etcd():
+        say(*kubeadm.next_steps("kubeadm-recovery.md"), "If kubeadm does not manage this node:")
+    say(
+        "Start this node with its usual flags and --initial-cluster-state=existing, so that it",
+        "never creates an empty cluster if its disk is not mounted. --initial-cluster is ignored.",
+    )
+    if not others:
+        return
+    if has_own_ca:
+        say(
+            "Then add each other machine: stop its node and empty its data directory, then run",
+            f"  kvshim add-node --data-dir {shell(data_dir)}",
+            "on this node, and run the command that it prints on that machine.",
+        )
+    else:
+        say(
+            "Then add each other machine: stop its node and empty its data directory, then run",
+            "  etcdctl member add <name> --peer-urls=<its peer address>",
+            "and start it with --initial-cluster-state=existing and an --initial-cluster that",
+            "lists this node and the new one.",
+        )
+
+
+def _print_wrapped(line: str) -> None:
+    """Print a wrapped line, with its own indentation."""
+    indent = " " * (len(line) - len(line.lstrip(" -")))
+    wrapped = textwrap.wrap(printable(line), 96, subsequent_indent=indent, break_on_hyphens=False)
+    say(*wrapped)
+
+
+def _named(member: Member) -> str:
+    return f"{member.id:x} ({member.name})" if member.name else f"{member.id:x}"

@@ -1,0 +1,286 @@
+"""`kvshim restore`: makes a new cluster from a backup, with its first member on this machine.
+
+Backups of `--backup-to` are selected by time and restored as a whole member
+(`kvshim.node.startup.restored_member`). Any other source, such as a snapshot, is imported as by
+`kvshim import`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from pathlib import Path
+
+import click
+
+from kvshim.backup.destination.destinations import ProgressCallback
+from kvshim.base.text import shell
+from kvshim.cli.admin_options import CommandUsageError, DataDirPath, run_command
+from kvshim.cli.backup_source import (
+    folder_of,
+    holds_backups,
+    use_service_credentials,
+)
+from kvshim.cli.become_node import become_node
+from kvshim.cli.cancellation import run_cancellable
+from kvshim.cli.data import import_data
+from kvshim.cli.data.restore_choice import (
+    Choice,
+    choice_options,
+    describe,
+    say_restored,
+    warn_if_alive,
+)
+from kvshim.cli.data.restore_flags import (
+    LOOPBACK,
+    NodeFlags,
+    as_sole_member,
+    given_flags,
+    rehearsal_flags,
+    unused_ports,
+    with_old_identity,
+    with_old_settings,
+    with_rehearsal_ports,
+)
+from kvshim.cli.data.restore_steps import (
+    client_lines,
+    is_under_kubeadm,
+    kubeadm_lines,
+    member_lines,
+    new_cluster_lines,
+    rehearsal_lines,
+    start_lines,
+    unknown_flags_lines,
+)
+from kvshim.cli.output import say
+from kvshim.cli.progress import progress_bar
+from kvshim.cluster.membership.own_address import peer_url
+from kvshim.config.environment import given_variables
+from kvshim.config.joiner_flags import advertised
+from kvshim.config.own_host import own_host
+from kvshim.config.url import Url, parse_url, parse_urls
+from kvshim.node.startup.import_staging import check_unoccupied
+from kvshim.node.startup.replacing import replacing
+from kvshim.node.startup.restored_member import (
+    NewMember,
+    OldCluster,
+    RestoredMember,
+    mark_rehearsal,
+    restore,
+)
+from kvshim.node.startup.restored_peers import needs_own_ca, peer_urls_by_flags
+from kvshim.store.backend.datadir import RAFT_NAME
+
+
+def run(arguments: Sequence[str]) -> int:
+    return run_command(_restore, arguments)
+
+
+@click.command("restore")
+@click.option(
+    "--from",
+    "source",
+    required=True,
+    metavar="URL|FILE",
+    help="What to restore: the directory or URL that --backup-to named, an etcd snapshot (may be"
+    " compressed), or the kv-*.db file of a data directory.",
+)
+@click.option("--data-dir", type=DataDirPath(), metavar="DIR", help="Data directory to create.")
+@click.option(
+    "--replace",
+    "replaces",
+    is_flag=True,
+    help="Replace the data of a stopped node in --data-dir. Its files are kept in"
+    " <data-dir>/backups.",
+)
+@choice_options
+@click.option(
+    "--address",
+    metavar="HOST[:PORT]",
+    default="",
+    help="Address at which other nodes will reach this one. Default: the address of the default"
+    " route, port 2380.",
+)
+@click.option("--dry-run", is_flag=True, help="Only show what would be restored.")
+@click.option(
+    "--rehearse",
+    is_flag=True,
+    help="Restore a test cluster on unused loopback ports. It never sends or deletes backups.",
+)
+@click.option("--start", is_flag=True, help="Start the node after the restore.")
+@click.argument("flags", nargs=-1, metavar="[-- flags]", type=click.UNPROCESSED)
+def _restore(
+    *,
+    source: str,
+    data_dir: Path | None,
+    replaces: bool,
+    choice: Choice,
+    address: str,
+    dry_run: bool,
+    rehearse: bool,
+    start: bool,
+    flags: tuple[str, ...],
+) -> int:
+    """Restore a backup as the first member of a new cluster, and print the next steps.
+
+    Without --at or --revision, the newest state is restored. The new cluster has a new ID, and
+    starts at a higher revision than the old one ever used. Pass node flags after `--`.
+    """
+    if flags and not flags[0].startswith("-"):
+        raise CommandUsageError(
+            f"unexpected argument {shell(flags[0])}: quote values that contain spaces, as in"
+            " --at '10m ago', and pass the node's flags after --"
+        )
+    if data_dir is None and not dry_run:
+        raise CommandUsageError("missing --data-dir: pass a new directory to restore into")
+    if replaces and start:
+        raise CommandUsageError(
+            "--replace with --start would discard the data at every restart: omit --start"
+        )
+    if replaces and rehearse:
+        raise CommandUsageError("a rehearsal never replaces data: omit --replace")
+    if data_dir is not None:
+        if not replaces:
+            check_unoccupied(data_dir)
+        use_service_credentials(data_dir)
+        folder = folder_of(source)
+        if folder is not None and data_dir.resolve().is_relative_to(folder.resolve()):
+            raise CommandUsageError(
+                f"{data_dir} is inside the backup destination: choose another --data-dir"
+            )
+    own_address = peer_url(address) if address else None
+    file = _store_file(source)
+    if file is not None and (dry_run or address or choice.selects):
+        raise CommandUsageError(
+            f"{file} is a snapshot of a single point in time: only --data-dir, --rehearse, --start"
+            " and node flags apply to it"
+        )
+    if file is not None and choice.key_file is not None:
+        say(f"The key file is not used, because {file} is not an encrypted backup.")
+    if dry_run or data_dir is None:
+        run_cancellable(describe(source, choice))
+        return 0
+    if rehearse:
+        node = _rehearse(source, file, choice, own_address, rehearsal_flags(flags, data_dir))
+        say(*start_lines(node, starts=start), *rehearsal_lines(node))
+        return _start(node) if start else 0
+    node = as_sole_member(given_flags(flags, data_dir, starts=start))
+    target = replacing(data_dir, say) if replaces else nullcontext(node.config.data_dir)
+    if file is not None:
+        with target as path:
+            import_data.import_file(file, path, accepts_loss=choice.point.allow_missing)
+        _say_snapshot_steps(node, starts=start)
+    else:
+        node = _restore_backup(source, choice, own_address, node, target, starts=start)
+    return _start(node) if start else 0
+
+
+def _say_snapshot_steps(node: NodeFlags, *, starts: bool) -> None:
+    if is_under_kubeadm(node, OldCluster(), starts=starts):
+        say(*kubeadm_lines(node))
+        return
+    say(*start_lines(node, starts=starts))
+    if not node.in_file:
+        say("A snapshot does not record the old flags: add any that are missing.")
+    say(*member_lines(node), *client_lines(node, OldCluster()))
+
+
+def _restore_backup(
+    source: str,
+    choice: Choice,
+    address: Url | None,
+    node: NodeFlags,
+    target: AbstractContextManager[Path],
+    *,
+    starts: bool,
+) -> NodeFlags:
+    """Restore, print the next steps, and return the node's complete flags."""
+    address = _peer_address(node, address, lambda: peer_url(own_host()))
+    new = NewMember(address, needs_own_ca(node.config), rehearsal=False)
+    node = node.completed(_backup_settings(source, choice.key_file))
+    with target as path:
+        made = run_cancellable(_make_member(source, path, choice, new))
+    if is_under_kubeadm(node, made.old, starts=starts):
+        say(*kubeadm_lines(node))
+        return node
+    node = with_old_settings(node, made.old, address)
+    if not starts:  # a node that starts immediately opens only the requested client ports
+        node = with_old_identity(node, made.old, address)
+    say(*start_lines(node, starts=starts), *unknown_flags_lines(node, made.old))
+    say(*member_lines(node, made), *client_lines(node, made.old))
+    return node
+
+
+def _rehearse(
+    source: str, file: Path | None, choice: Choice, address: Url | None, node: NodeFlags
+) -> NodeFlags:
+    """Restore a rehearsal, and return the node's complete flags."""
+    node, (client_port, peer_port) = as_sole_member(node), unused_ports(2)
+    if file is not None:
+        import_data.import_file(file, node.config.data_dir, finish=mark_rehearsal)
+        return with_rehearsal_ports(node, OldCluster(), client_port)
+    address = _peer_address(node, address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
+    new = NewMember(address, needs_own_ca(node.config), rehearsal=True)
+    made = run_cancellable(_make_member(source, node.config.data_dir, choice, new))
+    return with_rehearsal_ports(with_old_settings(node, made.old, address), made.old, client_port)
+
+
+def _peer_address(node: NodeFlags, wanted: Url | None, default: Callable[[], Url]) -> Url:
+    """Where other members reach the node: by its flags, else by --address, else the default."""
+    address = wanted or default()
+    listened = [url for url in node.config.listen_peer_urls if url.tls and not url.is_unix]
+    if wanted is None and listened:
+        address = parse_urls(advertised(listened, address.host))[0]
+    urls = [parse_url(url) for url in peer_urls_by_flags(node.config, address.host)]
+    if wanted is not None and urls and wanted.address not in (url.address for url in urls):
+        raise CommandUsageError(
+            f"--address is {wanted.address}, but the node's flags give it the peer URL {urls[0]}:"
+            " omit --address, or pass the new peer URLs after --"
+        )
+    return urls[0] if urls else address
+
+
+def _backup_settings(source: str, key_file: Path | None) -> dict[str, str]:
+    """The new cluster sends backups to the same destination, in a folder of its own."""
+    folder = folder_of(source)
+    texts = {"backup-to": source if folder is None else str(folder.absolute())}
+    return texts if key_file is None else {**texts, "backup-key-file": str(key_file)}
+
+
+def _start(node: NodeFlags) -> int:
+    for variable in given_variables(os.environ):  # setting both a variable and its flag is an error
+        del os.environ[variable]
+    become_node(node.arguments())
+
+
+def _store_file(source: str) -> Path | None:
+    """The file or directory of a store that `source` names; None for a backup destination."""
+    path = folder_of(source)
+    if path is None or holds_backups(path):
+        return None
+    if path.name.endswith((".db.zst", ".db.zst.age")):
+        raise CommandUsageError(
+            f"{path} is a single file of a backup: pass the whole backup destination, as in"
+            " --backup-to"
+        )
+    stores = (path / name for name in ("member", "snap", RAFT_NAME))
+    return path if path.is_file() or any(store.exists() for store in stores) else None
+
+
+async def _make_member(
+    source: str, data_dir: Path, choice: Choice, new: NewMember
+) -> RestoredMember:
+    plan = await choice.plan(source)
+    with ExitStack() as bars:
+
+        def bar(what: str) -> ProgressCallback:
+            bars.close()  # the previous bar is complete
+            return bars.enter_context(progress_bar(what))
+
+        made = await restore(plan, data_dir, new, bar)
+    say_restored(plan, choice, made.rebuilt)
+    if not new.rehearsal:
+        warn_if_alive(plan)
+    say(*new_cluster_lines(made))
+    return made

@@ -1,0 +1,183 @@
+"""Which state `kvshim restore` takes from the backups: the options, the plan and the report."""
+
+from __future__ import annotations
+
+import functools
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import click
+
+from kvshim.backup.layout.times import format_moment
+from kvshim.backup.restore.restore_plan import RebuiltStore, RestorePlan, RestorePoint, plan_restore
+from kvshim.backup.restore.restore_selection import BackupNotFound, SeveralClusters
+from kvshim.backup.restore.restore_target import TimeSeenTwice
+from kvshim.cli.admin_options import CommandUsageError
+from kvshim.cli.backup_source import (
+    check_pin,
+    cluster_option,
+    key_file_option,
+    keys_in,
+    nearby_backups,
+    open_backups,
+)
+from kvshim.cli.output import say
+from kvshim.cli.time_option import format_age, parse_time
+
+_MS: Final = 1000
+_ALIVE_MS: Final = 15_000
+"""A cluster that sent changes this recently may still be running."""
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """The state that the command line asks for."""
+
+    point: RestorePoint
+    key_files: Sequence[Path]
+
+    @property
+    def key_file(self) -> Path | None:
+        """The key for the new cluster's backups."""
+        return self.key_files[0] if self.key_files else None
+
+    @property
+    def selects(self) -> bool:
+        """Whether an option was given that makes no sense for a snapshot."""
+        return self.point != RestorePoint(allow_missing=self.point.allow_missing)
+
+    async def plan(self, source: str) -> RestorePlan:
+        """Find the files to restore in the destination `source`. Raises `KvshimError`."""
+        keys = keys_in(self.key_files)
+        try:
+            return await plan_restore(await open_backups(source), self.point, keys)
+        except (SeveralClusters, TimeSeenTwice) as error:
+            say("Candidates:", *(f"  {line}" for line in error.candidates), file=sys.stderr)
+            raise
+        except BackupNotFound as error:
+            if nearby := await nearby_backups(source):
+                raise BackupNotFound(f"{error}{nearby}") from None
+            raise
+
+
+def choice_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Add the options that choose the state; `command` receives them as `choice`."""
+
+    @click.option(
+        "--at",
+        metavar="TIME",
+        help="Point in time to restore, such as 2026-12-22T10:42:00Z, 10:42+01:00 or '10m ago'.",
+    )
+    @click.option(
+        "--occurrence",
+        type=click.IntRange(min=1),
+        metavar="N",
+        help="If a clock showed the time of --at more than once: 1 for the first, and so on.",
+    )
+    @click.option(
+        "--revision", type=click.IntRange(min=1), help="Revision to restore, instead of a time."
+    )
+    @click.option(
+        "--pin", metavar="NAME", help="Restore the backup that was pinned under this name."
+    )
+    @cluster_option
+    @click.option(
+        "--allow-missing",
+        is_flag=True,
+        help="Accept an older state if the backups have a gap or are damaged, or a kv-*.db"
+        " without the writes that are only in its log.",
+    )
+    @key_file_option
+    @functools.wraps(command)
+    def with_choice(
+        *,
+        at: str | None,
+        occurrence: int | None,
+        revision: int | None,
+        pin: str | None,
+        cluster: str,
+        allow_missing: bool,
+        key_files: Sequence[Path],
+        **others: object,
+    ) -> int:
+        if sum(each is not None for each in (at, revision, pin)) > 1:
+            raise CommandUsageError("pass only one of --at, --revision and --pin")
+        if occurrence is not None and at is None:
+            raise CommandUsageError("--occurrence needs --at")
+        time_ms = None if at is None else _time_ms(at)
+        point = RestorePoint(time_ms, revision, cluster, check_pin(pin), allow_missing, occurrence)
+        return command(choice=Choice(point, key_files), **others)
+
+    return with_choice
+
+
+async def describe(source: str, choice: Choice) -> None:
+    """Print the plan, for --dry-run."""
+    plan = await choice.plan(source)
+    say("This would be restored; nothing was changed:")
+    say(*_plan_lines(plan))
+
+
+def say_restored(plan: RestorePlan, choice: Choice, rebuilt: RebuiltStore) -> None:
+    """Print what was restored, and what is missing."""
+    say(
+        f"Restored: the cluster {plan.target.history.label} as of {_when(rebuilt.time_ms)}, entry"
+        f" {rebuilt.replayed.at.index}, revision {rebuilt.revision}."
+    )
+    for problem in rebuilt.problems:
+        say(f"Damaged, and not used: {problem}.")
+    say(_missing_line(choice.point, rebuilt.missing))
+    if choice.key_files and not rebuilt.backup.encrypted:
+        say("Warning: this backup is not encrypted, so --key-file cannot prove where it came from.")
+
+
+def warn_if_alive(plan: RestorePlan) -> None:
+    """Advise stopping the old cluster if it may still run. Not for a rehearsal."""
+    if any(abs(time.time() * _MS - each.newest.time_ms) < _ALIVE_MS for each in plan.family):
+        say(
+            "The old cluster sent a backup seconds ago: if it is still running, stop it and"
+            " restore again."
+        )
+
+
+def _plan_lines(plan: RestorePlan) -> Iterator[str]:
+    backup, target, revision = plan.backup, plan.target, plan.wanted.revision
+    cluster = f"the cluster {target.history.label}"
+    if revision is None:
+        yield f"  {cluster} as of {_when(target.time_ms)}, entry {target.index}"
+    else:
+        yield f"  {cluster} at revision {revision}"
+    verified = "verified" if backup.verified else "not verified"
+    yield (
+        f"  from the full backup of {_when(backup.name.time_ms)}: revision"
+        f" {plan.manifest.revision}, {plan.manifest.size >> 20} MiB, {verified}"
+    )
+    most = "up to " if revision is not None else ""
+    yield f"  and {most}{target.index - backup.index} entries after it"
+    if target.missing:
+        yield _missing_line(plan.wanted, target.missing)
+    yield "The files were not downloaded: check them with `kvshim backup verify` or --rehearse."
+
+
+def _missing_line(wanted: RestorePoint, missing: str) -> str:
+    if missing:
+        return f"Missing: {missing}."
+    if wanted.time_ms is None and wanted.revision is None and not wanted.pin:
+        return "Missing: nothing that was backed up."
+    return "Missing: nothing that was acknowledged before that point."
+
+
+def _when(time_ms: int) -> str:
+    return f"{format_moment(time_ms)} ({format_age(time_ms, datetime.now(UTC))})"
+
+
+def _time_ms(text: str) -> int:
+    try:
+        return int(parse_time(text, datetime.now(UTC)).timestamp() * _MS)
+    except ValueError as reason:
+        raise CommandUsageError(f"--at: {reason}") from None

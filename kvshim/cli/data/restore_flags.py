@@ -1,0 +1,254 @@
+"""The flags of a restored node.
+
+They come from the command line, the environment and the service's settings. The backup supplies
+the rest: its member list has each old member's addresses and, since cluster version 9, its flags.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import socket
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final, Self
+
+from kvshim.base.errors import KvshimError
+from kvshim.cli import service
+from kvshim.cli.admin_options import CommandUsageError
+from kvshim.cli.output import say
+from kvshim.cli.service_variables import service_data_dir
+from kvshim.config import ClusterState, Config, LoadedConfig, load
+from kvshim.config.arguments import parse_arguments
+from kvshim.config.environment import as_flags
+from kvshim.config.joiner_flags import retention_flags
+from kvshim.config.model import QUOTA_BYTES_DEFAULT
+from kvshim.config.own_host import is_own_host
+from kvshim.config.url import ANYWHERE, Url, bind_problem, parse_url
+from kvshim.node.startup.restored_member import OldCluster
+from kvshim.pb.kvshim.member_pb2 import Member
+
+LOOPBACK: Final = "127.0.0.1"
+
+_DEFAULT_CLIENT_URL: Final = "http://localhost:2379"
+_STORE: Final = ("quota-backend-bytes", "auto-compaction-mode", "auto-compaction-retention")
+_INTERVALS: Final = ("backup-copy-interval", "backup-send-interval")
+_CERTIFICATES: Final = ("client-tls", "auto-tls", "cert-file")
+_CLIENTS: Final = (
+    *("listen-client-urls", *_CERTIFICATES, "key-file", "trusted-ca-file", "client-cert-auth"),
+    *("client-crl-file", "client-cert-allowed-hostname"),
+    *("cipher-suites", "tls-min-version", "tls-max-version"),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFlags:
+    """Validated flags by name. If they name a config file, no flag can be added."""
+
+    texts: Mapping[str, str]
+    config: Config
+    as_service: bool = False
+
+    @classmethod
+    def of(cls, flags: Sequence[str], *, as_service: bool = False) -> Self:
+        """Raises `KvshimError` if a node could not start with these flags."""
+        loaded = load(flags, {}, joins=True)
+        if not isinstance(loaded, LoadedConfig):
+            raise CommandUsageError("pass --help or --version without restore")
+        return cls(parse_arguments(flags).settings.texts, loaded.config, as_service)
+
+    @property
+    def in_file(self) -> bool:
+        """Are the settings in a config file?"""
+        return "config-file" in self.texts
+
+    def arguments(self) -> list[str]:
+        """The command line, which works from any directory."""
+        return [f"--{name}={service.absolute(name, text)}" for name, text in self.texts.items()]
+
+    def changed(self, texts: Mapping[str, str]) -> Self:
+        """A copy in which these flags override the current ones."""
+        if self.in_file:
+            return self
+        return self.of(_arguments({**self.texts, **texts}), as_service=self.as_service)
+
+    def completed(self, texts: Mapping[str, str]) -> Self:
+        """A copy with these flags as defaults."""
+        return self.changed({name: text for name, text in texts.items() if name not in self.texts})
+
+
+def given_flags(arguments: Sequence[str], data_dir: Path, *, starts: bool) -> NodeFlags:
+    """The flags for a real restore. Raises `KvshimError`."""
+    flags = as_flags(arguments, {k: v for k, v in os.environ.items() if k != "ETCD_DATA_DIR"})
+    as_service = not starts and service.has_systemd() and _is_service_data_dir(data_dir)
+    if as_service:
+        flags = service.with_service_settings(flags)
+    return replace(_for_data_dir(data_dir, flags), as_service=as_service)
+
+
+def rehearsal_flags(arguments: Sequence[str], data_dir: Path) -> NodeFlags:
+    """The flags for a rehearsal. The environment and the service belong to the real node."""
+    if service.is_installed() and _is_service_data_dir(data_dir):
+        raise CommandUsageError(
+            f"the service would start a rehearsal in {data_dir} in place of the real node: choose"
+            " another --data-dir"
+        )
+    texts = parse_arguments(as_flags(arguments, {})).settings.texts
+    kept = {name: text for name, text in texts.items() if not name.startswith("backup-")}
+    if kept != texts:
+        say("The backup flags are ignored, because a rehearsal sends no backups.")
+    return _for_data_dir(data_dir, _arguments(kept))
+
+
+def _for_data_dir(data_dir: Path, flags: Sequence[str]) -> NodeFlags:
+    """The flags for a node on `data_dir`, which must never bootstrap a cluster if that is empty."""
+    texts = parse_arguments(flags).settings.texts
+    own = {
+        "data-dir": str(data_dir.absolute()),
+        "initial-cluster-state": ClusterState.EXISTING.value,
+    }
+    made = NodeFlags.of(flags if "config-file" in texts else _arguments({**own, **texts}))
+    if made.config.data_dir.resolve() != data_dir.resolve():
+        raise CommandUsageError(
+            f"the node's settings name the data directory {made.config.data_dir}, not {data_dir}:"
+            " pass the same one in --data-dir"
+        )
+    return made if made.config.datastore_endpoint else made.changed(own)
+
+
+def _is_service_data_dir(data_dir: Path) -> bool:
+    used = service_data_dir()
+    with suppress(KvshimError):  # its config file may name another one
+        used = NodeFlags.of(service.with_service_settings([])).config.data_dir
+    return used.resolve() == data_dir.resolve()
+
+
+def as_sole_member(flags: NodeFlags) -> NodeFlags:
+    """The flags without other members in --initial-cluster: those join later."""
+    config = flags.config
+    if len(config.initial_cluster) == 1:
+        return flags
+    say(
+        "The new cluster starts with only this member; the others in --initial-cluster must be"
+        " added again."
+    )
+    own = (f"{config.name}={url}" for url in config.initial_advertise_peer_urls)
+    return flags.changed({"initial-cluster": ",".join(own)})
+
+
+def with_old_settings(flags: NodeFlags, old: OldCluster, address: Url) -> NodeFlags:
+    """Add the old cluster's quota, compaction and backup schedule."""
+    recorded = _recorded(old, address)
+    texts: dict[str, str] = {name: recorded[name] for name in _STORE if name in recorded}
+    if any(name.startswith("auto-compaction") for name in flags.texts):
+        texts = {name: text for name, text in texts.items() if not name.startswith("auto-")}
+    if old.bytes_in_use > QUOTA_BYTES_DEFAULT:  # a backup of 0.2.0 does not have the quota
+        texts.setdefault("quota-backend-bytes", str(2 * old.bytes_in_use))
+    if flags.config.backup is not None:
+        texts |= {name: recorded[name] for name in _INTERVALS if name in recorded}
+        texts |= _texts(retention_flags(old.retention))
+    return flags.completed(texts)
+
+
+def with_old_identity(flags: NodeFlags, old: OldCluster, address: Url) -> NodeFlags:
+    """Add the name and the client settings of the old member that this one replaces."""
+    own = _replaced_member(old, address) or Member()
+    host_name = platform.node() if flags.as_service else ""  # as install-service names new nodes
+    name = host_name if own.name in ("", "default") else own.name
+    texts = {"name": name, "failure-domain": own.failure_domain}
+    if "initial-cluster" not in flags.texts:
+        flags = flags.completed({name: text for name, text in texts.items() if text})
+    if any(name in flags.texts for name in (*_CLIENTS, "advertise-client-urls")):
+        return flags
+    try:
+        return flags.completed(_client_settings(old, address))
+    except KvshimError:  # they contradict the given flags; the output names the old addresses
+        return flags
+
+
+def with_rehearsal_ports(flags: NodeFlags, old: OldCluster, port: int) -> NodeFlags:
+    """Serve clients on this machine only, and with TLS if the real cluster does."""
+    if "listen-client-urls" in flags.texts:
+        return flags
+    tls = flags.config.client_tls.available
+    own_tls = not tls and not flags.config.peers_by_flags and any(u.tls for u in client_urls(old))
+    url = f"{'https' if tls or own_tls else 'http'}://{LOOPBACK}:{port}"
+    texts = {"name": "rehearsal", "listen-client-urls": url, "advertise-client-urls": url}
+    return flags.completed(texts | ({"client-tls": "true"} if own_tls else {}))
+
+
+def unused_ports(count: int) -> list[int]:
+    """Loopback ports that nothing uses now."""
+    with ExitStack() as stack:
+        probes = [stack.enter_context(socket.create_server((LOOPBACK, 0))) for _ in range(count)]
+        return [probe.getsockname()[1] for probe in probes]
+
+
+def client_urls(old: OldCluster) -> list[Url]:
+    """Where clients reached the old members."""
+    return _urls(url for member in old.members for url in member.client_urls)
+
+
+def _client_settings(old: OldCluster, address: Url) -> dict[str, str]:
+    member = _replaced_member(old, address) or next(iter(old.members), Member())
+    urls = [
+        url if url.is_local or is_own_host(url.host) else replace(url, host=address.host)
+        for url in _urls(member.client_urls)
+    ]
+    recorded = _recorded(old, address)
+    texts: dict[str, str] = {name: recorded[name] for name in _CLIENTS if name in recorded}
+    if not texts and _comma_separated(urls) in ("", _DEFAULT_CLIENT_URL):
+        return {}
+    texts.setdefault(
+        "listen-client-urls", _comma_separated(u for url in urls for u in _listeners(url))
+    )
+    texts["advertise-client-urls"] = _comma_separated(urls)
+    if any(url.tls for url in urls) and not any(name in texts for name in _CERTIFICATES):
+        texts["client-tls"] = "true"  # the only certificates that are sure to exist
+    return texts
+
+
+def _listeners(url: Url) -> list[Url]:
+    """The listen addresses for clients that use `url`, and for local clients."""
+    if url.is_local:
+        return [url]
+    if bind_problem(url) or url.host == ANYWHERE:
+        return [replace(url, host=ANYWHERE)]
+    return [url, replace(url, host=LOOPBACK)]
+
+
+def _replaced_member(old: OldCluster, address: Url) -> Member | None:
+    """The only old member, or the one that had this address, or at least this host."""
+    if len(old.members) == 1:
+        return old.members[0]
+    peers = [(member, url) for member in old.members for url in _urls(member.peer_urls)]
+    same = [member for member, url in peers if url.address == address.address]
+    return next(iter(same or [member for member, url in peers if url.host == address.host]), None)
+
+
+def _recorded(old: OldCluster, address: Url) -> dict[str, str]:
+    """The flags that an old member published, preferably the member that this one replaces."""
+    members = (_replaced_member(old, address) or Member(), *old.members)
+    return _texts(next((member.shared_flags for member in members if member.shared_flags), ()))
+
+
+def _urls(texts: Iterable[str]) -> list[Url]:
+    found = []
+    for text in texts:
+        with suppress(ValueError):  # the API accepts URLs that are invalid in flags
+            found.append(parse_url(text))
+    return list(dict.fromkeys(found))
+
+
+def _comma_separated(urls: Iterable[Url]) -> str:
+    return ",".join(dict.fromkeys(map(str, urls)))
+
+
+def _texts(flags: Iterable[str]) -> dict[str, str]:
+    return {name: text for name, _, text in (f.removeprefix("--").partition("=") for f in flags)}
+
+
+def _arguments(texts: Mapping[str, str]) -> list[str]:
+    return [f"--{name}={text}" for name, text in texts.items()]

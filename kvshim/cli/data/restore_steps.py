@@ -1,0 +1,141 @@
+"""The next steps that `kvshim restore` prints: start the node, add members, connect clients."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from kvshim.base.text import shell
+from kvshim.cli import kubeadm
+from kvshim.cli.data.restore_flags import NodeFlags, client_urls
+from kvshim.config.checks import same_addresses
+from kvshim.config.joiner_flags import flags_for_joiner
+from kvshim.config.url import is_local
+from kvshim.node.startup.restored_member import TOKEN_SECONDS, OldCluster, RestoredMember
+from kvshim.node.startup.restored_peers import needs_own_ca
+
+_CERTIFICATES: Final = "/etc/kubernetes/pki/kvshim"
+"""The folder that the manual uses for the API server's certificate."""
+
+
+def new_cluster_lines(made: RestoredMember) -> Iterator[str]:
+    """The id and the revision of the new cluster."""
+    yield f"The new cluster is {made.cluster_id:x}, and starts at revision {made.revision}."
+    yield "Earlier revisions are compacted, so watchers list again. Leases restart with a full TTL."
+
+
+def start_lines(flags: NodeFlags, *, starts: bool) -> Iterator[str]:
+    """The command that starts the node."""
+    command = ("kvshim", "install-service") if flags.as_service else ("kvshim",)
+    yield "Starting the node. To start it again later:" if starts else "Start the node:"
+    yield f"  {shell(*command, *flags.arguments())}"
+
+
+def is_under_kubeadm(flags: NodeFlags, old: OldCluster, *, starts: bool) -> bool:
+    """Whether a static pod will start the node, with flags that this command does not know."""
+    knows_flags = starts or flags.as_service or flags.in_file or flags.config.peer_urls_given
+    return not knows_flags and _may_be_formed_by_flags(old) and kubeadm.manages_etcd()
+
+
+def kubeadm_lines(flags: NodeFlags) -> Iterator[str]:
+    """The steps under kubeadm, where `kvshim join` and the restored member's CA do not apply."""
+    yield from kubeadm.next_steps("kubeadm-recovery.md")
+    yield "If kubeadm does not manage this node, start it with its old flags and:"
+    yield f"  {shell(f'--data-dir={flags.config.data_dir.absolute()}')}"
+
+
+def unknown_flags_lines(flags: NodeFlags, old: OldCluster) -> Iterator[str]:
+    """Advice about flags that may be missing from the printed commands."""
+    if flags.in_file:
+        yield "The node reads all settings from the config file: check the backup settings there."
+    elif not any(member.HasField("retention") for member in old.members):
+        yield (
+            "The backup does not record the old flags: add any that are missing, such as"
+            " --quota-backend-bytes, --auto-compaction-retention or --backup-keep."
+        )
+
+
+def member_lines(flags: NodeFlags, made: RestoredMember | None = None) -> Iterator[str]:
+    """How to add the other members. `made` is None for a snapshot."""
+    config = flags.config
+    if config.datastore_endpoint:
+        return
+    yield "Do not restore on the other machines: each would become a separate cluster."
+    if not needs_own_ca(config):
+        yield "Add them one at a time, each with an empty data directory, using kubeadm join or:"
+        yield "  etcdctl member add NAME --peer-urls=URL"
+        return
+    data_dir = f"--data-dir={config.data_dir.absolute()}"
+    if made is None:
+        yield "When the node runs, print a join command for each of them:"
+        yield f"  kvshim add-node {shell(data_dir)}"
+        return
+    hours = TOKEN_SECONDS // 3600
+    yield f"Run one of these commands on each, with an empty data directory, within {hours} hours:"
+    others = [data_dir, *["--install-service"] * flags.as_service, *flags_for_joiner(config)]
+    here = made.address.address
+    for token in made.tokens:
+        yield f"  kvshim join {shell(here)}#{token.text} {shell(*others)}"
+    if is_local(here):
+        yield (
+            f"{here} is reachable only from this machine: to join other machines, restore with"
+            " --address."
+        )
+    if not config.peer_urls_given and _may_be_formed_by_flags(made.old):
+        yield (
+            "If the old members ran with --initial-cluster or --peer-cert-file, as under kubeadm,"
+            " you can instead start this node with its old flags, and add the others with kubeadm"
+            " join or etcdctl member add."
+        )
+
+
+def _may_be_formed_by_flags(old: OldCluster) -> bool:
+    urls = [url for member in old.members for url in member.peer_urls]
+    has_joined = any(member.managed for member in old.members)
+    return not has_joined and urls != ["http://localhost:2380"]
+
+
+def client_lines(flags: NodeFlags, old: OldCluster) -> Iterator[str]:
+    """What clients need; nothing if they keep working."""
+    config, before = flags.config, client_urls(old)
+    served = config.advertise_client_urls
+    if before and not any(same_addresses([one], [other]) for one in before for other in served):
+        yield (
+            f"Clients reached the old members at {','.join(map(str, before))}, but this node serves"
+            f" {','.join(map(str, served))}: change the clients, or --listen-client-urls and"
+            " --advertise-client-urls."
+        )
+    if config.client_tls.auto_tls:
+        yield "--auto-tls creates a new server certificate: update clients that trust the old one."
+    if not config.client_tls.uses_cluster_ca:
+        return
+    yield "The cluster has a new CA, so clients are refused until they have new certificates."
+    yield "Once the node is running, rename the old certificate directory and run:"
+    yield f"  {_certs_command(flags, _CERTIFICATES)}"
+    yield "Copy the new directory to every API server, and restart them."
+    if any(url.tls for url in before) and not any(member.shared_flags for member in old.members):
+        yield (
+            "If the old members ran with --cert-file, use their TLS flags instead of --client-tls:"
+            " then clients keep their certificates."
+        )
+
+
+def rehearsal_lines(flags: NodeFlags) -> Iterator[str]:
+    """How to inspect a rehearsal, and how to remove it."""
+    config = flags.config
+    data_dir, tls = config.data_dir.absolute(), config.client_tls
+    etcdctl = ["etcdctl", f"--endpoints={config.advertise_client_urls[0]}"]
+    yield "This is a rehearsal: it never sends or deletes backups. When it runs, check the data:"
+    yield f"  kvshim status {shell(f'--data-dir={data_dir}')}"
+    if tls.uses_cluster_ca:
+        folder = data_dir.with_name(f"{data_dir.name}-client")
+        yield f"  {_certs_command(flags, str(folder))}"
+        files = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"}
+        etcdctl += [f"--{option}={folder / name}" for option, name in files.items()]
+    yield f"  {shell(*etcdctl, 'get', '', '--prefix', '--keys-only', '--limit=10')}"
+    yield f"When you are done, stop it and delete {data_dir}."
+
+
+def _certs_command(flags: NodeFlags, folder: str) -> str:
+    data_dir = flags.config.data_dir.absolute()
+    return shell("kvshim", "certs", "client", f"--data-dir={data_dir}", f"--into={folder}")

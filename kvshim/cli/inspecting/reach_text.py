@@ -1,0 +1,55 @@
+"""Says what an answer was read from, and how far back that source can see."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+
+from kvshim.backup.layout.times import format_start
+from kvshim.cli.backup_source import folder_of
+from kvshim.cli.inspecting.source_options import Where
+from kvshim.cli.output import say
+from kvshim.inspection.inspector import Inspector
+from kvshim.inspection.opening import describe_backups
+from kvshim.inspection.periods import Window
+from kvshim.inspection.source import Moment, Reach
+
+
+def say_reach(where: Where, inspector: Inspector, reach: Reach, subject: str, *more: str) -> None:
+    """Print on stderr, so that stdout holds only the answer. `subject` is as in "As of ..."."""
+    lines = [f"{subject}, from {reach.origin}. History goes back to {reach.oldest}."]
+    if inspector.may_see_further and reach.oldest.revision > 1:
+        data_dir = where.data_dir or folder_of(where.source or "")
+        assert data_dir is not None  # only a node has a second source
+        lines.append(describe_backups(data_dir, where.backups))
+    lines += (f"Note: history has a gap from {last} to {first}." for last, first in reach.gaps)
+    lines += (f"Note: {note}" for note in reach.notes)
+    say(*lines, *more, file=sys.stderr)
+
+
+def window_warnings(window: Window) -> Iterator[str]:
+    """A line for each reason why a window lacks changes that were asked for."""
+    if window.is_clipped:
+        yield f"Warning: changes up to {window.after} are not known, and are missing here."
+    for last, first in window.gaps:
+        yield f"Warning: changes from {last} to {first} are not known, and are missing here."
+
+
+def moment_json(moment: Moment) -> dict[str, object]:
+    time = None if moment.time_ms is None else format_start(moment.time_ms)
+    return {"revision": moment.revision, "time": time}
+
+
+def reach_json(reach: Reach) -> dict[str, object]:
+    periods = [
+        {"first": moment_json(each.first), "last": moment_json(each.last)} for each in reach.periods
+    ]
+    return {"periods": periods, "notes": reach.notes}
+
+
+def window_json(window: Window) -> dict[str, object]:
+    return {
+        "after": moment_json(window.after),
+        "through": moment_json(window.through),
+        "complete": window.is_complete,
+    }

@@ -1,0 +1,63 @@
+"""Compares this member's store with the others', and scrubs it for damage.
+
+A member replaces a store that is damaged or differs (`cluster.integrity.replacement`). A front end
+discards its cache and builds a new one (`node.front_ends.cache`). Event loop; damage may be found
+on any thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from kvshim.base.component import first_of
+from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
+from kvshim.cluster.integrity.divergence import Divergence
+from kvshim.cluster.integrity.scrubber import Scrubber
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.peers import Peers
+from kvshim.store.apply.rolling_hash import RollingHash
+from kvshim.store.mvcc.scrub import Damage, Scrub
+
+
+class Integrity:
+    """Compares and scrubs the store. `report` is called with the damage that a scrub finds."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        peers: Peers,
+        rolling: RollingHash,
+        corruption_handler: CorruptionHandler,
+        report: Callable[[list[Damage]], None],
+    ) -> None:
+        """Also registers the handlers of this member's calls."""
+        store, reader = context.store, context.reader
+        self.corruption_handler = corruption_handler
+        self._report = report
+        self.divergence = Divergence(context, peers, rolling, corruption_handler)
+
+        def step(scrub: Scrub) -> Awaitable[list[Damage]]:
+            return reader.on_thread(scrub.step)
+
+        self.scrubber = Scrubber(
+            store,
+            step,
+            self._on_damage,
+            interval_seconds=context.config.scrub_interval_s,
+        )
+        self.divergence.serve()
+        corruption_handler.serve(self.divergence)
+
+    async def run(self) -> None:
+        """Compare and scrub until cancelled."""
+        await first_of(self.scrubber.run(), self.divergence.run(), *self.corruption_handler.jobs())
+
+    async def stop(self) -> None:
+        """Cancel a replacement in progress; the store is then either the old one or the new one."""
+        await self.corruption_handler.stop()
+
+    async def _on_damage(self, found: list[Damage]) -> None:
+        self._report(found)
+        await self.corruption_handler.on_scrub_damage(
+            f"the scrub found damage at {found[0].location}"
+        )

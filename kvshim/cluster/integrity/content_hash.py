@@ -1,0 +1,74 @@
+"""The hash of this member's whole history at a revision, for other members.
+
+Computing it may take minutes, longer than a call between members may last, so they repeat the call
+until the hash is ready. Each `ContentHash` computes one hash at a time. Event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from kvshim.base.errors import KvshimError, RequestError, StorageError
+from kvshim.cluster.membership.integrity_messages import (
+    HashReply,
+    HashRequest,
+)
+from kvshim.store.mvcc.records import KeyValueHash
+from kvshim.store.mvcc.store import Store
+from kvshim.store.mvcc.store_hash import hash_content
+from raft.aio.futures import retrieve_error
+
+
+class ContentHash:
+    """Computes the hash on a thread, by `on_thread`.
+
+    `is_replacing` is True while the store is being replaced.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        on_thread: Callable[[Callable[[], KeyValueHash]], Awaitable[KeyValueHash]],
+        is_replacing: Callable[[], bool],
+    ) -> None:
+        self._store = store
+        self._on_thread = on_thread
+        self._is_replacing = is_replacing
+        self._hashing: tuple[int, asyncio.Task[KeyValueHash]] | None = None
+
+    async def handle(self, request: HashRequest) -> HashReply | None:
+        """Answer another member with `at`."""
+        return self.at(request.revision)
+
+    def at(self, revision: int) -> HashReply | None:
+        """The hash or a refusal; None until the hash is ready.
+
+        The first call for a revision starts the computation.
+        """
+        if self._is_replacing():
+            return HashReply(refused="the store is being replaced")
+        if self._hashing is None or self._hashing[0] != revision:
+            if revision > self._store.revision or (
+                self._hashing is not None and not self._hashing[1].done()
+            ):
+                return None
+            self._hashing = revision, asyncio.create_task(self._hash(revision))
+            self._hashing[1].add_done_callback(retrieve_error)  # the caller may not ask again
+        task = self._hashing[1]
+        if not task.done():
+            return None
+        self._hashing = None
+        try:
+            found = task.result()
+        except (RequestError, KvshimError) as error:
+            return HashReply(refused=str(error))
+        return HashReply(found.hash, found.compact_revision)
+
+    async def _hash(self, revision: int) -> KeyValueHash:
+        """Raises `RevisionCompacted`, `StorageError`."""
+        backend = self._store.backend
+        found = await self._on_thread(lambda: hash_content(self._store, revision))
+        if self._store.backend is not backend or self._is_replacing():
+            raise StorageError("the store was replaced")
+        return found

@@ -1,0 +1,62 @@
+"""The interface for handling damaged or inconsistent stores.
+
+A member takes the leader's store (`cluster.integrity.replacement`), and a front end rebuilds its
+cache (`kvshim.node.front_ends.cache`). Event loop; damage may be found on any thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Protocol
+
+from kvshim.admin.calls import AdminHandler
+from kvshim.admin.status import Cause
+from kvshim.base.component import Job
+from kvshim.base.errors import CorruptStore
+from kvshim.cluster.integrity.divergence import CorruptMembers, Divergence
+
+
+class CorruptionHandler(CorruptMembers, Protocol):
+    """Handles stores that are damaged, or differ from the other members'."""
+
+    @property
+    def replaced_total(self) -> int:
+        """How often this member's store was replaced since the node started."""
+        ...
+
+    @property
+    def is_damaged(self) -> bool:
+        """True while the store in use is known to be damaged."""
+        ...
+
+    def causes(self) -> Iterable[Cause]:
+        """That damage, for `kvshim status`."""
+        ...
+
+    def jobs(self) -> Sequence[Job]:
+        """The background work while the node serves."""
+        ...
+
+    def starting_jobs(self) -> Sequence[Job]:
+        """The background work before that, while the log is replayed."""
+        ...
+
+    def serve(self, divergence: Divergence) -> None:
+        """Register the handlers of this member's calls. `divergence` checks a replaced store."""
+
+    def on_corrupt(self, error: CorruptStore) -> bool:
+        """Called when SQLite finds this member's store damaged, on any thread.
+
+        Returns True if the node can continue, False if it has to stop.
+        """
+        ...
+
+    async def on_scrub_damage(self, reason: str, /) -> None:
+        """Called when the scrubber finds damage; returns when it may continue."""
+
+    async def stop(self) -> None:
+        """Cancel a replacement in progress."""
+
+    def admin_handlers(self) -> Sequence[AdminHandler]:
+        """The handlers for the operator's calls."""
+        ...

@@ -1,0 +1,40 @@
+"""Applies a member's log to a copy of the store that no node uses yet. Blocks; any thread."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from kvshim.base.errors import StorageError
+from kvshim.store.apply.members import membership_of
+from kvshim.store.apply.replay import Replay
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.store import Store
+from raft.core.types import Compacted
+from raft.interface import Index, LogError, SnapshotMeta, Term
+from raft.storage.log_reader import read_after
+
+_PART_BYTES: Final = 2 << 20
+
+
+def replay_log(path: Path, log_path: Path, committed: int) -> SnapshotMeta:
+    """Apply the entries up to `committed` that the store at `path` lacks. Raises `KvshimError`."""
+    with closing(Store(Backend.open(path))) as store:
+        replay = Replay(store)
+        while True:
+            index, term = Index(store.applied_index), Term(store.applied_term)
+            try:
+                part = read_after(log_path, index, Index(max(index, committed)), _PART_BYTES)
+            except (Compacted, LogError) as error:
+                raise StorageError(
+                    f"cannot continue the copy from the raft log: {error}"
+                ) from error
+            if part is None or part.previous_term != term:
+                raise StorageError(f"the copy ends with an entry {index} that the raft log lacks")
+            if index >= committed:
+                with store.read() as view:
+                    return SnapshotMeta(index, term, membership_of(view))
+            if not part.entries:
+                raise StorageError(f"the raft log ends before entry {committed}")
+            replay.apply(part.entries)

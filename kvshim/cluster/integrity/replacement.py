@@ -1,0 +1,138 @@
+"""Handles a damaged or inconsistent store of a Raft member.
+
+`Resync` replaces the store, when `SelfRepair` or the operator (`Repair`) decides so. Event loop;
+damage may be found on any thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from kvshim.admin import calls as admin
+from kvshim.admin.calls import AdminHandler
+from kvshim.admin.status import Cause, Severity
+from kvshim.base.component import Job
+from kvshim.base.errors import CorruptStore
+from kvshim.base.text import shell
+from kvshim.cluster.integrity.copy_sources import CopySources
+from kvshim.cluster.integrity.divergence import Divergence
+from kvshim.cluster.integrity.removed_alarms import clear_removed_alarms
+from kvshim.cluster.integrity.repair import Repair
+from kvshim.cluster.integrity.resync import Resync, StoreLog
+from kvshim.cluster.integrity.self_repair import SelfRepair
+from kvshim.cluster.integrity.store_sharing import StoreSharing
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.member_calls import REPAIR, SEND_STORE
+from kvshim.cluster.membership.peers import Peers
+from kvshim.store.apply.machine import ApplyMachine
+
+IDLE_POLL_SECONDS: Final = 0.5
+
+
+class StoreReplacement:
+    """Implements `corruption_handler.CorruptionHandler` by `Resync` and alarms."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        peers: Peers,
+        machine: ApplyMachine,
+        log: StoreLog,
+        sources: CopySources,
+    ) -> None:
+        self._context = context
+        self._calls = peers.calls
+        self._sharing = StoreSharing(
+            context, peers, machine, lambda: self.is_replacing or self.is_damaged
+        )
+        self._resync = Resync(context, peers, machine, log, sources)
+        self._repair: Repair
+        self._self_repair: SelfRepair
+
+    @property
+    def is_damaged(self) -> bool:
+        """See `CorruptionHandler.is_damaged`."""
+        return bool(self._self_repair.finding)
+
+    @property
+    def is_replacing(self) -> bool:
+        """See `CorruptionHandler.is_replacing`."""
+        return self._resync.is_replacing
+
+    @property
+    def replaced_total(self) -> int:
+        """See `CorruptionHandler.replaced_total`."""
+        return self._resync.resyncs_total
+
+    def serve(self, divergence: Divergence) -> None:
+        """See `CorruptionHandler.serve`."""
+        context, calls = self._context, self._calls
+        repair = Repair(self._resync, divergence, context.registry, context.leadership, calls)
+        calls.answer(SEND_STORE, self._resync.handle)
+        calls.answer(REPAIR, repair.handle)
+        self._repair = repair
+        self._self_repair = SelfRepair(context, self._resync, repair, divergence)
+
+    def corrupt_members(self) -> AbstractSet[int]:
+        """See `CorruptionHandler.corrupt_members`."""
+        return self._context.alarms.corrupt
+
+    async def set_corrupt(self, member_id: int, wrong: bool) -> None:  # noqa: FBT001
+        """Raise or clear the member's alarm CORRUPT."""
+        await self._context.proposals.change_corrupt(member_id, wrong)
+
+    def on_corrupt(self, error: CorruptStore) -> bool:
+        """See `CorruptionHandler.on_corrupt`."""
+        self._self_repair.report(str(error))
+        may_repair = self._context.config.self_repair or len(self._context.registry.holders) > 1
+        return may_repair and self._resync.has_source
+
+    async def on_scrub_damage(self, _reason: str) -> None:
+        """See `CorruptionHandler.on_scrub_damage`."""
+        self._self_repair.report_scrub()
+        while self.is_damaged and not self._self_repair.problem:  # noqa: ASYNC110 - it is rare
+            await asyncio.sleep(IDLE_POLL_SECONDS)
+
+    def causes(self) -> Iterable[Cause]:
+        """See `CorruptionHandler.causes`."""
+        finding, problem = self._self_repair.finding, self._self_repair.problem
+        if not finding:
+            return ()
+        registry = self._context.registry
+        name = (registry.own.name if registry.own else "") or f"{registry.own_id:x}"
+        text = f"the store of {name} is damaged ({finding})"
+        if problem:
+            text += f", and has not been replaced: {problem}"
+        advice = self._advice(name) if problem else "wait while kvshim replaces it"
+        return (Cause("store-damaged", Severity.CRITICAL, text, advice, registry.own_id),)
+
+    def _advice(self, name: str) -> str:
+        here = "--data-dir", self._context.data_dir.absolute()
+        recover = f"run `kvshim recover {shell(*here)}` on {name} to see where the newest data is"
+        if not self._resync.has_source:
+            return f"stop {name}, and {recover}"
+        if self._self_repair.is_blocked:
+            return f"to replace it anyway, run `kvshim repair {shell(*here)}` on {name}"
+        return (
+            f"fix that, and kvshim tries again. If that is not possible, stop {name}, and {recover}"
+        )
+
+    def jobs(self) -> Sequence[Job]:
+        """See `CorruptionHandler.jobs`."""
+        return self._self_repair.run(), clear_removed_alarms(self._context)
+
+    def starting_jobs(self) -> Sequence[Job]:
+        """See `CorruptionHandler.starting_jobs`."""
+        return (self._self_repair.run_while_starting(),)
+
+    async def stop(self) -> None:
+        """See `CorruptionHandler.stop`."""
+        await self._sharing.stop()
+        await self._resync.stop()
+
+    def admin_handlers(self) -> Sequence[AdminHandler]:
+        """See `CorruptionHandler.admin_handlers`."""
+        return (admin.REPAIR.answered_by(self._repair.admin),)

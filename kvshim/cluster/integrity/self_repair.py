@@ -1,0 +1,223 @@
+"""Decides when a running member replaces its store by itself, and reports the damage until then.
+
+    the store is known to be damaged     replace it
+    a repair is unfinished               have the leader compare the store, and clear the alarm
+    this member's alarm is active        replace the store if a majority of all voters outvotes it
+
+docs/adr/0011 gives the reasons. Event loop; damage may be reported on any thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from kvshim.base.errors import DataLost, KvshimError, RequestError
+from kvshim.base.periodic import run_periodically
+from kvshim.cluster.integrity.divergence import Divergence
+from kvshim.cluster.integrity.repair import Repair
+from kvshim.cluster.integrity.resync import RepairError, Resync
+from kvshim.cluster.integrity.store_check import ROWS_DAMAGED, check_store
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.logs import LogEvent
+from kvshim.store.backend.backend import Backend
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.repairs import (
+    Part,
+    begin_repair,
+    end_repair,
+    has_unfinished_repair,
+    keep_damaged,
+    repair_obstacle,
+)
+
+CHECK_SECONDS: Final = 5.0
+STARTING_SECONDS: Final = 0.5
+
+PAUSE_SECONDS_MAX: Final = 60.0
+PAUSE_FACTOR: Final = 10
+"""Attempts that read a whole store or backup without success take a tenth of the time at most."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Damage:
+    """A finding, which holds for as long as the store uses this database."""
+
+    backend: Backend
+    finding: str
+
+
+class SelfRepair:
+    """The automatic repairs of this member's store."""
+
+    def __init__(
+        self, context: MemberContext, resync: Resync, repair: Repair, divergence: Divergence
+    ) -> None:
+        self._context = context
+        self._resync, self._repair, self._divergence = resync, repair, divergence
+        self._loop = asyncio.get_running_loop()
+        self._found = asyncio.Event()
+        self._damage: _Damage | None = None
+        self._is_unfinished = has_unfinished_repair(context.data_dir, Part.STORE)
+        self._is_checked = False
+        self._is_old_lost = False
+        self._needs_alarm = False
+        """A sole voter raises its alarm once for each finding, so the operator can disarm it."""
+        self._due = 0.0
+        self._pause_seconds = 0.0
+        self.problem = ""
+        """Why the store has not been replaced; empty before the first attempt has ended."""
+        self.is_blocked = False
+        """True if the reason is that automatic repairs are turned off, or have stopped."""
+
+    @property
+    def finding(self) -> str:
+        """The known damage of the store in use; empty if there is none. Any thread."""
+        damage = self._damage
+        return damage.finding if damage and damage.backend is self._context.store.backend else ""
+
+    def report(self, finding: str) -> None:
+        """The store is damaged. Any thread."""
+        if not self.finding:
+            self._damage = _Damage(self._context.store.backend, finding)
+            self._needs_alarm = self._context.config.self_repair
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._found.set)
+
+    def report_scrub(self) -> None:
+        """The scrub has found damage."""
+        self.report(ROWS_DAMAGED)
+        self._needs_alarm = True
+
+    async def run(self) -> None:
+        """Repair until cancelled."""
+        await run_periodically(self.step, CHECK_SECONDS, wake=self._found.wait)
+
+    async def run_while_starting(self) -> None:
+        """Repair damage that is found while the log is replayed, until cancelled.
+
+        Raises `DataLost` if the replay cannot continue: the node would never serve or report.
+        """
+
+        async def step() -> None:
+            if self.finding and self._resync.is_held:
+                try:
+                    await self._replace(self.finding)
+                except RepairError as error:
+                    if self._context.registry.is_sole_voter or self.is_blocked:
+                        raise DataLost(f"{self.finding}; {error}") from error
+                    self._context.logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
+
+        await run_periodically(step, STARTING_SECONDS)
+
+    async def step(self) -> None:
+        """Take the next step, if one is due."""
+        is_needed = self.finding or self._is_unfinished or self._context.alarms.own_corrupt
+        if self._found.is_set() or not is_needed:
+            self._found.clear()
+            self._due, self._pause_seconds, self.problem = 0.0, 0.0, ""
+        self._is_checked |= not is_needed
+        began = self._loop.time()
+        if not is_needed or began < self._due:
+            return
+        try:
+            await self._attempt()
+        except RequestError:  # no leader, or no majority
+            return
+        except KvshimError as error:
+            if self.problem != str(error):
+                self._context.logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
+            self.problem = str(error)
+            with suppress(RequestError):
+                await self._contain()
+        if self.finding and not self._context.registry.is_sole_voter:
+            return  # asking the leader again is cheap
+        now = self._loop.time()
+        longest = max(PAUSE_SECONDS_MAX, PAUSE_FACTOR * (now - began))
+        self._pause_seconds = min(2 * self._pause_seconds + 1, longest)
+        self._due = now + self._pause_seconds
+
+    async def _attempt(self) -> None:
+        if self._needs_check():
+            backend = self._context.store.backend
+            if not (finding := await check_store(self._context)):
+                self._damage = None
+            elif backend is self._context.store.backend:
+                self.report(finding)
+                self._found.clear()
+            self._is_checked = True
+        if self.finding:
+            await self._replace(self.finding)
+        elif point := await self._outvoted_at():
+            await self._replace(f"the store differs from a majority of the voters at {point}")
+        if self._is_unfinished:
+            await self._finish()
+
+    def _needs_check(self) -> bool:
+        """A restart forgets a finding. Accepted damage may be removed by a compaction."""
+        context = self._context
+        if not self.finding:
+            return not self._is_checked and (self._is_unfinished or context.config.self_repair)
+        is_accepted = not self._needs_alarm and not context.alarms.own_corrupt
+        return is_accepted and context.registry.is_sole_voter and not self._resync.is_held
+
+    async def _outvoted_at(self) -> str:
+        context = self._context
+        if context.registry.is_sole_voter:
+            return ""
+        if not context.config.self_repair or not context.alarms.own_corrupt:
+            return ""
+        await context.proposals.list_alarms()  # fails unless this member follows the leader
+        return await self._divergence.outvoted_at()
+
+    async def _replace(self, finding: str) -> None:
+        context = self._context
+        self._resync.require_source()
+        self.is_blocked = False
+        if refusal := context.log.status().refusal:
+            raise RepairError(f"its store may be the only copy of some writes: {refusal}")
+        enabled = context.config.self_repair or not context.registry.is_sole_voter
+        if obstacle := repair_obstacle(context.data_dir, Part.STORE, enabled=enabled):
+            self.is_blocked = True
+            raise RepairError(obstacle)
+        self._is_unfinished = True
+        await asyncio.to_thread(self._begin, finding)
+        # A store that only differs may be the one that the backups were made from.
+        or_backups = context.config.self_repair and bool(self.finding)
+        await self._resync.run(finding, or_backups=or_backups)
+        self._is_checked, self.problem = True, ""
+
+    def _begin(self, finding: str) -> None:
+        data_dir, path = self._context.data_dir, self._context.store.backend.path
+        begin_repair(data_dir, Part.STORE, finding)
+        self._is_old_lost = keep_damaged(data_dir, Part.STORE, (path, wal_of(path))) is None
+
+    async def _finish(self) -> None:
+        """The record ends last, so that a power cut leaves no alarm that nobody clears."""
+        context = self._context
+        await context.proposals.list_alarms()  # the alarm may be among the waiting entries
+        found = await self._repair.compare(automatic=True)
+        differs = f"{context.registry.own_id:x}" in found.differing
+        if found.equal or differs or (found.differing and not context.alarms.own_corrupt):
+            action = self._resync.action or "verified the store after an interrupted repair"
+            if not found.equal:
+                action += ", but the members still differ"
+            if self._is_old_lost:
+                action += "; the old store could not be kept"
+            await asyncio.to_thread(end_repair, context.data_dir, Part.STORE, action)
+            self._is_unfinished, self.problem = False, ""
+
+    async def _contain(self) -> None:
+        """Limit the harm of damage that could not be repaired."""
+        context = self._context
+        if not self.finding:
+            return
+        has_other_voters = not context.registry.is_sole_voter
+        if has_other_voters and self.is_blocked:
+            await context.log.resign()  # an alarm would stop the healthy voters too
+        elif has_other_voters or self._needs_alarm:
+            if not context.alarms.own_corrupt:
+                await context.proposals.raise_corrupt()
+            self._needs_alarm = False

@@ -1,0 +1,352 @@
+"""The joining node's side: finds the CA, proves that it has the token, stores the certificate.
+Event loop.
+
+The node first opens a connection only for its TLS handshake, and reads the certificates that the
+server presents. The calls that follow trust only the CA with the token's fingerprint. The node
+stores its key first and its certificate last, so a join can be repeated at any time: a node has
+joined once it has a certificate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, TypeVar
+
+from kvshim.base.version import FORMAT_VERSION
+from kvshim.cluster.membership.joined import Joined, Peer
+from kvshim.cluster.membership.member_calls import (
+    CHALLENGE,
+    CLUSTER_INFO,
+    JOIN,
+    AddressCalls,
+    MemberCall,
+    UnreadableReply,
+    ask_address,
+)
+from kvshim.config.url import Url, parse_url
+from kvshim.pb.kvshim.join_pb2 import (
+    ChallengeAnswer,
+    ChallengeRequest,
+    JoinAnswer,
+    JoinRequest,
+    JoinStatement,
+)
+from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest
+from kvshim.pki.certificates import (
+    PkiError,
+    PrivateKey,
+    fingerprint,
+    inspect,
+    key_pem,
+    make_csr,
+    verify_issued,
+)
+from kvshim.pki.files import Pki
+from kvshim.pki.peer_identity import authorize
+from kvshim.pki.tls_contexts import joining_context, probe_context, shown_ca
+from kvshim.pki.tokens import JoinToken
+from kvshim.store.backend.member_file import read_member
+from raft.transport.calls import Caller
+from raft.transport.dialler import Dialler
+from raft.transport.options import CallRefused, Formats, TransportOptions
+from raft.types import LogError
+
+CALL_TIMEOUT_SECONDS: Final = 20.0
+PROBE_TIMEOUT_SECONDS: Final = 5.0
+REDIRECTS_MAX: Final = 8
+
+_VALIDITY_ERRORS: Final = {9: "is not yet valid", 10: "has expired"}
+"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
+
+_Request = TypeVar("_Request")
+_Reply = TypeVar("_Reply")
+
+
+class JoinFailed(PkiError):
+    """The node did not join; the message says why. The same command can be run again."""
+
+
+class JoinRefused(JoinFailed):
+    """A member of the cluster refused; the message comes from that member."""
+
+
+class TokenUnusable(JoinFailed):
+    """No member that knows the token could be asked."""
+
+
+class _TokenRefused(JoinRefused, TokenUnusable):
+    """A member gave no challenge for the token."""
+
+
+def calls_before_joining(data_dir: Path) -> AddressCalls:
+    """The calls of a node that is not a member yet."""
+    options = TransportOptions(
+        snapshot_dir=data_dir,
+        formats=Formats(FORMAT_VERSION),
+        connect_seconds=CALL_TIMEOUT_SECONDS / 4,
+        handshake_seconds=10.0,
+    )
+    return Caller(Dialler.of_non_member(options), lambda _: ())
+
+
+@dataclass(frozen=True, slots=True)
+class Newcomer:
+    """The node as a member: its name, and the URLs by which others reach it."""
+
+    name: str
+    peer_urls: tuple[str, ...]
+    client_urls: tuple[str, ...] = ()
+    failure_domain: str = ""
+
+
+async def join(
+    data_dir: Path,
+    address: str,
+    token: JoinToken,
+    newcomer: Newcomer,
+    calls: AddressCalls,
+    *,
+    wall_clock: Callable[[], float] = time.time,
+) -> Joined | None:
+    """Join a cluster, or get a new certificate for a member whose certificate has expired.
+
+    `address` is the `host:port` of a member. Returns None if this node has already joined that
+    cluster, so there is nothing to do. Raises `PkiError`.
+    """
+    pki = Pki.of(data_dir)
+    key = _key_to_join_with(pki, token, wall_clock())
+    url = url_of(address)
+    if key is None:
+        await _refuse_recovered_cluster(pki, url)
+        return None
+    tls = joining_context(await _find_ca(url, token))
+    own_id = _member_in(data_dir, pki)
+    answer = await _JoinRequests(calls, tls, token, newcomer, key, data_dir, own_id).send(str(url))
+    members = tuple(map(Peer.of, answer.members))
+    known = next((member for member in members if member.id == own_id and member.name), None)
+    joined = Joined(
+        cluster_id=answer.cluster_id,
+        member_id=answer.member_id,
+        name=known.name if known else newcomer.name,
+        peer_urls=known.peer_urls if known else newcomer.peer_urls,
+        client_urls=newcomer.client_urls,
+        members=members,
+    )
+    _check(answer, token, key)
+    if not pki.exists():
+        joined.save(data_dir)
+    pki.keep_certificate(key_pem(key), answer.certificate, answer.ca_certificate)
+    return joined
+
+
+async def ask_before_replacing(
+    address: str, token: JoinToken, old_id: int, calls: AddressCalls
+) -> ClusterInfo:
+    """The cluster, if the token may replace that member now. Raises `PkiError`."""
+    url = url_of(address)
+    tls = joining_context(await _find_ca(url, token))
+    challenge = await _call(calls, tls, str(url), CHALLENGE, ChallengeRequest(token_id=token.id))
+    if challenge.refusal:
+        raise _TokenRefused(challenge.refusal)
+    if challenge.replaces != old_id:
+        raise JoinFailed(
+            f"the join token does not replace member {old_id:x}: run `kvshim add-node --replace "
+            f"{old_id:x}` on a voter, and run the printed command here"
+        )
+    return await _call(calls, tls, str(url), CLUSTER_INFO, ClusterInfoRequest())
+
+
+def _key_to_join_with(pki: Pki, token: JoinToken, now: float) -> PrivateKey | None:
+    """The node's key; None if its certificate is valid, so it does not have to join."""
+    if not pki.exists():
+        return pki.joining_key()
+    if pki.ca_fingerprint() != token.ca_fingerprint:
+        raise other_cluster(pki.folder.parent)
+    return None if pki.disproves(now) or pki.node().holds(now) else pki.node_key()
+
+
+def _member_in(data_dir: Path, pki: Pki) -> int:
+    """The id of the member whose data directory this is; 0 for none."""
+    if pki.exists():
+        return pki.owner()[1]
+    note = read_member(data_dir)
+    if note is not None and note.member_id:
+        return note.member_id
+    joined = Joined.load(data_dir)  # version 0.1 wrote no member.json
+    return joined.member_id if joined is not None else 0
+
+
+def other_cluster(data_dir: Path) -> JoinFailed:
+    """The refusal of a directory with another cluster's data."""
+    return JoinFailed(
+        f"data directory {data_dir} belongs to another cluster: use an empty directory"
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _JoinRequests:
+    """The calls to members, over TLS that trusts only the token's CA."""
+
+    calls: AddressCalls
+    tls: ssl.SSLContext
+    token: JoinToken
+    newcomer: Newcomer
+    key: PrivateKey
+    data_dir: Path
+    own_id: int
+
+    async def send(self, url: str) -> JoinAnswer:
+        """Ask the member at `url`, and the voters that it names if it cannot sign certificates."""
+        urls, asked, failure = [url], 0, ""
+        while urls:
+            url = urls.pop(0)
+            asked += 1
+            try:
+                request = ChallengeRequest(token_id=self.token.id)
+                challenge = await _call(self.calls, self.tls, url, CHALLENGE, request)
+                if not challenge.refusal:
+                    return await self._send_proof(url, challenge)
+            except _Unreachable as error:
+                failure = failure or str(error)
+                continue
+            failure = challenge.refusal
+            if not challenge.elsewhere:
+                raise _TokenRefused(failure)
+            if asked == 1:  # follow only the first redirect, to avoid loops
+                urls = list(challenge.elsewhere)[:REDIRECTS_MAX]
+        raise TokenUnusable(failure)
+
+    async def _send_proof(self, url: str, challenge: ChallengeAnswer) -> JoinAnswer:
+        note = read_member(self.data_dir)
+        if note is not None and note.cluster_id not in (0, challenge.cluster_id):
+            raise other_cluster(self.data_dir)
+        statement = JoinStatement(
+            token_id=self.token.id,
+            nonce=challenge.nonce,
+            cluster_id=challenge.cluster_id,
+            member_id=challenge.member_id,
+            ca_fingerprint=self.token.ca_fingerprint,
+            csr=make_csr(self.key),
+            name=self.newcomer.name,
+            peer_urls=self.newcomer.peer_urls,
+            client_urls=self.newcomer.client_urls,
+            failure_domain=self.newcomer.failure_domain,
+            joiner_id=self.own_id,
+        ).SerializeToString()
+        request = JoinRequest(statement=statement, proof=self.token.prove(statement))
+        answer = await _call(self.calls, self.tls, url, JOIN, request)
+        if answer.refusal:
+            raise JoinRefused(answer.refusal)
+        return answer
+
+
+async def _call(
+    calls: AddressCalls,
+    tls: ssl.SSLContext,
+    url: str,
+    call: MemberCall[_Request, _Reply],
+    request: _Request,
+) -> _Reply:
+    try:
+        return await ask_address(calls, url, call, request, CALL_TIMEOUT_SECONDS, tls=tls)
+    except ssl.SSLCertVerificationError as error:
+        raise TokenUnusable(_certificate_error(url, error)) from None
+    except UnreadableReply:
+        raise JoinFailed(
+            f"the server at {url} sent an invalid response: check that this is the peer "
+            "address of a kvshim node"
+        ) from None
+    except (OSError, TimeoutError, CallRefused, LogError) as error:
+        raise _Unreachable(url, error) from None
+
+
+def _certificate_error(url: str, error: ssl.SSLCertVerificationError) -> str:
+    """Why the certificates of a server were not accepted, so that nothing was sent to it."""
+    validity_error = _VALIDITY_ERRORS.get(error.verify_code)
+    if validity_error is None:
+        return (
+            f"the server at {url} has no valid certificate for the cluster that issued the token, "
+            "so nothing was sent to it"
+        )
+    now = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime())
+    return (
+        f"the certificate of the server at {url} {validity_error} according to this machine's "
+        f"clock ({now}): check the clocks of both machines, and join again; if they are right, "
+        "run `kvshim status` on that server"
+    )
+
+
+def _check(answer: JoinAnswer, token: JoinToken, key: PrivateKey) -> None:
+    """Raise `PkiError` unless the answer has a valid certificate for this node's key."""
+    if fingerprint(answer.ca_certificate) != token.ca_fingerprint:
+        raise JoinFailed("the server returned a CA that does not match the token")
+    verify_issued(answer.certificate, answer.ca_certificate, make_csr(key))
+    reason = authorize(answer.certificate, answer.cluster_id, answer.member_id)
+    if reason is not None or not answer.member_id:
+        raise JoinFailed("the server returned a certificate that is not for this node")
+
+
+async def _find_ca(url: Url, token: JoinToken) -> bytes:
+    """The CA with the token's fingerprint (DER).
+
+    It comes from a TLS handshake, in which this node reveals neither the token nor its name.
+    """
+    try:
+        async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
+            _, writer = await asyncio.open_connection(url.host, url.port, ssl=probe_context())
+    except (OSError, TimeoutError) as error:
+        raise _Unreachable(url.address, error) from None
+    try:
+        return shown_ca(writer.get_extra_info("ssl_object"), token.ca_fingerprint)
+    finally:
+        writer.transport.abort()
+
+
+async def _refuse_recovered_cluster(pki: Pki, url: Url) -> None:
+    """Raise `JoinFailed` if `kvshim recover` made the cluster at `url` without this node.
+
+    Such a cluster keeps its CA, but its members' certificates name another cluster. If no member
+    answers, this check passes.
+    """
+    try:
+        async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
+            tls = joining_context(pki.ca_certificate())
+            _, writer = await asyncio.open_connection(url.host, url.port, ssl=tls)
+    except (OSError, TimeoutError):
+        return
+    try:
+        certificate = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
+    finally:
+        writer.transport.abort()
+    known = pki.node().cluster_id
+    if inspect(certificate).cluster_id != known:
+        raise JoinFailed(
+            f"data directory {pki.folder.parent} belongs to the old cluster {known:x}, from which "
+            f"the cluster at {url.address} was recovered: empty the directory and join again"
+        )
+
+
+class _Unreachable(TokenUnusable):
+    """No member answers at this address."""
+
+    def __init__(self, address: str, error: BaseException) -> None:
+        reason = getattr(error, "strerror", None) or str(error) or "timed out"
+        if isinstance(error, TimeoutError):
+            reason += "; check the firewalls and, over a VPN, the MTU"
+        super().__init__(f"cannot reach {address}: {reason}")
+
+
+def url_of(address: str) -> Url:
+    """The URL of a member at `host:port`. Raises `JoinFailed`."""
+    try:
+        url = parse_url(address if "://" in address else f"https://{address}")
+    except ValueError as error:
+        raise JoinFailed(f"invalid address {address}: {error}") from None
+    if not url.tls or url.is_unix or not url.host:
+        raise JoinFailed(f"invalid address {address}: expected host:port")
+    return url

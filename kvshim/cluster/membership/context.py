@@ -1,0 +1,44 @@
+"""What a member's components share: its data, its log, and what it knows of its cluster."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from kvshim.cluster.membership.cluster_version import ClusterVersion
+from kvshim.cluster.membership.log_handle import LogHandle
+from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.cluster.proposals.leadership import Leadership
+from kvshim.cluster.proposals.own_proposals import OwnProposals
+from kvshim.cluster.proposals.proposer import Proposer
+from kvshim.cluster.reads.reader import Reader
+from kvshim.cluster.upkeep.alarms import Alarms
+from kvshim.config import Config
+from kvshim.limits import LimitHits
+from kvshim.logs import Logger
+from kvshim.pki.served import ServedCertificates
+from kvshim.store.mvcc.store import Store
+
+
+@dataclass(frozen=True, slots=True)
+class MemberContext:
+    """`kvshim.node.components` creates one for each node.
+
+    A component takes it, plus whatever only that component needs.
+    """
+
+    config: Config
+    data_dir: Path
+    cluster_id: int
+    store: Store
+    log: LogHandle
+    leadership: Leadership
+    proposer: Proposer
+    proposals: OwnProposals
+    reader: Reader
+    registry: MemberRegistry
+    version: ClusterVersion
+    alarms: Alarms
+    limit_hits: LimitHits
+    logger: Logger
+    served: ServedCertificates = field(default_factory=ServedCertificates)

@@ -1,0 +1,453 @@
+"""Calls between members: one typed table of them, and the class that makes and answers them.
+
+`raft.transport` carries a call as a name and bytes, and its answer as bytes or a refusal. A name
+and its formats never change, because members of an older version make the same calls; a call with
+another meaning gets another name. The log in PostgreSQL has calls of its own (`pglog.wire`).
+Event loop.
+"""
+
+from __future__ import annotations
+
+import json
+import ssl
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Any, Final, Generic, Protocol, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from kvshim.admin.calls import Empty, RepairReply
+from kvshim.admin.status import PeerStatus
+from kvshim.base.errors import ClusterHasNoLeader, RequestError
+from kvshim.base.json_values import from_json, to_json
+from kvshim.cluster.membership.integrity_messages import (
+    AppliedEntries,
+    CompareReply,
+    CompareRequest,
+    HashReply,
+    HashRequest,
+    RepairFailure,
+    RepairRequest,
+    StoreHashes,
+    StoreRequest,
+)
+from kvshim.pb.etcd import rpc_pb2 as etcd
+from kvshim.pb.kvshim import join_pb2, member_pb2
+from raft.transport.calls import Handler
+from raft.transport.options import CallPeer, CallRefused
+from raft.types import MemberId
+
+CALL_SECONDS: Final = 5.0
+"""How long a caller waits for an answer by default."""
+
+LEADER_SECONDS: Final = 2.0
+"""The same for the leader, which may have died."""
+
+_T = TypeVar("_T")
+_Request = TypeVar("_Request")
+_Reply = TypeVar("_Reply")
+_M = TypeVar("_M", bound=Message)
+
+
+@dataclass(frozen=True, slots=True)
+class Format(Generic[_T]):
+    """How a value becomes the bytes of a call or an answer, and how these are read.
+
+    `decode` raises `DecodeError` or `ValueError`.
+    """
+
+    encode: Callable[[_T], bytes]
+    decode: Callable[[bytes], _T]
+
+
+def _protobuf(kind: type[_M]) -> Format[_M]:
+    return Format(kind.SerializeToString, kind.FromString)
+
+
+def _json_object(payload: bytes) -> Mapping[str, Any]:
+    try:
+        value = json.loads(payload)
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
+    if not isinstance(value, dict):
+        raise ValueError("it is not a JSON object")
+    return value
+
+
+def _to_json(value: Mapping[str, Any]) -> bytes:
+    return json.dumps(value).encode()
+
+
+def _report(kind: type[_T]) -> Format[_T]:
+    """A dataclass as a JSON object."""
+    return Format(
+        lambda value: _to_json(to_json(value)), lambda data: from_json(kind, _json_object(data))
+    )
+
+
+def _json_with(**fields: Callable[[Any], object]) -> Format[Mapping[str, Any]]:
+    """A JSON object with at least these fields; each value must pass its function."""
+
+    def decode(payload: bytes) -> Mapping[str, Any]:
+        value = _json_object(payload)
+        try:
+            for name, take in fields.items():
+                take(value[name])
+        except (KeyError, TypeError) as error:
+            raise ValueError(f"a field is missing or has the wrong type: {error}") from None
+        return value
+
+    return Format(_to_json, decode)
+
+
+def _hex_id(text: str) -> int:
+    return int(text, 16)
+
+
+def _report_or_none(kind: type[_T]) -> Format[_T | None]:
+    """As `_report`, with None as `{}`."""
+
+    def decode(payload: bytes) -> _T | None:
+        value = _json_object(payload)
+        return from_json(kind, value) if value else None
+
+    return Format(_encode_or_empty, decode)
+
+
+def _encode_or_empty(value: object) -> bytes:
+    return _to_json({} if value is None else to_json(value))
+
+
+def _decode_repair_outcome(payload: bytes) -> RepairReply | RepairFailure | None:
+    value = _json_object(payload)
+    if "failed" in value:
+        return from_json(RepairFailure, value)
+    return from_json(RepairReply, value) if value else None
+
+
+JSON: Final[Format[Mapping[str, Any]]] = Format(_to_json, _json_object)
+TEXT: Final[Format[str]] = Format(str.encode, bytes.decode)
+NUMBER: Final[Format[int]] = Format(lambda number: b"%d" % number, int)
+NOTHING: Final[Format[None]] = Format(lambda _: b"", lambda _: None)
+
+
+class Callers(Enum):
+    """Who may make a call."""
+
+    MEMBERS = auto()
+    ANYBODY = auto()
+    """Any process that reaches the port for members, also without a certificate."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberCall(Generic[_Request, _Reply]):
+    """One call that a member answers."""
+
+    name: str
+    request: Format[_Request]
+    reply: Format[_Reply]
+    callers: Callers = Callers.MEMBERS
+
+
+# -- clusters and their members
+
+CLUSTER_INFO: Final = MemberCall(
+    "cluster-info",
+    _protobuf(member_pb2.ClusterInfoRequest),
+    _protobuf(member_pb2.ClusterInfo),
+    Callers.ANYBODY,
+)
+"""Which cluster is this, and who is in it? Also asked to see whether a member answers."""
+
+
+@dataclass(frozen=True, slots=True)
+class LogEndRequest:
+    """The caller's last committed entry, if it is known. Rolled-back members use terms again."""
+
+    index: int = 0
+    term: int = 0
+    crc: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class LogEndReply:
+    """A member's last entry, and what a command for it needs. `index` is 0 without usable data."""
+
+    term: int
+    index: int
+    committed: int
+    awaits_refill: bool
+    data_dir: str
+    is_service: bool
+    contradicts: bool
+    """The log has another entry in that place. A checksum would help to guess a stored value."""
+
+
+LOG_END: Final = MemberCall(
+    "log-end", _report(LogEndRequest), _report(LogEndReply), Callers.ANYBODY
+)
+"""For finding the newest data. The caller may have lost its identity (docs/adr/0044)."""
+
+FOLLOW: Final = MemberCall(
+    "follow", _protobuf(member_pb2.FollowRequest), _protobuf(member_pb2.FollowAnswer)
+)
+"""A spare asks for the member list; a long poll."""
+
+RUNS_TWICE: Final = MemberCall("runs-twice", TEXT, NOTHING)
+"""A second process runs on a copy of the called member's data, at this address."""
+
+STATUS: Final = MemberCall("status", TEXT, _report(PeerStatus))
+"""What `kvshim status` shows, as the called member sees it."""
+
+DISK_TIMES: Final = MemberCall("disk-times", NOTHING, _protobuf(member_pb2.DiskTimes))
+"""The disk latency of the called member."""
+
+LINK_FAULTS: Final = MemberCall("link-faults", NOTHING, JSON)
+"""The `LinkFault` of each faulty link from the called member, by the receiver's id in hex."""
+
+CLOCK: Final = MemberCall("clock", NOTHING, NUMBER)
+"""The wall clock of the called member, in Unix seconds."""
+
+NOTIFIED: Final = MemberCall("notified", JSON, JSON)
+"""Members tell each other which notifications were sent (`notifications.agreement.Notified`)."""
+
+# -- joining, and certificates
+
+CHALLENGE: Final = MemberCall(
+    "challenge",
+    _protobuf(join_pb2.ChallengeRequest),
+    _protobuf(join_pb2.ChallengeAnswer),
+    Callers.ANYBODY,
+)
+"""A joining node asks for a challenge to sign with its token."""
+
+JOIN: Final = MemberCall(
+    "join", _protobuf(join_pb2.JoinRequest), _protobuf(join_pb2.JoinAnswer), Callers.ANYBODY
+)
+"""A joining node proves that it has the token, and gets a certificate."""
+
+RENEW: Final = MemberCall(
+    "renew", _protobuf(join_pb2.RenewRequest), _protobuf(join_pb2.RenewAnswer)
+)
+"""A member without the CA's key asks for a new certificate."""
+
+CA_KEY: Final = MemberCall(
+    "ca-key", _protobuf(join_pb2.CaKeyRequest), _protobuf(join_pb2.CaKeyAnswer)
+)
+"""A new voter asks for the CA's key."""
+
+CLIENT_CA: Final = MemberCall(
+    "client-ca", _protobuf(join_pb2.ClientCaRequest), _protobuf(join_pb2.ClientCaAnswer)
+)
+"""A member without the CA's key asks for the certificate of the CA for clients."""
+
+# -- leases, whose time only the leader tracks
+
+LEASE_KEEPALIVE: Final = MemberCall(
+    "lease-keepalive",
+    _protobuf(etcd.LeaseKeepAliveRequest),
+    _protobuf(etcd.LeaseKeepAliveResponse),
+)
+"""Renew a lease, for members of version 0.2 and older. The TTL of one that does not exist is 0."""
+
+LEASES_KEEPALIVE: Final = MemberCall(
+    "leases-keepalive",
+    _protobuf(member_pb2.RenewLeasesRequest),
+    _protobuf(member_pb2.RenewLeasesAnswer),
+)
+"""Renew many leases, with one confirmation of the leader."""
+
+LEASE_TTL: Final = MemberCall(
+    "lease-ttl",
+    _protobuf(etcd.LeaseTimeToLiveRequest),
+    _protobuf(etcd.LeaseTimeToLiveResponse),
+)
+"""The remaining TTL of a lease, without its keys; -1 if the lease does not exist."""
+
+# -- store consistency
+
+HASHES: Final = MemberCall("hashes-1", _report(Empty), _report_or_none(StoreHashes))
+"""None while the store is being replaced. The number is the version of segment hashing."""
+
+CONTENT_HASH: Final = MemberCall("content-hash", _report(HashRequest), _report_or_none(HashReply))
+"""The hash of all that a member holds at a revision; None until it is ready."""
+
+COMPARE: Final = MemberCall("compare", _report(CompareRequest), _report_or_none(CompareReply))
+"""A repaired member asks the leader whether it matches the others; None until that is known."""
+
+REPAIR: Final = MemberCall(
+    "repair", _report(RepairRequest), Format(_encode_or_empty, _decode_repair_outcome)
+)
+"""The called member replaces its store; None until it has a result."""
+
+SEND_STORE: Final = MemberCall("send-store", _report(StoreRequest), _report(Empty))
+"""A member asks the leader for its store, which then arrives as a snapshot does."""
+
+SHARE_STORE: Final = MemberCall("share-store", _report(StoreRequest), _report(Empty))
+"""The same of a member that need not lead."""
+
+APPLIED_ENTRIES: Final = MemberCall("applied-entries", NUMBER, _report(AppliedEntries))
+"""Shows whether the called member's store is of the caller's history."""
+
+DISCARD_CACHE: Final = MemberCall("discard-cache", TEXT, NOTHING)
+"""A front end rebuilds its store, for this reason."""
+
+# -- backups
+
+BACKUP_ASSIGNMENT: Final = MemberCall(
+    "backup-turn", _json_with(member=_hex_id), _json_with(turn=bool)
+)
+"""A member with --backup-to asks the leader whether it may send."""
+
+BACKUP_HASH: Final = MemberCall("backup-hash", _report(HashRequest), _report_or_none(HashReply))
+"""Like `CONTENT_HASH`, for verifying a backup: the two do not block each other."""
+
+# -- moving the log to PostgreSQL
+
+LOG_MOVE_CHECK: Final = MemberCall("log-move/check", TEXT, NOTHING)
+"""Could the called member be a front end on the database at this address?"""
+
+LOG_MOVE_NOTE: Final = MemberCall("log-move/note", TEXT, NOTHING)
+"""The called member records the move with this id and address, so that a later start asks the
+database."""
+
+LOG_MOVE_STEP: Final = MemberCall("log-move/step", NOTHING, TEXT)
+"""The id of the move in progress, or empty: a spare has no log to learn it from."""
+
+LOG_MOVE_BEGIN: Final = MemberCall("log-move/begin", TEXT, TEXT)
+"""The leader moves the log to this address. The reply `goes on` means: send it back to poll."""
+
+
+class UnreadableReply(CallRefused):
+    """The peer sent a response that cannot be parsed."""
+
+    def __init__(self) -> None:
+        super().__init__("unreadable", "the response cannot be parsed")
+
+
+class Answers(Protocol):
+    """The part of `raft.transport.PeerTransport` that answers calls."""
+
+    def handle(
+        self, method: str, handler: Handler, *, open_to_non_members: bool = False
+    ) -> None: ...
+
+
+class CallTransport(Answers, Protocol):
+    """The part of `raft.transport.PeerTransport` that makes calls."""
+
+    async def call(
+        self,
+        to: MemberId,
+        method: str,
+        payload: bytes,
+        timeout: float,  # noqa: ASYNC109
+        /,
+    ) -> bytes:
+        """The answer. Raises `OSError` (`TimeoutError` is one), `CallRefused`, `LogError`."""
+        ...
+
+
+class AddressCalls(Protocol):
+    """Calls by address, as made by a process that is not a member yet."""
+
+    async def call(
+        self,
+        to: str,
+        method: str,
+        payload: bytes,
+        timeout: float,  # noqa: ASYNC109
+        /,
+        *,
+        tls: ssl.SSLContext | None = None,
+    ) -> bytes:
+        """The answer. Raises `OSError` (`TimeoutError` is one), `CallRefused`, `LogError`."""
+        ...
+
+
+class MemberCalls:
+    """Makes and answers the calls of the table above for one member."""
+
+    def __init__(self, transport: CallTransport, own_id: int, leader_id: Callable[[], int]) -> None:
+        """`leader_id` returns the leader known to this member; 0 for none."""
+        self._transport = transport
+        self._own_id = own_id
+        self._leader_id = leader_id
+
+    def answer(
+        self, call: MemberCall[_Request, _Reply], handler: Callable[[_Request], Awaitable[_Reply]]
+    ) -> None:
+        """Answer a call from now on. The caller is told the text of a `RequestError`."""
+        answer_caller(self._transport, call, lambda request, _caller: handler(request))
+
+    def answer_caller(
+        self,
+        call: MemberCall[_Request, _Reply],
+        handler: Callable[[_Request, CallPeer], Awaitable[_Reply]],
+    ) -> None:
+        """The same, for a handler that needs to know who calls."""
+        answer_caller(self._transport, call, handler)
+
+    async def ask(
+        self,
+        member: int,
+        call: MemberCall[_Request, _Reply],
+        request: _Request,
+        seconds: float = CALL_SECONDS,
+    ) -> _Reply:
+        """Ask a member. Raises `OSError`, `CallRefused`, `LogError`."""
+        payload = call.request.encode(request)
+        return _read(
+            call, await self._transport.call(MemberId(member), call.name, payload, seconds)
+        )
+
+    async def ask_leader(
+        self, call: MemberCall[_Request, _Reply], request: _Request, seconds: float = LEADER_SECONDS
+    ) -> _Reply:
+        """Ask the leader. Raises as `ask` does, and `ClusterHasNoLeader` without another leader."""
+        leader = self._leader_id()
+        if leader in (0, self._own_id):
+            raise ClusterHasNoLeader
+        return await self.ask(leader, call, request, seconds)
+
+
+async def ask_address(
+    calls: AddressCalls,
+    url: str,
+    call: MemberCall[_Request, _Reply],
+    request: _Request,
+    seconds: float,
+    *,
+    tls: ssl.SSLContext | None = None,
+) -> _Reply:
+    """Ask the member at an address. Raises `OSError`, `CallRefused`, `LogError`."""
+    payload = call.request.encode(request)
+    return _read(call, await calls.call(url, call.name, payload, seconds, tls=tls))
+
+
+def answer_caller(
+    answers: Answers,
+    call: MemberCall[_Request, _Reply],
+    handler: Callable[[_Request, CallPeer], Awaitable[_Reply]],
+) -> None:
+    """See `MemberCalls.answer_caller`; for a process that answers before it is a member."""
+
+    async def answer(payload: bytes, caller: CallPeer) -> bytes:
+        try:
+            request = call.request.decode(payload)
+        except (DecodeError, ValueError):
+            raise CallRefused("refused", "the request cannot be read") from None
+        try:
+            return call.reply.encode(await handler(request, caller))
+        except RequestError as refusal:
+            raise CallRefused("refused", refusal.message) from None
+
+    answers.handle(call.name, answer, open_to_non_members=call.callers is Callers.ANYBODY)
+
+
+def _read(call: MemberCall[Any, _Reply], payload: bytes) -> _Reply:
+    try:
+        return call.reply.decode(payload)
+    except (DecodeError, ValueError):
+        raise UnreadableReply from None

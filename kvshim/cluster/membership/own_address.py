@@ -1,0 +1,84 @@
+"""The peer addresses that this member advertises. Event loop.
+
+`--initial-advertise-peer-urls` gives them for a new member; later the replicated list takes
+precedence, as in etcd. If the flag differs from the list, this member announces the flag's
+addresses when it connects to others, so that they find it. The leader changes the list only if the
+flag has changed since the last start: systemd units keep flags from long before an `etcdctl member
+update`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+from kvshim.base.errors import KvshimError, StartupError, StorageError
+from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.config import Config, Url
+from kvshim.config.url import parse_url
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.backend.member_file import change_member, read_member
+from raft.transport import Announcement
+
+PEER_PORT: Final = 2380
+
+_EVERYWHERE: Final = ("", "0.0.0.0", "::")
+
+
+class OwnAddress:
+    """The flag's addresses, and whether the cluster lists them."""
+
+    def __init__(self, data_dir: Path, config: Config, registry: MemberRegistry) -> None:
+        """Raises `StartupError`."""
+        self._data_dir = data_dir
+        self._registry = registry
+        given = config.advertise_peer_urls_given
+        self._urls = tuple(map(str, config.initial_advertise_peer_urls)) if given else ()
+        listens = config.listen_peer_urls if config.peer_urls_given else ()
+        self._listens = tuple(str(url) for url in listens if url.host not in _EVERYWHERE)
+        self._known = self._known_now()
+        note = read_member(data_dir)
+        before = note.peer_urls if note is not None else ()
+        self._moved = bool(before) and bool(self._urls) and set(before) != set(self._urls)
+        self._on_members(registry.members)
+        registry.listeners.append(self._on_members)
+
+    def announcement(self) -> Announcement:
+        """For `TransportOptions.announce`.
+
+        Listed addresses are announced too: a member that was down when this one moved has an older
+        list. So are those on which this member listens: that flag may be the only one that changed.
+        """
+        if self._moved:
+            return Announcement(self._urls, moved=True)
+        urls = dict.fromkeys((*self._urls, *self._listens, *sorted(self._known_now())))
+        return Announcement(tuple(urls), moved=False)
+
+    def _known_now(self) -> set[str]:
+        own = self._registry.own
+        return set(own.peer_urls) if own is not None else set()
+
+    def _on_members(self, _members: Sequence[Member]) -> None:
+        """Record the addresses once the list has changed; until then each start requests the
+        change."""
+        known = self._known_now()
+        if self._moved and known in (self._known, set()) and known != set(self._urls):
+            return
+        self._moved = False
+        urls = self._urls or tuple(sorted(known))
+        with suppress(StartupError, StorageError):  # the next start asks again
+            change_member(self._data_dir, lambda note: replace(note, peer_urls=urls))
+
+
+def peer_url(address: str) -> Url:
+    """Make a peer URL of HOST or HOST:PORT. Raises `KvshimError`."""
+    try:
+        if not urlsplit(f"//{address}").port:
+            address += f":{PEER_PORT}"
+        return parse_url(f"https://{address}")
+    except ValueError as error:
+        raise KvshimError(f"{address!r} is not HOST or HOST:PORT: {error}") from None

@@ -1,0 +1,125 @@
+"""The operator's interface to a member: `kvshim status`, the admin socket, and log events about
+leaders. Event loop."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Protocol
+
+from kvshim.admin import calls
+from kvshim.admin.calls import AdminHandler
+from kvshim.admin.status import BackupReport, Cause
+from kvshim.cluster.membership.component import ClusterMembership
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.member_calls import STATUS
+from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminServer
+from kvshim.cluster.operator.diagnosis import one_way, runs_twice
+from kvshim.cluster.operator.leader_changes import LeaderChangeLog
+from kvshim.cluster.operator.member_causes import crash_loop
+from kvshim.cluster.operator.membership_calls import handlers_without_ca, with_causes
+from kvshim.cluster.operator.newcomers import Newcomers
+from kvshim.cluster.operator.outage import Outage
+from kvshim.cluster.operator.self_check import SelfCheck
+from kvshim.cluster.operator.status import ClusterStatus, Reporter
+from kvshim.cluster.operator.survey import Survey
+from kvshim.pb.kvshim.member_pb2 import DiskTimes
+
+
+class BackupReports(Protocol):
+    """The part of `kvshim.backup.component.Backups` that the status reads."""
+
+    def reports(self) -> Sequence[BackupReport]:
+        """The reports of the members that run with --backup-to."""
+        ...
+
+    def causes(self) -> Iterable[Cause]:
+        """What is wrong with the backups."""
+        ...
+
+    def own_causes(self) -> Iterable[Cause]:
+        """What would keep this member from taking over the sending."""
+        ...
+
+
+class Operator:
+    """Gathers the status, and creates the admin socket."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        peers: Peers,
+        membership: ClusterMembership,
+        outage: Outage,
+        backups: BackupReports,
+        *,
+        disk_times: Callable[[], DiskTimes],
+        reporters: Iterable[Reporter],
+    ) -> None:
+        """Also registers the handlers of `STATUS`, and of the calls of `Survey`.
+
+        `reporters` return the causes that other components have found.
+        """
+        self._context = context
+        self._peers = peers
+        newcomers = Newcomers(context.registry.members, time.monotonic)
+        context.registry.listeners.append(newcomers.update)
+        reporters = (
+            # A member that gets its first snapshot sees all others as new: only the leader knows.
+            lambda: newcomers.causes(peers.reached()) if context.leadership.leads else (),
+            lambda: [crash_loop(each.name, each.id) for each in membership.roles.crashing()],
+            self._one_way_connections,
+            outage.causes,
+            self._duplicates,
+            backups.causes,
+            backups.own_causes,
+            SelfCheck(context).causes,
+            *reporters,
+        )
+        self.status = ClusterStatus(
+            context,
+            peers,
+            membership,
+            reporters,
+            backups.reports,
+            survey=Survey(context, peers, disk_times),
+        )
+        peers.calls.answer(STATUS, self.status.handle)
+        LeaderChangeLog(context.leadership, context.logger, self.status.leaderless)
+
+    def socket(self, handlers: Iterable[AdminHandler]) -> AdminServer:
+        """The admin socket, not started yet. `handlers` answer the other components' calls."""
+        context = self._context
+        every = (
+            calls.STATUS.answered_by(self.status.admin),
+            *handlers_without_ca(context.registry),
+            calls.COMMIT.answered_by(self._commit),
+            *handlers,
+        )
+        return AdminServer(
+            context.data_dir / SOCKET_NAME, with_causes(every, self.status), context.logger
+        )
+
+    async def _commit(self, _request: calls.Empty) -> calls.CommitReply:
+        context = self._context
+        context.store.commit_pending()
+        own = context.registry.own
+        return calls.CommitReply(own is not None and own.spare, context.leadership.has_leader)
+
+    def _one_way_connections(self) -> list[Cause]:
+        names, own_id = self._names(), self._context.registry.own_id
+        own_name = names.get(own_id) or f"{own_id:x}"
+        found = self._peers.one_way().items()
+        return [one_way(names[m], m, own_name, failure) for m, failure in found if m in names]
+
+    def _duplicates(self) -> list[Cause]:
+        names = self._names()
+        return [
+            runs_twice(names[member] or f"{member:x}", member, seen.first, seen.second)
+            for member, seen in self._peers.duplicates.shown().items()
+            if member in names
+        ]
+
+    def _names(self) -> Mapping[int, str]:
+        return {member.id: member.name for member in self._context.registry.members}

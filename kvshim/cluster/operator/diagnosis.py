@@ -1,0 +1,331 @@
+"""The diagnosis of a cluster: what it can do, what is wrong with it, and what to do about that.
+
+`diagnose` turns facts that other modules gather into a `Diagnosis`. `kvshim status`, the operator's
+other commands, `/readyz` and the log all take their messages from here. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from kvshim.admin.status import Cause, Severity
+from kvshim.cluster.operator.alarm_causes import alarm_causes, store_causes
+from kvshim.cluster.operator.cluster_facts import (
+    LAG_ENTRIES_MAX,
+    ClusterFacts,
+    MemberFacts,
+    Quorum,
+    member_argument,
+)
+from kvshim.cluster.operator.leader_causes import (
+    missing_voters,
+    no_leader,
+    was_recovered,
+    with_last_resort,
+)
+from kvshim.cluster.operator.link_causes import HELD_UP, LINK_CODES, with_link_advice
+from kvshim.cluster.operator.member_causes import CRASH_LOOP, NODE_WAITS, REFUSES_LEADER
+from kvshim.cluster.operator.tls_causes import tls_causes
+
+ONE_WAY: Final = "one-way"
+"""The code of `one_way`: it replaces the cause that the member is unreachable."""
+
+STARTING: Final = "starting"
+"""The code for a member that has just joined; like `ONE_WAY`, it replaces "not-reached"."""
+
+DATABASE_UNAVAILABLE: Final = "database-away"
+LOG_MOVES: Final = "log-moves"
+WRITER_UNREACHABLE: Final = "writer-unreachable"
+WRITER_REFUSES: Final = "writer-refuses"
+
+EXPLAIN_FAILURES: Final = (DATABASE_UNAVAILABLE, LOG_MOVES, WRITER_UNREACHABLE, WRITER_REFUSES)
+"""The codes of causes that say why requests fail, which replace the guesses of `quorum_causes`."""
+
+REHEARSAL_CODE: Final = "rehearsal"
+"""The code of `rehearsal`: it replaces the advice to make backups."""
+
+_CHECK_MEMBER: Final = "check that it is running and that its peer address is reachable"
+
+
+@dataclass(frozen=True, slots=True)
+class Diagnosis:
+    """What the cluster can do: `can_write` is about puts, `can_read` about linearizable reads."""
+
+    can_write: bool
+    can_read: bool
+    failures_tolerated: int
+    causes: Sequence[Cause]
+    """Sorted by severity, the most severe first."""
+
+    @property
+    def healthy(self) -> bool:
+        """True if the operator does not have to act."""
+        return self.can_write and all(c.severity is Severity.INFO for c in self.causes)
+
+
+def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
+    """Diagnose a cluster from `facts`, and from causes that other modules have `reported`."""
+    reported = tuple(reported)
+    if any(cause.code in LINK_CODES for cause in reported):  # new connections fail on such links
+        reported = tuple(cause for cause in reported if cause.code not in (ONE_WAY, CRASH_LOOP))
+    explained = any(map(explains_failures, reported))
+    causes = [
+        *(cause for cause in reported if cause.code == "store-damaged"),  # explains the others
+        *tls_causes(facts.members),
+        *(_with_advice(cause, reported) for cause in quorum_causes(facts) if not explained),
+        *alarm_causes(facts),
+        *store_causes(facts),
+        *_member_causes(facts, reported),
+        *reported,
+    ]
+    causes = with_last_resort(causes)
+    once: dict[tuple[str, int, str], Cause] = {}
+    for cause in sorted(causes, key=lambda cause: list(Severity).index(cause.severity)):
+        once.setdefault((cause.code, cause.member_id, cause.text), cause)
+    refused = any(cause.severity is Severity.CRITICAL for cause in once.values())
+    return Diagnosis(
+        can_write=facts.reads and facts.writes and not refused,
+        can_read=facts.reads,
+        failures_tolerated=facts.failures_tolerated,
+        causes=list(once.values()),
+    )
+
+
+def _with_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
+    """A cause about the quorum, with the advice of a reported cause that explains it."""
+    for each in reported:
+        if (cause.code, each.code) == ("no-leader", REFUSES_LEADER):
+            return replace(cause, advice=each.sentence)
+    return with_link_advice(cause, reported)
+
+
+def explains_failures(cause: Cause) -> bool:
+    """Does the cause say why this member's requests fail? Those of other members are warnings."""
+    return cause.code in EXPLAIN_FAILURES and cause.severity is Severity.CRITICAL
+
+
+def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
+    """The causes about voters and the leader."""
+    if facts.on_front_ends:
+        yield from _writer_causes(facts)
+        return
+    quorum = Quorum.of(facts.members)
+    if not facts.writes and facts.needs_bad_links:
+        yield HELD_UP
+    elif not facts.reads:
+        yield _reads_fail(facts)
+    elif not facts.writes:
+        yield Cause(
+            "writes-stuck",
+            Severity.CRITICAL,
+            "reads succeed, but writes time out before a quorum has synced them to disk",
+            "check the voters' disks, and look for `slow fdatasync` in their logs",
+        )
+    elif quorum.not_asked:
+        yield Cause(
+            "not-asked",
+            Severity.INFO,
+            f"{quorum.not_asked} of {quorum.voters} voters were not queried, so the cluster may "
+            "tolerate more failures than shown",
+            "list all of them in --endpoints, or pass --cluster",
+        )
+    elif quorum.failures_tolerated == 0 and any(map(_is_missing, facts.members)):
+        yield Cause(
+            "last-majority",
+            Severity.WARNING,
+            "the cluster will lose quorum if one more voter fails",
+            _bring_back(facts.members)
+            + _replace_lost(facts.members)
+            + _if_data_lost(facts, filter(_is_missing, facts.members)),
+        )
+    yield from _voter_count_causes(facts, quorum)
+
+
+def _reads_fail(facts: ClusterFacts) -> Cause:
+    """Why a linearizable read is not answered."""
+    quorum = Quorum.of(facts.members)
+    leader = next((m for m in facts.members if m.id == facts.leader_id), None)
+    if leader is None or quorum.reached + quorum.not_asked < quorum.majority:
+        return no_leader(facts.members)
+    text = f"the leader, {leader.display_name}, is not responding"
+    advice = (
+        f"check whether {leader.display_name} is overloaded, stopped or partitioned from the "
+        "network"
+    )
+    return Cause("leader-silent", Severity.CRITICAL, text, advice, leader.id)
+
+
+def _writer_causes(facts: ClusterFacts) -> Iterator[Cause]:
+    """The counterpart of `quorum_causes` for front ends, of which one writes."""
+    if not facts.reads:
+        yield _reads_fail(facts)
+    elif not facts.writes:
+        text = "reads succeed, but writes time out waiting for PostgreSQL to commit"
+        advice = "check the disk of the PostgreSQL server, and its synchronous standbys"
+        yield Cause("writes-stuck", Severity.CRITICAL, text, advice)
+    elif Quorum.of(facts.members).voters == 1:
+        text = "only one front end is running, so none can take over if it fails"
+        advice = "start another with the same --datastore-endpoint"
+        yield Cause("one-front-end", Severity.INFO, text, advice)
+
+
+def _voter_count_causes(facts: ClusterFacts, quorum: Quorum) -> Iterator[Cause]:
+    """Advice about how many voters the cluster has."""
+    if quorum.voters == 2:
+        text = "a cluster of two voters tolerates no failures"
+        yield Cause("two-voters", Severity.INFO, text, "add a third node")
+    elif quorum.voters == 1 and len(facts.members) == 2 and facts.voters_wanted > 1:
+        text = "only one of the two nodes is a voter, so writes stop if it fails"
+        yield Cause("one-voter", Severity.INFO, text, "add a third node")
+    elif quorum.voters % 2 == 0 and quorum.voters:
+        text = f"{quorum.voters} voters tolerate no more failures than {quorum.voters - 1}"
+        yield Cause("even-voters", Severity.INFO, text, "use an odd number of voters")
+
+
+def _member_causes(facts: ClusterFacts, reported: Iterable[Cause]) -> Iterator[Cause]:
+    """The causes about members, without those that `quorum_causes` or `reported` covers."""
+    covers_voters = not facts.reads or Quorum.of(facts.members).failures_tolerated == 0
+    explained = {cause.member_id for cause in reported if cause.code in (ONE_WAY, STARTING)}
+    for member in facts.members:
+        name = member.display_name
+        if member.reached is None:
+            continue
+        if not member.reached and not member.name:
+            text = f"member {name} was added but has not started yet"
+            advice = f"start it, or remove it with `kvshim remove-node {member.id:x}`"
+            yield Cause("not-started", Severity.WARNING, text, advice, member.id)
+        elif member.id in explained:
+            continue
+        elif not member.reached and member.recovered_into and facts.reads:
+            text = (
+                f"split brain: {was_recovered(member)}, but this cluster is still serving "
+                "clients too"
+            )
+            advice = (
+                "keep one cluster: stop the nodes of the other, empty their data directories and "
+                "join them again"
+            )
+            yield Cause("recovered", Severity.WARNING, text, advice, member.id)
+        elif not member.reached and not (member.votes and covers_voters):
+            text = f"{name} is unreachable"
+            advice = _CHECK_MEMBER + _if_data_lost(facts, [member])
+            yield Cause("not-reached", Severity.WARNING, text, advice, member.id)
+        elif member.reached and member.votes and (member.lag_entries or 0) > LAG_ENTRIES_MAX:
+            text = f"{name} is {member.lag_entries} entries behind the leader"
+            advice = "it should catch up automatically; if not, check its disk and network"
+            yield Cause("lagging", Severity.WARNING, text, advice, member.id)
+
+
+def one_way(member: str, member_id: int, observer: str, failure: str | None) -> Cause:
+    """A member whose connections to the member `observer` work in one direction only.
+
+    With `failure`, `observer` cannot connect to it, for that reason. Without, it cannot connect to
+    `observer`.
+    """
+    name = member or f"{member_id:x}"
+    if failure is None:
+        text = f"{name} cannot connect to {observer}, so it cannot participate in the cluster"
+        advice = f"allow it to connect to the peer address of {observer}"
+    else:
+        text = f"{name} can connect to other members, but they cannot connect to it: {failure}"
+        advice = (
+            "allow them to connect to its peer address; until then it receives no data and cannot "
+            "vote"
+        )
+    return Cause(ONE_WAY, Severity.WARNING, text, advice, member_id)
+
+
+def rehearsal() -> Cause:
+    """The note for a cluster that `kvshim restore --rehearse` made."""
+    return Cause(
+        REHEARSAL_CODE,
+        Severity.INFO,
+        "this cluster is a restore rehearsal and does not send backups",
+        "when you are done, stop it and delete its data directory",
+    )
+
+
+def runs_twice(member: str, member_id: int, first: str, second: str) -> Cause:
+    """A second process was started on a copy of a member's data."""
+    return Cause(
+        "runs-twice",
+        Severity.WARNING,
+        f"{member} was started a second time, at {second}, from a copy of its data directory; the "
+        f"instance at {first} keeps running",
+        "make sure that the copy is not started again",
+        member_id,
+    )
+
+
+def requests_stalled(member: str, member_id: int, behind: int, *, sees_leader: bool) -> Cause:
+    """The cluster is serving, but requests to one member are stalled.
+
+    `behind` counts the entries that it has to apply. `sees_leader` is True if it is in contact
+    with the leader.
+    """
+    name = member or f"{member_id:x}"
+    if sees_leader:
+        reason = f"it still has {behind} entries to apply"
+        advice = "it should catch up automatically; if not, check its log"
+    else:
+        reason = "it has lost contact with the leader, although other members have not"
+        advice = f"restore connectivity between {name} and the leader"
+    text = f"requests to {name} are stalled: {reason}"
+    return Cause(NODE_WAITS, Severity.WARNING, text, advice, member_id)
+
+
+def no_data(member: str, member_id: int, voters: Iterable[str]) -> Cause:
+    """The operator requested a change on a member without data, which cannot propose it."""
+    text = f"{member or f'{member_id:x}'} has no data, so it cannot change the cluster"
+    return Cause(
+        "no-data",
+        Severity.INFO,
+        text,
+        f"run this command on a voter: {', '.join(voters)}",
+        member_id,
+    )
+
+
+def certificate(member: str, member_id: int, text: str) -> Cause:
+    """A certificate expires soon, or cannot be read."""
+    advice = (
+        "`kvshim certs` lists the certificates that kvshim issues and renews automatically; renew "
+        "any others manually"
+    )
+    return Cause("certificate", Severity.WARNING, f"on {member}, {text}", advice, member_id)
+
+
+def _is_missing(member: MemberFacts) -> bool:
+    """A voter that is merely impaired needs no bringing back: its own cause has the advice."""
+    return member.votes and not replace(member, is_impaired=False).in_sync
+
+
+def _bring_back(members: Sequence[MemberFacts]) -> str:
+    """Advice about missing voters. A voter that was recovered elsewhere does not come back."""
+    if missing := missing_voters(m for m in members if _is_missing(m) and not m.recovered_into):
+        return f"bring back {missing}: {_CHECK_MEMBER}"
+    return "first decide which cluster to keep: this one, or the one that was recovered from it"
+
+
+def _if_data_lost(facts: ClusterFacts, members: Iterable[MemberFacts]) -> str:
+    """Advice on replacing those of the members that are unreachable."""
+    return "".join(
+        f"; if the data of {m.display_name} is lost, run `kvshim add-node --replace "
+        f"{member_argument(m.name, m.id)}`"
+        for m in members
+        if facts.has_own_ca and facts.reads and m.reached is False and not m.recovered_into
+    )
+
+
+def _replace_lost(members: Sequence[MemberFacts]) -> str:
+    """Advice on getting a standby promoted, if the leader has not replaced a lost voter."""
+    lost = [m for m in members if m.votes and m.reached is False and not m.recovered_into]
+    if not lost or not any(m.in_sync and not m.votes and not m.is_spare for m in members):
+        return ""
+    name = lost[0].display_name
+    return (
+        f"; if {name} is permanently lost and no standby takes over, run `kvshim remove-node "
+        f"{member_argument(name, lost[0].id)}`"
+    )

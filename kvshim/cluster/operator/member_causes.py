@@ -1,0 +1,92 @@
+"""The diagnosis of running members that cannot be relied on, and the merging of reports. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from kvshim.admin.status import Cause, Severity
+from kvshim.cluster.operator.disk_causes import DISK_HANGS, LOG_DAMAGED
+from kvshim.cluster.operator.link_causes import FAULTY_LINK_CODES
+
+CRASH_LOOP: Final = "crash-loop"
+DATABASE_REFUSES: Final = "database-refuses"
+FILES_LOST: Final = "files-lost"
+NODE_WAITS: Final = "node-waits"
+NOT_STORING: Final = "not-storing"
+REFUSES_LEADER: Final = "refuses-leader"
+REPAIRING: Final = "repairing"
+
+_IMPAIRING: Final = (
+    *(REFUSES_LEADER, REPAIRING, FILES_LOST, DISK_HANGS, LOG_DAMAGED),
+    *(DATABASE_REFUSES, *FAULTY_LINK_CODES, CRASH_LOOP, NODE_WAITS, NOT_STORING),
+)
+"""A voter with one of these causes does not count. Reasons come before their symptoms."""
+
+NOT_PROVED: Final = Cause(
+    "not-proved",
+    Severity.WARNING,
+    "it is unknown how many voters may fail, because the leader did not answer this member",
+    "run `kvshim status` on the leader",
+)
+
+
+def impairments(causes: Iterable[Cause]) -> dict[int, Cause]:
+    """By member, why it could not stand in for a failed voter, even if it is reachable."""
+    warned = [cause for cause in causes if cause.severity is not Severity.INFO]
+    return {c.member_id: c for code in reversed(_IMPAIRING) for c in warned if c.code == code}
+
+
+def crash_loop(member: str, member_id: int) -> Cause:
+    """A member keeps leaving the cluster and returning."""
+    name = member or f"{member_id:x}"
+    text = f"{name} keeps restarting or losing its connection"
+    advice = f"check the log, the memory, the power supply and the network of {name}"
+    return Cause(CRASH_LOOP, Severity.WARNING, text, advice, member_id)
+
+
+def not_storing(member: str, member_id: int) -> Cause:
+    """A reachable voter lacks the write that the status has made."""
+    name = member or f"{member_id:x}"
+    text = f"{name} is reachable, but did not store a test write in time"
+    advice = f"if it does not catch up, check the log, the disk and the network of {name}"
+    return Cause(NOT_STORING, Severity.WARNING, text, advice, member_id)
+
+
+def refuses_leader(member: str, member_id: int, reason: str) -> Cause:
+    """A member has committed entries that its leader lacks."""
+    text = f"{member} refuses the leader, and has writes that the other members have lost: {reason}"
+    advice = (
+        f"keep all data directories; stop {member} and run `kvshim recover` on {member} to compare "
+        "the two histories, then choose one"
+    )
+    return Cause(REFUSES_LEADER, Severity.WARNING, text, advice, member_id)
+
+
+def not_reported(member: str, member_id: int, severity: Severity) -> Cause:
+    """A member runs, but did not answer the call for its status."""
+    name = member or f"{member_id:x}"
+    text = f"{name} did not answer this member, so its problems are unknown"
+    advice = f"run `kvshim status` on {name}, and check its log"
+    return Cause("not-reported", severity, text, advice, member_id)
+
+
+def as_warnings(causes: Iterable[Cause]) -> list[Cause]:
+    """Another member's causes. That its requests fail does not mean that this member's do."""
+    return [
+        replace(cause, severity=Severity.WARNING) if cause.severity is Severity.CRITICAL else cause
+        for cause in causes
+    ]
+
+
+def attributed(reports: Mapping[int, Sequence[Cause]], names: Mapping[int, str]) -> Iterator[Cause]:
+    """The causes that front ends report. One that only some of them have names its front end."""
+    shared = set.intersection(*({cause.text for cause in causes} for causes in reports.values()))
+    for member, causes in reports.items():
+        for cause in causes:
+            if cause.member_id or cause.text in shared:
+                yield cause
+            else:
+                name = names.get(member, f"{member:x}")
+                yield replace(cause, text=f"on {name}, {cause.text}", member_id=member)

@@ -1,0 +1,96 @@
+"""Admin calls that change a cluster. Their errors include the cause from the diagnosis.
+
+A change that no majority can commit is refused before it is proposed, so the operator knows that
+nothing was changed. Event loop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, Protocol
+
+from kvshim.admin.calls import (
+    ADD_NODE,
+    REMOVE_NODE,
+    AddNodeReply,
+    AddNodeRequest,
+    AdminHandler,
+    MemberRequest,
+    Needs,
+    RemoveNodeReply,
+    RolesRequest,
+)
+from kvshim.admin.status import Cause
+from kvshim.base.errors import Code, KvshimError, RequestError
+from kvshim.cluster.joining.admission import AdmissionRefused, find_member
+from kvshim.cluster.membership.members import MemberRegistry
+
+_CLUSTER_ERRORS: Final = frozenset({Code.UNAVAILABLE, Code.DATA_LOSS, Code.RESOURCE_EXHAUSTED})
+"""Codes of errors whose reason is the state of the cluster, not the request."""
+
+
+class Causes(Protocol):
+    """The part of `ClusterStatus` that finds causes."""
+
+    async def obstacle(self, *, proposes: bool) -> Cause | None:
+        """Why no change can be committed, or with `proposes` why this member cannot propose one;
+        None if it can."""
+        ...
+
+    async def worst_cause(self) -> Cause | None:
+        """The most severe cause; None if there is none."""
+        ...
+
+
+def with_causes(handlers: Iterable[AdminHandler], causes: Causes) -> list[AdminHandler]:
+    """The same handlers; those that change the cluster name the cause when they fail."""
+    return [
+        each if each.call.needs is Needs.NOTHING else _explained(each, causes) for each in handlers
+    ]
+
+
+def _explained(handler: AdminHandler, causes: Causes) -> AdminHandler:
+    async def answer(request: object) -> object:
+        only_reads = request == RolesRequest()
+        proposes = handler.call.needs is Needs.OWN_LOG
+        cause = None if only_reads else await causes.obstacle(proposes=proposes)
+        if cause is not None:
+            raise KvshimError(f"nothing was changed: {cause.sentence}")
+        try:
+            return await handler.answer(request)
+        except RequestError as error:
+            if error.code not in _CLUSTER_ERRORS:
+                raise
+            found = await causes.worst_cause()
+            reason = (
+                f": {found.sentence}" if found is not None else ": run `kvshim status` for details"
+            )
+            raise KvshimError(error.message.removeprefix("etcdserver: ") + reason) from None
+
+    return handler.call.answered_by(answer)
+
+
+def handlers_without_ca(registry: MemberRegistry) -> list[AdminHandler]:
+    """The calls of `Admission.admin_handlers`, for a cluster without a CA of its own."""
+
+    async def add_node(request: AddNodeRequest) -> AddNodeReply:
+        if request.replace:
+            old = find_member(registry.members, request.replace)
+            raise AdmissionRefused(
+                "this cluster was bootstrapped with peer flags, so it does not use join tokens: "
+                f"run `etcdctl member remove {old.id:x}` and `etcdctl member add NAME "
+                "--peer-urls=URL`, and start the node on an empty data directory with the flags "
+                "that it prints"
+            )
+        raise AdmissionRefused(
+            "this cluster was bootstrapped with peer flags such as --initial-cluster, so it does "
+            "not use join tokens: run `etcdctl member add NAME --peer-urls=URL`, and start the new "
+            "node with the flags that it prints"
+        )
+
+    async def remove_node(request: MemberRequest) -> RemoveNodeReply:
+        member = find_member(registry.members, request.member)
+        await registry.remove(member.id)
+        return RemoveNodeReply(member.id, member.name)
+
+    return [ADD_NODE.answered_by(add_node), REMOVE_NODE.answered_by(remove_node)]

@@ -1,0 +1,190 @@
+"""Decides where a cluster's newest data is, and says how to continue from it. Pure.
+
+Refusals at start, `status`, `recover` and `import` all take their advice from here.
+`kvshim.node.startup.data_survey` collects the candidates, and docs/adr/0044 has the reasons.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from kvshim.base.text import shell
+
+ACCEPT_LOSS: Final = "--accept-data-loss"
+
+
+class End(NamedTuple):
+    """The last entry of some data. Within one history, a greater end is newer (Raft, 5.4.1)."""
+
+    term: int
+    entry: int
+
+
+class Origin(IntEnum):
+    """Where a candidate is. In a tie the greater one wins, since it keeps more of the setup."""
+
+    STORE = 1
+    BACKUPS = 2
+    MEMBER = 3
+    THIS_NODE = 4
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """Where a command runs. `name` is empty for this machine."""
+
+    data_dir: str
+    is_service: bool = False
+    name: str = ""
+
+    def run(self, command: str) -> str:
+        """The clause that tells the operator to run a command here."""
+        return f"run `{command}`" + (f" on {self.name}" if self.name else "")
+
+    def kvshim(self, *words: str) -> str:
+        """A command for this machine's node."""
+        return shell("kvshim", *words, *(("--data-dir", self.data_dir) if self.data_dir else ()))
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """Data from which a cluster can continue."""
+
+    origin: Origin
+    title: str
+    end: End | None
+    """None if only `kvshim recover` can find it out."""
+    machine: Machine
+    source: Sequence[str] = ()
+    """The options of `kvshim restore`; empty for a member."""
+    is_fork: bool = False
+    """It belongs to another history than this node's data, so their ends cannot be compared."""
+    may_lack_more: bool = False
+    """Later entries may have existed, of which no trace is left."""
+    needs_new_flags: bool = False
+    """The node cannot start on the result with its old flags."""
+
+    def step(self, *, accepts_loss: bool = False) -> str:
+        """The clause with the complete command."""
+        if self.source:
+            command = f"{self.machine.kvshim('restore', *self.source)} --replace"
+        else:
+            command = f"{self.machine.kvshim('recover', '--from-this-node')} --yes"
+            command += f" {ACCEPT_LOSS}" if accepts_loss else ""
+        if self.machine.is_service:
+            start = "" if self.needs_new_flags else " && systemctl start kvshim"
+            command = f"systemctl stop kvshim && {command}{start}"
+        then = ", and start the node as it says" if self.needs_new_flags else ""
+        return self.machine.run(command) + then
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """All data that one node can see."""
+
+    candidates: Sequence[Candidate] = ()
+    reached: int = 0
+    """The last entry that this node is known to have had."""
+    silent: Sequence[str] = ()
+    """The members that do not answer."""
+    running: Sequence[str] = ()
+    """The members that do."""
+    unchecked: Sequence[str] = ()
+    """A clause for each other source that could not be compared."""
+    rejoin: str = ""
+    """How to replace this member; empty unless the others have a quorum without it."""
+    can_start: bool = False
+    """This node's data is intact, and with it the cluster has a quorum."""
+    is_sole_voter: bool = False
+
+    @property
+    def choices(self) -> list[Candidate]:
+        """The newest candidate of this node's history, and every fork."""
+        own = [each for each in self.candidates if not each.is_fork]
+        # An unknown end comes first: its command compares again, and refuses if it is behind.
+        own.sort(key=lambda each: (each.end is None, each.end, each.origin))
+        return [*own[-1:], *(each for each in self.candidates if each.is_fork)]
+
+    def ahead_of(self, one: Candidate) -> list[Candidate]:
+        """The choices that hold entries which `one` lacks."""
+        return [
+            each
+            for each in self.choices
+            if each is not one
+            and (one.is_fork or each.is_fork or (one.end and each.end and each.end > one.end))
+        ]
+
+    def loss(self, one: Candidate) -> str:
+        """What continuing from a candidate would lose."""
+        if one.is_fork:
+            return "loses what only the other histories have"
+        if one.end is None:
+            return "may lose the latest writes"
+        newest, parts = self.choices[0].end or one.end, []
+        if (count := max(self.reached, newest.entry) - one.end.entry) > 0:
+            parts.append(f"the last {count} log entries" if count > 1 else "the last log entry")
+        elif newest > one.end:
+            parts.append(f"the entries after term {one.end.term}")
+        if len(self.choices) > 1:
+            parts.append("what only the other histories have")
+        if not parts and one.may_lack_more:
+            return "may lose the latest writes"
+        return f"loses {' and '.join(parts) or 'no write that is known here'}"
+
+    def lines(self) -> Iterator[str]:
+        """Each candidate, with its loss and its command."""
+        for each in self.candidates:
+            end = f", up to entry {each.end.entry} of term {each.end.term}" if each.end else ""
+            fork = ", another history" if each.is_fork else ""
+            yield f"  {each.title}{end}{fork}: {self.loss(each)}"
+            yield f"    {self._step(each)}"
+
+    def advice(self) -> str:
+        """What to do, as one line that begins in lower case and has no full stop."""
+        if any(each.is_fork and each.origin is Origin.MEMBER for each in self.candidates):
+            if not self.rejoin:
+                return self.last_resort()
+            return f"to keep the running cluster, {self.rejoin}; otherwise {self.last_resort()}"
+        if self.can_start and (self.rejoin or self._start_loses_nothing()):
+            return self._with_unchecked("there is nothing to recover: start this node")
+        if self.rejoin:
+            return f"replace this member, since the others have a quorum: {self.rejoin}"
+        if not self.silent:
+            return self.last_resort()
+        return (
+            f"start {', '.join(self.silent)}, which may have newer data, and try again; if they "
+            f"are permanently lost, {self.last_resort()}"
+        )
+
+    def last_resort(self) -> str:
+        """How to make a new cluster from the data that is left."""
+        steps = [f"{each.title} ({self.loss(each)}): {self._step(each)}" for each in self.choices]
+        stop = f"stop {', '.join(self.running)}, and " if self.running else ""
+        if not steps:
+            text = "find a backup or a snapshot for kvshim restore: no usable data was found"
+        elif len(steps) == 1:
+            text = f"{stop}continue from {steps[0]}"
+        else:
+            text = f"{stop}choose one of these histories, which differ: {'; or '.join(steps)}"
+        return self._with_unchecked(text)
+
+    def _start_loses_nothing(self) -> bool:
+        """A sole voter elects itself, and never takes entries from a standby."""
+        origins = [each.origin for each in self.choices]
+        return origins == [Origin.THIS_NODE] or (
+            origins == [Origin.MEMBER] and not self.is_sole_voter
+        )
+
+    def _step(self, one: Candidate) -> str:
+        return one.step(accepts_loss=bool(self.ahead_of(one)))
+
+    def _with_unchecked(self, text: str) -> str:
+        return "; but ".join([text, *self.unchecked])
+
+
+def have_forked(one: End, one_committed: int, other: End, other_committed: int) -> bool:
+    """Does the newer of two logs lack an entry that the other one has committed?"""
+    return one.entry < other_committed if one > other else other.entry < one_committed

@@ -1,0 +1,173 @@
+"""What a running member would otherwise notice only at its next start, or in its next emergency.
+
+Open files and connections keep working when their paths, keys or limits no longer do. Each check
+tries the thing itself, so its cause clears as soon as that works again. Event loop.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote
+
+from kvshim.admin.status import Cause, Severity
+from kvshim.base.errors import StartupError
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.operator.member_causes import FILES_LOST, REPAIRING, refuses_leader
+from kvshim.config import Config
+from kvshim.pki.certificates import PkiError
+from kvshim.pki.files import Pki
+from kvshim.pki.tls_contexts import PeerContexts
+from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import MEMBER_NAME, read_member
+from kvshim.store.backend.repairs import Part, recorded_repairs, repair_obstacle
+from pglog import url_file
+from raft.storage.entry_file import entries_path
+
+_CLOUD_FILES: Final = (
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AZURE_FEDERATED_TOKEN_FILE",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "GOOGLE_SERVICE_ACCOUNT",
+    "GOOGLE_SERVICE_ACCOUNT_PATH",
+)
+
+
+class SelfCheck:
+    """Create it once the member's files are open."""
+
+    def __init__(self, context: MemberContext) -> None:
+        self._context = context
+        self._id = context.registry.own_id
+        self._pki = Pki.of(context.data_dir)
+        self._has_pki = self._pki.exists()
+        log, store = context.data_dir / RAFT_NAME, context.store.backend.path
+        self._log_files: set[Path] = set()
+        self._note_log_files()
+        context.registry.listeners.append(lambda _members: self._note_log_files())
+        self._inodes = {each: _inode(each) for each in (log, store)}
+        self._credentials = list(filter(_is_readable, _credential_files(context.config)))
+
+    def causes(self) -> Iterator[Cause]:
+        """The causes for `kvshim status`."""
+        own = self._context.registry.own
+        name = (own.name if own is not None else "") or self._context.config.name
+        if refusal := self._context.log.status().refusal:
+            yield refuses_leader(name, self._id, refusal)
+        yield from self._repairs(name)
+        if lost := self._lost_files():
+            text = (
+                f"{name} is using files that were deleted, moved or replaced in "
+                f"{self._context.data_dir}: {', '.join(each.name for each in lost)}"
+            )
+            advice = (
+                "if they were moved, move them back; otherwise recreate the directory if it is "
+                "gone, save the data with `etcdctl snapshot save FILE`, and restart "
+                f"{name}, which repairs itself or says what to do"
+            )
+            yield Cause(FILES_LOST, Severity.WARNING, text, advice, self._id)
+        elif lacking := _shortage():
+            advice = "raise its limits on open files and tasks, or stop what is using them up"
+            yield Cause("shortage", Severity.WARNING, f"{name} {lacking}", advice, self._id)
+        else:
+            for problem in self._unusable_files():
+                advice = f"put the file back, or correct its permissions, before {name} restarts"
+                text = f"on {name}, {problem}"
+                yield Cause("file-unusable", Severity.WARNING, text, advice, self._id)
+
+    def _repairs(self, name: str) -> Iterator[Cause]:
+        data_dir = self._context.data_dir
+        records = recorded_repairs(data_dir)
+        for each in records:
+            if not each.action:
+                text = f"{name} is repairing its {each.part.value}: {each.finding}"
+                advice = "keep the other members running until the repair has ended"
+                yield Cause(REPAIRING, Severity.WARNING, text, advice, self._id)
+        for part in Part if records else ():
+            if advice := repair_obstacle(data_dir, part, enabled=True):
+                text = f"{name} has repeatedly found damage in its {part.value}"
+                yield Cause("repairs-stopped", Severity.WARNING, text, advice, self._id)
+
+    def _note_log_files(self) -> None:
+        """The log of a new member gets its file of entries later, with the cluster's version."""
+        log = self._context.data_dir / RAFT_NAME
+        self._log_files.update(filter(os.path.exists, {log, wal_of(log), entries_path(log)}))
+
+    def _lost_files(self) -> list[Path]:
+        self._note_log_files()
+        store = self._context.store.backend.path
+        found = {each: _inode(each) for each in (*sorted(self._log_files), store, wal_of(store))}
+        if store != self._context.store.backend.path:  # a snapshot has just replaced it
+            return self._lost_files()
+        if found[store] is not None:
+            self._inodes.setdefault(store, found[store])
+        return [
+            file
+            for file, inode in found.items()
+            if inode is None or inode != self._inodes.get(file, inode)
+        ]
+
+    def _unusable_files(self) -> Iterator[str]:
+        data_dir, pki = self._context.data_dir, self._pki
+        for each in (data_dir, *self._log_files, self._context.store.backend.path):
+            if not os.access(each, os.R_OK | os.W_OK) and each.exists():
+                yield f"{each} can no longer be opened for writing"
+        for each in self._credentials:
+            if not _is_readable(each):
+                yield f"{each} is missing, empty or unreadable, and the next start needs it"
+        try:
+            if read_member(data_dir) is None:
+                yield f"{data_dir / MEMBER_NAME} is missing"
+        except StartupError:
+            yield f"{data_dir / MEMBER_NAME} is damaged or unreadable"
+        if not self._has_pki:
+            return
+        try:
+            context = PeerContexts(pki).client
+            if pki.ca_key_file.exists():
+                context.load_cert_chain(pki.ca_file, pki.ca_key_file, password="")
+        except PkiError as error:
+            yield str(error)
+        except ssl.SSLError:
+            yield f"{pki.ca_key_file} is not the key of {pki.ca_file}"
+
+
+def _credential_files(config: Config) -> list[Path]:
+    """Those whose users fall back on what they read earlier, or report no failure to the status."""
+    files: list[Path | str | None] = [config.client_tls.crl_file, config.peer_tls.crl_file]
+    if (tokens := config.auth.signed) is not None:
+        files += (tokens.public_key_file, tokens.private_key_file)
+    if config.backup is not None:
+        files += map(os.environ.get, _CLOUD_FILES)
+    files.append(unquote(config.datastore_endpoint.partition(f"{url_file.PARAMETER}=")[2]))
+    return [Path(file) for file in files if file]
+
+
+def _is_readable(file: Path) -> bool:
+    """False for a pipe, which can be read only once."""
+    return os.path.isfile(file) and os.access(file, os.R_OK) and file.stat().st_size > 0
+
+
+def _inode(file: Path) -> int | None:
+    try:
+        return file.stat().st_ino
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+
+
+def _shortage() -> str:
+    """What this process cannot do for lack of resources; empty if nothing."""
+    try:
+        for descriptor in os.pipe():
+            os.close(descriptor)
+        threading.Thread(name="self-check", daemon=True).start()
+    except OSError as error:
+        return f"cannot open files or accept connections: {error.strerror}"
+    except RuntimeError:
+        return "cannot start threads"
+    return ""

@@ -1,0 +1,108 @@
+"""Handles a corrupt store on a front end: the node exits, and rebuilds it at the next start.
+
+No alarm is raised, since nothing is lost: the log in PostgreSQL holds all data. Event loop; damage
+may be found on any thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from typing import Final
+
+from kvshim.admin.calls import REPAIR, AdminHandler, MemberRequest, RepairReply
+from kvshim.admin.status import Cause
+from kvshim.base.component import Job
+from kvshim.base.errors import CorruptStore
+from kvshim.cluster.integrity.divergence import Divergence
+from kvshim.cluster.integrity.majority import UNKNOWN_MEMBER
+from kvshim.cluster.joining.admission import find_member
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.member_calls import DISCARD_CACHE
+from kvshim.cluster.membership.peers import Peers
+from raft.transport.options import CallRefused
+from raft.types import LogError
+
+REASON_CHARACTERS_MAX: Final = 200
+
+
+class CacheDiscard:
+    """`kvshim.cluster.integrity.corruption_handler.CorruptionHandler` for a front end.
+
+    `discard` stops the node with the given reason, and makes the next start rebuild the store. Any
+    thread.
+    """
+
+    is_replacing = False
+    is_damaged = False
+    replaced_total = 0
+
+    def __init__(
+        self, context: MemberContext, peers: Peers, discard: Callable[[str], None]
+    ) -> None:
+        self._registry = context.registry
+        self._calls = peers.calls
+        self._discard = discard
+
+    def serve(self, _divergence: Divergence) -> None:
+        """See `CorruptionHandler.serve`."""
+        self._calls.answer(DISCARD_CACHE, self._handle_discard)
+
+    def corrupt_members(self) -> AbstractSet[int]:
+        """See `CorruptionHandler.corrupt_members`: a front end with a corrupt store exits."""
+        return frozenset()
+
+    async def set_corrupt(self, member_id: int, wrong: bool) -> None:  # noqa: FBT001
+        """Make a front end rebuild its store; for `UNKNOWN_MEMBER`, all except the writer."""
+        others = {each.id for each in self._registry.members} - {self._registry.own_id}
+        for named in others if member_id == UNKNOWN_MEMBER else {member_id}:
+            if wrong:
+                with suppress(OSError, CallRefused, LogError):  # retried after the next comparison
+                    await self._discard_of(
+                        named, "its data differs from that of the other front ends"
+                    )
+
+    def on_corrupt(self, error: CorruptStore) -> bool:
+        """See `CorruptionHandler.on_corrupt`."""
+        self._discard(str(error))
+        return False
+
+    async def on_scrub_damage(self, reason: str) -> None:
+        """See `CorruptionHandler.on_scrub_damage`."""
+        self._discard(reason)
+
+    def causes(self) -> Sequence[Cause]:
+        """See `CorruptionHandler.causes`."""
+        return ()
+
+    def jobs(self) -> Sequence[Job]:
+        """See `CorruptionHandler.jobs`."""
+        return ()
+
+    def starting_jobs(self) -> Sequence[Job]:
+        """See `CorruptionHandler.starting_jobs`."""
+        return ()
+
+    async def stop(self) -> None:
+        """See `CorruptionHandler.stop`: nothing runs in the background."""
+
+    def admin_handlers(self) -> Sequence[AdminHandler]:
+        """See `CorruptionHandler.admin_handlers`."""
+        return (REPAIR.answered_by(self._repair),)
+
+    async def _handle_discard(self, reason: str) -> None:
+        self._discard(reason[:REASON_CHARACTERS_MAX])
+
+    async def _repair(self, request: MemberRequest) -> RepairReply:
+        asked = request.member or f"{self._registry.own_id:x}"
+        member = find_member(self._registry.members, asked)
+        await self._discard_of(member.id, "kvshim repair")
+        # As for a member, "equal" means verified, and the rebuilt cache does not exist yet.
+        return RepairReply(member.id, equal=False)
+
+    async def _discard_of(self, member_id: int, reason: str) -> None:
+        if member_id == self._registry.own_id:
+            self._discard(reason)
+        else:
+            await self._calls.ask(member_id, DISCARD_CACHE, reason)

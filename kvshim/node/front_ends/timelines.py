@@ -1,0 +1,34 @@
+"""Stores the PostgreSQL timelines that a front end has seen in `member.json`. Any thread."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from kvshim.store.backend.member_file import MemberNote, change_member
+from pglog.identity import Acceptance, SeenTimelines, Timeline
+
+
+def load_timelines(note: MemberNote) -> SeenTimelines:
+    """Read the timelines from the contents of `member.json`."""
+    acceptance = Acceptance(Timeline.parse(note.accepted_timeline), note.accepted_at)
+    return SeenTimelines(note.timelines, note.system, acceptance)
+
+
+def save_timelines(directory: Path, seen: SeenTimelines, flag: str | None = None) -> None:
+    """Write durably. `flag`, if given, is recorded as the used value of --datastore-accept-server.
+
+    Raises `StartupError`, `StorageError`.
+    """
+
+    def change(note: MemberNote) -> MemberNote:
+        return replace(
+            note,
+            timelines=seen.highest,
+            system=seen.in_use,
+            accepted_server=note.accepted_server if flag is None else flag,
+            accepted_timeline=str(seen.acceptance.timeline),
+            accepted_at=seen.acceptance.at,
+        )
+
+    change_member(directory, change)

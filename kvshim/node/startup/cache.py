@@ -1,0 +1,230 @@
+"""A front end's store: a cache of the log in PostgreSQL, kept to speed up the next start.
+
+The log can rebuild it, so a store that may be wrong is removed, unless it holds writes that the log
+has lost: then it is set aside. `node.startup.cache_check` must have accepted the directory first.
+Used by the thread that starts the node, and then by the same threads as `Storage`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Final, Self
+
+from kvshim.base.errors import StartupError, StorageError
+from kvshim.base.files import sync
+from kvshim.logs import LogEvent, Logger
+from kvshim.node.startup.cache_check import StoreState, has_lost_wal, state_of
+from kvshim.node.startup.set_aside import keep_copy, keep_store
+from kvshim.node.startup.storage import FIRST_INDEX, FIRST_TERM
+from kvshim.store.apply.generations import Generations
+from kvshim.store.apply.members import store_cluster, store_members
+from kvshim.store.backend.backend import Backend, BackendOptions
+from kvshim.store.backend.datadir import FIRST_GENERATION, DataDir
+from kvshim.store.backend.files import remove_database
+from kvshim.store.backend.member_file import (
+    CACHE,
+    MemberNote,
+    change_member,
+    read_member,
+    write_member,
+)
+from kvshim.store.backend.opening import read_existing
+from kvshim.store.mvcc.store import Store
+
+_DOUBTFUL: Final = "doubtful-cache"
+"""While this file exists, the next start rebuilds the cache."""
+
+_REVISIONS_PER_ENTRY_MAX: Final = 2
+"""An average: an entry creates at most one revision, unless it revokes several leases."""
+
+
+@dataclass(slots=True)
+class Cache:
+    """Implements `kvshim.node.startup.own_log.OwnStorage`."""
+
+    store: Store
+    generations: Generations
+    data_dir: DataDir
+    logger: Logger
+
+    @classmethod
+    def open(
+        cls,
+        data_dir: DataDir,
+        options: BackendOptions,
+        cluster_id: int,
+        logger: Logger,
+        *,
+        begun: bool,
+    ) -> Self:
+        """Open the cache of this cluster, which is empty if no store can be used.
+
+        `begun` is whether the log holds entries. If not, the log begins with this store. Raises
+        `StartupError`.
+        """
+        path, found = data_dir.path, read_member(data_dir.path)
+        note = found or MemberNote(generation=FIRST_GENERATION)
+        try:
+            if found is not None and not _is_usable(data_dir, note, cluster_id, options):
+                remove_database(data_dir.generation_path(note.generation))
+            for other in data_dir.generations() - {note.generation}:
+                remove_database(data_dir.generation_path(other))
+            (path / _DOUBTFUL).unlink(missing_ok=True)
+        except OSError as error:
+            raise StartupError(f"cannot clean up {path}: {error.strerror or error}") from error
+        lost = note.lost_revision if note.cluster_id == cluster_id else 0
+        note = replace(note, cluster_id=cluster_id, began=CACHE, running=False, lost_revision=lost)
+        write_member(path, note)
+        store = Store(Backend.open(data_dir.generation_path(note.generation), options))
+        store.lost_revision = lost
+        on_opened = partial(_record_generation, data_dir)
+        generations = Generations(data_dir, note.generation, options, on_opened)
+        cache = cls(store, generations, data_dir, logger)
+        if not begun and store.applied_index == 0:
+            cache._begin(cluster_id)
+        change_member(path, lambda note: replace(note, running=True))
+        return cache
+
+    @property
+    def backend(self) -> Backend:
+        """The database in use; a snapshot replaces it."""
+        return self.store.backend
+
+    def log_bytes_written(self) -> int:
+        """Always 0: the log is in the database."""
+        return 0
+
+    def founding_id(self) -> int | None:
+        """Always None: a log in a database is created only once, so the cluster id is enough."""
+        return None
+
+    def record_stop(self) -> None:
+        """Record that the cache is complete; see `Storage.record_stop`."""
+        with suppress(StartupError, StorageError):
+            change_member(self.data_dir.path, lambda note: replace(note, running=False))
+
+    def invalidate(self) -> None:
+        """Make the next start rebuild the cache. Any thread."""
+        with suppress(OSError):
+            _mark_doubtful(self.data_dir)
+
+    def record_confirmed(self, history: str) -> None:
+        """Record that the database with this `history` has all entries of the store."""
+        change_member(self.data_dir.path, lambda note: replace(note, history=history))
+
+    def invalidate_if_safe(self, history: str) -> None:
+        """Make the next start remove the store, unless the database may have lost its writes."""
+        with suppress(StartupError):
+            if not has_other_history(read_member(self.data_dir.path) or MemberNote(), history):
+                self.invalidate()
+
+    def before_replacing(self, snapshot: Path, index: int, *, is_ahead: bool) -> None:
+        """Set the store aside if it may hold writes that the snapshot of entry `index` lacks.
+
+        A truncated log cannot tell whether the store `is_ahead`. In that case the revisions are
+        compared: within one history they grow with the entries. Runs on the log's thread. Raises
+        `StartupError`, `StorageError`.
+        """
+        store = self.store
+        with store.read() as view:  # `store.revision` is set a moment after the applied index
+            state = StoreState(store.applied_index, store.applied_term, view.revision)
+        if state.revision == 1:
+            return
+        gap = state_of(snapshot, self.backend.options).revision - state.revision
+        if is_ahead or not 0 <= gap <= _REVISIONS_PER_ENTRY_MAX * (index - state.index):
+            store.lost_revision = max(store.lost_revision, state.revision)
+            _set_aside(self.data_dir, state, partial(keep_copy, write=self._copy), self.logger)
+
+    def has_unannounced_loss(self) -> bool:
+        """Can clients still use revisions that this front end served and the log has lost?"""
+        with self.store.read() as view:
+            lost = self.store.lost_revision
+            return lost > 0 and view.compact_revision <= lost
+
+    def _copy(self, path: Path) -> None:
+        self.store.copy(path, lambda _: None)
+
+    def _begin(self, cluster_id: int) -> None:
+        """Write entry 1, which represents the bootstrap, as in `Storage.begin_cluster`."""
+        with self.store.write() as batch:
+            store_cluster(batch, cluster_id)
+            store_members(batch, ())
+            batch.set_applied(FIRST_INDEX, FIRST_TERM)
+        self.backend.checkpointer.truncate()
+
+
+def _record_generation(data_dir: DataDir, generation: int) -> None:
+    change_member(data_dir.path, lambda note: replace(note, generation=generation))
+
+
+def has_other_history(note: MemberNote, history: str) -> bool:
+    """Has the database failed over, or been restored, since it last confirmed the cache?"""
+    return note.history not in ("", history)
+
+
+def unusable_state(
+    data_dir: DataDir, options: BackendOptions, cluster_id: int
+) -> StoreState | None:
+    """The state of a store with data that `Cache.open` would remove; revision 0 if unreadable."""
+    note = read_member(data_dir.path)
+    if note is None or _is_usable(data_dir, note, cluster_id, options):
+        return None
+    with suppress(OSError):
+        _mark_doubtful(data_dir)  # reading the store would hide that its WAL was lost
+    try:
+        state = state_of(data_dir.generation_path(note.generation), options)
+    except StartupError:
+        return StoreState(term=time.time_ns() // 1000, revision=0)
+    return state if state.revision > 1 else None
+
+
+def rescue_unusable(data_dir: DataDir, state: StoreState, logger: Logger) -> None:
+    """Set aside a store that may be wrong, but may be the last copy of some writes."""
+    note = read_member(data_dir.path)
+    assert note is not None
+    store = data_dir.generation_path(note.generation)
+    _set_aside(data_dir, state, partial(keep_store, store=store), logger)
+
+
+def _set_aside(
+    data_dir: DataDir, state: StoreState, keep: Callable[[Path, int, int], Path], logger: Logger
+) -> None:
+    """Raises `StorageError`; the caller must then keep the store."""
+    try:
+        change_member(
+            data_dir.path,
+            lambda note: replace(note, lost_revision=max(note.lost_revision, state.revision)),
+        )
+        path = keep(data_dir.path, state.revision, state.term)
+    except (OSError, StartupError, StorageError) as error:
+        raise StorageError(
+            f"the cache in {data_dir.path} contains writes that the database has lost, and cannot "
+            f"be preserved ({error}): free up space for a copy of it, or move the directory "
+            "elsewhere"
+        ) from error
+    logger.warn(LogEvent.CACHE_SET_ASIDE, path=str(path), revision=state.revision)
+
+
+def _mark_doubtful(data_dir: DataDir) -> None:
+    (data_dir.path / _DOUBTFUL).touch()
+    sync(data_dir.path)
+
+
+def _is_usable(
+    data_dir: DataDir, note: MemberNote, cluster_id: int, options: BackendOptions
+) -> bool:
+    """Does the directory hold a consistent state of this cluster?"""
+    path = data_dir.generation_path(note.generation)
+    lost_wal = has_lost_wal(data_dir, note)
+    if note.cluster_id != cluster_id or lost_wal or (data_dir.path / _DOUBTFUL).exists():
+        return False
+    try:
+        read_existing(path, options, lambda _: None)
+    except StartupError:
+        return False
+    return True

@@ -1,0 +1,117 @@
+"""Decides whether a front end may start on a data directory, and changes nothing.
+
+A cache of another log may be the last copy of its data, so it is never replaced. Used by the thread
+that starts the node.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvshim.base.errors import StartupError
+from kvshim.base.text import shell
+from kvshim.store.backend.backend import BackendOptions
+from kvshim.store.backend.datadir import FIRST_GENERATION, DataDir
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import CACHE, MEMBER_NAME, MemberNote, read_member
+from kvshim.store.backend.opening import read_existing
+from kvshim.store.backend.own_files import PKI, own_files
+from kvshim.store.backend.session import Session
+from kvshim.store.mvcc.store import read_store_state
+
+
+@dataclass(frozen=True, slots=True)
+class StoreState:
+    """The last entry and the revision of a store; by default those of an empty one."""
+
+    index: int = 0
+    term: int = 0
+    revision: int = 1
+
+
+def read_cache_note(data_dir: DataDir) -> MemberNote | None:
+    """Read member.json. Raises `StartupError` for a Raft member's data, which is not a cache."""
+    note = read_member(data_dir.path)
+    of_member = note is not None and note.began != CACHE
+    if of_member or data_dir.raft_path.exists() or own_files(data_dir.path, PKI):
+        raise StartupError(
+            f"{data_dir.path} contains the data of a Raft member, so a front end "
+            "(--datastore-endpoint) cannot use it: pass an empty --data-dir"
+        )
+    return note
+
+
+def check_cache(
+    data_dir: DataDir, options: BackendOptions, log_id: int, *, begun: bool, must_exist: bool
+) -> None:
+    """Raise `StartupError` unless the directory matches the log in the database.
+
+    `log_id` is 0 if there is none. A log that has not `begun` begins with this directory's store,
+    which may not be empty if the log `must_exist`.
+    """
+    path, note = data_dir.path, read_cache_note(data_dir)
+    if note is not None and note.cluster_id == log_id and begun:
+        return
+    store = data_dir.generation_path(FIRST_GENERATION if note is None else note.generation)
+    state = StoreState(revision=0)  # damaged, and perhaps the last copy
+    if note is None:
+        state = state_of(store, options)
+    elif not has_lost_wal(data_dir, note):
+        with suppress(StartupError):
+            state = state_of(store, options)
+    is_empty = state.revision == 1
+    if note is None and (state.index or data_dir.generations() - {FIRST_GENERATION}):
+        raise StartupError(
+            f"{path} contains a store but no {MEMBER_NAME}, which identifies its cluster: restore "
+            "that file, or move the directory elsewhere to start with an empty cache"
+        )
+    if note is None and begun and not is_empty:
+        raise StartupError(
+            f"{path} contains imported data, but the database already contains a cluster with "
+            "different data: pass an empty --data-dir to serve that cluster, or use an empty "
+            "database to serve the imported data"
+        )
+    is_of_log = note is not None and note.cluster_id == log_id and state.index <= 1
+    if note is not None and not is_of_log and not is_empty:
+        raise StartupError(_other_log(store, state, note.cluster_id, log_id if begun else 0))
+    if note is not None and note.moved and not begun:
+        raise StartupError(
+            f"the database contains no kvshim log, but the member in {path} has moved its "
+            "cluster's log to PostgreSQL: check that the database and schema are correct, or "
+            "restore the database"
+        )
+    if must_exist and not begun and state.revision <= 1:
+        raise StartupError(
+            "the database contains no kvshim log, and --initial-cluster-state=existing forbids "
+            "creating an empty one: check that the database and schema are correct, or restore the "
+            "database"
+        )
+
+
+def has_lost_wal(data_dir: DataDir, note: MemberNote) -> bool:
+    """Is the store's WAL missing after a crash? Reading the store would create an empty one."""
+    store = data_dir.generation_path(note.generation)
+    return note.running and store.exists() and not wal_of(store).exists()
+
+
+def _other_log(store: Path, state: StoreState, cached_id: int, log_id: int) -> str:
+    found = f"the log of cluster {log_id:x}" if log_id else "no kvshim log"
+    cached = f"{cached_id:x} at revision {state.revision}" if state.revision else f"{cached_id:x}"
+    return (
+        f"the database contains {found}, but {store} is a cache of cluster {cached} and may be the "
+        "last copy of its data. Check that the database and schema are correct, or restore the "
+        f"database. To start a new cluster from the cache, run `kvshim import {shell(store)} "
+        f"--data-dir NEW` and use an empty database; to discard the cache, move {store.parent} "
+        "elsewhere"
+    )
+
+
+def state_of(path: Path, options: BackendOptions) -> StoreState:
+    """Read a store, which may be missing. Raises `StartupError`."""
+
+    def read(session: Session) -> StoreState:
+        return StoreState(*read_store_state(session, lambda view: view.revision))
+
+    return (read_existing(path, options, read) if path.exists() else None) or StoreState()

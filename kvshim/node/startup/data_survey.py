@@ -1,0 +1,225 @@
+"""Collects the candidates of `cluster.operator.newest_data`: this directory, members and backups.
+
+All sources are asked at once. One that fails or hangs costs `SECONDS_MAX`, and is named. Nothing
+is changed. A node imports this module only when it needs advice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from kvshim.backup.destination.destinations import redacted_url
+from kvshim.backup.layout.position import entry_in
+from kvshim.backup.restore.candidates import find_backups
+from kvshim.base.errors import BEFORE_ADVICE, DataLost, KvshimError
+from kvshim.base.text import shell
+from kvshim.base.threads import start_thread
+from kvshim.cluster.membership.joined import Peer
+from kvshim.cluster.membership.member_calls import AddressCalls, LogEndRequest
+from kvshim.cluster.operator.newest_data import (
+    Candidate,
+    Comparison,
+    End,
+    Machine,
+    Origin,
+    have_forked,
+)
+from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.config import Config
+from kvshim.node.startup.data_dir_facts import gather
+from kvshim.node.startup.local_data import LocalData, read_local
+from kvshim.node.startup.member_survey import MemberAnswer, ask_members, outside_caller
+from kvshim.pki.files import Pki
+from kvshim.store.backend.datadir import DataDir
+from raft.interface import LogError
+
+SECONDS_MAX: Final = 5.0
+
+
+def advised(finding: DataLost, data_dir: DataDir, config: Config) -> DataLost:
+    """A node's refusal with its advice. Blocks; the data directory is locked."""
+    try:
+        found = compare_now(read_local(gather(data_dir)), NodeSetup.of(config))
+    except (KvshimError, OSError):  # the finding matters more
+        return finding
+    return DataLost(with_advice(finding, found))
+
+
+def with_advice(finding: object, found: Comparison) -> str:
+    """The message for data that cannot be used as it is."""
+    return f"{finding}{BEFORE_ADVICE}{found.advice()}"
+
+
+def compare_now(local: LocalData, setup: NodeSetup) -> Comparison:
+    """`compare`, blocking. It has its own thread, since closing a loop waits for name lookups."""
+    result: Future[Comparison] = Future()
+
+    async def from_outside() -> Comparison:
+        async with outside_caller(local.path, setup) as calls:
+            return await compare(local, setup, calls)
+
+    def run() -> None:
+        with asyncio.Runner() as runner:
+            try:
+                result.set_result(runner.run(from_outside()))
+            except Exception as error:
+                result.set_exception(error)
+
+    start_thread(run, "survey")
+    return result.result()
+
+
+async def compare(
+    local: LocalData, setup: NodeSetup, calls: AddressCalls, name: str = ""
+) -> Comparison:
+    """Compare a node's data with that of the members that answer, and with the backups.
+
+    `name` is the node's, for advice that may be read on another machine.
+    """
+    here = replace(setup.machine(local.path), name=name)
+    answers, backups = await asyncio.gather(_members(local, calls), _backups(local, setup, here))
+    answered = [each for each in answers if each.info is not None]
+    ours = [each for each in answered if _is_ours(each, local)]
+    members = _listed(ours) or local.members
+    voters = {each.id for each in members if not each.learner}
+    voting = voters & {each.peer.id for each in ours if not (each.log and each.log.awaits_refill)}
+    has_quorum = 2 * len(voting) > len(voters)
+    return Comparison(
+        [
+            *(
+                replace(each, may_lack_more=not local.knows_end)
+                for each in (*_own(local, here), *backups.candidates)
+            ),
+            *_others(local, ours),
+        ],
+        local.reached,
+        silent=[each.name for each in answers if each.info is None],
+        running=[each.name for each in ours],
+        unchecked=[*_not_compared(local, answered), *backups.unchecked],
+        rejoin=_rejoin(local, members, [each for each in ours if each.peer.id in voting])
+        if has_quorum
+        else "",
+        can_start=local.can_start and 2 * len(voters & {*voting, local.member_id}) > len(voters),
+        is_sole_voter=voters == {local.member_id},
+    )
+
+
+def _own(local: LocalData, here: Machine) -> Iterator[Candidate]:
+    if local.is_recoverable:
+        yield Candidate(
+            Origin.THIS_NODE, f"member {here.name}" if here.name else "this node", local.end, here
+        )
+    elif local.store is not None:
+        source = ("--from", str(local.store.absolute()), "--allow-missing")
+        yield Candidate(
+            Origin.STORE,
+            "this node's store without its log",
+            local.end,
+            here,
+            source,
+            needs_new_flags=len(local.members) > 1,
+        )
+
+
+# -- members
+
+
+async def _members(local: LocalData, calls: AddressCalls) -> list[MemberAnswer]:
+    """Ask the known members that hold data, and then those that only they know."""
+    answers: list[MemberAnswer] = []
+    members, entry = local.members, await _last_committed(local)
+    for _ in range(2):
+        asked = {local.member_id, *(each.peer.id for each in answers)}
+        new = [each for each in members if each.id not in asked and not each.spare]
+        answers += await ask_members(calls, new, entry, SECONDS_MAX / 2)
+        members = _listed([each for each in answers if _is_ours(each, local)])
+    return answers
+
+
+def _is_ours(answer: MemberAnswer, local: LocalData) -> bool:
+    return answer.info is not None and answer.info.cluster_id == local.history.cluster_id
+
+
+def _listed(answers: Sequence[MemberAnswer]) -> list[Peer]:
+    """The member list of the member that has committed most."""
+    best = max(answers, key=lambda each: each.log.committed if each.log else 0, default=None)
+    return [Peer.of(each) for each in best.info.members.members] if best and best.info else []
+
+
+async def _last_committed(local: LocalData) -> LogEndRequest:
+    if (path := local.history.log_path) is not None:
+        with suppress(LogError):
+            if entry := await asyncio.to_thread(entry_in, path, local.history.committed):
+                return LogEndRequest(entry.index, entry.term, entry.crc)
+    return LogEndRequest()
+
+
+def _others(local: LocalData, answers: Sequence[MemberAnswer]) -> Iterator[Candidate]:
+    for each in answers:
+        if each.log is not None and each.log.index:
+            end = End(each.log.term, each.log.index)
+            is_fork = local.end is not None and have_forked(
+                local.end, min(local.history.committed, local.end.entry), end, each.log.committed
+            )
+            is_fork = is_fork or each.log.contradicts
+            title = f"member {each.name}"
+            yield Candidate(Origin.MEMBER, title, end, _machine(each), is_fork=is_fork)
+
+
+def _machine(answer: MemberAnswer) -> Machine:
+    if answer.log is None:
+        return Machine("", name=answer.name)
+    return Machine(answer.log.data_dir, answer.log.is_service, answer.name)
+
+
+def _not_compared(local: LocalData, answers: Sequence[MemberAnswer]) -> Iterator[str]:
+    for each in answers:
+        if not _is_ours(each, local):
+            yield f"{each.name} is now in another cluster: if that replaced this one, join it"
+        elif each.log is None:
+            yield (
+                f"{each.name} does not say where its log ends: first stop it, and compare what "
+                "kvshim recover shows there"
+            )
+
+
+def _rejoin(local: LocalData, members: Sequence[Peer], voters: Sequence[MemberAnswer]) -> str:
+    voter = _machine(voters[0])
+    own = next((each for each in members if each.id == local.member_id), None)
+    if own is None:
+        return "move this data directory aside, and add this machine as a new node"
+    name = own.name or f"{own.id:x}"
+    if Pki.of(local.path).exists():
+        step = voter.run(voter.kvshim("add-node", "--replace", name))
+        return f"{step}, and then the command that it prints on this machine"
+    added = name, f"--peer-urls={','.join(own.peer_urls)}"
+    step = voter.run(f"etcdctl member remove {own.id:x} && etcdctl member add {shell(*added)}")
+    return f"{step}, move this data directory aside, and start the node with the printed settings"
+
+
+# -- backups
+
+
+async def _backups(local: LocalData, setup: NodeSetup, here: Machine) -> Comparison:
+    if not setup.backup_to:
+        return Comparison()
+    has_data = local.is_recoverable or local.store is not None
+    try:
+        async with asyncio.timeout(SECONDS_MAX):
+            found = await find_backups(
+                setup.backup_to, setup.backup_key_file, local.history, has_data=has_data
+            )
+    except (KvshimError, OSError) as error:
+        reason = str(error) or f"no answer within {SECONDS_MAX:g} seconds"
+        url = redacted_url(setup.backup_to)
+        return Comparison(
+            unchecked=[f"the backups in {url} may be newer, and could not be checked ({reason})"]
+        )
+    urls = [url for each in local.members if each.id == local.member_id for url in each.peer_urls]
+    options = setup.restore_options(local.path, urls)
+    return Comparison([each.candidate(here, options, is_fork=is_fork) for each, is_fork in found])

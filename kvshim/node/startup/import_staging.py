@@ -1,0 +1,151 @@
+"""Stages the data of `kvshim import` and `kvshim restore` as a draft until it is complete.
+
+Imported data belongs to no cluster: the first start bootstraps one on it, from its flags. Restored
+data is a complete member, whose other files are created next to the draft. If a command is
+interrupted, the draft remains: no node starts on it, and the next command removes it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, TypeVar
+
+from kvshim.base.errors import KvshimError
+from kvshim.base.files import rename_durably, sync
+from kvshim.store.backend.backend import Backend
+from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.files import remove_database, side_files
+from kvshim.store.backend.own_files import (
+    IMPORT_DRAFT,
+    LOCK_NAME,
+    LOG,
+    PKI,
+    list_files,
+    own_files,
+    remove_own,
+)
+from kvshim.store.backend.saved_store import copy_store
+from kvshim.store.mvcc.store import Store
+
+_T = TypeVar("_T")
+
+DRAFT_NAME: Final = "kv-import.db"
+SOURCE_NAME: Final = "kv-import-source.db"
+"""The fetched or unpacked source, while it is read."""
+
+_OF_A_MEMBER: Final = (LOG, re.compile(r"member\.json(\.tmp)?"), PKI)
+"""The files that `kvshim restore` creates next to a draft."""
+
+
+class StagingError(KvshimError):
+    """No data was created; the message says why."""
+
+
+def make_data(
+    path: Path,
+    fill: Callable[[Store, Path], _T],
+    *,
+    find_store: Callable[[Path], Path | None] = lambda _scratch: None,
+) -> _T:
+    """Create a data directory, and call `fill` to populate its store.
+
+    The store is empty, or a copy of the kv.db that `find_store` names. Both functions get a path
+    for a temporary file. Raises `StagingError`, `StartupError`, and the errors of both functions;
+    all new files and directories are then removed.
+    """
+    with drafting(path) as directory:
+        draft, source = path / DRAFT_NAME, path / SOURCE_NAME
+        if (stored := find_store(source)) is not None:
+            copy_store(stored, draft)
+        found = _fill(draft, lambda store: fill(store, source))
+        remove_database(source)
+        commit_draft(directory)
+    return found
+
+
+@contextmanager
+def drafting(path: Path) -> Iterator[DataDir]:
+    """Lock a new data directory, in which the block creates and commits a draft.
+
+    Raises `StagingError`, `StartupError` and the block's errors; the draft is then removed.
+    """
+    check_unoccupied(path)
+    new = [each for each in (path, *path.parents) if not each.exists()]
+    directory = DataDir.open(path)
+    try:
+        _clear(path)
+        try:
+            yield directory
+        except BaseException:
+            _clear(path)
+            if new:
+                (path / LOCK_NAME).unlink()
+            for each in new:
+                each.rmdir()
+            raise
+    except OSError as error:
+        raise StagingError(f"cannot write {path}: {error.strerror or error}") from error
+    finally:
+        directory.close()
+
+
+def commit_draft(directory: DataDir) -> None:
+    """Rename the closed draft to its final name, as the last step. A node can then start on it."""
+    draft = directory.path / DRAFT_NAME
+    for side in side_files(draft):  # they are empty, and belong to the draft's name
+        side.unlink(missing_ok=True)
+    sync(draft)
+    sync(directory.path)
+    rename_durably(draft, directory.kv_path)
+
+
+def make_complete(store: Store) -> None:
+    """Copy the draft's WAL into its file. Raises `StagingError`."""
+    if not store.backend.checkpointer.truncate():
+        raise StagingError(
+            f"another process is reading {store.backend.path}: stop it and try again"
+        )
+
+
+def check_unoccupied(path: Path) -> None:
+    """Raise `StagingError` for a directory with data, other than an abandoned draft."""
+    try:
+        found = list_files(path)
+        kinds = (IMPORT_DRAFT, *(_OF_A_MEMBER if DRAFT_NAME in found.own else ()))
+        spared = {path / LOCK_NAME, *own_files(path, *kinds)}
+    except OSError as error:
+        raise StagingError(f"cannot use {path}: {error.strerror or error}") from error
+    names = [name for name in found.own if path / name not in spared] + found.conflicts
+    if "member" in found.foreign:
+        names.append("member")
+    if names:
+        raise StagingError(
+            f"{path} is not empty: choose a new data directory with --data-dir (found {names[0]})"
+        )
+
+
+def _fill(draft: Path, fill: Callable[[Store], _T]) -> _T:
+    """Fill the draft, and remove compacted rows from it."""
+    store = Store(Backend.open(draft))
+    try:
+        found = fill(store)
+        store.vacuum.request(0)
+        while store.run_upkeep():
+            pass
+        make_complete(store)
+    finally:
+        store.close()
+    return found
+
+
+def _clear(path: Path) -> None:
+    """Remove an abandoned draft. Delete its store last: it marks the other files as a draft's."""
+    if (path / DRAFT_NAME).exists():
+        remove_own(path, *_OF_A_MEMBER)
+    for file in own_files(path, IMPORT_DRAFT):
+        if file.name != DRAFT_NAME:
+            file.unlink()
+    (path / DRAFT_NAME).unlink(missing_ok=True)

@@ -1,0 +1,125 @@
+"""What is usable in a data directory, however damaged it is. Changes nothing.
+
+The calling thread owns everything, and has the data directory locked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from kvshim.backup.restore.candidates import OwnHistory
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.membership.joined import Joined, Peer
+from kvshim.cluster.operator.newest_data import End
+from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
+from kvshim.store.apply.members import founding_of, members_of
+from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.backend.opening import read_existing
+from kvshim.store.backend.options import BackendOptions
+from kvshim.store.backend.session import Session
+from kvshim.store.mvcc.store import read_store_state
+from raft.interface import Index, LogError, Term
+from raft.storage.salvage import find_salvage
+
+
+@dataclass(frozen=True, slots=True)
+class LocalData:
+    """One node's data, and what it knows of its cluster."""
+
+    path: Path
+    member_id: int = 0
+    history: OwnHistory = field(default_factory=OwnHistory)
+    members: Sequence[Peer] = ()
+    reached: int = 0
+    """The last entry that the node is known to have committed."""
+    knows_end: bool = True
+    """False if a crash and a damaged log hide how far the node got."""
+    end: End | None = None
+    """Where the usable data ends."""
+    is_recoverable: bool = False
+    """Can `kvshim recover` use it?"""
+    store: Path | None = None
+    """An intact store, which is used if the log is not."""
+    can_start: bool = False
+
+
+def read_local(facts: DataDirFacts) -> LocalData:
+    """Reads the whole log and the whole store."""
+    note, log = facts.note, facts.log if facts.log and facts.log.member_id else None
+    owner = log or facts.certificate or note
+    local = LocalData(
+        facts.path,
+        owner.member_id,
+        OwnHistory(owner.cluster_id),
+        _remembered_members(facts),
+        reached=max(note.commit_index, log.commit_index if log else 0),
+        knows_end=not note.running or bool(log and not log.damage and not note.lost_wal),
+    )
+    stores = {
+        generation: store
+        for generation, store in facts.stores.items()
+        if isinstance(store, StoreSummary)
+        and not store.is_empty
+        and (not owner.cluster_id or store.cluster_id in (0, owner.cluster_id))
+    }
+    if stores:
+        generation = log.generation if log and log.generation in stores else max(stores)
+        local = _with_store(local, facts.path / f"kv-{generation}.db", stores[generation])
+    if facts.lost_wal is not None:  # opening its database would hide the loss
+        return replace(local, end=None, store=None, is_recoverable=True)
+    return local if log is None or facts.log_damage else _with_log(local, facts)
+
+
+def _remembered_members(facts: DataDirFacts) -> Sequence[Peer]:
+    peers: dict[int, Peer] = {}
+    with suppress(KvshimError):
+        if (joined := Joined.load(facts.path)) is not None:
+            peers = {each.id: each for each in joined.members}
+    if (note := facts.note).peers is None:
+        return list(peers.values())
+    return [
+        Peer(member, peers[member].name if member in peers else "", tuple(urls), learner=False)
+        for member, urls in {**note.peers, note.member_id: note.peer_urls}.items()
+    ]
+
+
+def _with_store(local: LocalData, path: Path, store: StoreSummary) -> LocalData:
+    def read(session: Session) -> LocalData:
+        *_, (members, founding) = read_store_state(
+            session, lambda view: (members_of(view), founding_of(view))
+        )
+        history = OwnHistory(store.cluster_id or local.history.cluster_id, founding)
+        return replace(local, history=history, members=[Peer.of(each) for each in members])
+
+    with suppress(KvshimError):
+        local = read_existing(path, BackendOptions(), read) or local
+        if read_existing(path, BackendOptions(), _is_intact):
+            return replace(local, store=path, end=End(store.applied_term, store.applied_index))
+    return local
+
+
+def _is_intact(session: Session) -> bool:
+    return bool(session.db.pragma("quick_check", 1) == "ok")
+
+
+def _with_log(local: LocalData, facts: DataDirFacts) -> LocalData:
+    log, path, applied = facts.log, facts.path / RAFT_NAME, local.end
+    assert log is not None
+    is_sole_voter = all(each.learner or each.id == log.member_id for each in local.members)
+    known = max(log.commit_index, applied.entry if applied else 0)
+    committed = log.last_index if is_sole_voter else min(known, log.last_index)
+    history = replace(local.history, committed=committed, log_path=None if log.damage else path)
+    local = replace(local, history=history, reached=max(local.reached, committed))
+    if (
+        applied is not None
+        and local.store == facts.path / f"kv-{log.generation}.db"
+        and log.compacted_index <= applied.entry
+        and (log.damage or applied.entry <= log.last_index)
+    ):
+        with suppress(LogError):
+            left = find_salvage(path, Index(applied.entry), Term(applied.term))
+            return replace(local, end=End(left.last_term, left.last_index), is_recoverable=True)
+    return local

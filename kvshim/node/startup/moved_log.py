@@ -1,0 +1,127 @@
+"""Starts a front end on the data directory of a member whose log has moved to PostgreSQL.
+
+`member.json` records this, rather than a flag: the same command line or systemd unit keeps working.
+Used while the directory is locked.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from kvshim.base.errors import StartupError
+from kvshim.base.files import sync
+from kvshim.config import Config
+from kvshim.config.checks import check_front_end
+from kvshim.config.datastore_url import SCHEMA_DEFAULT, split_schema
+from kvshim.config.url import Scheme, Url
+from kvshim.store.backend.files import remove_database
+from kvshim.store.backend.member_file import (
+    CACHE,
+    MemberNote,
+    change_member,
+    read_member,
+    write_member,
+)
+from kvshim.store.backend.own_files import LOG, MOVE_COPY, PKI, STORE, move_own
+
+KEPT_FOLDER: Final = "before-move"
+"""Holds the member's old files until the operator removes them."""
+
+COPY_NAME: Final = "kv-move.tmp"
+"""The copy of the store that is sent to the database. A crash may leave it."""
+
+_MOVED_FILES: Final = (LOG, STORE, MOVE_COPY, PKI, re.compile(r"joined\.json(\.tmp)?"))
+
+
+class RecordedMove(NamedTuple):
+    """A move whose outcome this member does not know."""
+
+    move: str
+    address: str
+
+
+def recorded_move(directory: Path) -> RecordedMove | None:
+    """Return the recorded move, if its outcome is unknown. Raises `StartupError`."""
+    note = read_member(directory)
+    if note is None or not note.move or note.moved:
+        return None
+    return RecordedMove(note.move, note.moves_to)
+
+
+def record_move(directory: Path, move: str, address: str, *, moved: bool) -> None:
+    """Record durably that the log is moving to `address`, or has `moved`. Raises `StorageError`."""
+    change_member(directory, lambda note: replace(note, move=move, moves_to=address, moved=moved))
+
+
+def forget_move(directory: Path) -> None:
+    """Forget a move that was aborted. Raises `StorageError`."""
+
+    def change(note: MemberNote) -> MemberNote:
+        return note if note.moved else replace(note, move="", moves_to="")
+
+    with suppress(OSError):
+        remove_database(directory / COPY_NAME)
+    if recorded_move(directory) is not None:
+        change_member(directory, change)
+
+
+def follow_moved_log(config: Config, directory: Path) -> Config:
+    """The configuration of the node that starts here; a member's old files are moved aside.
+
+    Raises `StartupError`, `ConfigError`.
+    """
+    note = read_member(directory)
+    if note is None or not note.moved:
+        return config
+    if note.began != CACHE:
+        _move_old_files(directory)
+        write_member(
+            directory, MemberNote(began=CACHE, generation=1, moves_to=note.moves_to, moved=True)
+        )
+    if not config.datastore_endpoint:
+        return as_front_end(config, note.moves_to)
+    _, schema = split_schema(note.moves_to)
+    if config.datastore_schema == SCHEMA_DEFAULT != schema:
+        raise StartupError(
+            f"the log of {directory} was moved to schema {schema}: pass --datastore-schema={schema}"
+        )
+    return config
+
+
+def as_front_end(config: Config, address: str) -> Config:
+    """A member's configuration, changed for a front end. Raises `ConfigError`."""
+    url, schema = split_schema(address)
+    changed = replace(
+        config,
+        datastore_endpoint=url,
+        datastore_schema=schema,
+        initial_cluster=(),
+        listen_peer_urls=tuple(map(_with_tls, config.listen_peer_urls)),
+        initial_advertise_peer_urls=tuple(map(_with_tls, config.initial_advertise_peer_urls)),
+    )
+    check_front_end(changed)
+    return changed
+
+
+def _with_tls(url: Url) -> Url:
+    return url if url.is_unix else replace(url, scheme=Scheme.HTTPS)
+
+
+def _move_old_files(directory: Path) -> None:
+    """Move the old files away. If a crash interrupts it, the next start moves the rest."""
+    kept = directory / KEPT_FOLDER
+    try:
+        kept.mkdir(mode=0o700, exist_ok=True)
+        move_own(directory, kept, *_MOVED_FILES)
+        if (kept / "pki").is_dir():
+            sync(kept / "pki")
+        sync(kept)
+        sync(directory)
+    except OSError as error:
+        raise StartupError(
+            f"cannot move the member's old data to {kept}: {error.strerror or error}"
+        ) from error

@@ -1,0 +1,155 @@
+"""A running member's part in finding the newest data. Event loop.
+
+It records the member's setup, and tells others where its log ends. While the cluster has no leader,
+it keeps a comparison ready, so that `kvshim status` never waits for a backup destination.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from importlib import import_module
+from pathlib import Path
+from typing import Final
+
+from kvshim.admin.status import Cause
+from kvshim.backup.layout.names import EntryName
+from kvshim.backup.layout.position import entry_in
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.joined import Peer
+from kvshim.cluster.membership.member_calls import LOG_END, LogEndReply, LogEndRequest
+from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.operator.leader_causes import last_resort
+from kvshim.cluster.operator.newest_data import End
+from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.logs import LogEvent
+from kvshim.store.apply.members import founding_of
+from kvshim.store.backend.datadir import RAFT_NAME
+from raft.interface import LogError, LogStatus
+from raft.storage.summary import term_in
+from raft.transport import CallRefused
+
+LEADERLESS_SECONDS: Final = 3.0
+"""An ordinary election ends sooner, and causes no comparison."""
+
+REFRESH_SECONDS: Final = 60.0
+
+
+class QuorumAdvice:
+    """Does nothing on a front end, whose data is in PostgreSQL."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        peers: Peers,
+        awaits_refill: Callable[[], bool],
+        is_damaged: Callable[[], bool],
+    ) -> None:
+        self._context = context
+        self._peers = peers
+        self._awaits_refill = awaits_refill
+        self._is_damaged = is_damaged
+        self._setup = NodeSetup.of(context.config)
+        self._machine = self._setup.machine(context.data_dir)
+        self._changed = asyncio.Event()
+        self._advice = ""
+        self._compared: object = None
+        if not context.config.datastore_endpoint:
+            peers.calls.answer(LOG_END, self._log_end)
+            context.leadership.on_change(self._changed.set)
+
+    def causes(self) -> Iterator[Cause]:
+        """The advice, unless the members or the log have changed since the comparison."""
+        if self._advice and self._compared == self._state():
+            yield last_resort(self._advice, self._context.registry.own_id)
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        context = self._context
+        if context.config.datastore_endpoint:
+            await asyncio.Event().wait()
+        with suppress(KvshimError, OSError):  # a full disk is reported elsewhere
+            await asyncio.to_thread(self._setup.record, context.data_dir)
+        now, due = asyncio.get_running_loop().time, 0.0
+        while True:
+            while context.leadership.has_leader:
+                self._changed.clear()
+                await self._changed.wait()
+            await asyncio.sleep(LEADERLESS_SECONDS)
+            state = self._state()
+            if not self._peers.leader_id() and (state != self._compared or now() >= due):
+                self._advice, self._compared = await self._compare(), state
+                due = now() + REFRESH_SECONDS
+
+    def _state(self) -> object:
+        peers, last_index = self._peers, self._context.log.status().last_index
+        return peers.leader_id(), set(peers.reached()), last_index, self._is_damaged()
+
+    async def _log_end(self, request: LogEndRequest) -> LogEndReply:
+        context = self._context
+        status, registry, end = context.log.status(), context.registry, End(0, 0)
+        path, asked = context.data_dir / RAFT_NAME, None
+        holds = any(each.id == registry.own_id for each in registry.holders)
+        if holds and not context.alarms.own_corrupt and not self._is_damaged():
+            try:
+                end = await asyncio.to_thread(_durable_end, path, status)
+                if 0 < request.index <= end.entry:
+                    asked = await asyncio.to_thread(entry_in, path, request.index)
+            except (LogError, OSError):
+                raise CallRefused("refused", "the log cannot be read") from None
+        # Only a deposed leader's uncommitted entries may differ from a committed one.
+        may_differ = end.term < request.term and status.commit_index < request.index
+        committed = EntryName(request.index, request.term, request.crc)
+        return LogEndReply(
+            end.term,
+            end.entry,
+            min(status.commit_index, end.entry),
+            self._awaits_refill(),
+            self._machine.data_dir,
+            self._machine.is_service,
+            asked is not None and not may_differ and not asked.agrees(committed),
+        )
+
+    async def _compare(self) -> str:
+        """The advice; empty if it cannot be found now, so that the general advice remains."""
+        context = self._context
+        try:
+            log = await self._log_end(LogEndRequest())
+            committed = context.log.status().commit_index if self._is_damaged() else log.committed
+            if committed <= 1:  # the cluster has not formed, or this member has no data
+                return ""
+            await asyncio.to_thread(import_module, "kvshim.node.startup.data_survey")
+            from kvshim.backup.restore.candidates import OwnHistory
+            from kvshim.node.startup.data_survey import compare
+            from kvshim.node.startup.local_data import LocalData
+
+            with context.store.read_short() as view:
+                founding = founding_of(view)
+            path = context.data_dir
+            local = LocalData(
+                path,
+                context.registry.own_id,
+                OwnHistory(context.cluster_id, founding, committed, path / RAFT_NAME),
+                [Peer.of(each) for each in context.registry.members],
+                reached=committed,
+                end=End(log.term, log.index) if log.index else None,
+                is_recoverable=bool(log.index),
+            )
+            found = await compare(local, self._setup, self._peers.transport, context.config.name)
+        except (KvshimError, CallRefused, OSError, ImportError):
+            return ""
+        except Exception as error:  # a bug in advice must not stop a member that has no quorum
+            context.logger.error(LogEvent.FAULT, where="the advice", exc_info=error)
+            return ""
+        return "" if found.rejoin else replace(found, running=["all members"]).last_resort()
+
+
+def _durable_end(path: Path, status: LogStatus) -> End:
+    """The last entries may still be on their way to the disk. Raises `LogError`."""
+    for index in (status.last_index, status.commit_index):
+        if (term := term_in(path, index)) is not None:
+            return End(term, index)
+    return End(status.term, status.commit_index)

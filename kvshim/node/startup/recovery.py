@@ -1,0 +1,383 @@
+"""`kvshim recover`: creates a one-member cluster after the old one has permanently lost quorum.
+
+The steps are idempotent. One transaction of raft.db is the *commit point*: before it the data
+belongs to the old cluster, after it to the new one. `recover.json` in the data directory shows that
+a recovery is in progress. If it is interrupted before the commit point, nothing has changed; after
+that it must be finished before the node starts. The old store is never written to: the rest of the
+log is applied to a copy, the next generation.
+
+All entries of the log are kept, including those that are not known to be committed: the lost
+majority may have acknowledged them. The calling thread owns everything; the data directory is
+locked.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from queue import SimpleQueue
+from typing import Final, TypeAlias
+
+from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
+from kvshim.base.errors import CorruptStore, DataLost, MemberNotFound
+from kvshim.base.files import create_private, publish, rename_durably, sync
+from kvshim.cluster.joining.admission import hosts_of
+from kvshim.cluster.membership.joined import JOINED_NAME, Joined
+from kvshim.node.startup.data_dir_facts import DataDirFacts
+from kvshim.node.startup.identity import new_cluster_id
+from kvshim.node.startup.log_damage import drop_damaged_entries
+from kvshim.node.startup.offline_member import (
+    OfflineMember,
+    RecoverError,
+    check_log_matches_store,
+    find_log_damage,
+    opened_log,
+    opened_store,
+    store_in_use,
+)
+from kvshim.node.startup.recovery_plan import RecoveryPlan, forget_plan
+from kvshim.pki.certificates import key_pem, make_csr, new_key
+from kvshim.pki.files import Pki
+from kvshim.store.apply.hooks import offline_hooks
+from kvshim.store.apply.join_tokens import forget_tokens
+from kvshim.store.apply.log_move import forget_log_move
+from kvshim.store.apply.machine import ApplyMachine
+from kvshim.store.apply.members import keep_only, members_of, store_cluster
+from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.disk_reserve import existing, require_space
+from kvshim.store.backend.files import remove_database, side_files
+from kvshim.store.backend.last_backup import BackupRecord, record_backup
+from kvshim.store.backend.member_file import MEMBER_NAME, RECOVERED, MemberNote, change_member
+from kvshim.store.backend.own_files import NEW_PKI, UNFINISHED_RECOVERY, list_files, remove_own
+from kvshim.store.backend.repairs import Part, end_repair
+from kvshim.store.mvcc.integrity_check import find_damage
+from kvshim.store.mvcc.revision_jump import first_revision
+from kvshim.store.mvcc.store import Store
+from raft.interface import Index, LogError
+from raft.storage.log_storage import LogStorage
+
+BACKUPS_NAME: Final = "backups"
+
+_CHUNK_BYTES: Final = 4 << 20
+_BACKED_UP: Final = (JOINED_NAME, MEMBER_NAME, "pki/ca.crt", "pki/node.pem")
+"""Files in the backup besides the databases. No backup contains the CA key."""
+
+OnStep: TypeAlias = Callable[[str], None]
+
+
+def unfinished(facts: DataDirFacts) -> RecoveryPlan | None:
+    """The plan of a recovery that was interrupted after its commit point; None without one."""
+    if facts.plan is None or facts.log is None:
+        return None
+    return facts.plan if facts.log.cluster_id == facts.plan.cluster_id else None
+
+
+def record_lost_wal(data_dir: DataDir, facts: DataDirFacts) -> None:
+    """Record a missing WAL before a database is opened, since opening creates an empty one."""
+    if facts.lost_wal is not None:
+        name = facts.lost_wal.name
+        change_member(data_dir.path, lambda note: replace(note, lost_wal=name))
+
+
+def accept_lost_wal(data_dir: DataDir) -> None:
+    """Accept the loss of a sole member's WAL, after `check_store_intact`. Raises `KvshimError`."""
+    change_member(data_dir.path, lambda note: replace(note, lost_wal="", running=False))
+
+
+def check_store_intact(data_dir: DataDir) -> None:
+    """Raise `DataLost` if the store is damaged without its WAL."""
+    path = store_in_use(data_dir)
+    if damage := store_damage(path):
+        raise DataLost(f"{path} is damaged without its WAL ({damage})")
+
+
+def store_damage(path: Path) -> str:
+    """Read all of a store, and return its first problem; empty without one."""
+    try:
+        with opened_store(path) as store:
+            return find_damage(store)
+    except CorruptStore as error:
+        return str(error)
+
+
+def recover(
+    data_dir: DataDir, found: OfflineMember, backups: Path, on_step: OnStep, *, new_ca: bool = False
+) -> RecoveryPlan:
+    """Run all steps. Raises `KvshimError`; before the commit point the data is then unchanged."""
+    earlier = RecoveryPlan.load(data_dir.path)  # interrupted before its commit point
+    if earlier is not None and earlier.generation != found.generation:
+        remove_database(data_dir.generation_path(earlier.generation))
+    _check_free_space(data_dir, found.generation, backups)
+    plan = RecoveryPlan(
+        old_cluster_id=found.cluster_id,
+        cluster_id=new_cluster_id(),
+        member_id=found.member.id,
+        generation=max({found.generation, *data_dir.generations()}) + 1,
+        backup=str(backup_name(backups)),
+        new_ca=new_ca,
+    )
+    for step in STEPS:
+        step(data_dir, plan, on_step)
+    return plan
+
+
+def finish(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
+    """Run the steps after the commit point. Raises `KvshimError`."""
+    for step in STEPS_AFTER_COMMIT:
+        step(data_dir, plan, on_step)
+
+
+# -- the steps, in order
+
+
+def back_up(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
+    """Copy the databases. Nothing writes to them while the directory is locked."""
+    target = Path(plan.backup)
+    draft = target.with_name(target.name + ".unfinished")
+    store_path = store_in_use(data_dir)
+    with opened_store(store_path) as store:
+        revision = store.revision
+    names = [*data_dir.log_files(), store_path, *side_files(store_path)]
+    try:
+        target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        remove_own(data_dir.path, UNFINISHED_RECOVERY)
+        draft.mkdir(mode=0o700)
+        for file in (*names, *(data_dir.path / name for name in _BACKED_UP)):
+            if file.exists() and not file.name.endswith("-shm"):
+                _copy(file, draft / file.relative_to(data_dir.path))
+        publish(draft, target)
+    except OSError as error:
+        with suppress(OSError):
+            shutil.rmtree(draft)
+        raise RecoverError(
+            f"cannot save a backup in {target.parent}: {error.strerror or error}"
+        ) from error
+    record = BackupRecord(time.time(), "recover", str(target.absolute()), revision)
+    record_backup(data_dir.path, record)
+    on_step(f"Saved a copy of the original data in {target}.")
+
+
+def write_plan(data_dir: DataDir, plan: RecoveryPlan, _on_step: OnStep) -> None:
+    """Write recover.json, so that a starting node detects this recovery."""
+    plan.save(data_dir.path)
+
+
+def drop_damage(data_dir: DataDir, _plan: RecoveryPlan, on_step: OnStep) -> None:
+    """Truncate the log at the first damaged entry that the store has not applied."""
+    if find_log_damage(data_dir):
+        try:
+            drop_damaged_entries(data_dir.raft_path, store_in_use(data_dir))
+        except LogError as error:
+            raise RecoverError(str(error)) from error
+        on_step("Discarded the damaged part of the log.")
+
+
+def build_store(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
+    """Build the next generation: a copy with all of the log applied, and one member."""
+    path = data_dir.generation_path(plan.generation)
+    try:
+        with opened_log(data_dir) as log:
+            with opened_store(data_dir.generation_path(log.generation)) as old:
+                check_log_matches_store(log.path, log.first_index, log.last_index, old)
+                old.copy(path, lambda _: None)
+                sync(path)
+                sync(path.parent)
+            with opened_store(path) as store:
+                replay(log, store)
+                skipped_from = store.revision
+                _start_new_cluster(store, plan)
+                revision = store.revision
+                if not store.backend.checkpointer.truncate():
+                    raise RecoverError(f"another process is reading {path}: stop it and try again")
+    except BaseException:
+        with suppress(OSError):  # the next start tries again
+            remove_database(path)
+        raise
+    on_step(
+        f"Applied the log up to entry {log.last_index} (revision {skipped_from}). The new cluster "
+        f"starts at revision {revision}; all earlier revisions are compacted."
+    )
+
+
+def commit(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
+    """The commit point: switch the log to the new cluster and store, in one transaction."""
+    with opened_log(data_dir) as log:
+        log.start_new_cluster(plan.cluster_id, generation=plan.generation)
+    on_step(f"This node is now the only member of the new cluster {plan.cluster_id:x}.")
+
+
+def renew_certificate(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
+    """Issue a certificate for the new cluster, if the old one had its own CA.
+
+    The CA can be kept, because none of its old certificates names the new cluster.
+    """
+    pki = Pki.of(data_dir.path)
+    draft = Pki(pki.folder.with_name(pki.folder.name + ".new"))
+    if not pki.exists():
+        if draft.exists():  # interrupted between the two renames
+            _rename(draft.folder, pki.folder)
+        return
+    if pki.owner()[0] == plan.cluster_id:
+        return
+    with (
+        opened_log(data_dir) as log,
+        opened_store(data_dir.generation_path(log.generation)) as store,
+        store.read() as view,
+    ):
+        hosts = [host for member in members_of(view) for host in hosts_of(member)]
+    reason = why_new_ca(pki, requested=plan.new_ca)
+    if not reason and (authority := pki.authority()) is not None:
+        key = new_key()
+        certificate = authority.issue(
+            make_csr(key), plan.cluster_id, plan.member_id, hosts, time.time()
+        )
+        pki.keep_certificate(key_pem(key), certificate, authority.certificate_der)
+        return
+    with suppress(OSError):
+        remove_own(data_dir.path, NEW_PKI)
+    draft.found(plan.cluster_id, plan.member_id, hosts, time.time())
+    old = pki.folder.with_name(f"pki.{plan.old_cluster_id:x}")
+    others = [name for name in list_files(data_dir.path).foreign if name.startswith("pki/")]
+    _rename(pki.folder, old)
+    _rename(draft.folder, pki.folder)
+    for name in others:  # the operator's own files, which flags may name
+        _rename(old / name.removeprefix("pki/"), data_dir.path / name)
+    on_step(f"Created a new CA for the cluster, {reason}.")
+
+
+def why_new_ca(pki: Pki, *, requested: bool) -> str:
+    """Why a recovery replaces the cluster's own CA; empty if it keeps it."""
+    if requested:
+        return "as requested"
+    if (authority := pki.authority()) is None:
+        return "because only voters have the key of the old CA"
+    return "because the old CA has expired" if authority.has_expired(time.time()) else ""
+
+
+def end(data_dir: DataDir, plan: RecoveryPlan, _on_step: OnStep) -> None:
+    """Remove the old store, and the records of the old cluster and of the recovery."""
+    joined = Joined.load(data_dir.path)
+    if joined is not None:
+        Joined(
+            cluster_id=plan.cluster_id,
+            member_id=plan.member_id,
+            name=joined.name,
+            peer_urls=joined.peer_urls,
+            client_urls=joined.client_urls,
+            members=(),
+        ).save(data_dir.path)
+    begun = MemberNote(plan.cluster_id, plan.member_id, plan.generation, began=RECOVERED)
+    change_member(data_dir.path, lambda old: replace(begun, setup=old.setup, unknown=old.unknown))
+    try:
+        for generation in data_dir.generations() - {plan.generation}:
+            remove_database(data_dir.generation_path(generation))
+    except OSError as error:
+        raise RecoverError(f"cannot remove the old store: {error.strerror or error}") from error
+    for part in Part:
+        end_repair(data_dir.path, part, "the operator recovered a new cluster from this node")
+    forget_plan(data_dir.path)
+
+
+STEPS: Sequence[Callable[[DataDir, RecoveryPlan, OnStep], None]] = (
+    back_up,
+    write_plan,
+    drop_damage,
+    build_store,
+    commit,
+    renew_certificate,
+    end,
+)
+STEPS_AFTER_COMMIT: Final = STEPS[STEPS.index(commit) + 1 :]
+
+
+# -- helpers
+
+
+def replay(log: LogStorage, store: Store) -> None:
+    """Apply the entries that the store lacks, as a running node does. Raises `KvshimError`."""
+    outcomes: SimpleQueue[Index | BaseException] = SimpleQueue()
+    machine = ApplyMachine(store, replace(offline_hooks(outcomes.put), on_applied=outcomes.put))
+    machine.start()
+    try:
+        at = machine.applied_index()
+        while at < log.last_index:
+            entries = log.entries(Index(at + 1), log.last_index, _CHUNK_BYTES)
+            machine.apply(entries)
+            while at < entries[-1].index:
+                outcome = outcomes.get()
+                if isinstance(outcome, BaseException):
+                    raise RecoverError(f"cannot apply the log: {outcome}") from outcome
+                at = outcome
+    finally:
+        machine.stop()
+
+
+def _start_new_cluster(store: Store, plan: RecoveryPlan) -> None:
+    member_id = plan.member_id
+    with store.write() as batch:
+        store_cluster(batch, plan.old_cluster_id)  # a store of 0.1.0 does not name its cluster
+        store_predecessors(batch, predecessors_after(batch, int(time.time() * 1000)))
+        store_cluster(batch, plan.cluster_id)
+        # The lost members may have used later revisions.
+        batch.skip(first_revision(batch.revision, int(time.time() * 1000)) - batch.revision)
+        try:
+            keep_only(batch, member_id)
+        except MemberNotFound:
+            raise RecoverError(
+                "the last entries of the log remove this member from the cluster: recover from a "
+                "different member"
+            ) from None
+        # A token may have been used on a lost member.
+        forget_tokens(batch)
+        forget_log_move(batch)
+        for member, kind in batch.alarms():
+            if member != member_id:  # its member is gone, and could not clear it
+                batch.alarm_delete(member, kind)
+
+
+def _check_free_space(data_dir: DataDir, generation: int, backups: Path) -> None:
+    """Raise `StorageError` if a disk lacks the space for the copies."""
+    store = data_dir.generation_path(generation)
+    log_bytes, store_bytes = _size(data_dir.log_files()), _size([store, *side_files(store)])
+    # The log's tail goes into the copy of the store, and into its WAL before that.
+    wanted = {data_dir.path: store_bytes + 2 * log_bytes}
+    folder = existing(backups)
+    same = folder.stat().st_dev == data_dir.path.stat().st_dev
+    there = data_dir.path if same else folder
+    wanted[there] = wanted.get(there, 0) + store_bytes + log_bytes
+    for path, wanted_bytes in wanted.items():
+        require_space(path, wanted_bytes, instead=", or pass --backup-dir")
+
+
+def _size(files: Sequence[Path]) -> int:
+    return sum(file.stat().st_size for file in files if file.exists())
+
+
+def backup_name(backups: Path) -> Path:
+    """An unused name for a folder with a member's old files."""
+    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    name = backups / f"recover-{stamp}"
+    number = 1
+    while name.exists() or name.with_name(name.name + ".unfinished").exists():
+        number += 1
+        name = backups / f"recover-{stamp}-{number}"
+    return name
+
+
+def _copy(source: Path, target: Path) -> None:
+    target.parent.mkdir(mode=0o700, exist_ok=True)
+    create_private(target).close()
+    shutil.copyfile(source, target)
+    sync(target)
+    sync(target.parent)
+
+
+def _rename(old: Path, new: Path) -> None:
+    try:
+        rename_durably(old, new)
+    except OSError as error:
+        raise RecoverError(f"cannot rename {old}: {error.strerror or error}") from error

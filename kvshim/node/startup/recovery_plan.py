@@ -1,0 +1,63 @@
+"""The plan of a recovery, written to the data directory before the recovery changes anything.
+
+    <data-dir>/recover.json
+
+The file exists while a recovery is in progress, so that a start can detect an unfinished one.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Final, Self
+
+from kvshim.base.errors import StartupError
+from kvshim.base.files import sync, write_text_durably
+
+PLAN_NAME: Final = "recover.json"
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryPlan:
+    """`generation` is that of the new store, `backup` the path of the old data's copy."""
+
+    old_cluster_id: int
+    cluster_id: int
+    member_id: int
+    generation: int
+    backup: str
+    new_ca: bool
+
+    def save(self, data_dir: Path) -> None:
+        """Write the file. Raises `StorageError`."""
+        write_text_durably(data_dir / PLAN_NAME, json.dumps(asdict(self)) + "\n")
+
+    @classmethod
+    def load(cls, data_dir: Path) -> Self | None:
+        """Read the file; None without a recovery. Raises `StartupError`."""
+        path = data_dir / PLAN_NAME
+        try:
+            kept = json.loads(path.read_bytes())
+            return cls(
+                old_cluster_id=int(kept["old_cluster_id"]),
+                cluster_id=int(kept["cluster_id"]),
+                member_id=int(kept["member_id"]),
+                generation=int(kept["generation"]),
+                backup=str(kept["backup"]),
+                new_ca=bool(kept["new_ca"]),
+            )
+        except FileNotFoundError:
+            return None
+        except (OSError, ValueError, KeyError, TypeError) as error:
+            raise StartupError(f"cannot read {path}: {error}") from None
+
+
+def forget_plan(data_dir: Path) -> None:
+    """Remove the file: the recovery has ended. Raises `StartupError`."""
+    try:
+        sync(data_dir)  # a store that was removed must not come back without the plan
+        (data_dir / PLAN_NAME).unlink(missing_ok=True)
+        sync(data_dir)
+    except OSError as error:
+        raise StartupError(f"cannot remove {PLAN_NAME}: {error.strerror or error}") from error

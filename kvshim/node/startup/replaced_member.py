@@ -1,0 +1,100 @@
+"""`kvshim join --replace`: prepares a machine to take a member's place (ADR 0026). Event loop.
+
+The old member's files may be in any state. They are moved to `<data-dir>/backups`, and never
+deleted. The caller has locked the directory.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvshim.base.errors import KvshimError
+from kvshim.base.files import sync
+from kvshim.cluster.joining.joiner import (
+    JoinFailed,
+    TokenUnusable,
+    ask_before_replacing,
+    other_cluster,
+)
+from kvshim.cluster.joining.replacement import already_replaced
+from kvshim.cluster.membership.joined import Joined
+from kvshim.cluster.membership.member_calls import AddressCalls
+from kvshim.node.startup.recovery import BACKUPS_NAME, backup_name
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.pki.files import Pki
+from kvshim.pki.tokens import JoinToken
+from kvshim.store.backend.member_file import read_member
+from kvshim.store.backend.own_files import OF_A_MEMBER, move_member, own_files
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """What a replacement takes over."""
+
+    member: Member | None = None
+    """Has the name and the addresses; None if the cluster no longer lists them."""
+    old_files: Path | None = None
+
+
+async def take_place(
+    data_dir: Path, address: str, token: JoinToken, old_id: int, calls: AddressCalls
+) -> Place:
+    """Move the old files aside, once a voter has confirmed the token. Raises `KvshimError`."""
+    owners = _owners(data_dir)
+    ids = {member_id for _, member_id in owners}
+    try:
+        cluster = await ask_before_replacing(address, token, old_id, calls)
+    except TokenUnusable as error:
+        if ids and old_id not in ids:
+            return Place()  # this may be a container's command, long after the replacement
+        raise JoinFailed(str(error)) from None
+    listed = {member.id: member for member in cluster.members.members}
+    successor = next((member for member in listed.values() if member.replaces == old_id), None)
+    if successor is not None and (ids == {successor.id} or not _has_old_files(data_dir)):
+        return Place(successor)
+    if successor is not None:
+        raise already_replaced(successor)
+    if old_id not in ids and any(cluster_id != cluster.cluster_id for cluster_id, _ in owners):
+        raise other_cluster(data_dir)
+    if old_id not in ids and (others := ids & listed.keys()):
+        raise JoinFailed(
+            f"data directory {data_dir} belongs to member {min(others):x}, but this command "
+            f"replaces member {old_id:x}: run it on that member's machine, or on a new one"
+        )
+    kept = _move_aside(data_dir) if _has_old_files(data_dir) else None
+    return Place(listed.get(old_id), kept)
+
+
+def _owners(data_dir: Path) -> set[tuple[int, int]]:
+    """The ids of cluster and member in those files that can still be read."""
+    found = set()
+    with suppress(KvshimError):
+        found.add(Pki.of(data_dir).owner())
+    for read in (read_member, Joined.load):
+        with suppress(KvshimError):
+            if (note := read(data_dir)) is not None and note.cluster_id:
+                found.add((note.cluster_id, note.member_id))
+    return found
+
+
+def _has_old_files(data_dir: Path) -> bool:
+    """The key of an interrupted join does not count: the token may be bound to it."""
+    pki = Pki.of(data_dir)
+    files = {path for path in own_files(data_dir, *OF_A_MEMBER) if path.suffix != ".tmp"}
+    return bool(files - {pki.folder, pki.joining_key_file})
+
+
+def _move_aside(data_dir: Path) -> Path:
+    folder = backup_name(data_dir / BACKUPS_NAME)
+    try:
+        for each in (folder.parent, folder):
+            each.mkdir(mode=0o700, exist_ok=True)
+            sync(each.parent)
+        move_member(data_dir, folder)
+    except OSError as error:
+        raise JoinFailed(
+            f"cannot move the old member's files to {folder}: {error.strerror or error}"
+        ) from None
+    return folder

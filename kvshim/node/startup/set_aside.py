@@ -1,0 +1,92 @@
+"""Copies of a front end's cache that hold writes which the database has lost. Any thread.
+
+They may be the last copies of those writes, and `kvshim import` reads them.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from kvshim.base.files import rename_unsynced, sync
+from kvshim.store.backend.files import remove_database, wal_of
+from kvshim.store.backend.own_files import SET_ASIDE, SET_ASIDE_FOLDER
+
+COPIES_MAX: Final = 3
+
+INCIDENT_SECONDS: Final = 24 * 3600
+"""Copies made less than this far apart belong to the same incident."""
+
+_DRAFT: Final = "cache.tmp"
+
+
+def copies_in(directory: Path) -> list[Path]:
+    """Return the copies of a data directory, the oldest first. Raises `OSError`."""
+    folder = directory / SET_ASIDE_FOLDER
+    found = [path for path in folder.glob("*.db") if re.fullmatch(SET_ASIDE, path.name)]
+    return sorted(found, key=lambda path: path.stat().st_mtime_ns)
+
+
+def keep_copy(directory: Path, revision: int, term: int, write: Callable[[Path], object]) -> Path:
+    """Durably store the file that `write` creates, and return its path.
+
+    A store that was set aside before is not written again. Raises `OSError`, and the errors of
+    `write`.
+    """
+    path = _path(directory, revision, term)
+    draft = path.with_name(_DRAFT)
+    if not path.exists():
+        try:
+            remove_database(draft)
+            write(draft)
+            sync(draft)
+            rename_unsynced(draft, path)
+        finally:
+            remove_database(draft)
+    _finish(directory, path)
+    return path
+
+
+def keep_store(directory: Path, revision: int, term: int, store: Path) -> Path:
+    """Like `keep_copy`, but move a closed store, even a damaged one. This needs no space."""
+    path = _path(directory, revision, term)
+    if not path.exists():
+        if wal_of(store).exists():
+            rename_unsynced(wal_of(store), wal_of(path))
+        rename_unsynced(store, path)
+        with suppress(OSError):  # it may belong to another user
+            os.utime(path)
+    _finish(directory, path)
+    return path
+
+
+def _path(directory: Path, revision: int, term: int) -> Path:
+    folder = directory / SET_ASIDE_FOLDER
+    folder.mkdir(mode=0o700, exist_ok=True)
+    return folder / f"revision-{revision}-{term:x}.db"
+
+
+def _finish(directory: Path, new: Path) -> None:
+    sync(new.parent)
+    sync(directory)
+    # A clock that was set back must not make the new copy look like the oldest.
+    others = [other for other in copies_in(directory) if other != new]
+    for old in _superfluous([*others, new]):
+        remove_database(old)
+
+
+def _superfluous(copies: Sequence[Path]) -> Sequence[Path]:
+    """The copies to delete: all except the newest ones and the first of the latest incident.
+
+    A recovery often takes several attempts, and the first copy is the one with the lost writes.
+    """
+    times = [path.stat().st_mtime for path in copies]
+    first = len(copies) - 1
+    while first and times[first] - times[first - 1] < INCIDENT_SECONDS:
+        first -= 1
+    others = [path for path in copies if path != copies[first]]
+    return others[: 1 - COPIES_MAX]

@@ -1,0 +1,274 @@
+"""A member's files, opened: the log, the store, and `member.json`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+
+from kvshim.base.errors import StartupError, StorageError
+from kvshim.base.files import sync
+from kvshim.config import Config
+from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
+from kvshim.node.startup.log_damage import begin_log_repair, drop_damaged_entries, restart_old_log
+from kvshim.node.startup.recovery_plan import forget_plan
+from kvshim.node.startup.start_check import DataDirContents, check_start, refuse_damaged_log
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.apply.generations import Generations
+from kvshim.store.apply.members import (
+    cluster_of,
+    founding_of,
+    members_of,
+    store_cluster,
+    store_founding,
+    store_members,
+)
+from kvshim.store.backend.backend import Backend, BackendOptions
+from kvshim.store.backend.datadir import DataDir, remove_other_generations
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import FOUNDED, IMPORTED, JOINED, MemberNote, change_member
+from kvshim.store.backend.own_files import PKI, remove_own
+from kvshim.store.mvcc.store import Store
+from raft.interface import Index, LogDamaged, LogError, Term
+from raft.storage.database import LogOptions
+from raft.storage.log_storage import LogStorage
+
+FIRST_INDEX = Index(1)
+FIRST_TERM = Term(1)
+"""Index and term of the entry that represents a cluster's initial members."""
+
+READER_THREADS = 4
+"""For ranges, watchers that catch up, and hashes. More threads than cores do not help."""
+
+
+@dataclass(slots=True)
+class Storage:
+    """A member's log and store, and its records in `member.json`."""
+
+    log: LogStorage
+    store: Store
+    generations: Generations
+    data_dir: DataDir
+    found: DataDirContents
+    """What the directory held before the start."""
+    log_damage: str
+    """What was wrong with the log, if this start has dropped its damaged entries."""
+
+    @classmethod
+    def open(cls, data_dir: DataDir, config: Config) -> Storage:
+        """Open the files. Raises `StartupError`; the data is then unchanged."""
+        options = BackendOptions(
+            wal_bytes_max=config.wal_bytes_max, reader_connections=READER_THREADS
+        )
+        return cls.open_files(data_dir, LogOptions(), options, self_repair=config.self_repair)
+
+    @classmethod
+    def open_files(
+        cls,
+        data_dir: DataDir,
+        log_options: LogOptions,
+        store_options: BackendOptions,
+        *,
+        self_repair: bool = True,
+    ) -> Storage:
+        """As `open`. No data is changed before `check_start` has allowed the start."""
+        facts = gather(data_dir, log_options, store_options)
+        try:
+            rollback = restart_old_log(
+                facts, data_dir, log_options, store_options, self_repair=self_repair
+            )
+            if rollback:
+                facts = gather(data_dir, log_options, store_options)
+            facts, found, log = _open_log(facts, data_dir, log_options, store_options)
+        except LogDamaged as damage:
+            refuse_damaged_log(facts, damage.finding)
+        except (LogError, StorageError) as error:
+            raise StartupError(str(error)) from error
+        try:
+            if log.member_id != 0 and found is DataDirContents.NOTHING:
+                _forget_cluster(data_dir, log)
+            if log.member_id != 0:
+                remove_other_generations(data_dir, log.generation)
+            if facts.plan is not None:  # last: the plan identifies the store that it created
+                forget_plan(data_dir.path)
+            backend = Backend.open(data_dir.generation_path(log.generation), store_options)
+            on_opened = partial(_record_generation, data_dir)
+            generations = Generations(data_dir, log.generation, store_options, on_opened)
+            damage_found = rollback or (facts.log.damage if facts.log is not None else "")
+            storage = cls(log, Store(backend), generations, data_dir, found, damage_found)
+        except BaseException:
+            log.abandon()
+            raise
+        return storage
+
+    # -- records in member.json
+
+    def record_start(self) -> None:
+        """Record that a member is running: if a WAL is missing at the next start, writes are lost.
+
+        Called when both databases are open. Raises `StorageError`.
+        """
+        log, store = self.log, self.store
+        with store.read() as view:
+            unnamed = store.applied_index > 0 and cluster_of(view) != log.cluster_id
+        if unnamed:
+            with store.write() as batch:
+                store_cluster(batch, log.cluster_id)
+        _sync_names(self.data_dir)
+
+        def change(note: MemberNote) -> MemberNote:
+            return replace(
+                note,
+                cluster_id=log.cluster_id,
+                member_id=log.member_id,
+                generation=log.generation,
+                commit_index=int(log.hard_state.commit),
+                began=note.began or self._began(),
+                lost_wal="",
+                running=True,
+            )
+
+        change_member(self.data_dir.path, change)
+
+    def record_peers(self, members: Sequence[Member]) -> None:
+        """Record the other members' addresses, for a start that has lost the store."""
+        peers = {each.id: tuple(each.peer_urls) for each in members}
+        peers.pop(self.log.member_id, None)
+        with suppress(StartupError, StorageError):  # the next change or start tries again
+            change_member(self.data_dir.path, lambda note: replace(note, peers=peers))
+
+    def record_stop(self) -> None:
+        """Record a clean stop, if both databases are closed and their WALs are empty."""
+        files = (self.data_dir.raft_path, self.data_dir.generation_path(self.log.generation))
+        if not all(wal_of(file).exists() and not wal_of(file).stat().st_size for file in files):
+            return
+        commit_index = int(self.log.hard_state.commit)
+        with suppress(StartupError, StorageError):  # the next start finds both WALs anyway
+            change_member(
+                self.data_dir.path,
+                lambda note: replace(note, running=False, commit_index=commit_index),
+            )
+
+    def _began(self) -> str:
+        match self.found:
+            case DataDirContents.IMPORTED:
+                return IMPORTED
+            case DataDirContents.JOINED | DataDirContents.WAITING:
+                return JOINED
+            case _ if self.store.applied_index == 0:
+                return JOINED
+            case _ if self.store.applied_index == FIRST_INDEX and self.store.revision == 1:
+                return FOUNDED
+            case _:
+                return ""
+
+    # -- bootstrap
+
+    @property
+    def backend(self) -> Backend:
+        """The database in use; a snapshot replaces it."""
+        return self.store.backend
+
+    def members(self) -> list[Member]:
+        """The members as of the last applied entry."""
+        with self.store.read() as view:
+            return members_of(view)
+
+    def log_bytes_written(self) -> int:
+        """Bytes written to the log since the start; any thread."""
+        return self.log.written_bytes
+
+    def founding_id(self) -> int | None:
+        """See `kvshim.store.apply.members.founding_of`; None while there is no data. Event loop."""
+        if self.store.applied_index == 0:
+            return None
+        with self.store.read_short() as view:
+            return founding_of(view)
+
+    def begin_cluster(
+        self, cluster_id: int, member_id: int, members: Sequence[Member], founding_id: int = 0
+    ) -> None:
+        """Bootstrap a new cluster on fresh data, identically on each of its members.
+
+        The log has no entry for the initial members. Both files begin after entry 1, which
+        represents them, so later members get them with a snapshot. The store is durable before the
+        log refers to it, so a crash between the two leaves data that is still fresh.
+        """
+        term = FIRST_TERM
+        if self.found is DataDirContents.IMPORTED:
+            # The flags give this cluster the id of the imported one, whose newest term clients may
+            # remember. Elections take more than a second, so the Unix time exceeds every term of a
+            # cluster whose first term was a Unix time.
+            term = Term(max(self.store.applied_term + 1, int(time.time())))
+        self.store_initial_members(cluster_id, members, founding_id, term)
+        self.log.bootstrap(
+            cluster_id, member_id, compacted_index=FIRST_INDEX, compacted_term=term, term=term
+        )
+
+    def store_initial_members(
+        self,
+        cluster_id: int,
+        members: Sequence[Member],
+        founding_id: int,
+        term: Term = FIRST_TERM,
+        index: Index = FIRST_INDEX,
+    ) -> None:
+        """Write the state after entry 1 to the store, durably."""
+        with self.store.write() as batch:
+            store_cluster(batch, cluster_id)
+            store_members(batch, members)
+            store_founding(batch, founding_id)
+            batch.set_applied(index, term)
+        self.backend.checkpointer.truncate()
+
+    def begin_joining(self, cluster_id: int, member_id: int) -> None:
+        """Initialize fresh data for a member that waits for its first snapshot."""
+        if self.store.applied_index:  # the initial members of a cluster that never ran
+            self.store_initial_members(0, (), 0, Term(0), index=Index(0))
+        self.log.set_identity(cluster_id, member_id)
+
+    def name_sole_member(self, member: Member) -> None:
+        """Record the sole member, in data from a version that had no member list."""
+        with self.store.write() as batch:
+            store_members(batch, [member])
+
+
+def _open_log(
+    facts: DataDirFacts, data_dir: DataDir, log_options: LogOptions, store_options: BackendOptions
+) -> tuple[DataDirFacts, DataDirContents, LogStorage]:
+    """Open the log if a start is allowed, without its damaged entries if it has any."""
+    found = check_start(facts)
+    if facts.log is None or not facts.log.damage:
+        try:
+            return facts, found, LogStorage.open(data_dir.raft_path, log_options)
+        except LogDamaged as damage:  # only opening reads all entries
+            facts = facts.with_damage(damage)
+            found = check_start(facts)
+    assert facts.log is not None
+    store_path = data_dir.generation_path(facts.log.generation)
+    begin_log_repair(facts, facts.log.damage)
+    drop_damaged_entries(data_dir.raft_path, store_path, log_options, store_options)
+    return facts, found, LogStorage.open(data_dir.raft_path, log_options)
+
+
+def _forget_cluster(data_dir: DataDir, log: LogStorage) -> None:
+    """Reset the data of a cluster that never ran. The log, which identifies it, is reset last."""
+    change_member(data_dir.path, lambda note: MemberNote(incarnation=note.incarnation))
+    remove_own(data_dir.path, PKI)
+    sync(data_dir.path)
+    log.forget_bootstrap()
+
+
+def _record_generation(data_dir: DataDir, generation: int) -> None:
+    """Record the generation of the store in use. Raises `StorageError`."""
+    _sync_names(data_dir)
+    change_member(data_dir.path, lambda note: replace(note, generation=generation))
+
+
+def _sync_names(data_dir: DataDir) -> None:
+    try:
+        sync(data_dir.path)
+    except OSError as error:
+        raise StorageError(f"cannot sync {data_dir.path}: {error.strerror or error}") from error

@@ -1,0 +1,189 @@
+"""Decides whether only a member's store is unusable, and puts a copy in its place (ADR 0043).
+
+The transaction in which the log names the copy is the commit point. Before it a start finds the
+same damage again; after it, an ordinary member. Blocks; the caller has the directory locked.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from kvshim.base.errors import StartupError, StorageError
+from kvshim.base.files import rename_durably, sync
+from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
+from kvshim.node.startup.initial_members import founding_id
+from kvshim.node.startup.start_check import check_start
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.apply.members import cluster_of, founding_of, members_of, membership_of
+from kvshim.store.backend.copying import check_copy
+from kvshim.store.backend.datadir import RAFT_NAME, DataDir, remove_other_generations
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import MemberNote
+from kvshim.store.backend.options import BackendOptions
+from kvshim.store.backend.own_files import DAMAGED_FOLDER, remove_own
+from kvshim.store.backend.repairs import (
+    Part,
+    begin_repair,
+    end_repair,
+    has_unfinished_repair,
+    keep_damaged,
+)
+from kvshim.store.mvcc.scrub import first_damage
+from kvshim.store.mvcc.store import read_store_state
+from kvshim.store.mvcc.view import ReadView
+from raft.core.ready import Ready
+from raft.core.types import NOBODY, HardState, Role
+from raft.interface import Index, Membership, SnapshotMeta, Term
+from raft.storage.database import LogOptions
+from raft.storage.log_storage import LogStorage
+from raft.storage.summary import LogSummary, term_in
+
+
+def store_damage(facts: DataDirFacts) -> str:
+    """What is wrong with the store, if nothing else prevents a start; otherwise empty. Pure.
+
+    A store of another cluster or a newer version is not damaged, nor is one that is ahead of the
+    log: it may be the only copy of its data.
+    """
+    log = facts.log
+    if log is None or log.damage or not log.member_id or _may_start(facts):
+        return ""
+    path = facts.path / f"kv-{log.generation}.db"
+    store = facts.stores.get(log.generation, StoreSummary())
+    if facts.lost_wal is not None:
+        finding = "has lost its WAL" if facts.lost_wal == wal_of(path) else ""
+    elif isinstance(store, str):
+        finding = "is corrupt" if log.generation in facts.damaged_stores else ""
+    elif store.is_empty:
+        finding = "is missing or empty"
+    else:
+        is_old = 0 < store.applied_index < log.compacted_index
+        finding = f"is older than {RAFT_NAME}" * (is_old and store.cluster_id == log.cluster_id)
+    stores = {**facts.stores, log.generation: StoreSummary(log.last_index, log.last_term)}
+    repaired = replace(facts, stores=stores, lost_wal=None, log_term=None)
+    return f"{path} {finding}" if finding and _may_start(repaired) else ""
+
+
+def _may_start(facts: DataDirFacts) -> bool:
+    try:
+        check_start(facts)
+    except StartupError:
+        return False
+    return True
+
+
+@dataclass(frozen=True, slots=True)
+class StoreCopy:
+    """A verified, durable file in the data directory."""
+
+    path: Path
+    snapshot: SnapshotMeta
+    meets_log: bool
+    """Does the log have the copy's last entry? Otherwise the copy supersedes the log."""
+    source: str
+
+
+@dataclass(frozen=True, slots=True)
+class LostStore:
+    """A member with an intact log and an unusable store."""
+
+    data_dir: DataDir
+    log: LogSummary
+    note: MemberNote
+    finding: str
+    log_options: LogOptions = field(default_factory=LogOptions)
+    store_options: BackendOptions = field(default_factory=BackendOptions)
+
+    @property
+    def committed(self) -> Index:
+        """The last entry that is known to be committed."""
+        return max(self.log.commit_index, self.log.compacted_index)
+
+    def verify(self, path: Path, source: str, *, from_leader: bool) -> StoreCopy:
+        """Check every row of a copy, and that it fits the log. Raises `StorageError`, `LogError`.
+
+        Only a leader's copy may be ahead of the log: a sole voter's log would not be intact then.
+        """
+        index, term, membership = check_copy(
+            path, self.store_options, lambda session: read_store_state(session, self._check_content)
+        )
+        meets_log = self._term_at(index) == term
+        is_later = index > self.committed and term >= (self._term_at(self.committed) or 0)
+        if not meets_log and not (from_leader and is_later):
+            raise StorageError(f"its last entry, {index} of term {term}, is not in this log")
+        snapshot = SnapshotMeta(Index(index), Term(term), membership)
+        return StoreCopy(path, snapshot, meets_log, source)
+
+    def install(self, copy: StoreCopy | None) -> None:
+        """Replace the store; by an empty one for a member that has never had data.
+
+        Raises `KvshimError`, `LogError`, `OSError`.
+        """
+        data_dir, old = self.data_dir, self.data_dir.generation_path(self.log.generation)
+        is_resumed = has_unfinished_repair(data_dir.path, Part.STORE)
+        if copy is not None and not copy.meets_log:
+            # If the other voters were rolled back, this log may be the last copy of some writes.
+            remove_own(data_dir.path, re.compile(f"{DAMAGED_FOLDER}/{Part.LOG.value}"))
+            keep_damaged(data_dir.path, Part.LOG, data_dir.log_files())
+        log = LogStorage.open(data_dir.raft_path, self.log_options)  # checks every entry
+        try:
+            begin_repair(data_dir.path, Part.STORE, self.finding)
+            keep_damaged(data_dir.path, Part.STORE, (old, wal_of(old)))
+            remove_other_generations(data_dir, log.generation)
+            sync(data_dir.path)  # or the copy could get the WAL of a removed store
+            generation = log.generation + 1
+            if copy is not None:
+                rename_durably(copy.path, data_dir.generation_path(generation))
+            if copy is None or copy.meets_log:
+                log.set_generation(generation)
+            else:
+                log.write([_restart_after(copy.snapshot, log.hard_state)], generation=generation)
+            log.close()
+        except BaseException:
+            log.abandon()
+            raise
+        if is_resumed and copy is not None:
+            return  # it may have raised an alarm: the running node clears that, and ends the record
+        action = f"copied the store from {copy.source}" if copy else "created an empty store"
+        end_repair(data_dir.path, Part.STORE, action)
+
+    def _term_at(self, index: int) -> Term | None:
+        return term_in(self.data_dir.raft_path, index, self.log_options)
+
+    def _check_content(self, view: ReadView) -> Membership:
+        # A cluster that is bootstrapped again with the same flags has the same ids.
+        founders = self.note.founders
+        founding = founding_id((Member(id=each) for each in founders), founders)
+        is_refounded = bool(founders) and founding_of(view) not in (0, founding)
+        if is_refounded or cluster_of(view) != self.log.cluster_id:
+            raise StorageError("its store belongs to another cluster")
+        if all(member.id != self.log.member_id for member in members_of(view)):
+            raise StorageError("its store does not list this member")
+        if (damage := first_damage(view)) is not None:
+            raise StorageError(f"its store is damaged too: {damage.reason}")
+        return membership_of(view)
+
+
+def _restart_after(snapshot: SnapshotMeta, state: HardState) -> Ready:
+    """What a follower writes for a snapshot whose last entry it lacks (paper, figure 13)."""
+    term, vote = (
+        (state.term, state.vote) if state.term >= snapshot.term else (snapshot.term, NOBODY)
+    )
+    return Ready(
+        number=0,
+        role=Role.FOLLOWER,
+        leader=NOBODY,
+        messages=(),
+        hard_state=HardState(term, vote, snapshot.index),
+        must_sync=True,
+        entries=(),
+        snapshot=snapshot,
+        after_persist=(),
+        committed=(),
+        snapshot_orders=(),
+        reads=(),
+        reads_lost=(),
+        refused=(),
+    )

@@ -1,0 +1,103 @@
+"""Proposes clients' commands: checks the quota, goes through the log, completes the header."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import TypeAlias, TypeVar, cast
+
+from kvshim.auth.state import NOBODY
+from kvshim.base.errors import RequestError
+from kvshim.base.rpc import Answer, AnswerListener, Call, EncodedResponse, PendingReply, Reply
+from kvshim.cluster.proposals.proposer import Proposer
+from kvshim.cluster.upkeep.quota import Quota
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.pb.kvshim.command_pb2 import LoginResponse
+from kvshim.serving.api.authenticator import Authenticator
+from kvshim.serving.api.header import Headers
+from kvshim.store.apply.commands import Command
+from kvshim.store.mvcc.encoding import varint
+from kvshim.store.mvcc.ranges import HEADER_TAG
+
+_Message: TypeAlias = (
+    rpc_pb2.CompactionResponse
+    | rpc_pb2.LeaseGrantResponse
+    | rpc_pb2.LeaseRevokeResponse
+    | rpc_pb2.AlarmResponse
+    | rpc_pb2.AuthEnableResponse
+    | rpc_pb2.AuthDisableResponse
+    | rpc_pb2.AuthUserAddResponse
+    | rpc_pb2.AuthUserDeleteResponse
+    | rpc_pb2.AuthUserChangePasswordResponse
+    | rpc_pb2.AuthUserGrantRoleResponse
+    | rpc_pb2.AuthUserRevokeRoleResponse
+    | rpc_pb2.AuthRoleAddResponse
+    | rpc_pb2.AuthRoleDeleteResponse
+    | rpc_pb2.AuthRoleGrantPermissionResponse
+    | rpc_pb2.AuthRoleRevokePermissionResponse
+    | LoginResponse
+)
+_C = TypeVar("_C", bound=_Message | EncodedResponse)
+_M = TypeVar("_M", bound=_Message)
+
+
+class ClientProposals(AnswerListener):
+    """Proposes the commands of clients. Event loop."""
+
+    def __init__(
+        self, proposer: Proposer, quota: Quota, headers: Headers, auth: Authenticator
+    ) -> None:
+        self._proposer = proposer
+        self._quota = quota
+        self._headers = headers
+        self._auth = auth
+        self._registry = auth.registry
+
+    def new_id(self) -> int:
+        """A unique number for an object that a command creates, such as a lease."""
+        return self._proposer.new_id()
+
+    async def propose(self, command: Command, response: type[_C], call: Call) -> _C:
+        """Replicate and apply a client's command.
+
+        Returns its complete response, or raises `RequestError`. A command that stores nothing
+        passes the quota.
+        """
+        await self._quota.check(command)
+        if self._registry.state.enabled:
+            caller = await self._auth.identify(call) or NOBODY
+            command.user, command.auth_revision = caller.user, caller.revision
+        answer = await self._proposer.propose(command, response)
+        self.complete(answer)
+        return answer
+
+    def begin(self, command: Command, call: Call) -> PendingReply | Awaitable[Reply]:
+        """Like `propose`, for a command of KV.
+
+        Creates no task if the command only has to wait for the log.
+        """
+        waits = self._registry.state.enabled or self._proposer.must_wait
+        if waits or not self._quota.fits(command):
+            return self._propose_encoded(command, call)
+        pending = self._proposer.begin(command)
+        pending.then(self)
+        return pending
+
+    async def _propose_encoded(self, command: Command, call: Call) -> Reply:
+        return (await self.propose(command, EncodedResponse, call)).encode()
+
+    def on_answer(self, answer: Answer) -> None:
+        self.complete(answer)
+
+    def complete(self, answer: Answer) -> None:
+        """Complete the header of a response that apply created. A refusal has no header."""
+        if isinstance(answer, EncodedResponse):
+            header = self._headers.encode(answer.revision)
+            answer.header = HEADER_TAG + varint(len(header)) + header
+        elif not isinstance(answer, RequestError):
+            self._headers.fill(cast("_Message", answer).header)
+
+    async def propose_without_user(self, command: Command, response: type[_M]) -> _M:
+        """Like `propose`, for a command that needs neither a user nor space."""
+        answer = await self._proposer.propose(command, response)
+        self._headers.fill(answer.header)
+        return answer

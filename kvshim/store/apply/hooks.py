@@ -1,0 +1,66 @@
+"""The callbacks through which the state machine reaches the rest of a node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from kvshim.base.errors import CorruptStore
+from kvshim.store.apply.outcome import Outcome
+from raft.interface import Index
+
+
+class BatchTiming(NamedTuple):
+    """The duration of a batch, and of each COMMIT since the previous one, in seconds."""
+
+    entries: int
+    seconds: float
+    commit_seconds: list[float]
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyHooks:
+    """The thread that applies calls them: the apply thread, or the log's. They must be quick."""
+
+    deliver: Callable[[Outcome], None]
+    """Gets the outcome of each batch, and of each installed snapshot."""
+    on_applied: Callable[[Index], None]
+    """Called when a batch is applied or a snapshot is in use, before `deliver`."""
+    on_batch: Callable[[BatchTiming], None]
+    on_command: Callable[[str, float, bool], None]
+    """Gets the kind of a command, its duration in seconds, and whether it succeeded."""
+    on_unreadable: Callable[[Index], None]
+    """Called for an entry that has no effect, because no member can read it."""
+    on_log_move: Callable[[], object]
+    """Called when `ApplyMachine.log_move` may have changed."""
+    on_corrupt: Callable[[CorruptStore], bool]
+    """Called when the store is damaged. Returns True to wait for a replacement, False to stop."""
+    on_fatal: Callable[[BaseException], None]
+    on_shortage: Callable[[BaseException], None]
+    """Called each time that a shortage postpones the installation of a snapshot."""
+    sync_seconds: Callable[[], float]
+    """Returns the duration of the log's last write. Called on the log's thread."""
+    is_awaited: Callable[[int], bool]
+    """Returns whether a client of this member waits for the response to the command of this id."""
+
+
+def offline_hooks(on_fatal: Callable[[BaseException], None]) -> ApplyHooks:
+    """Hooks for a store outside a running node: nothing is reported, and damage is fatal."""
+    return ApplyHooks(
+        deliver=_ignore,
+        on_applied=_ignore,
+        on_batch=_ignore,
+        on_command=_ignore,
+        on_unreadable=_ignore,
+        on_log_move=_ignore,
+        on_corrupt=lambda _: False,
+        on_fatal=on_fatal,
+        on_shortage=_ignore,
+        sync_seconds=lambda: 0.0,
+        is_awaited=lambda _: True,
+    )
+
+
+def _ignore(*_: object) -> None:
+    pass

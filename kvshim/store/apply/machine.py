@@ -1,0 +1,512 @@
+"""The state machine that the replicated log drives: applies entries in batches.
+
+The log hands over durable, committed entries. The apply thread applies all waiting entries in one
+transaction, which also stores `applied_index`, and only at its end hands answers and events to the
+event loop. Short batches may share a transaction (`store.backend.writer`). Between batches the
+store gets a slice of time for compaction and checkpoints. An installed snapshot replaces the store
+between two batches.
+
+While the apply thread is idle, the log's caller applies short batches, be it the log's own thread
+or the event loop: waking another thread costs a tenth of a write's CPU (ADR 0009). Where syncing
+takes longer than applying, both run side by side on their two threads. Other modules say "apply
+thread" for whichever thread applies.
+
+A store that is damaged, or differs from the others', is replaced too. Applying is held, new entries
+wait, and the leader's store replaces this one (`kvshim.cluster.integrity.resync`).
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+from zlib import crc32
+
+from kvshim.auth.registry import AuthRegistry
+from kvshim.auth.state import AuthState
+from kvshim.base.errors import CommandUnreadable, CorruptStore, RequestError, StorageError
+from kvshim.base.rpc import Answer
+from kvshim.base.shortage import is_shortage
+from kvshim.base.types import KeyRange
+from kvshim.pb.kvshim.command_pb2 import LogMoveRequest
+from kvshim.store.apply.auth import load_auth
+from kvshim.store.apply.commands import Command
+from kvshim.store.apply.dispatch import Applier
+from kvshim.store.apply.entries import UnreadableCommand, read_entry
+from kvshim.store.apply.generations import Generations
+from kvshim.store.apply.hooks import ApplyHooks, BatchTiming
+from kvshim.store.apply.members import apply_change, members_of, membership_of
+from kvshim.store.apply.outcome import BatchOutcome, Effect, StoreReplaced
+from kvshim.store.apply.response_budget import RESPONSE_BYTES_MAX
+from kvshim.store.apply.rolling_hash import RollingHash
+from kvshim.store.apply.short_commands import LONE_OPERATIONS_MAX, keys_of, short_commands
+from kvshim.store.backend.copying import keep_compaction_cursor
+from kvshim.store.mvcc.events import Event
+from kvshim.store.mvcc.scrub import first_damage
+from kvshim.store.mvcc.store import Store, read_store_state
+from kvshim.store.mvcc.view import ReadView
+from raft.interface import (
+    ConfChange,
+    Entry,
+    EntryKind,
+    Index,
+    LogError,
+    Membership,
+    SnapshotMeta,
+    Term,
+)
+from raft.shortage import RETRY_SECONDS
+from raft.types import data_bytes
+
+_T = TypeVar("_T")
+
+BATCH_ENTRIES_MAX: Final = 512
+"""Entries in one transaction. Bounds how long the answer to its first command waits."""
+
+STOP_SECONDS_MAX: Final = 4.0
+
+HOLD_SECONDS_MAX: Final = 30.0
+"""How long `hold` waits for a batch before it reports the store as busy."""
+
+INSTALLED_POLL_SECONDS: Final = 0.5
+
+FAST_SYNC_SECONDS: Final = 0.002
+"""If the log takes longer to sync, it writes the next batch while the apply thread applies this
+one.
+"""
+
+FEW_ENTRIES: Final = 4
+FEW_SYNC_FACTOR: Final = 10
+"""Applying this few entries costs about as much as waking a thread. They go to the apply thread
+only if syncs take this many times as long: on such a disk, any write may block.
+"""
+
+SHORT_SECONDS: Final = 0.02
+"""If batches take longer, the log's thread does not apply them: its heartbeats would be late."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Installation:
+    generation: int
+    snapshot: SnapshotMeta
+
+
+class ApplyMachine:
+    """Implements `raft.interface.StateMachine` on the store.
+
+    The totals count what was applied since the start, and any thread may read them. Without
+    `generations` the machine accepts no snapshots.
+    """
+
+    def __init__(
+        self, store: Store, hooks: ApplyHooks, generations: Generations | None = None
+    ) -> None:
+        self._store = store
+        self._hooks = hooks
+        self._generations = generations
+        self.auth = AuthRegistry(AuthState())
+        with store.read() as view:
+            self._applier = Applier.of(view, self.auth)
+        self._queue: deque[Entry] = deque()
+        self._pending_bytes = 0
+        self._installation: _Installation | None = None
+        self._lock = threading.RLock()  # entered directly, since a condition's methods are slow
+        self._changed = threading.Condition(self._lock)
+        self._stopping = False
+        self._stop_at = 0.0
+        self._woken = False
+        self._held = False
+        self._paused = False
+        self._idle = False
+        self._lent_to_log_thread = False
+        self._failed = False
+        self._batch_seconds = 0.0
+        self._installing = False
+        self.rolling = RollingHash(store.applied_index)
+        self.puts_total = 0
+        self.put_bytes_total = 0
+        self.deletions_total = 0
+        self.txns_total = 0
+        self._worker = threading.Thread(target=self._run, name="apply", daemon=True)
+
+    def start(self) -> None:
+        """Start the thread."""
+        self._worker.start()
+
+    def stop(self) -> None:
+        """Apply what was handed over, then end the thread. Blocks; not for the event loop.
+
+        What has not started after `STOP_SECONDS_MAX` stays in the log, which hands it over again.
+        """
+        with self._lock:
+            self._stopping = True
+            self._stop_at = time.monotonic() + STOP_SECONDS_MAX
+            self._changed.notify_all()
+        if self._worker.is_alive():
+            self._worker.join()
+
+    def wake(self) -> None:
+        """Give the store time for upkeep, such as a checkpoint that needs an idle moment."""
+        with self._lock:
+            self._woken = True
+            self._changed.notify_all()
+
+    def hold(self) -> Index:
+        """Apply nothing until `release` or `install`; entries wait. Blocks for a batch.
+
+        Returns the last applied index.
+        """
+        with self._lock:
+            self._held = True
+            self._changed.notify_all()
+            if not self._changed.wait_for(
+                lambda: self._paused or not self._worker.is_alive(), HOLD_SECONDS_MAX
+            ):
+                self._held = False
+                raise StorageError("the store is busy: try again")
+        return self.applied_index()
+
+    @property
+    def is_held(self) -> bool:
+        """True after `hold`, or after damage has stopped applying. Any thread."""
+        return self._held
+
+    def release(self) -> None:
+        """Resume applying."""
+        with self._lock:
+            self._held = False
+            self._changed.notify_all()
+
+    def wait_installed(self) -> None:
+        """Block until no `install` is pending, or applying has ended."""
+        with self._lock:
+            while self._installing and self._worker.is_alive():
+                self._changed.wait(INSTALLED_POLL_SECONDS)
+
+    def apply(self, entries: Sequence[Entry]) -> None:
+        """Apply committed entries or queue them. The log bounds their number."""
+        if (commands := self._claim_short_batch(entries)) is not None:
+            self._apply_on_log_thread(entries, commands)
+            return
+        with self._lock:
+            self._queue.extend(entries)
+            self._pending_bytes += data_bytes(entries)
+            self._changed.notify_all()
+
+    def is_quick(self) -> bool:
+        """True if a short batch would be applied without a sync."""
+        return not self._store.backend.may_sync
+
+    def _claim_short_batch(self, entries: Sequence[Entry]) -> list[Command | None] | None:
+        """The commands, if this thread may apply the entries right away, else None."""
+        sync_max = FAST_SYNC_SECONDS
+        if len(entries) <= FEW_ENTRIES and self.is_quick():
+            sync_max *= FEW_SYNC_FACTOR
+        fast = self._hooks.sync_seconds() < sync_max and self._batch_seconds < SHORT_SECONDS
+        if not self._idle or not fast or not self._store.may_write_now:
+            return None
+        commands = short_commands(entries)
+        if commands is None:
+            return None
+        with self._lock:
+            if not self._idle or self._has_work:
+                return None
+            self._lent_to_log_thread = True
+        return commands
+
+    def _apply_on_log_thread(
+        self, entries: Sequence[Entry], commands: list[Command | None]
+    ) -> None:
+        failed = False
+        try:
+            self._try_batch(entries, commands)
+        except BaseException as error:
+            failed = True
+            self._hooks.on_fatal(error)
+        with self._lock:
+            self._lent_to_log_thread = False
+            self._failed = failed
+            if self._has_work:  # The apply thread, woken meanwhile, waits for this.
+                self._changed.notify_all()
+
+    @property
+    def is_installing(self) -> bool:
+        """True while a snapshot replaces the store. Any thread."""
+        return self._installing
+
+    @property
+    def _has_work(self) -> bool:
+        """True if the apply thread should not sleep. Under `_lock`."""
+        waits = bool(self._queue) or self._woken or self._installation is not None
+        return waits or self._held or self._stopping or self._failed
+
+    @property
+    def log_move(self) -> LogMoveRequest | None:
+        """The last applied step of a log move in progress. Any thread."""
+        return self._applier.log_move
+
+    def pending_bytes(self) -> int:
+        """Bytes of queued entries."""
+        return self._pending_bytes
+
+    def membership(self) -> Membership:
+        """The members as of `applied_index`."""
+        with self._store.read() as view:
+            return membership_of(view)
+
+    def applied_index(self) -> Index:
+        """The last index whose effects every read of the store sees."""
+        return Index(self._store.applied_index)
+
+    def durable_index(self) -> Index:
+        """The last index whose effects survive a power cut."""
+        return Index(self._store.durable_index())
+
+    def _run(self) -> None:
+        try:
+            more_upkeep = True
+            while (work := self._next_work(more_upkeep)) is not None:
+                more_upkeep = self._run_work(work)
+        except BaseException as error:
+            self._hooks.on_fatal(error)
+
+    def run_once(self, entries_max: int = BATCH_ENTRIES_MAX) -> bool:
+        """Do one step of the apply thread's work, if that thread was never started.
+
+        Returns True if more is waiting.
+        """
+        work = self._next_work(more_upkeep=True, entries_max=entries_max)
+        more_upkeep = work is not None and self._run_work(work)
+        return more_upkeep or bool(self._queue) or self._installation is not None
+
+    def _run_work(self, work: list[Entry] | _Installation) -> bool:
+        if isinstance(work, _Installation):
+            self._install_generation(work)
+            return True
+        return self._apply_and_upkeep(work)
+
+    def _apply_and_upkeep(self, entries: list[Entry]) -> bool:
+        """Apply the entries, if any, and run the store's upkeep. True if more upkeep is waiting."""
+        if entries and not self._try_batch(entries, short_commands(entries, LONE_OPERATIONS_MAX)):
+            return True
+        try:
+            return self._store.run_upkeep()
+        except CorruptStore as error:
+            self._hold_on_damage(error, [])
+            return True
+
+    def _try_batch(self, entries: Sequence[Entry], short: list[Command | None] | None) -> bool:
+        """Apply the entries.
+
+        If the store turns out to be damaged, hold applying and return False. `short` has their
+        commands if they are a short batch.
+        """
+        applied = self._store.applied_index
+        if entries[0].index != applied + 1:
+            raise StorageError(
+                f"cannot apply log entry {entries[0].index}: the last applied entry is {applied}."
+                " Restart the node; if the error repeats, replace this member or restore a backup"
+            )
+        try:
+            self._apply_batch(entries, short)
+        except CorruptStore as error:
+            self._hold_on_damage(error, entries if self._store.applied_index == applied else [])
+            return False
+        return True
+
+    def _hold_on_damage(self, error: CorruptStore, unapplied: Sequence[Entry]) -> None:
+        """Stop using a damaged store. Entries that are not applied wait for its replacement."""
+        if not self._hooks.on_corrupt(error):
+            raise StorageError(
+                f"{error}; there is no other member to repair it from: restore a backup"
+            ) from error
+        with self._lock:
+            self._held = True
+            self._queue.extendleft(reversed(unapplied))
+            self._pending_bytes += data_bytes(unapplied)
+        with self._store.read() as view:
+            self._applier = Applier.of(view, self.auth)
+        self.rolling.begin(self._store.applied_index)
+
+    def copy(self, path: Path) -> SnapshotMeta:
+        """Write the store as of one moment to a new file. Any thread; raises `LogError`."""
+        try:
+            index, term, members = self._store.copy(path, membership_of)
+            keep_compaction_cursor(path, self._store.backend.options)
+        except StorageError as error:
+            raise LogError(str(error)) from error
+        return SnapshotMeta(Index(index), Term(term), members)
+
+    def accept(self, path: Path, snapshot: SnapshotMeta) -> int:
+        """Make a snapshot's file a generation that is not yet in use. Raises `LogError`.
+
+        While applying is held, the snapshot is to replace a damaged store. Then every row is
+        checked, so that the replacement has no damage.
+        """
+        check = refuse_damage if self._held else None
+        return self._required_generations.accept(path, snapshot, self.applied_index(), check)
+
+    def install(self, generation: int, snapshot: SnapshotMeta) -> None:
+        """Continue from an accepted generation. It contains the queued entries up to its index."""
+        with self._lock:
+            while self._queue and self._queue[0].index <= snapshot.index:
+                self._pending_bytes -= len(self._queue.popleft().data)
+            self._installation = _Installation(generation, snapshot)
+            self._installing = True
+            self._changed.notify_all()
+
+    @property
+    def _required_generations(self) -> Generations:
+        if self._generations is None:
+            raise LogError("this store does not accept snapshots")
+        return self._generations
+
+    def _next_work(
+        self,
+        more_upkeep: bool,  # noqa: FBT001
+        entries_max: int = BATCH_ENTRIES_MAX,
+    ) -> list[Entry] | _Installation | None:
+        """The next work: entries, none of them to continue upkeep, or None to end."""
+        with self._lock:
+            if not more_upkeep and not self._has_work:
+                self._idle = True
+                self._changed.wait()
+                while self._lent_to_log_thread:
+                    self._changed.wait()
+                self._idle = False
+            if self._failed:  # Queued entries must not be applied without the failed one.
+                return None
+            if self._held:
+                self._pause()
+            self._woken = False
+            if self._installation is not None:  # It is older than the queued entries.
+                installation, self._installation = self._installation, None
+                self._held = False
+                return installation
+            if self._stopping and (
+                self._held or not self._queue or time.monotonic() > self._stop_at
+            ):
+                return None
+            count = min(len(self._queue), entries_max)
+            batch = [self._queue.popleft() for _ in range(count)]
+            self._pending_bytes -= data_bytes(batch)
+            return batch
+
+    def _pause(self) -> None:
+        self._paused = True
+        self._changed.notify_all()
+        while self._held and self._installation is None and not self._stopping:
+            self._changed.wait()
+        self._paused = False
+
+    def _install_generation(self, installation: _Installation) -> None:
+        store, snapshot = self._store, installation.snapshot
+        generations = self._required_generations
+        backend = self._outlast_shortage(partial(generations.open, installation.generation))
+        # First, since threads that wait for these entries ask the store.
+        _, _, self.auth.state = read_store_state(backend.writer, load_auth)
+        was_lost = store.revision <= store.lost_revision
+        self._outlast_shortage(partial(store.replace, backend))
+        if (store.applied_index, store.applied_term) != (snapshot.index, snapshot.term):
+            raise StorageError(
+                f"the snapshot for index {snapshot.index} contains a store at index"
+                f" {store.applied_index}"
+            )
+        with store.read() as view:
+            alarms, leases, members = view.alarms(), list(view.leases()), members_of(view)
+            version = view.format_version
+            self._applier = Applier.of(view, self.auth)
+        self._hooks.on_log_move()
+        self.rolling.begin(snapshot.index)
+        self._hooks.on_applied(snapshot.index)
+        with self._lock:
+            self._installing = self._installation is not None
+            self._changed.notify_all()
+        compacted = store.physically_compacted
+        self._hooks.deliver(
+            StoreReplaced(
+                store.revision,
+                snapshot.index,
+                compacted,
+                leases,
+                alarms,
+                members,
+                version,
+                was_lost,
+            )
+        )
+
+    def _outlast_shortage(self, work: Callable[[], _T]) -> _T:
+        """Repeat a step of an installation. The log names the snapshot, so there is no way back."""
+        while True:
+            try:
+                return work()
+            except Exception as error:
+                if self._stopping or not is_shortage(error):
+                    raise
+                self._hooks.on_shortage(error)
+            time.sleep(RETRY_SECONDS)
+
+    def _apply_batch(self, entries: Sequence[Entry], short: list[Command | None] | None) -> None:
+        started = time.perf_counter()
+        answers: list[tuple[int, Answer]] = []
+        events: list[Event] = []
+        effects: list[Effect] = []
+        in_history: list[KeyRange] = []
+        log_move = self._applier.log_move
+        rolling = self.rolling
+        commands = map(read_entry, entries) if short is None else short
+        with self._store.write(stays_open=short is not None) as batch:
+            if short is not None and len(short) > 1:
+                batch.keys.prefetch(keys_of(short))
+            for entry, command in zip(entries, commands, strict=True):
+                if entry.kind is EntryKind.CONF_CHANGE:
+                    command_id, applied = apply_change(batch, ConfChange.decode(entry.data))
+                    answers.append((command_id, applied.response))
+                    effects.extend(applied.effects)
+                elif isinstance(command, UnreadableCommand):
+                    batch.written.append(crc32(entry.data))
+                    answers.append((command.id, CommandUnreadable()))
+                    self._hooks.on_unreadable(entry.index)
+                elif command is not None:
+                    bytes_max = RESPONSE_BYTES_MAX if self._hooks.is_awaited(command.id) else 0
+                    began = time.perf_counter()
+                    applied = self._applier.apply(
+                        batch, command, entry.term, entry.index, bytes_max
+                    )
+                    took = time.perf_counter() - began
+                    failed = isinstance(applied.response, RequestError)
+                    self._hooks.on_command(command.kind, took, not failed)
+                    answers.append((command.id, applied.response))
+                    events.extend(applied.events)
+                    effects.extend(applied.effects)
+                    if applied.in_history is not None:
+                        in_history.append(applied.in_history)
+                    self.txns_total += command.kind == "txn"
+                rolling.applied(entry.index, batch)
+            rolling.fold(batch)
+            batch.set_applied(entries[-1].index, entries[-1].term)
+            self._applier.auth.publish()
+        self._batch_seconds = time.perf_counter() - started
+        if self._applier.log_move is not log_move:
+            self._hooks.on_log_move()
+        revision, index = self._store.revision, entries[-1].index
+        self._hooks.on_applied(index)
+        self._hooks.deliver(BatchOutcome(revision, index, answers, events, effects, in_history))
+        self.puts_total += batch.puts
+        self.put_bytes_total += batch.put_bytes
+        self.deletions_total += batch.deletions
+        commits = self._store.commit_seconds()
+        self._hooks.on_batch(BatchTiming(len(entries), self._batch_seconds, commits))
+
+
+def refuse_damage(view: ReadView) -> None:
+    """Raise `StorageError` if a row differs from what was written."""
+    damage = first_damage(view)
+    if damage is not None:
+        raise StorageError(f"the leader's store is damaged at {damage.location}: {damage.reason}")

@@ -1,0 +1,161 @@
+"""The data directory: created, locked against a second process, and the names of its files.
+
+    <data-dir>/lock             held while the process runs
+    <data-dir>/raft.db          the log's state (owned by `raft.storage`)
+    <data-dir>/raft.db-entries  the log's entries (likewise)
+    <data-dir>/kv-<n>.db        the state machine, generation n
+    <data-dir>/kv-times         when the store had which revision (`upkeep.times_file`)
+    <data-dir>/member.json      what the member records of itself (`backend.member_file`)
+    <data-dir>/reserve          disk space for a start on a full disk (`backend.disk_reserve`)
+
+`backend.own_files` has all names, and distinguishes them from those of other programs. The thread
+that starts the node uses this module once.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import stat
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from kvshim.base.errors import StartupError
+from kvshim.store.backend import disk_reserve
+from kvshim.store.backend.files import remove_database, side_files
+from kvshim.store.backend.own_files import LOCK_NAME, STORE, chown_own, inside, refuse_conflicts
+from raft.storage.entry_file import entries_path
+
+RAFT_NAME: Final = "raft.db"
+FIRST_GENERATION: Final = 1
+
+_HARMLESS: Final = {"lost+found"}
+"""What a directory that is the root of a mounted file system contains from the start."""
+
+
+class InUse(StartupError):
+    """A node runs on the directory, or another command uses it."""
+
+
+class DataDir:
+    """An open, locked data directory."""
+
+    def __init__(self, path: Path, lock_fd: int, logs: Sequence[str], foreign: list[str]) -> None:
+        self.path = path
+        self.foreign = foreign
+        """Entries that are not kvshim's, relative to the directory."""
+        self._lock_fd: int | None = lock_fd
+        self._logs = logs
+
+    @classmethod
+    def open(cls, path: Path, logs: Sequence[str] = ()) -> DataDir:
+        """Create the directory (mode 0700) if needed, and lock it. It may hold the node's `logs`.
+
+        Raises `StartupError` if another file has a name that kvshim needs, or if the directory is
+        in use or cannot be used.
+        """
+        try:
+            _make(path)
+            foreign = unrelated_files(path, logs)
+            lock_fd = _lock(path / LOCK_NAME)
+            disk_reserve.release_if_full(path)
+        except OSError as error:
+            raise StartupError(
+                f"cannot use data directory {path}: {error.strerror or error}"
+            ) from error
+        return cls(path, lock_fd, logs, foreign)
+
+    @property
+    def raft_path(self) -> Path:
+        """The replicated log's database."""
+        return self.path / RAFT_NAME
+
+    def log_files(self) -> list[Path]:
+        """All files that the replicated log may have."""
+        return [self.raft_path, entries_path(self.raft_path), *side_files(self.raft_path)]
+
+    @property
+    def kv_path(self) -> Path:
+        """The state machine's database, in its first generation."""
+        return self.generation_path(FIRST_GENERATION)
+
+    def generation_path(self, generation: int) -> Path:
+        """The state machine's database of one generation.
+
+        Each installed snapshot is a new generation.
+        """
+        return self.path / f"kv-{generation}.db"
+
+    def generations(self) -> set[int]:
+        """Every generation that has a file. Raises `OSError`."""
+        found = map(STORE.fullmatch, os.listdir(self.path))
+        return {int(match[1]) for match in found if match is not None}
+
+    def close(self) -> None:
+        """Release the lock. What root has made in another user's directory becomes that user's."""
+        if self._lock_fd is not None:
+            _give_to_owner(self.path, self._logs)
+            os.close(self._lock_fd)
+            self._lock_fd = None
+
+
+def remove_other_generations(data_dir: DataDir, generation: int) -> None:
+    """Remove the stores that the log does not name, before any is opened. Raises `StartupError`.
+
+    An interrupted installation of a snapshot, or an interrupted removal of an old store, leaves
+    them.
+    """
+    try:
+        for other in data_dir.generations() - {generation}:
+            remove_database(data_dir.generation_path(other))
+    except OSError as error:
+        raise StartupError(
+            f"cannot remove an old store in {data_dir.path}: {error.strerror or error}"
+        ) from error
+
+
+def _make(path: Path) -> None:
+    if not path.exists():
+        path.mkdir(mode=0o700, parents=True)
+    if not stat.S_ISDIR(path.stat().st_mode):
+        raise StartupError(f"data directory {path} is not a directory")
+
+
+def unrelated_files(path: Path, logs: Sequence[str] = ()) -> list[str]:
+    """The entries of other programs. Raises `OSError`, and `StartupError` for one in the way."""
+    logged = [name.partition(os.sep)[0] for name in inside(path, logs)]
+    rotated = tuple(f"{Path(name).stem}-" for name in logged)
+    return [
+        name
+        for name in refuse_conflicts(path).foreign
+        if name not in _HARMLESS and name not in logged and not name.startswith(rotated)
+    ]
+
+
+def _give_to_owner(path: Path, logs: Sequence[str]) -> None:
+    """Give kvshim's files to the directory's owner, if root has worked on them.
+
+    A service with a user of its own could not use its data otherwise, after an operator's command
+    or a node that was started by hand.
+    """
+    if os.geteuid() != 0:
+        return
+    with suppress(OSError):  # an unfinished import removes its directory
+        owner = path.stat()
+        if owner.st_uid != 0:
+            chown_own(path, owner.st_uid, owner.st_gid, logs)
+
+
+def _lock(path: Path) -> int:
+    lock_fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        os.close(lock_fd)
+        raise InUse(f"data directory {path.parent} is in use by another kvshim process") from None
+    except OSError:
+        os.close(lock_fd)
+        raise
+    return lock_fd

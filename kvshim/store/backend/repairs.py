@@ -1,0 +1,159 @@
+"""The record of a member's automatic repairs, their limit, and the damaged files. Any thread.
+
+    <data-dir>/repairs.json      the latest repairs
+    <data-dir>/damaged/<part>/   the files that the last repair of that part replaced
+
+A repair asks `repair_obstacle`, and then calls `begin_repair`, `keep_damaged` and `end_repair`. One
+that is interrupted repeats these calls, and counts once. Safety never depends on the record, so an
+unreadable one is empty.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import threading
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from enum import Enum
+from pathlib import Path
+from typing import Final
+
+from kvshim.base.errors import StorageError
+from kvshim.base.files import create_private, publish, sync, write_text_durably
+from kvshim.base.json_values import from_json, to_json
+from kvshim.base.text import shell
+from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.own_files import DAMAGED_FOLDER, remove_own
+
+RECORD_NAME: Final = "repairs.json"
+
+REPAIRS_MAX: Final = 3
+REPAIR_DAYS: Final = 7
+"""A part that is damaged more often than this is on a failing disk."""
+
+RECORDS_MAX: Final = 20
+
+_LOCK: Final = threading.Lock()
+
+
+class Part(Enum):
+    """What a repair replaces."""
+
+    STORE = "store"
+    LOG = "log"
+    NOTES = "notes"
+    CERTIFICATE = "certificate"
+
+
+@dataclass(frozen=True, slots=True)
+class RepairRecord:
+    """One repair. Its texts are sent in notifications, so they hold no stored value."""
+
+    part: Part
+    began_at: float
+    """In Unix seconds. With `part`, it identifies the repair."""
+    finding: str
+    """What was wrong."""
+    action: str = ""
+    """What kvshim did, such as "copied the store of two"; empty until the repair has ended."""
+
+
+def recorded_repairs(data_dir: Path) -> list[RepairRecord]:
+    """The latest repairs, the oldest first."""
+    try:
+        values = json.loads((data_dir / RECORD_NAME).read_bytes())
+        return [from_json(RepairRecord, each) for each in values]
+    except (OSError, ValueError, TypeError):
+        return []
+
+
+def has_unfinished_repair(data_dir: Path, part: Part) -> bool:
+    return any(_is_unfinished(each, part) for each in recorded_repairs(data_dir))
+
+
+def repair_obstacle(data_dir: Path, part: Part, *, enabled: bool) -> str:
+    """Why `part` may not be repaired automatically; empty if it may. `enabled` is --self-repair."""
+    if not enabled:
+        return "automatic repairs are turned off by --self-repair=false"
+    now = time.time()
+    ended = [each for each in recorded_repairs(data_dir) if each.part is part and each.action]
+    if sum(abs(now - each.began_at) < REPAIR_DAYS * 86400 for each in ended) < REPAIRS_MAX:
+        return ""
+    return (
+        f"automatic repairs have stopped after {REPAIRS_MAX} in {REPAIR_DAYS} days: replace the "
+        f"disk of {data_dir}{_device(data_dir)}, or allow more repairs with `rm "
+        f"{shell(data_dir.absolute() / RECORD_NAME)}`"
+    )
+
+
+def begin_repair(data_dir: Path, part: Part, finding: str) -> None:
+    """Record a new repair, unless one of `part` is unfinished. Raises `StorageError`."""
+    with _LOCK:
+        records = recorded_repairs(data_dir)
+        if not any(_is_unfinished(each, part) for each in records):
+            with suppress(OSError):
+                remove_own(data_dir, re.compile(f"{DAMAGED_FOLDER}/{part.value}"))
+            _write(data_dir, [*records, RepairRecord(part, time.time(), finding)])
+
+
+def end_repair(data_dir: Path, part: Part, action: str) -> None:
+    """Complete the record of the unfinished repair, if there is one. Raises `StorageError`."""
+    with _LOCK:
+        old = recorded_repairs(data_dir)
+        new = [replace(each, action=action) if _is_unfinished(each, part) else each for each in old]
+        if new != old:
+            _write(data_dir, new)
+
+
+def keep_damaged(data_dir: Path, part: Part, files: Iterable[Path]) -> Path | None:
+    """Keep those of `files` that exist, and return their folder. The originals stay in place.
+
+    Returns None if they cannot be read or linked, or if the disk needs the space.
+    A log must be closed. A store is kept by hard links, so the caller must not overwrite it: a copy
+    would cost its size in writes, and closing the source would release SQLite's locks.
+    """
+    folder = data_dir / DAMAGED_FOLDER / part.value
+    try:
+        new = [file for file in files if file.exists() and not (folder / file.name).exists()]
+        require_space(data_dir, 3 * sum(file.stat().st_size for file in new))
+        for file in new:
+            folder.parent.mkdir(mode=0o700, exist_ok=True)
+            folder.mkdir(mode=0o700, exist_ok=True)
+            duplicate = os.link if part is Part.STORE else _copy
+            duplicate(file.resolve(), folder / file.name)
+        for each in (folder, folder.parent, data_dir):
+            sync(each)
+    except (OSError, StorageError):
+        return None
+    return folder
+
+
+def _copy(file: Path, copy: Path) -> None:
+    draft = copy.with_name("copy.tmp")
+    with file.open("rb") as source, create_private(draft) as target:
+        while piece := source.read(1 << 20):
+            target.write(piece)
+    publish(draft, copy)
+
+
+def _is_unfinished(record: RepairRecord, part: Part) -> bool:
+    return record.part is part and not record.action
+
+
+def _write(data_dir: Path, records: Sequence[RepairRecord]) -> None:
+    values = [to_json(each) for each in records[-RECORDS_MAX:]]
+    write_text_durably(data_dir / RECORD_NAME, json.dumps(values) + "\n")
+
+
+def _device(directory: Path) -> str:
+    """The directory's block device, such as " (/dev/sda1)"; empty if the system does not say."""
+    try:
+        number = directory.stat().st_dev
+        link = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}")
+        return f" (/dev/{link.readlink().name})"
+    except OSError:
+        return ""

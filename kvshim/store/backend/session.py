@@ -1,0 +1,162 @@
+"""One connection to kv.db: pragmas, statements, and apsw's errors as kvshim's.
+
+One thread at a time uses a session. apsw runs a statement only as far as its rows are fetched, so
+every method here runs its statement to the end, except `iterate`: its caller must fetch all rows or
+close the iterator.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from kvshim.base.errors import CorruptStore, StorageError, StoreNotOpened
+from raft.storage.database import STATEMENTS_CACHED
+
+Row = tuple[Any, ...]
+
+BUSY_TIMEOUT_MS: Final = 10_000
+"""How long a statement waits for a lock. Only an outside program can hold a conflicting one."""
+
+CACHE_KEPT_BYTES: Final = 256 << 10
+"""`Session.release_pages` leaves a page cache of this size alone."""
+
+READER_LENGTH_MAX: Final = 256 << 20
+"""Bytes of one value or one joined chunk on a reading connection. Longer results fail."""
+
+
+def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
+    """The error as a message for the operator."""
+    match error:
+        case apsw.FullError():
+            return StorageError("the disk that holds the store is full")
+        # kvshim stores only BLOBs and integers, so text that is not UTF-8 is damage.
+        case apsw.CorruptError() | apsw.NotADBError() | UnicodeDecodeError():
+            return CorruptStore(f"the store is corrupt: {error}")
+        case apsw.CantOpenError():
+            return StoreNotOpened(f"the store cannot be used: {error}")
+        case apsw.BusyError() | apsw.LockedError():
+            return StorageError(f"the store is locked by another process: {error}")
+        case _:
+            return StorageError(f"the store cannot be used: {error}")
+
+
+class Session:
+    """Statements on one connection. Raises `StorageError` for every failure of SQLite."""
+
+    __slots__ = ("_cursor", "_db")
+
+    def __init__(self, db: apsw.Connection) -> None:
+        self._db = db
+        # Statements that run to their end share a cursor: creating one costs as much as a small
+        # statement.
+        self._cursor = db.cursor()
+
+    @property
+    def db(self) -> apsw.Connection:
+        """The connection itself, for use inside the backend."""
+        return self._db
+
+    def run(self, sql: str, parameters: Row = ()) -> None:
+        """Run a statement for its effect."""
+        try:
+            for _ in self._cursor.execute(sql, parameters):
+                pass
+        except apsw.Error as error:
+            raise storage_error(error) from error
+
+    def many(self, sql: str, rows: Iterable[Row]) -> None:
+        """Run a statement once for each row of parameters."""
+        try:
+            for _ in self._cursor.executemany(sql, rows):
+                pass
+        except apsw.Error as error:
+            raise storage_error(error) from error
+
+    def one(self, sql: str, parameters: Row = ()) -> Row | None:
+        """The row of a statement that finds at most one, or None."""
+        try:
+            rows: list[Row] = self._cursor.execute(sql, parameters).fetchall()
+        except (apsw.Error, UnicodeDecodeError) as error:
+            raise storage_error(error) from error
+        return rows[0] if rows else None
+
+    def all(self, sql: str, parameters: Row = ()) -> list[Row]:
+        """All rows."""
+        try:
+            rows: list[Row] = self._cursor.execute(sql, parameters).fetchall()
+        except (apsw.Error, UnicodeDecodeError) as error:
+            raise storage_error(error) from error
+        return rows
+
+    def iterate(self, sql: str, parameters: Row = ()) -> Generator[Row, None, None]:
+        """Rows, fetched as the caller iterates."""
+        try:
+            cursor = self._db.execute(sql, parameters)
+            try:
+                yield from cursor
+            finally:
+                cursor.close()
+        except (apsw.Error, UnicodeDecodeError) as error:
+            raise storage_error(error) from error
+
+    def changes(self) -> int:
+        """Rows changed by the last statement."""
+        return self._db.changes()
+
+    @contextmanager
+    def page_cache_of(self, size: int) -> Iterator[None]:
+        """Let the page cache take this many bytes within the block."""
+        ((usual,),) = self.all("PRAGMA cache_size")
+        self._db.pragma("cache_size", -(size >> 10))
+        try:
+            yield
+        finally:
+            self._db.pragma("cache_size", usual)
+
+    def release_pages(self) -> None:
+        """Free the unchanged pages of a cache that has grown. The system's cache has them too."""
+        if self._db.status(apsw.SQLITE_DBSTATUS_CACHE_USED)[0] > CACHE_KEPT_BYTES:
+            self._db.release_memory()
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._db.close()
+
+
+def open_connection(path: Path, flags: int, vfs: str | None, page_cache_bytes: int) -> Session:
+    """A connection with the pragmas that all of kvshim's have. Raises `apsw.Error`."""
+    db = apsw.Connection(str(path), flags=flags, vfs=vfs, statementcachesize=STATEMENTS_CACHED)
+    try:
+        db.set_busy_timeout(BUSY_TIMEOUT_MS)
+        # The checkpointer alone copies frames, also when a connection closes.
+        db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+        db.wal_autocheckpoint(0)
+        for pragma in (
+            # Never OFF on any writer of a durable store: whichever one checkpoints does the fsync.
+            "synchronous = NORMAL",
+            "fullfsync = ON",
+            f"cache_size = -{page_cache_bytes >> 10}",
+            "temp_store = MEMORY",
+        ):
+            db.execute(f"PRAGMA {pragma}").fetchall()
+    except BaseException:
+        db.close()
+        raise
+    return Session(db)
+
+
+def open_reader(path: Path, vfs: str | None, page_cache_bytes: int) -> Session:
+    """A read-only connection."""
+    session = open_connection(path, apsw.SQLITE_OPEN_READONLY, vfs, page_cache_bytes)
+    session.db.limit(apsw.SQLITE_LIMIT_LENGTH, READER_LENGTH_MAX)
+    return session
+
+
+def open_writer(path: Path, vfs: str | None, page_cache_bytes: int) -> Session:
+    """A connection that may change an existing database."""
+    return open_connection(path, apsw.SQLITE_OPEN_READWRITE, vfs, page_cache_bytes)

@@ -1,0 +1,334 @@
+"""The statements on keys and their versions, each with the reason for its shape.
+
+Parameters are numbered alike everywhere: ?1 first key, ?2 end of the range, ?3 the last id that the
+read may see (`backend.version_ids.last_id`), ?4 the largest number of rows, -1 for all. Each
+statement over a range exists twice, because `key < ?2` must be in the text for SQLite to stop the
+scan there.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from kvshim.base.types import KeyRange
+
+_RANGE: Final = "key >= ?1 AND key < ?2"
+_FROM_KEY: Final = "key >= ?1"
+
+Binding = bytes | int | None
+
+
+def _parameters(text: str) -> int:
+    return max(int(number) for number in re.findall(r"\?(\d)", text))
+
+
+def _with_range(text: str, condition: str) -> str:
+    return re.sub(r"(\w+\.|):range", lambda table: condition.replace("key", f"{table[1]}key"), text)
+
+
+class Ranged:
+    """A statement over a range of keys, with and without an end."""
+
+    __slots__ = ("_bounded", "_bounded_parameters", "_unbounded", "_unbounded_parameters")
+
+    def __init__(self, bounded: str, unbounded: str) -> None:
+        self._bounded, self._bounded_parameters = bounded, _parameters(bounded)
+        self._unbounded, self._unbounded_parameters = unbounded, _parameters(unbounded)
+
+    @classmethod
+    def of(cls, text: str) -> Ranged:
+        """Parse a text in which `:range`, or `t.:range`, stands for the condition on the key."""
+        return cls(_with_range(text, _RANGE), _with_range(text, _FROM_KEY))
+
+    def bind(
+        self, keys: KeyRange, third: Binding = None, fourth: Binding = None
+    ) -> tuple[str, tuple[Binding, ...]]:
+        """The text for this range and its parameters."""
+        parameters = (keys.start, keys.end, third, fourth)
+        if keys.end is None:
+            return self._unbounded, parameters[: self._unbounded_parameters]
+        return self._bounded, parameters[: self._bounded_parameters]
+
+
+# --- the live keyspace -------------------------------------------------------------------------
+
+_PAIR: Final = "head || value || tail"
+# Another program may have stored text or a number.
+_VALUE: Final = "CAST(v.value AS BLOB)"
+_COLUMNS: Final = f"v.key, v.create_id, v.id, v.version, v.lease, {_VALUE}"
+
+# CROSS JOIN fixes the order: along the keys, with one lookup in `history` for each.
+_LIVE: Final = """FROM kv k CROSS JOIN history v ON v.id = k.id
+    WHERE k.:range ORDER BY k.key LIMIT ?4"""
+
+GET_LIVE_PAIR: Final = f"""SELECT CAST({_PAIR} AS BLOB) FROM history
+    WHERE id = (SELECT id FROM kv WHERE key = ?1)"""
+
+GET_LIVE_ROW: Final = f"""SELECT {_COLUMNS} FROM history v
+    WHERE id = (SELECT id FROM kv WHERE key = ?1)"""
+
+# The columns that replacing a version and its event need.
+GET_LIVE_FULL: Final = f"""SELECT create_id, id, version, lease, {_VALUE}, head, tail
+    FROM history v WHERE id = (SELECT id FROM kv WHERE key = ?1)"""
+
+LIVE_ROWS: Final = Ranged.of(f"SELECT {_COLUMNS} {_LIVE}")
+
+LIVE_FULL: Final = Ranged.of(f"""SELECT v.create_id, v.id, v.version, v.lease, {_VALUE}, v.head,
+    v.tail, v.key {_LIVE}""")
+
+LIVE_LIVES: Final = Ranged.of("SELECT key, create_id FROM kv WHERE :range ORDER BY key")
+
+# Without values: sorting, filtering and lists of keys do not touch `history`.
+LIVE_BARE: Final = Ranged.of("""SELECT key, create_id, id, version, lease, x''
+    FROM kv WHERE :range ORDER BY key LIMIT ?4""")
+
+GET_PAIR: Final = f"SELECT CAST({_PAIR} AS BLOB) FROM history WHERE id = ?1"
+
+# Joining in SQLite yields one row in place of one Python object per key, and holds no GIL: 1.4
+# times as fast as fetching the pairs and joining them in Python. The range is all of the chunk, so
+# that no inner SELECT copies each value once more. A test checks that SQLite walks `kv` along its
+# key. Few keys have a lease, and so a tail.
+LIVE_CHUNK: Final = Ranged.of("""SELECT CAST(group_concat(
+        CASE WHEN v.tail = x'' THEN v.head || v.value ELSE v.head || v.value || v.tail END, ''
+    ) AS BLOB)
+    FROM kv k CROSS JOIN history v ON v.id = k.id WHERE k.:range""")
+
+LIVE_COUNT: Final = Ranged.of("SELECT count(*) FROM kv WHERE :range")
+
+LIVE_EXTENT: Final = Ranged.of("""SELECT coalesce(sum(size), 0), count(*), max(key)
+    FROM (SELECT key, size FROM kv WHERE :range ORDER BY key LIMIT ?4)""")
+
+# --- an older revision -------------------------------------------------------------------------
+
+# The lives that contain a revision: at most one of each key, so the two halves are disjoint. The
+# newest version of an ended life is its deletion, which is newer than the revision.
+_LIVES: Final = """SELECT key, create_id, id, size FROM kv WHERE :range AND create_id <= ?3
+    UNION ALL SELECT key, create_id, delete_id, 0 FROM ended
+        WHERE :range AND create_id <= ?3 AND delete_id > ?3"""
+
+# A life without later changes is at its newest version. Any other costs one seek.
+_VERSION_AT: Final = """CASE WHEN l.id <= ?3 THEN l.id ELSE (SELECT s.id FROM history s
+    WHERE s.create_id = l.create_id AND s.id <= ?3 ORDER BY s.id DESC LIMIT 1) END"""
+
+# `LIMIT -1` keeps SQLite from dropping the inner ORDER BY, which merges the two halves by key as
+# they are read. Sorted outside instead, a page would cost the whole range.
+_AT: Final = f"""FROM ({_LIVES} ORDER BY key LIMIT -1) l
+    CROSS JOIN history v ON v.id = {_VERSION_AT} LIMIT ?4"""
+
+_GET_AT: Final = f"""FROM ({_LIVES.replace(":range", "key = ?1")}) l
+    CROSS JOIN history v ON v.id = {_VERSION_AT}"""
+
+GET_PAIR_AT: Final = f"SELECT CAST({_PAIR} AS BLOB) {_GET_AT}"
+
+ROWS_AT: Final = Ranged.of(f"SELECT {_COLUMNS} {_AT}")
+
+BARE_AT: Final = Ranged.of(f"""SELECT v.key, v.create_id, v.id, v.version, v.lease, x'' {_AT}""")
+
+CHUNK_AT: Final = Ranged.of(f"""SELECT CAST(group_concat({_PAIR}, '') AS BLOB)
+    FROM (SELECT v.head, v.value, v.tail {_AT})""")
+
+# `length` of a BLOB column reads no byte of its value. The halves are merged as in `_AT`.
+EXTENT_AT: Final = Ranged.of(f"""SELECT coalesce(sum(CASE WHEN id <= ?3 THEN size ELSE
+        (SELECT length(s.head) + length(s.value) + length(s.tail) FROM history s
+            WHERE s.create_id = l.create_id AND s.id <= ?3 ORDER BY s.id DESC LIMIT 1) END), 0),
+    count(*), max(key) FROM ({_LIVES} ORDER BY key LIMIT ?4) l""")
+
+COUNT_AT: Final = Ranged.of(f"SELECT count(*) FROM ({_LIVES})")
+
+# --- events of past revisions: ?3 first id, ?4 last id -------------------------------------------
+
+# The version before an event is the newest one of the same life and an older main revision.
+_PREV: Final = """LEFT JOIN history p ON p.id = (SELECT s.id FROM history s
+        WHERE s.create_id = h.create_id AND s.id < h.id >> 24 << 24
+        ORDER BY s.id DESC LIMIT 1)"""
+
+
+def _events(source: str, condition: str) -> tuple[str, str]:
+    """The statement without the replaced versions, and the one with them."""
+    columns = "h.id, h.key, h.deleted, h.create_id, CAST(h.head || h.value || h.tail AS BLOB)"
+    replaced = "CAST(p.head || p.value || p.tail AS BLOB)"
+    which = f"WHERE {condition} AND h.id >= ?3 AND h.id <= ?4 ORDER BY h.id"
+    return (
+        f"SELECT {columns}, NULL FROM {source} {which}",
+        f"SELECT {columns}, {replaced} FROM {source} {_PREV} {which}",
+    )
+
+
+EVENTS_IN_RANGE: Final = [Ranged.of(text) for text in _events("history h NOT INDEXED", "h.:range")]
+
+# A key's events are those of its lives, which are few even in a store with many changes.
+EVENTS_OF_KEY: Final = _events(
+    """(SELECT create_id FROM kv WHERE key = ?1 AND ?2 IS NOT NULL
+            UNION ALL SELECT create_id FROM ended WHERE key = ?1) l
+        CROSS JOIN history h INDEXED BY history_life""",
+    "h.create_id = l.create_id",
+)
+
+# Versions after the id ?1, ?2 of them, each with the value that it replaced; NULL for a new key.
+VERSIONS_WITH_PREVIOUS: Final = """SELECT id, CAST(key AS BLOB), deleted, CAST(value AS BLOB),
+        (SELECT CAST(p.value AS BLOB) FROM history p
+            WHERE p.create_id = h.create_id AND p.id < h.id ORDER BY p.id DESC LIMIT 1)
+    FROM history h WHERE id > ?1 ORDER BY id LIMIT ?2"""
+
+# --- changes -------------------------------------------------------------------------------------
+
+ROW_COUNTS: Final = (64, 48, 32, 24, 16, 12, 8, 6, 4, 3, 2, 1)
+"""The numbers of rows for which statements exist. SQLite's cache keeps them; one for each number
+would take some MiB.
+"""
+
+_MOST_ROWS: Final = tuple(
+    max([count for count in ROW_COUNTS if count <= rows], default=0) for rows in range(65)
+)
+
+
+def most_rows(rows: int) -> int:
+    """The highest of `ROW_COUNTS` up to `rows`."""
+    return _MOST_ROWS[min(rows, ROW_COUNTS[0])]
+
+
+class Insert:
+    """A statement that inserts several rows.
+
+    It does not use `OR ABORT`, the default, which keeps a copy of the changed pages for each
+    statement of more than one row. A batch is rolled back as a whole.
+    """
+
+    __slots__ = ("_texts", "columns")
+
+    def __init__(self, into: str, columns: int, constants: str = "") -> None:
+        self.columns = columns
+        row = f"({','.join('?' * columns)}{constants})"
+        self._texts = {count: f"{into} VALUES {','.join([row] * count)}" for count in ROW_COUNTS}
+
+    def of(self, rows: int) -> str:
+        """The text for one of `ROW_COUNTS`."""
+        return self._texts[rows]
+
+
+_LIVE_COLUMNS: Final = "kv (key, create_id, id, version, lease, size)"
+
+INSERT_LIVE: Final = Insert(f"INSERT OR FAIL INTO {_LIVE_COLUMNS}", 6)
+
+REPLACE_LIVE: Final = Insert(f"REPLACE INTO {_LIVE_COLUMNS}", 6)
+
+INSERT_VERSIONS: Final = Insert(
+    """INSERT OR FAIL INTO history
+    (id, create_id, version, lease, deleted, crc, key, head, tail, value)""",
+    10,
+)
+
+INSERT_DELETIONS: Final = Insert(
+    """INSERT OR FAIL INTO history
+    (id, create_id, crc, key, head, version, lease, deleted, tail, value)""",
+    5,
+    ",0,0,1,x'',x''",
+)
+
+INSERT_ENDED: Final = Insert("INSERT OR FAIL INTO ended", 3)
+
+# The versions from the id ?1 on are deletions.
+INSERT_ENDED_SINCE: Final = """INSERT OR FAIL INTO ended
+    SELECT key, create_id, id FROM history WHERE id >= ?1"""
+
+DELETE_LIVE_RANGE: Final = Ranged.of("DELETE FROM kv WHERE :range")
+
+_DELETE_LIVE: Final = {
+    count: f"DELETE FROM kv WHERE key IN ({','.join('?' * count)})" for count in ROW_COUNTS
+}
+
+LOOKED_UP_BYTES_MAX: Final = 64 << 10
+
+# For a longer version only the key is set.
+_LIVE_ROWS_OF: Final = {
+    count: f"""SELECT k.key, v.create_id, v.id, v.version, v.lease, {_VALUE}, v.head, v.tail
+    FROM (VALUES {",".join(["(?)"] * count)}) wanted CROSS JOIN kv k ON k.key = wanted.column1
+    LEFT JOIN history v ON v.id = k.id AND k.size <= {LOOKED_UP_BYTES_MAX}"""
+    for count in ROW_COUNTS
+}
+
+
+def delete_live(keys: int) -> str:
+    """The statement that deletes `keys` keys; `keys` is one of `ROW_COUNTS`."""
+    return _DELETE_LIVE[keys]
+
+
+def live_rows_of(keys: int) -> str:
+    """Like `GET_LIVE_FULL` for `keys` keys, one of `ROW_COUNTS`; each row begins with its key."""
+    return _LIVE_ROWS_OF[keys]
+
+
+# --- versions that another store has made: ?1 the first, ?2 the last id of a revision -------------
+
+COUNT_VERSIONS: Final = "SELECT count(*) FROM history"
+
+NEWEST_AT: Final = "SELECT max(id) FROM history WHERE id >= ?1 AND id <= ?2"
+
+OLDEST_LIFE_AT: Final = """SELECT min(create_id) FROM history INDEXED BY history_life
+    WHERE create_id >= ?1 AND create_id <= ?2"""
+
+# --- physical compaction -------------------------------------------------------------------------
+
+# Of the ?2 versions after the id ?1: the last id, and a JSON array of the ids that are dead at the
+# revision whose first and last id are ?3 and ?4. One row, since each row takes the GIL.
+DEAD_VERSIONS: Final = """SELECT max(id), json_group_array(id) FILTER (WHERE (deleted AND id < ?3)
+        OR EXISTS (SELECT 1 FROM history n
+            WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?4))
+    FROM (SELECT id, create_id, deleted FROM history
+        WHERE id > ?1 AND id <= ?4 ORDER BY id LIMIT ?2) h"""
+
+# ?1 is a JSON array of ids.
+DELETE_VERSIONS: Final = "DELETE FROM history WHERE id IN (SELECT value FROM json_each(?1))"
+
+# The lives that these versions end.
+DELETE_ENDED: Final = """DELETE FROM ended WHERE (key, create_id) IN (SELECT h.key, h.create_id
+    FROM json_each(?1) ids CROSS JOIN history h ON h.id = ids.value WHERE h.deleted)"""
+
+# --- scrubbing: ?1 where the last slice ended, ?2 how many rows -----------------------------------
+
+# The rows of the table, and whether the index has each of them.
+SCRUB_VERSIONS: Final = """SELECT id, create_id, version, lease, deleted, crc,
+    CAST(key AS BLOB), CAST(head AS BLOB), CAST(tail AS BLOB), CAST(value AS BLOB),
+    EXISTS (SELECT 1 FROM history i INDEXED BY history_life
+        WHERE i.create_id = h.create_id AND i.id = h.id)
+    FROM history h NOT INDEXED WHERE id > ?1 ORDER BY id LIMIT ?2"""
+
+# Live keys beside the versions that they name.
+SCRUB_LIVE: Final = """SELECT k.key, v.key IS k.key AND v.create_id IS k.create_id
+        AND v.version IS k.version AND v.lease IS k.lease AND v.deleted IS 0
+        AND length(v.head) + length(v.value) + length(v.tail) IS k.size
+    FROM kv k LEFT JOIN history v ON v.id = k.id WHERE k.key > ?1 ORDER BY k.key LIMIT ?2"""
+
+# --- hashing: ?1 last id of the compact revision, ?2 of the one hashed, ?3 of "alive at", ---------
+# --- ?4 where the last slice ended
+
+ANY_ALIVE: Final = """SELECT EXISTS (SELECT 1 FROM kv WHERE create_id <= ?1)
+    OR EXISTS (SELECT 1 FROM ended WHERE create_id <= ?1 AND delete_id > ?1)"""
+
+# A deletion at a revision: ?1 the first, ?2 the last id of it.
+ANY_DELETED: Final = """SELECT EXISTS (SELECT 1 FROM history
+    WHERE id >= ?1 AND id <= ?2 AND deleted)"""
+
+# The end of a slice of ?3 versions. Skipped versions count, since they cost time too.
+NTH_VERSION: Final = """SELECT max(id) FROM (SELECT id FROM history
+    WHERE id > ?1 AND id <= ?2 ORDER BY id LIMIT ?3)"""
+
+# Up to the compact revision only versions count that are alive at ?3, whether or not physical
+# compaction has removed the others yet. Those have no value here, but a row: they cost time too.
+HASHED_VERSIONS: Final = """SELECT id, CASE WHEN deleted THEN CAST(key AS BLOB) END,
+        CAST(head AS BLOB),
+        CASE WHEN id > ?1 OR (deleted = 0 AND NOT EXISTS (SELECT 1 FROM history n
+            WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?3))
+        THEN ifnull(CAST(value AS BLOB), x'') END, CAST(tail AS BLOB)
+    FROM history h WHERE id > ?4 AND id <= ?2 ORDER BY id"""
+
+# What a finished compaction leaves of the versions up to ?4, in order: everything above the compact
+# revision, the deletions made at it (?1 its first id, ?2 its last), and what is alive there. ?3 is
+# where the last slice ended. Only deletions return their key.
+EXPORTED_VERSIONS: Final = """SELECT id, CASE WHEN deleted THEN CAST(key AS BLOB) END, crc,
+        CAST(head AS BLOB), CAST(value AS BLOB), CAST(tail AS BLOB) FROM history h
+    WHERE id > ?3 AND id <= ?4 AND (id > ?2 OR CASE WHEN deleted THEN id >= ?1
+        ELSE NOT EXISTS (SELECT 1 FROM history n
+            WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?2) END)
+    ORDER BY id"""

@@ -1,0 +1,143 @@
+"""Reads compressed files: K3s and backup scripts keep snapshots as .zip, .gz or .tar.gz.
+
+The first bytes of a file determine its kind, not its name. An archive with several files is
+refused, since only the operator knows which of them to import.
+"""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import lzma
+import tarfile
+import zipfile
+import zlib
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from typing import Final, Protocol
+
+from kvshim.base.files import create_private
+from kvshim.store.exchange.buckets import InvalidEtcdFile
+
+
+class Content(Protocol):
+    """A stream that is read in pieces."""
+
+    def read(self, size: int = -1, /) -> bytes: ...
+
+
+_ZIP: Final = b"PK\x03\x04"
+_ZSTD: Final = b"\x28\xb5\x2f\xfd"
+_STREAMS: Final[Mapping[bytes, Callable[[Path], AbstractContextManager[Content]]]] = {
+    b"\x1f\x8b": gzip.GzipFile,
+    b"BZh": bz2.BZ2File,
+    b"\xfd7zXZ\x00": lzma.LZMAFile,
+}
+_TAR_MARK: Final = slice(257, 262)
+_HEAD_BYTES: Final = 512
+_CHUNK_BYTES: Final = 1 << 20
+_DAMAGED: Final = (
+    EOFError, OSError, zlib.error, lzma.LZMAError, zipfile.BadZipFile, tarfile.TarError,
+)  # fmt: skip
+
+
+def is_archive(path: Path) -> bool:
+    """True for an archive or compressed file.
+
+    Raises `InvalidEtcdFile` for an unsupported compression.
+    """
+    head = _head(path)
+    if head.startswith(_ZSTD):
+        raise InvalidEtcdFile(
+            f"{path} is compressed with zstd: decompress it with unzstd, and pass the resulting "
+            "file"
+        )
+    return head.startswith((_ZIP, *_STREAMS)) or _is_tar(head)
+
+
+def unpack(path: Path, target: Path) -> None:
+    """Write the one file that `path` contains.
+
+    Raises `InvalidEtcdFile`, and `OSError` for the target.
+    """
+    with create_private(target) as file:
+        for chunk in _chunks(path):
+            file.write(chunk)
+
+
+def _chunks(path: Path) -> Iterator[bytes]:
+    try:
+        with _content(path) as content:
+            while chunk := content.read(_CHUNK_BYTES):
+                yield chunk
+    except NotImplementedError:
+        raise InvalidEtcdFile(
+            f"{path} uses an unsupported compression method: extract it, and pass the resulting "
+            "file"
+        ) from None
+    except _DAMAGED as error:
+        if isinstance(error, OSError) and error.errno is not None:  # not from a decompressor
+            raise InvalidEtcdFile(f"cannot read {path}: {error.strerror}") from error
+        raise InvalidEtcdFile(f"{path} is damaged or incomplete: {error}") from None
+
+
+@contextmanager
+def _content(path: Path) -> Iterator[Content]:
+    head = _head(path)
+    if head.startswith(_ZIP):
+        with _in_zip(path) as content:
+            yield content
+        return
+    opener = next((op for mark, op in _STREAMS.items() if head.startswith(mark)), None)
+    if opener is not None:
+        with opener(path) as stream:
+            head = stream.read(_HEAD_BYTES)
+    if _is_tar(head):
+        with _in_tar(path) as content:
+            yield content
+    else:
+        assert opener is not None
+        with opener(path) as stream:
+            yield stream
+
+
+@contextmanager
+def _in_zip(path: Path) -> Iterator[Content]:
+    with zipfile.ZipFile(path) as archive:
+        files = [info for info in archive.infolist() if not info.is_dir()]
+        _refuse_several(path, len(files))
+        if files[0].flag_bits & 1:
+            raise InvalidEtcdFile(f"{path} is encrypted: extract it, and pass the resulting file")
+        with archive.open(files[0]) as content:
+            yield content
+
+
+@contextmanager
+def _in_tar(path: Path) -> Iterator[Content]:
+    with tarfile.open(path) as archive:
+        files = [info for info in archive if info.isfile()]
+        _refuse_several(path, len(files))
+        content = archive.extractfile(files[0])
+        assert content is not None
+        with content:
+            yield content
+
+
+def _refuse_several(path: Path, count: int) -> None:
+    if count != 1:
+        raise InvalidEtcdFile(
+            f"{path} contains {count or 'no'} files: extract it, and pass the file to import"
+        )
+
+
+def _is_tar(head: bytes) -> bool:
+    return head[_TAR_MARK] == b"ustar"
+
+
+def _head(path: Path) -> bytes:
+    try:
+        with path.open("rb") as file:
+            return file.read(_HEAD_BYTES)
+    except OSError:  # for a directory or a missing file, the caller's own read reports the error
+        return b""

@@ -1,0 +1,78 @@
+"""One snapshot for all short reads within one iteration of the event loop.
+
+Beginning and ending a transaction costs as much as reading a key, and a busy loop reads many keys
+in each iteration. A read shares an earlier read's snapshot only while the store has committed
+nothing since, so it sees what a snapshot of its own would show. Event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from time import perf_counter
+from typing import Final, TypeVar
+
+from kvshim.base.errors import StorageError
+from kvshim.store.mvcc.store import ShortSnapshot, Store
+from kvshim.store.mvcc.view import ReadView
+
+ITERATION_SECONDS_MAX: Final = 0.005
+"""How long the reads of one iteration may take before longer ones should wait for the next."""
+
+_T = TypeVar("_T")
+
+
+class SharedSnapshot:
+    """Runs reads of microseconds on the event loop."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._snapshot: ShortSnapshot | None = None
+        self._view: ReadView | None = None
+        self._applied_index = 0
+        self._end_scheduled = False
+        self._began = 0.0
+
+    @property
+    def is_long(self) -> bool:
+        """True if the reads of this iteration have delayed the loop for long enough."""
+        return self._end_scheduled and perf_counter() - self._began > ITERATION_SECONDS_MAX
+
+    def read(self, function: Callable[[ReadView], _T]) -> _T:
+        """What `function` returns for the store's present state. It must not open another read."""
+        view = self._view
+        if view is None or self._applied_index != self._store.applied_index:
+            if self._store.has_pending:
+                with self._store.read_once() as view:
+                    return function(view)
+            view = self._begin()
+        try:
+            return function(view)
+        except BaseException as error:
+            self._end(error)
+            raise
+
+    def _begin(self) -> ReadView:
+        self._end()
+        # Read first: the snapshot may hold later entries, never fewer.
+        self._applied_index = self._store.applied_index
+        snapshot = self._store.read_short()
+        self._view = snapshot.__enter__()
+        self._snapshot = snapshot
+        if not self._end_scheduled:
+            self._end_scheduled = True
+            self._began = perf_counter()
+            asyncio.get_running_loop().call_soon(self._on_iteration_end)
+        return self._view
+
+    def _on_iteration_end(self) -> None:
+        self._end_scheduled = False
+        # Finished reads stay valid; the next snapshot reports the error.
+        with suppress(StorageError):
+            self._end()
+
+    def _end(self, error: BaseException | None = None) -> None:
+        snapshot, self._snapshot, self._view = self._snapshot, None, None
+        if snapshot is not None:
+            snapshot.__exit__(None if error is None else type(error), error, None)

@@ -1,0 +1,122 @@
+"""A verified full backup syncs no local file, hashes no row twice, and still finds damage."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from unittest import mock
+
+import apsw
+import pytest
+
+from kvshim.backup.layout.names import VERIFIED
+from kvshim.backup.work import full_backup_upload
+from kvshim.backup.work.full_backup_upload import BackupMismatch, FullBackupUpload
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.pb.kvshim.command_pb2 import Command
+from kvshim.store.apply import replay
+from kvshim.store.mvcc.view import ReadView
+from tests.backup.work.test_unrestorable import ignore, job_for, source
+from tests.store.exchange.support import change
+from tests.support.backups import Source
+from tests.support.messages import pattern, wording
+
+__all__ = ["source"]
+
+
+@contextmanager
+def counted_syncs() -> Iterator[list[object]]:
+    """SQLite's syncs, on connections that are opened and closed within the block."""
+    syncs: list[object] = []
+    emptied: set[str] = set()
+
+    class File(apsw.VFSFile):
+        def xSync(self, flags: int) -> None:
+            syncs.append(flags)
+
+        def xTruncate(self, size: int) -> None:
+            if not size:
+                emptied.add(self.name)
+            super().xTruncate(size)
+
+        def xWrite(self, data: bytes, offset: int) -> None:
+            if self.name in emptied:  # ext4 will flush it
+                syncs.append(self.name)
+            super().xWrite(data, offset)
+
+    class Disk(apsw.VFS):
+        def xOpen(self, name: object, flags: list[int]) -> File:
+            path = name.filename() if isinstance(name, apsw.URIFilename) else name
+            if not Path(path).exists():
+                emptied.discard(path)
+            file = File("unix", name, flags)
+            file.name = path
+            return file
+
+    disk = Disk("counting", "unix", makedefault=True)
+    try:
+        yield syncs
+    finally:
+        apsw.set_default_vfs("unix")
+        disk.unregister()
+
+
+async def test_verified_backup_syncs_nothing_and_hashes_two_stores(
+    source: Source, tmp_path: Path
+) -> None:
+    upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)
+    with (
+        counted_syncs() as synced,
+        mock.patch.object(
+            ReadView, "hashed_versions", autospec=True, side_effect=ReadView.hashed_versions
+        ) as hashes,
+    ):
+        await upload.run(ignore)
+    assert any((tmp_path / "place").rglob(f"*{VERIFIED}"))
+    assert (len(synced), hashes.call_count) == (0, 2)  # the copy, and the replayed previous one
+
+
+async def test_replayed_copy_does_not_grow_with_the_changes(
+    source: Source, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(replay, "GROWTH_BYTES_MIN", 0)
+    for _ in range(8):
+        source.apply([Command(put=rpc_pb2.PutRequest(key=b"k", value=bytes(100_000)))] * 3)
+        source.apply(
+            [Command(compaction=rpc_pb2.CompactionRequest(revision=source.store.revision))]
+        )
+        await source.send()
+    upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)
+    sizes: list[int] = []
+    monkeypatch.setattr(
+        full_backup_upload,
+        "find_damage",
+        lambda store: sizes.append(store.backend.sizes().db_bytes),
+    )
+    await upload.run(ignore)
+    assert sizes[-1] < 600_000
+
+
+async def test_damage_that_no_hash_covers_is_found(source: Source, tmp_path: Path) -> None:
+    job = job_for(source, tmp_path / "copy.db")
+    with closing(apsw.Connection(job.path)) as db:
+        db.execute("UPDATE kv SET version = version + 1")
+    with pytest.raises(BackupMismatch, match="damaged"):
+        await FullBackupUpload(job, source.place, time.monotonic).run(ignore)
+
+
+async def test_backup_replaced_with_its_manifest_is_not_verified(
+    source: Source, tmp_path: Path
+) -> None:
+    job = job_for(source, tmp_path / "copy.db")
+    upload = FullBackupUpload(job, source.place, time.monotonic)
+    sent, _ = await upload.send()
+    for file in list((tmp_path / "place").rglob(f"{Path(job.name.stem).name}*")):
+        file.unlink()
+    change(source.store, (b"other", b""))
+    assert await source.copy() == job.name
+    expected = wording("backup_verify.restored_content_differs")
+    with pytest.raises(BackupMismatch, match=pattern(expected)):
+        await upload.verify(sent)

@@ -1,0 +1,33 @@
+"""The process that sends copies, and how its end is noticed."""
+
+from __future__ import annotations
+
+import sys
+from unittest.mock import patch
+
+from kvshim.backup.work import jobs
+from kvshim.backup.work.job_reports import (
+    Uploaded,
+)
+from kvshim.backup.work.jobs import Job, SurveyJob
+from tests.support.messages import wording
+
+JOB = SurveyJob(Job("/nowhere", "", (), 1, 1, None, 0, None))
+LINES = '{"sent": "5", "stamp_ms": 7}\n{"of_a_later_version": 1}'
+DIES = f"import sys; sys.stdin.readline(); print({LINES!r}, flush=True); sys.exit(9)"
+
+
+async def test_process_that_dies_while_it_proves_a_copy_leaves_a_reason(monkeypatch):
+    monkeypatch.setattr(jobs, "python_command", lambda _: [sys.executable, "-c", DIES])
+    sent = []
+    result = await jobs.run_in_child(JOB, sent.append)
+    assert sent == [Uploaded("5", 7)]
+    assert result.require(Uploaded) == Uploaded("5", 7)
+    assert result.error == wording("backup_sender.uploader_ended", code=9)
+
+
+async def test_backup_process_is_followed_without_a_new_thread(monkeypatch):
+    monkeypatch.setattr(jobs, "python_command", lambda _: [sys.executable, "-c", DIES])
+    with patch("threading.Thread.start", side_effect=RuntimeError("can't start new thread")):
+        result = await jobs.run_in_child(JOB, lambda _: None)
+    assert result.error == wording("backup_sender.uploader_ended", code=9)

@@ -1,0 +1,156 @@
+"""When a member replaces its store by itself, and which alarms are cleared without an operator."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import AsyncMock, MagicMock, Mock
+
+import pytest
+
+from kvshim.base.errors import RequestTimedOut
+from kvshim.cluster.integrity import self_repair
+from kvshim.cluster.integrity.divergence import Comparison, Divergence
+from kvshim.cluster.integrity.resync import RepairError
+from kvshim.cluster.membership.integrity_messages import CompareReply, CompareRequest
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.backend.repairs import REPAIRS_MAX, Part, begin_repair, recorded_repairs
+from tests.support.messages import says, wording
+
+
+@pytest.fixture(autouse=True)
+def no_pauses(monkeypatch) -> None:
+    monkeypatch.setattr(self_repair, "PAUSE_SECONDS_MAX", 0)
+    monkeypatch.setattr(self_repair, "PAUSE_FACTOR", 0)
+
+
+@pytest.fixture(autouse=True)
+def check(monkeypatch) -> AsyncMock:
+    monkeypatch.setattr(self_repair, "check_store", found := AsyncMock(return_value=""))
+    return found
+
+
+class Node:
+    """One of several voters, with a leader that sends its store."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self.context = context = Mock(data_dir=data_dir, proposals=AsyncMock())
+        context.config.self_repair, context.registry.own_id = True, 1
+        context.registry.is_sole_voter = context.alarms.own_corrupt = False
+        context.log = Mock(resign=AsyncMock(), status=lambda: Mock(refusal=self.refusal))
+        self.refusal = ""
+        (data_dir / "kv-1.db").touch()
+        self._new_store("")
+        self.replace = AsyncMock(side_effect=self._new_store)
+        self.compare = AsyncMock(return_value=CompareReply(1, equal=True))
+        self.outvoted_at = AsyncMock(return_value="")
+        self.repair = self_repair.SelfRepair(
+            context,
+            Mock(run=self.replace, action="copied", is_held=False),
+            Mock(compare=self.compare),
+            Mock(outvoted_at=self.outvoted_at),
+        )
+
+    def _new_store(self, _reason: str, **_options: bool) -> None:
+        self.context.store.backend = Mock(path=self.context.data_dir / "kv-1.db")
+
+
+@pytest.mark.parametrize("hindrance", ["", "equal store", "refuses its leader", "turned off"])
+async def test_alarm_leads_to_a_repair_only_if_outvoted(tmp_path: Path, hindrance: str) -> None:
+    node = Node(tmp_path)
+    node.context.alarms.own_corrupt = True
+    node.outvoted_at.return_value = "" if hindrance == "equal store" else "revision 5"
+    node.refusal = "it lacks entries" if hindrance == "refuses its leader" else ""
+    node.context.config.self_repair = hindrance != "turned off"
+    await node.repair.step()
+    assert node.replace.await_count == node.compare.await_count == (0 if hindrance else 1)
+    assert not any(call.kwargs["or_backups"] for call in node.replace.await_args_list)
+
+
+async def test_record_says_if_the_old_store_was_not_kept(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(self_repair, "keep_damaged", lambda *_: None)
+    node = Node(tmp_path)
+    node.repair.report("a bad page")
+    await node.repair.step()
+    assert says(recorded_repairs(tmp_path)[0].action, wording("repair.not_kept"))
+
+
+async def test_repair_does_not_end_while_its_alarm_is_undecided(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.context.alarms.own_corrupt = True
+    node.compare.side_effect = [CompareReply(1, False, ["0"]), CompareReply(1, True)]
+    node.repair.report("a bad page")
+    for action in ("", "copied"):
+        await node.repair.step()
+        assert [each.action for each in recorded_repairs(tmp_path)] == [action]
+
+
+async def test_alarm_for_no_member_gives_way_to_that_of_the_wrong_one(monkeypatch) -> None:
+    alarms = Mock(corrupt_members=set, set_corrupt=AsyncMock())
+    divergence = Divergence(MagicMock(), Mock(), Mock(), alarms)
+    found = [Comparison(5, frozenset(), frozenset({wrong}), frozenset()) for wrong in (0, 2)]
+    monkeypatch.setattr(divergence, "_compare_once", AsyncMock(side_effect=found))
+    for _ in found:
+        await divergence.compare()
+    changes = [call.args for call in alarms.set_corrupt.await_args_list]
+    assert changes == [(0, True), (2, True), (0, False)]
+
+
+async def test_repeated_damage_stops_the_repairs_but_not_the_cluster(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    for _ in range(REPAIRS_MAX + 1):
+        node.repair.report("a bad page")
+        await node.repair.step()
+    assert node.replace.await_count == REPAIRS_MAX
+    assert node.repair.finding
+    assert str(tmp_path) in node.repair.problem
+    node.context.log.resign.assert_awaited()
+    node.context.proposals.raise_corrupt.assert_not_awaited()
+
+
+@pytest.mark.parametrize("finding", ["", "a bad page"])
+async def test_interrupted_repair_continues_from_a_check(
+    tmp_path: Path, check: AsyncMock, finding: str
+) -> None:
+    begin_repair(tmp_path, Part.STORE, "a bad page")
+    check.return_value = finding
+    node = Node(tmp_path)
+    node.compare.side_effect = [RepairError("no leader"), CompareReply(1, equal=True)]
+    for action in ("", "copied"):
+        await node.repair.step()
+        assert [each.action for each in recorded_repairs(tmp_path)] == [action]
+    assert node.replace.await_count == bool(finding)
+
+
+async def test_sole_voter_raises_the_alarm_once_its_log_answers(
+    tmp_path: Path, check: AsyncMock
+) -> None:
+    node = Node(tmp_path)
+    node.context.registry.is_sole_voter = True
+    node.replace.side_effect = RepairError("no copy")
+    node.context.proposals.raise_corrupt.side_effect = [RequestTimedOut(), RequestTimedOut(), None]
+    check.return_value = "a damaged row"
+    node.repair.report_scrub()
+    for _ in range(5):  # the operator disarms it at once
+        await node.repair.step()
+    assert node.context.proposals.raise_corrupt.await_count == 3
+    assert node.repair.finding
+    check.return_value = ""
+    await node.repair.step()
+    assert not node.repair.finding
+
+
+@pytest.mark.parametrize(
+    ("automatic", "equal", "cleared"),
+    [(None, {1, 2, 3}, [0, 1]), (True, {1, 2, 3}, [1]), (True, {1, 2}, [1]), (True, {1}, [])],
+)
+async def test_automatic_repair_clears_only_its_own_alarm(
+    monkeypatch, automatic: bool | None, equal: set[int], cleared: list[int]
+) -> None:
+    context = MagicMock(registry=Mock(holders=[Member(id=each) for each in (1, 2, 3)]))
+    alarms = Mock(corrupt_members=lambda: {0, 1, 3}, set_corrupt=AsyncMock())
+    divergence = Divergence(context, Mock(), Mock(), alarms)
+    found = Comparison(5, frozenset(equal), frozenset(), frozenset({1, 2, 3} - equal))
+    monkeypatch.setattr(divergence, "compare", AsyncMock(return_value=found))
+    while await divergence.handle_compare(CompareRequest(1, "a", automatic)) is None:
+        pass
+    assert [call.args[0] for call in alarms.set_corrupt.await_args_list] == cleared

@@ -1,0 +1,53 @@
+"""The status names wrong clocks, and gives TLS reasons before advice about the network."""
+
+import pytest
+
+from kvshim.cluster.operator.clock_causes import ClockFacts, clock_causes
+from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
+from kvshim.cluster.operator.diagnosis import diagnose
+
+NOW = 1_800_000_000
+EXPIRED = "TLS failed: SSLV3_ALERT_CERTIFICATE_EXPIRED"
+
+
+@pytest.mark.parametrize(
+    ("clocks", "expected"),
+    [
+        ((NOW, NOW + 30, NOW - 30), {}),
+        ((NOW - 1200, NOW, NOW), {1: "clock-skew"}),
+        ((NOW, NOW + 1200), {2: "clock-skew"}),
+        ((20, 20, NOW), {1: "clock-wrong", 2: "clock-wrong"}),
+        ((20,), {1: "clock-wrong"}),
+    ],
+)
+def test_status_names_the_clocks_that_are_wrong(clocks, expected):
+    facts = [ClockFacts(number, "m", seconds) for number, seconds in enumerate(clocks, 1)]
+    assert {cause.member_id: cause.code for cause in clock_causes(facts)} == expected
+
+
+def causes(*reasons):
+    """Of three voters, each unreachable for its reason, if it has one."""
+    members = [
+        MemberFacts(
+            n, f"m{n}", votes=True, reached=not why, failure=f"https://certificate:1: {why}"
+        )
+        for n, why in enumerate(reasons, 1)
+    ]
+    serves = reasons.count("") > 1
+    return diagnose(ClusterFacts(members, int(serves), reads=serves, writes=serves)).causes
+
+
+def test_tls_reason_comes_before_advice_about_the_network():
+    assert [cause.code for cause in causes("", "", EXPIRED)] == ["peer-tls", "last-majority"]
+
+
+def test_quorum_that_fails_on_tls_gets_no_advice_to_recover():
+    first = causes("", "Connection refused", EXPIRED)[0]
+    assert first.code == "no-quorum"
+    assert EXPIRED in first.text
+    assert "recover" not in first.advice
+
+
+@pytest.mark.parametrize("reason", ["Connection refused", "TLS failed: UNEXPECTED_EOF"])
+def test_network_failure_is_not_blamed_on_tls(reason):
+    assert [cause.code for cause in causes("", "", reason)] == ["last-majority"]

@@ -1,0 +1,119 @@
+"""Which node a command uses without --data-dir. /proc is replaced: only these nodes are found."""
+
+import pytest
+
+from kvshim.base.text import shell
+from kvshim.cli import admin_options, local_nodes
+from kvshim.cli.main import main
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from tests.support.messages import says, wording
+
+READ_ONLY = ["status", "status --check", "roles", "backup list", "backup verify"]
+CHANGING = [
+    *("add-node", "remove-node b", "roles --voters=5", "repair", "move --to=postgresql://db/k"),
+    *("backup now", "backup prune", "backup prune --cluster=1", "backup unpin old"),
+    *("certs client --into=client", "export snapshot.db", "recover"),
+]
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    """Makes a process with an open lock file, and returns its data directory."""
+    monkeypatch.setattr(local_nodes, "PROCESSES", tmp_path / "proc")
+    monkeypatch.setattr(admin_options, "service_data_dir", lambda: tmp_path / "service")
+    monkeypatch.delenv("ETCD_DATA_DIR", raising=False)
+    monkeypatch.chdir(tmp_path)
+
+    def start(pid, *, serves=True):
+        data_dir, process = tmp_path / f"data {pid}", tmp_path / "proc" / str(pid)
+        data_dir.mkdir()
+        (data_dir / "lock").touch()
+        if serves:
+            (data_dir / SOCKET_NAME).touch()
+        (process / "fd").mkdir(parents=True)
+        (process / "fd/3").symlink_to(data_dir / "lock")
+        (process / "comm").write_text("kvshim\n")
+        return data_dir
+
+    return start
+
+
+@pytest.fixture
+def asked(monkeypatch):
+    """The data directories whose nodes were called."""
+    directories = []
+
+    def call(client, *_):
+        directories.append(client._path.parent.absolute())
+        raise AdminError("refused")
+
+    monkeypatch.setattr(AdminClient, "call", call)
+    return directories
+
+
+@pytest.mark.parametrize(
+    ("there", "meant"),
+    [((), "default"), (("one",), "one"), (("one", "default"), "default"), (("a", "b"), "default")],
+)
+def test_commands_find_the_data_directory_in_the_working_directory(
+    there, meant, tmp_path, start, capsys
+):
+    for name in there:
+        (tmp_path / f"{name}.kvshim").mkdir()
+    assert main(["status"]) == 1
+    assert says(
+        capsys.readouterr().err,
+        wording("admin_socket.no_node", directory=f"{meant}.kvshim"),
+        wording("admin_socket.no_data_dir", directory=f"{meant}.kvshim"),
+    )
+
+
+@pytest.mark.parametrize("command", READ_ONLY)
+def test_read_only_commands_use_the_one_running_node_and_say_so(command, start, asked, capsys):
+    node = start(20)
+    start(21, serves=False)  # such as `kvshim import`
+    main(command.split())
+    assert asked == [node]
+    out, err = capsys.readouterr()
+    assert says(err, wording("command.uses_running_node", option=shell(f"--data-dir={node}")))
+    assert out == ""
+
+
+def test_certs_reads_the_directory_of_the_one_running_node(start, capsys):
+    node = start(20)
+    main(["certs"])
+    assert str(node) in capsys.readouterr().err.splitlines()[-1]
+
+
+@pytest.mark.parametrize("command", CHANGING)
+def test_other_commands_only_print_the_data_dir_to_pass(command, start, asked, capsys):
+    option = shell(f"--data-dir={start(20)}")
+    assert main(command.split()) == 1
+    assert says(capsys.readouterr().err, wording("command.choose_data_dir", options=option))
+    assert asked == []
+
+
+def test_status_does_not_choose_among_several_nodes(start, asked, capsys):
+    options = " or ".join(shell(f"--data-dir={start(pid)}") for pid in (20, 21))
+    assert main(["status"]) == 1
+    assert says(capsys.readouterr().err, wording("command.choose_data_dir", options=options))
+    assert asked == []
+
+
+def test_a_given_or_existing_directory_wins_over_a_running_node(
+    tmp_path, start, asked, monkeypatch
+):
+    start(20)
+    main(["status", "--data-dir=default.kvshim"])
+    with monkeypatch.context() as patch:
+        patch.setenv("ETCD_DATA_DIR", "absent")
+        main(["status"])
+    (tmp_path / "service").mkdir()
+    main(["status"])
+    assert [each.name for each in asked] == ["default.kvshim", "absent", "service"]
+
+
+def test_commands_with_a_url_look_for_no_node(tmp_path, start, capsys):
+    start(20), start(21)
+    main(["backup", "list", str(tmp_path / "absent")])
+    assert "--data-dir" not in capsys.readouterr().err

@@ -1,0 +1,289 @@
+"""The diagnosis of clusters in many states."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+import pytest
+
+from kvshim.admin.status import Cause, Severity
+from kvshim.base.json_values import from_json, to_json
+from kvshim.cluster.operator.cluster_facts import (
+    LAG_ENTRIES_MAX,
+    ClusterFacts,
+    MemberFacts,
+    StoreFacts,
+)
+from kvshim.cluster.operator.diagnosis import Diagnosis, diagnose, one_way
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.store.backend.disk_reserve import DiskUsage
+from tests.support.messages import pattern, says, wording
+
+MIB = 1 << 20
+
+
+def members(*reached: bool, learners: int = 0) -> list[MemberFacts]:
+    """Voters a, b, c… and learners behind them."""
+    found = [
+        MemberFacts(number, chr(ord("a") + number - 1), votes=True, reached=answers)
+        for number, answers in enumerate(reached, 1)
+    ]
+    for number in range(len(found) + 1, len(found) + 1 + learners):
+        found.append(MemberFacts(number, f"learner-{number}", votes=False, reached=True))
+    return found
+
+
+def facts(found: Sequence[MemberFacts], **others: object) -> ClusterFacts:
+    well = ClusterFacts(members=found, leader_id=1, reads=True, writes=True, revision=42)
+    return replace(well, **others)  # type: ignore[arg-type]
+
+
+def codes(diagnosis: Diagnosis) -> list[str]:
+    return [cause.code for cause in diagnosis.causes]
+
+
+def only(diagnosis: Diagnosis) -> Cause:
+    (cause,) = diagnosis.causes
+    return cause
+
+
+@pytest.mark.parametrize(
+    ("reached", "tolerated", "expected"),
+    [
+        ([True], 0, []),
+        ([True] * 2, 0, ["two-voters"]),
+        ([True] * 3, 1, []),
+        ([True] * 4, 1, ["even-voters"]),
+        ([True] * 5, 2, []),
+        ([True, True, False], 0, ["last-majority"]),
+        ([True, True, True, False], 0, ["last-majority", "even-voters"]),
+        ([True, True, True, True, False], 1, ["not-reached"]),
+        ([True, True, True, False, False], 0, ["last-majority"]),
+    ],
+)
+def test_diagnosis_counts_tolerated_failures_of_reached_voters(
+    reached: list[bool], tolerated: int, expected: list[str]
+) -> None:
+    found = diagnose(facts(members(*reached)))
+    assert (found.can_write, found.can_read) == (True, True)
+    assert found.failures_tolerated == tolerated
+    assert codes(found) == expected
+
+
+def test_diagnosis_names_the_command_that_lets_a_standby_take_over() -> None:
+    beside_standby = only(diagnose(facts(members(True, True, False, learners=1))))
+    assert re.search(
+        pattern(wording("diagnosis.remove_if_gone", "kvshim remove-node", quoted="c")) + "$",
+        beside_standby.advice,
+    )
+    assert "remove-node" not in only(diagnose(facts(members(True, True, False)))).advice
+
+
+def test_diagnosis_is_healthy_with_advice_and_not_with_a_warning() -> None:
+    assert diagnose(facts(members(True, True))).healthy
+    assert not diagnose(facts(members(True, True, False))).healthy
+
+
+def test_diagnosis_accepts_a_single_node_and_one_with_two_standbys() -> None:
+    assert codes(diagnose(facts(members(True)))) == []
+    assert codes(diagnose(facts(members(True, learners=2)))) == []
+
+
+def test_diagnosis_accepts_one_voter_of_two_nodes_if_one_is_wanted() -> None:
+    two = members(True, learners=1)
+    assert only(diagnose(facts(two))).advice == wording("diagnosis.add_third_voter")
+    assert codes(diagnose(facts(two, voters_wanted=1))) == []
+
+
+def test_diagnosis_does_not_count_a_lagging_voter() -> None:
+    a, b, c = members(True, True, True)
+    near = diagnose(facts([a, b, replace(c, lag_entries=LAG_ENTRIES_MAX)]))
+    assert (near.failures_tolerated, codes(near)) == (1, [])
+    far = diagnose(facts([a, b, replace(c, lag_entries=LAG_ENTRIES_MAX + 1)]))
+    assert (far.failures_tolerated, codes(far)) == (0, ["last-majority", "lagging"])
+    assert says(far.causes[0].advice, wording("diagnosis.bring_back", members="c…"))
+
+
+@pytest.mark.parametrize(
+    ("reached", "leader_id", "text", "advice"),
+    [
+        (
+            [True, False, False],
+            0,
+            wording(
+                "diagnosis.no_quorum",
+                reached=wording("diagnosis.voters_reached", reached=1, voters=3),
+                majority=2,
+            ),
+            wording("diagnosis.start_members", members="b and c"),
+        ),
+        (
+            [True, True, False],
+            0,
+            wording(
+                "diagnosis.no_leader_with_quorum",
+                reached=wording("diagnosis.voters_reached", reached=2, voters=3),
+            ),
+            wording("diagnosis.wait_for_election"),
+        ),
+        (
+            [True, True, True],
+            2,
+            wording("diagnosis.leader_silent", name="b"),
+            wording("diagnosis.check_leader", name="b"),
+        ),
+    ],
+)
+def test_diagnosis_names_one_cause_when_reads_fail(
+    reached: list[bool], leader_id: int, text: str, advice: str
+) -> None:
+    found = diagnose(facts(members(*reached), leader_id=leader_id, reads=False, writes=False))
+    assert (found.can_write, found.can_read, found.failures_tolerated) == (False, False, 0)
+    cause = only(found)
+    assert cause.severity is Severity.CRITICAL
+    assert cause.text == text
+    assert says(cause.advice, advice)
+
+
+def test_diagnosis_names_the_disks_when_only_writes_fail() -> None:
+    found = diagnose(facts(members(True, True, True), writes=False))
+    assert (found.can_write, found.can_read) == (False, True)
+    assert only(found).advice == wording("diagnosis.check_voters_disks")
+
+
+def test_nospace_alarm_refuses_writes_and_advises_to_compact() -> None:
+    found = diagnose(facts(members(True, True, True), alarms=[(2, rpc_pb2.NOSPACE)]))
+    assert (found.can_write, found.can_read, found.failures_tolerated) == (False, True, 1)
+    assert says(only(found).text, wording("diagnosis.quota_reached", member="b…"))
+    assert "etcdctl compact 42" in only(found).advice
+
+
+@pytest.mark.parametrize("gone", [3, 9], ids=["not reached", "removed"])
+def test_alarm_of_a_lost_member_advises_to_disarm(gone: int) -> None:
+    found = diagnose(facts(members(True, True, False), alarms=[(gone, rpc_pb2.NOSPACE)]))
+    assert not found.can_write
+    assert codes(found)[0] == "alarm-left"
+    assert "etcdctl alarm disarm" in found.causes[0].advice
+
+
+def test_corrupt_member_that_is_away_is_to_be_repaired() -> None:
+    """The leader raised the alarm. Without it the member would serve its wrong store."""
+    found = diagnose(facts(members(True, True, False), alarms=[(3, rpc_pb2.CORRUPT)]))
+    assert not found.can_write
+    assert re.match(
+        pattern(
+            wording("diagnosis.start_then_repair", name="c", advice="…kvshim repair --member c…")
+        ),
+        found.causes[0].advice,
+    )
+    removed = diagnose(facts(members(True, True), alarms=[(3, rpc_pb2.CORRUPT)]))
+    assert "etcdctl alarm disarm" in removed.causes[0].advice
+
+
+@pytest.mark.parametrize("reached", [True, False])
+def test_corrupt_spare_is_to_be_removed(reached: bool) -> None:
+    """It gets no store to replace its own, which it would serve once it is a standby again."""
+    spare = MemberFacts(4, "d", votes=False, reached=reached, is_spare=True)
+    found = diagnose(facts([*members(True, True, True), spare], alarms=[(4, rpc_pb2.CORRUPT)]))
+    assert not found.can_write
+    assert says(
+        found.causes[0].advice,
+        wording("diagnosis.remove_spare", "etcdctl alarm disarm", remove="kvshim remove-node d"),
+    )
+    assert "kvshim repair" not in found.causes[0].advice
+
+
+@pytest.mark.parametrize(
+    ("in_use", "expected", "writes"),
+    [(79, [], True), (80, ["quota-near"], True), (100, ["nospace"], False)],
+)
+def test_quota_warning_comes_before_the_alarm(
+    in_use: int, expected: list[str], writes: bool
+) -> None:
+    store = StoreFacts(1, "a", in_use=in_use * MIB, quota=100 * MIB)
+    found = diagnose(facts(members(True), stores=[store]))
+    assert (codes(found), found.can_write) == (expected, writes)
+    without = replace(store, quota=0)
+    assert codes(diagnose(facts(members(True), stores=[without]))) == []
+
+
+def test_nearly_full_disk_is_a_warning_and_a_full_one_explains_the_alarm() -> None:
+    store = StoreFacts(1, "a", in_use=MIB, quota=0, disk=DiskUsage(300 * MIB, 9000 * MIB))
+    found = diagnose(facts(members(True), stores=[store]))
+    assert found.can_write
+    assert says(only(found).text, wording("diagnosis.disk_nearly_full", left=300))
+    alarms = [(1, rpc_pb2.NOSPACE)]
+    by_quota = diagnose(facts(members(True), stores=[store], alarms=alarms))
+    assert says(only(by_quota).text, wording("diagnosis.quota_reached", member="a"))
+    full = replace(store, disk=DiskUsage(50 * MIB, 9000 * MIB))
+    refused = diagnose(facts(members(True), stores=[full], alarms=alarms))
+    assert not refused.can_write
+    assert says(only(refused).text, wording("diagnosis.disk_full", member="a", free=50))
+    one_of_three = diagnose(facts(members(True, True, True), stores=[full], alarms=alarms))
+    assert says(only(one_of_three).text, wording("diagnosis.quota_reached", member="a"))
+    roomy = replace(store, disk=DiskUsage(800 * MIB, 9000 * MIB))
+    assert codes(diagnose(facts(members(True), stores=[roomy]))) == []
+
+
+@pytest.mark.parametrize(
+    ("reached", "member_id", "advice"),
+    [
+        ([True, True, True], 2, "kvshim repair --member b"),
+        ([True, True, True], 0, wording("diagnosis.choose_wrong_store")),
+        ([True], 1, wording("diagnosis.restore_or_accept_loss")),
+    ],
+)
+def test_corrupt_alarm_refuses_writes_and_advises_to_repair(
+    reached: list[bool], member_id: int, advice: str
+) -> None:
+    found = diagnose(facts(members(*reached), alarms=[(member_id, rpc_pb2.CORRUPT)]))
+    assert (found.can_write, found.can_read) == (False, True)
+    assert says(only(found).advice, advice)
+
+
+def test_diagnosis_names_a_member_that_never_started_by_its_id() -> None:
+    newcomer = MemberFacts(0xAB, "", votes=False, reached=False)
+    found = diagnose(facts([*members(True, True, True), newcomer]))
+    assert "kvshim remove-node ab" in only(found).advice
+
+
+def test_diagnosis_lists_reported_causes_once_and_by_severity() -> None:
+    twice = Cause("runs-twice", Severity.WARNING, "c runs twice", "stop one of them", 3)
+    found = diagnose(facts(members(True, True)), [twice, twice])
+    assert codes(found) == ["runs-twice", "two-voters"]
+    assert from_json(Cause, to_json(found.causes[0])) == twice
+
+
+def test_one_way_connection_is_one_cause() -> None:
+    found = [*members(True, True, True), MemberFacts(4, "d", votes=False, reached=False)]
+    closed = one_way("d", 4, "a", "https://10.0.0.4:2380: no answer in time")
+    cause = only(diagnose(facts(found), [closed]))
+    assert says(cause.text, wording("diagnosis.one_way", name="d", failure="https://10.0.0.4"))
+    assert says(cause.advice, wording("diagnosis.open_peer_address"))
+    assert says(
+        one_way("d", 4, "a", None).text, wording("diagnosis.cannot_connect", name="d", asked="a…")
+    )
+
+
+def test_recovered_cluster_keeps_its_old_members_from_being_started() -> None:
+    """`kvshim recover` made a new cluster of c; a and b still have the old cluster's data."""
+    a, b, c = members(True, False, False)
+    c = replace(c, recovered_into=0x9F6)
+    cause = only(diagnose(facts([a, b, c], leader_id=0, reads=False, writes=False)))
+    assert cause.code == "no-quorum"
+    assert says(cause.text, wording("diagnosis.recovered_elsewhere", name="c", cluster_id="9f6"))
+    assert says(cause.advice, wording("diagnosis.join_recovered_cluster"))
+    assert not says(
+        cause.advice, wording("diagnosis.start_members"), wording("diagnosis.start_or_recover")
+    )
+
+
+def test_recovered_cluster_is_reported_while_the_old_one_still_serves() -> None:
+    """Its data may be the data to keep, so no cause advises to delete it."""
+    a, b, c = members(True, True, False)
+    found = diagnose(facts([a, b, replace(c, recovered_into=0x9F6)]))
+    assert codes(found) == ["last-majority", "recovered"]
+    assert says(found.causes[1].text, wording("diagnosis.serves_beside_recovered"))
+    assert not any(says(cause.advice, wording("diagnosis.bring_back")) for cause in found.causes)

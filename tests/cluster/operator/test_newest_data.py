@@ -1,0 +1,69 @@
+"""Which candidate the advice names."""
+
+from dataclasses import replace
+from itertools import permutations
+
+import pytest
+
+from kvshim.cluster.operator import node_setup
+from kvshim.cluster.operator.newest_data import (
+    Candidate,
+    Comparison,
+    End,
+    Machine,
+    Origin,
+    have_forked,
+)
+from tests.node.startup.data_dirs import config_of
+from tests.support.advice import commands_in
+from tests.support.messages import says, wording
+
+OWN = Candidate(Origin.THIS_NODE, "this node", End(2, 10), Machine("/a"))
+MEMBER = Candidate(Origin.MEMBER, "member b", End(2, 20), Machine("/b", name="b"))
+BACKUPS = Candidate(Origin.BACKUPS, "backups", End(2, 20), Machine("/a"), ["--from", "/nas"])
+HERE, THERE = (f"kvshim recover --from-this-node --data-dir /{name} --yes" for name in "ab")
+RESTORE = "kvshim restore --from /nas --data-dir /a --replace"
+
+
+def advised(*candidates, **facts):
+    return commands_in(Comparison(candidates, **facts).advice())
+
+
+@pytest.mark.parametrize(
+    ("end", "command"), [(End(2, 19), THERE), (End(2, 99), HERE), (End(1, 99), THERE), (None, HERE)]
+)
+def test_term_decides_then_the_entry_and_a_member_wins_a_tie(end, command):
+    for candidates in permutations([replace(OWN, end=end), MEMBER, BACKUPS]):
+        assert advised(*candidates) == [command]
+
+
+@pytest.mark.parametrize("entry", [5, 50])
+def test_forks_are_never_ranked(entry):
+    found = Comparison([OWN, replace(BACKUPS, end=End(2, entry), is_fork=True)], can_start=True)
+    assert says(found.advice(), wording("recover.choose"))
+    assert commands_in(found.advice()) == [f"{HERE} --accept-data-loss", RESTORE]
+
+
+def test_quorum_does_not_outrank_what_it_has_lost():
+    assert have_forked(End(2, 10), 10, End(3, 6), 6)
+    assert not have_forked(End(2, 10), 5, End(3, 6), 6)
+    fork = replace(MEMBER, is_fork=True)
+    commands = advised(OWN, fork, rejoin="run `replace`", can_start=True, running=["b"])
+    assert commands[:2] == ["replace", f"{HERE} --accept-data-loss"]
+
+
+def test_start_is_advised_only_if_it_gets_the_newest_data():
+    facts = {"can_start": True, "running": ["b"]}
+    assert advised(OWN, MEMBER, **facts) == []
+    assert advised(OWN, MEMBER, is_sole_voter=True, **facts) == [THERE]
+    assert advised(OWN, BACKUPS, **facts) == [RESTORE]
+
+
+def test_command_stops_and_starts_the_service_only_for_its_directory(tmp_path, monkeypatch):
+    (tmp_path / "cgroup").write_text("0::/system.slice/kvshim.service\n")
+    monkeypatch.setattr(node_setup, "_CGROUP", tmp_path / "cgroup")
+    node_setup.NodeSetup.of(config_of(tmp_path)).record(tmp_path)
+    setup = node_setup.NodeSetup.recorded(tmp_path)
+    (command,) = advised(replace(OWN, machine=setup.machine(tmp_path)))
+    assert command.split(" && ")[::2] == ["systemctl stop kvshim", "systemctl start kvshim"]
+    assert not setup.machine(tmp_path / "copy").is_service

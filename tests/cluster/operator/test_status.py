@@ -1,0 +1,169 @@
+"""`kvshim status`: certificates, backups, and a node that runs an older program."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kvshim.admin.status import NodeStatus
+from kvshim.base.json_values import from_json, to_json
+from kvshim.cli.main import main
+from kvshim.cli.status_text import BACKUP_ADVICE, details
+from kvshim.cluster.joining.certificate_expiry import expiries, warnings
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME
+from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
+from kvshim.config import Config, LoadedConfig, load
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.pki.files import Pki
+from kvshim.store.backend.last_backup import BackupRecord, last_backup, record_backup
+from tests.support.messages import says, wording
+
+DAY = 86_400.0
+
+
+def test_certificate_warnings_name_expiring_and_unreadable_files(tmp_path: Path) -> None:
+    now = 1_800_000_000.0
+    pki = Pki.of(tmp_path)
+    pki.found(1, 2, [], now - 350 * DAY)
+    broken = tmp_path / "server.crt"
+    broken.write_text("no certificate")
+    config = config_of("--cert-file", str(broken), "--key-file", str(broken))
+    found = expiries(config, tmp_path)
+    assert [expiry.kind for expiry in found] == ["member", "CA", "clients"]
+    member, ca, clients = found
+    assert member.not_after == pki.node().not_after
+    assert ca.days_left(now) > 19 * 365 - 350
+    near, unreadable = warnings(found, now)
+    assert says(
+        near,
+        wording(
+            "certificate.expires_soon",
+            subject=f"member in {pki.node_file}",
+            days=member.days_left(now),
+        ),
+    )
+    assert 0 < member.days_left(now) < 30
+    assert "clients" in unreadable
+    assert clients.error
+    assert says(warnings(found, now + 40 * DAY)[0], wording("certificate.expired"))
+    assert len(warnings(found, now - 100 * DAY)) == 1
+
+
+def config_of(*flags: str) -> Config:
+    loaded = load(flags, {})
+    assert isinstance(loaded, LoadedConfig)
+    return loaded.config
+
+
+def test_last_backup_is_the_newest_record(tmp_path: Path) -> None:
+    assert last_backup(tmp_path) is None
+    for revision in (7, 8):
+        record_backup(tmp_path, BackupRecord(1_800_000_000.0, "recover", "/kept", revision))
+    assert last_backup(tmp_path) == BackupRecord(1_800_000_000.0, "recover", "/kept", 8)
+    (tmp_path / "last-backup.json").write_text("{")
+    assert last_backup(tmp_path) is None
+
+
+def member(number: int, name: str, *, reached: bool, leads: bool = False) -> dict[str, Any]:
+    return {
+        "id": f"{number:x}",
+        "name": name,
+        "role": "voter",
+        "failure_domain": "",
+        "leads": leads,
+        "reached": reached,
+        "lag_entries": 0 if reached else None,
+        "program_version": 5,
+        "peer_urls": [f"http://{name}:2380"],
+        "client_urls": [],
+    }
+
+
+OLDER: dict[str, Any] = {
+    "cluster_id": "c1",
+    "member_id": "1",
+    "leader_id": "1",
+    "leader_since": "2026-11-23T17:31:46Z",
+    "term": 3,
+    "applied_index": 9,
+    "commit_index": 9,
+    "cluster_version": 5,
+    "program_version": 5,
+    "db_bytes": 1 << 20,
+    "db_bytes_in_use": 1 << 20,
+    "wanted": {"voters": 3, "standbys": 2},
+    "members": [
+        member(1, "a", reached=True, leads=True),
+        member(2, "b", reached=True),
+        member(3, "c", reached=False),
+    ],
+    "quorum": {
+        "voters": 3,
+        "majority": 2,
+        "failures_tolerated": 1,
+        "voters_reached": 2,
+        "warnings": [wording("diagnosis.no_failure_tolerated")],
+    },
+    "certificates": [],
+    "last_backup": None,
+    "warnings": [],
+}
+"""The answer of an older program, which does not send a diagnosis."""
+
+
+@pytest.mark.parametrize(
+    ("leader_id", "code", "expected"), [("1", 5, "WARNING: "), ("", 3, "CRITICAL")]
+)
+async def test_status_command_diagnoses_the_answer_of_an_older_program(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], leader_id: str, code: int, expected: str
+) -> None:
+    async with await node_that_answers(tmp_path, {**OLDER, "leader_id": leader_id}):
+        here = ("--data-dir", str(tmp_path))
+        assert await asyncio.to_thread(main, ["status", "--check", *here]) == code
+        assert capsys.readouterr().out.startswith(expected)
+        assert await asyncio.to_thread(main, ["status", *here]) == (0 if leader_id else 3)
+        assert "http://c:2380" in capsys.readouterr().out
+
+
+async def test_status_json_invents_no_values_and_ignores_unknown_ones(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async with await node_that_answers(tmp_path, {**OLDER, "of_a_newer_node": 1}):
+        arguments = ["status", "-o", "json", "--data-dir", str(tmp_path)]
+        assert await asyncio.to_thread(main, arguments) == 0
+    found = json.loads(capsys.readouterr().out)
+    unchanged = OLDER.keys() - {"quorum", "members"}
+    assert {key: found[key] for key in unchanged} == {key: OLDER[key] for key in unchanged}
+    assert not found.keys() & {"revision", "quota_bytes", "alarms", "backups", "backup_configured"}
+
+
+async def node_that_answers(data_dir: Path, result: dict[str, Any]) -> asyncio.Server:
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        assert json.loads(await reader.readline()) == {"call": "status", "arguments": {}}
+        writer.write(json.dumps({"result": result}).encode() + b"\n")
+        writer.close()
+
+    return await asyncio.start_unix_server(answer, data_dir / SOCKET_NAME)
+
+
+def test_alarm_values_give_unnamed_alarms_by_number() -> None:
+    alarms = [to_json(each) for each in alarm_values([(1, rpc_pb2.CORRUPT), (1, 7)])]
+    assert alarms == [{"member_id": "1", "alarm": "CORRUPT"}, {"member_id": "1", "alarm": "7"}]
+    found = with_diagnosis(
+        from_json(NodeStatus, {**OLDER, "alarms": alarms}), reads=True, writes=True
+    )
+    texts = [cause.text for cause in found.health.causes]
+    assert any("CORRUPT" in text for text in texts)
+    assert any(says(text, wording("diagnosis.alarm_by_client", alarm="7…")) for text in texts)
+
+
+@pytest.mark.parametrize("reports", [[], [{"url": "/backups", "sends": True}]])
+def test_status_without_a_quorum_calls_the_backups_unknown(reports: list[object]) -> None:
+    values = {**OLDER, "leader_id": "", "backups": reports, "backup_configured": True}
+    assert says(details(from_json(NodeStatus, values))[-1], wording("status.restore_point_unknown"))
+    others_may_have_them = {**values, "backups": [], "backup_configured": False}
+    assert BACKUP_ADVICE not in details(from_json(NodeStatus, others_may_have_them))

@@ -1,0 +1,87 @@
+"""The transaction that short batches leave open is committed soon, also without a read."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from kvshim.base.errors import StorageError
+from kvshim.cluster.upkeep import idle_commit
+from kvshim.cluster.upkeep.idle_commit import IdleCommit
+from kvshim.store.mvcc.store import Store
+from tests.store.backend.support import open_store, put
+
+
+def write(store: Store, idle: IdleCommit, index: int) -> None:
+    put(store, b"key", b"value", index, stays_open=True)
+    idle.observe()
+
+
+async def test_idle_commit_follows_a_short_batch(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(idle_commit, "COMMIT_DELAY_SECONDS", 0.0)
+    store = open_store(tmp_path / "kv-1.db")
+    idle = IdleCommit(asyncio.get_running_loop(), store)
+    write(store, idle, 1)  # the first batch after a start is committed at once
+    for index in (2, 3):
+        write(store, idle, index)
+        assert store.has_pending
+        await asyncio.sleep(0.05)
+        assert not store.has_pending
+    store.close()
+
+
+async def test_idle_commit_is_not_postponed_by_writes(tmp_path: Path) -> None:
+    loop = asyncio.get_running_loop()
+    store = open_store(tmp_path / "kv-1.db")
+    idle = IdleCommit(loop, store)
+    write(store, idle, 1)
+    assert idle._timer is None
+    write(store, idle, 2)
+    due = idle._timer
+    assert due is not None
+    assert due.when() <= loop.time() + idle_commit.COMMIT_DELAY_SECONDS
+    write(store, idle, 3)
+    assert idle._timer is due
+    due.cancel()
+    store.close()
+
+
+async def test_idle_commit_gives_each_transaction_the_whole_delay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(idle_commit, "COMMIT_DELAY_SECONDS", 3600.0)
+    store = open_store(tmp_path / "kv-1.db")
+    store.backend.checkpointer.stop()
+    idle = IdleCommit(asyncio.get_running_loop(), store)
+    for index in (1, 2):
+        write(store, idle, index)
+    store.backend._writer.pending_since -= 3600
+    store.commit_pending()
+    write(store, idle, 3)
+    idle._on_timer()
+    assert store.has_pending
+    assert idle._timer is not None
+    store.backend._writer.pending_since -= 3600
+    write(store, idle, 4)
+    idle._on_timer()
+    assert not store.has_pending
+    store.close()
+
+
+async def test_idle_commit_ignores_a_failed_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The store reports its failure itself, and that stops the node."""
+    store = open_store(tmp_path / "kv-1.db")
+    idle = IdleCommit(asyncio.get_running_loop(), store)
+
+    def fail() -> None:
+        raise StorageError("the disk is on fire")
+
+    monkeypatch.setattr(store, "commit_pending", fail)
+    idle._commit()
+    store.close()

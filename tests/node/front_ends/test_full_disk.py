@@ -1,0 +1,121 @@
+"""The disk of one front end is full: it ends and says so, and the others go on."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from kvshim.logs import LogEvent
+from kvshim.pb.etcd import rpc_pb2 as pb
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.store import Store
+from pglog import snapshots
+from pglog.database import Database
+from raft.interface import Index, Membership, SnapshotMeta, Term
+from tests.node.front_ends.conftest import FrontEnd, Start, is_written
+from tests.support.messages import says, wording
+from tests.support.postgres import Postgres
+from tests.support.process import StartError
+from tests.support.waiting import wait_until
+from tests.system.cluster.test_full_disk import SmallDisk
+
+DISK_BYTES = 16 << 20
+ROOM_BYTES = 256 << 20
+COPY_TOO_LARGE_BYTES = 112 << 20
+"""More than the first 64 MiB, behind which a snapshot is made, and less than twice as much."""
+WRITES_MAX = 80
+VALUE = b"v" * (1 << 20)
+
+
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[SmallDisk]:
+    """What holds the cache of the first front end."""
+    disk = SmallDisk(tmp_path / "front-1" / "data")
+    if os.geteuid() != 0 or not disk.mount(DISK_BYTES):
+        pytest.skip("needs root")
+    yield disk
+    disk.unmount()
+
+
+def last_words(end: FrontEnd) -> str:
+    """The one sentence with which it ended."""
+    lines = end.log.read_text(errors="replace").splitlines()
+    assert not [line for line in lines if "Traceback" in line or LogEvent.STOP_FORCED in line]
+    return next(line for line in reversed(lines) if line.startswith("kvshim: "))
+
+
+def test_front_end_on_a_full_disk_ends_until_there_is_room(
+    start: Start, small_disk: SmallDisk
+) -> None:
+    full, other = start(), start()
+    client = other.client
+    assert client.status().leader == full.id
+    for number in range(DISK_BYTES // len(VALUE) + 4):
+        wait_until(lambda number=number: is_written(other, b"%02d" % number, VALUE))
+    assert full.wait_exit(10) == 1
+    assert last_words(full) == "kvshim: " + wording("store.disk_full")
+    assert not client.alarm(pb.AlarmRequest.GET).alarms
+    wait_until(lambda: [member.name for member in client.members().members] == [other.name])
+    with pytest.raises(StartError):
+        full.start()
+    assert "No space left" in last_words(full)
+
+    assert small_disk.mount(ROOM_BYTES)
+    full.start()
+    assert full.client.range(b"0", b"9", count_only=True).count == 20
+    assert full.client.hash_kv().hash == client.hash_kv().hash
+
+
+@pytest.mark.nightly(part="databases")
+def test_cache_that_leaves_no_room_for_a_snapshot_is_removed(
+    start: Start, small_disk: SmallDisk, postgres: Postgres
+) -> None:
+    away, other = start(), start()
+    for number in range(8):
+        other.client.put(b"%02d" % number, VALUE)
+    wait_until(lambda: away.client.range(b"07", serializable=True).count)
+    away.stop()
+    other.client.put(b"k", b"written meanwhile")
+    other.stop()
+    cut_log(postgres, other)
+    with pytest.raises(StartError):
+        away.start()
+    assert says(last_words(away), wording("pglog.no_space_for_snapshot", needed=9))
+    away.start()
+    assert away.client.range(b"k").count == 1
+
+
+@pytest.mark.nightly(part="databases")
+def test_writer_without_room_for_a_snapshot_says_so(start: Start, small_disk: SmallDisk) -> None:
+    assert small_disk.mount(COPY_TOO_LARGE_BYTES)
+    writer = start("--wal-bytes-max=1MiB")
+
+    def has_logged(event: LogEvent) -> bool:
+        return event in writer.log.read_text(errors="replace")
+
+    for _ in range(WRITES_MAX):
+        if has_logged(LogEvent.LOG_GROWS):
+            break
+        writer.client.put(b"k", VALUE)
+    assert has_logged(LogEvent.LOG_GROWS)
+    assert small_disk.mount(ROOM_BYTES)
+    wait_until(lambda: is_written(writer, b"k", b"small") and has_logged(LogEvent.LOG_CUT), 30)
+
+
+def cut_log(postgres: Postgres, end: FrontEnd) -> None:
+    """Make snapshots, as the writer does after many writes, and cut the log there."""
+    copy = end.directory / "copy.db"
+    (path,) = (end.directory / "data").glob("kv-*.db")  # it began with a snapshot
+    store = Store(Backend.open(path))
+    index, term, _ = store.copy(copy, lambda _: None)
+    store.close()
+    session = asyncio.run(Database.open(postgres.url())).open_session()
+    meta = SnapshotMeta(Index(index), Term(term), Membership())
+    for _ in range(snapshots.KEPT):
+        assert snapshots.complete(session, snapshots.send(session, copy, meta))
+    session.close()
+    postgres.sql(f"delete from kvshim.entries where last_index < {index}")

@@ -1,0 +1,151 @@
+"""A front end's cache: it is kept or rebuilt, and a member's data is left alone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from kvshim.base.errors import StartupError
+from kvshim.node.startup.cache import Cache
+from kvshim.node.startup.cache_check import check_cache
+from kvshim.node.startup.data_dir_facts import gather
+from kvshim.node.startup.start_check import check_start
+from kvshim.store.backend.backend import Backend, BackendOptions
+from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import CACHE, MemberNote, change_member, write_member
+from kvshim.store.mvcc.store import Store
+from tests.node.startup.data_dirs import KINDS
+from tests.support.backup_senders import KeptLog
+from tests.support.messages import pattern, wording
+
+OPTIONS = BackendOptions()
+CLUSTER = 7
+
+
+def opened(path: Path, cluster_id: int = CLUSTER, *, begun: bool = True) -> tuple[Cache, DataDir]:
+    data_dir = DataDir.open(path)
+    try:
+        check_cache(data_dir, OPTIONS, cluster_id, begun=begun, must_exist=False)
+        return Cache.open(data_dir, OPTIONS, cluster_id, KeptLog(), begun=begun), data_dir
+    except StartupError:
+        data_dir.close()
+        raise
+
+
+def close(cache: Cache, data_dir: DataDir) -> None:
+    cache.store.close()
+    cache.record_stop()
+    data_dir.close()
+
+
+def fill(path: Path, *, begun: bool = False) -> None:
+    """Make a cache that has applied 9 entries."""
+    cache, data_dir = opened(path, begun=begun)
+    assert cache.store.applied_index == (0 if begun else 1)
+    with cache.store.write() as batch:
+        batch.set_applied(9, 3)
+    close(cache, data_dir)
+
+
+def test_empty_cache_is_filled_from_the_log(tmp_path: Path) -> None:
+    cache, data_dir = opened(tmp_path)
+    assert cache.store.applied_index == 0
+    close(cache, data_dir)
+
+
+def test_cache_is_kept_over_a_restart(tmp_path: Path) -> None:
+    fill(tmp_path)
+    cache, data_dir = opened(tmp_path)
+    assert (cache.store.applied_index, cache.store.applied_term) == (9, 3)
+    close(cache, data_dir)
+
+
+def lose_wal(path: Path) -> None:
+    change_member(path, lambda note: type(note)(7, generation=1, began="cache", running=True))
+    wal_of(path / "kv-1.db").unlink()
+
+
+def doubt(path: Path) -> None:
+    cache, data_dir = opened(path)
+    cache.invalidate()
+    close(cache, data_dir)
+
+
+def damage(path: Path) -> None:
+    (path / "kv-1.db").write_bytes(b"no database" * 1000)
+
+
+@pytest.mark.parametrize("harm", [lose_wal, doubt, damage])
+def test_doubtful_cache_is_rebuilt(tmp_path: Path, harm: Callable[[Path], None]) -> None:
+    fill(tmp_path)
+    harm(tmp_path)
+    cache, data_dir = opened(tmp_path)
+    assert cache.store.applied_index == 0
+    close(cache, data_dir)
+    fill(tmp_path)
+
+
+def test_cache_of_another_log_is_rebuilt_if_no_key_was_ever_written(tmp_path: Path) -> None:
+    fill(tmp_path)
+    cache, data_dir = opened(tmp_path, CLUSTER + 1)
+    assert cache.store.applied_index == 0
+    close(cache, data_dir)
+
+
+@pytest.mark.parametrize("begun", [False, True])
+def test_cache_of_another_log_refuses_the_start(tmp_path: Path, begun: bool) -> None:
+    cache, data_dir = opened(tmp_path, begun=False)
+    close(cache, data_dir)
+    cache, data_dir = opened(tmp_path, CLUSTER + 1, begun=False)  # nothing was written
+    with cache.store.write() as batch:
+        batch.skip(5)
+    close(cache, data_dir)
+    with pytest.raises(
+        StartupError,
+        match=pattern(wording("data_dir.cache_of_another_log", "kvshim import", store="…kv-1.db")),
+    ):
+        opened(tmp_path, CLUSTER, begun=begun)
+    cache, data_dir = opened(tmp_path, CLUSTER + 1)
+    assert cache.store.revision == 6
+    close(cache, data_dir)
+
+
+@pytest.mark.parametrize("kind", sorted(KINDS.keys() - {"imported"}))
+async def test_cache_refuses_a_members_data_and_keeps_it(tmp_path: Path, kind: str) -> None:
+    path = (await KINDS[kind](tmp_path / "made")).clean
+    before = {file.name: file.read_bytes() for file in path.glob("*.db")}
+    with pytest.raises(StartupError, match=pattern(wording("data_dir.member_as_front_end"))):
+        opened(path)
+    assert {file.name: file.read_bytes() for file in path.glob("*.db")} == before
+
+
+def test_cache_keeps_imported_data_and_begins_a_log_with_it(tmp_path: Path) -> None:
+    store = Store(Backend.open(tmp_path / "kv-1.db", OPTIONS))
+    with store.write() as batch:
+        batch.skip(5)
+    store.close()
+    with pytest.raises(StartupError, match=pattern(wording("data_dir.import_into_started_log"))):
+        opened(tmp_path)
+    cache, data_dir = opened(tmp_path, begun=False)
+    assert (cache.store.applied_index, cache.store.revision) == (1, 6)
+    close(cache, data_dir)
+
+
+def test_member_does_not_start_on_a_cache(tmp_path: Path) -> None:
+    fill(tmp_path)
+    data_dir = DataDir.open(tmp_path)
+    with pytest.raises(
+        StartupError, match=pattern(wording("data_dir.cache_as_member", "--datastore-endpoint"))
+    ):
+        check_start(gather(data_dir))
+    data_dir.close()
+
+
+def test_moved_member_never_begins_an_empty_log(tmp_path: Path) -> None:
+    write_member(tmp_path, MemberNote(began=CACHE, generation=1, moves_to="there", moved=True))
+    with pytest.raises(StartupError, match=pattern(wording("data_dir.moved_log_missing"))):
+        opened(tmp_path, begun=False)
+    close(*opened(tmp_path))

@@ -1,5 +1,0 @@
-"""The upgrade promise: the data and the public surface of released versions keep working."""
-
-import pytest
-
-pytest.register_assert_rewrite("tests.released.contents", "tests.released.store_sets")

@@ -1,0 +1,92 @@
+"""JSON to messages and back: what etcd's gateway accepts, refuses and sends."""
+
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.serving.gateway.mapping import parse, to_json
+from kvshim.serving.gateway.values import NotJson, ValueReader
+
+RANGE = rpc_pb2.RangeRequest
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("", RANGE()),
+        ("{}", RANGE()),
+        ('{"key":"Zm9"}', RANGE(key=b"fo")),
+        ('{"key":"-_8="}', RANGE(key=b"\xfb\xff")),
+        ('{"range_end":"YQ==","limit":"7"}', RANGE(range_end=b"a", limit=7)),
+        ('{"rangeEnd":"YQ","limit":7.0}', RANGE(range_end=b"a", limit=7)),
+        ('{"sort_order":"DESCEND","sortTarget":3}', RANGE(sort_order=2, sort_target=3)),
+        ('{"bogus":{"key":1},"key":null} {"more"', RANGE()),
+    ],
+)
+def test_parse_accepts_json_as_protobuf_maps_it(text, message):
+    assert parse(RANGE, text.encode()) == message
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "[]",
+        "null",
+        "{",
+        '{"key":"a"}',
+        '{"key":"YQ="}',
+        '{"key":"@@@@"}',
+        '{"key":"+_8="}',
+        '{"key":5}',
+        '{"limit":1.5}',
+        '{"limit":NaN}',
+        '{"limit":"9223372036854775808"}',
+        '{"serializable":"true"}',
+        '{"key":"YQ==","key":"YQ=="}',
+        '{"range_end":"YQ==","rangeEnd":"YQ=="}',
+        "[" * 100_000,
+        '{"success":' * 100_000,
+    ],
+)
+def test_parse_refuses_invalid_json(text):
+    with pytest.raises(NotJson):
+        parse(RANGE, text.encode())
+
+
+def test_parse_checks_base64_in_nested_messages():
+    bad = b'{"success":[{"request_txn":{"failure":[{"request_put":{"key":"@@@@"}}]}}]}'
+    with pytest.raises(NotJson, match="key"):
+        parse(rpc_pb2.TxnRequest, bad)
+
+
+def test_json_has_64_bit_numbers_as_text_and_no_defaults():
+    message = rpc_pb2.LeaseTimeToLiveResponse(ID=2**62, grantedTTL=5, keys=[b"\xff\xfe"])
+    assert to_json(message) == '{"ID":"4611686018427387904","grantedTTL":"5","keys":["//4="]}'
+
+
+@given(st.binary(), st.binary(), st.integers(-(2**63), 2**63 - 1))
+def test_json_of_a_message_parses_to_the_same_message(key, value, lease):
+    put = rpc_pb2.PutRequest(key=key, value=value, lease=lease, prev_kv=True)
+    assert parse(rpc_pb2.PutRequest, to_json(put).encode()) == put
+
+
+@given(st.lists(st.text()), st.data())
+def test_value_reader_finds_objects_however_they_are_cut(names, data):
+    objects = [json.dumps({name: [{"}": '\\"{'}]}).encode() for name in names]
+    whole = b" \n".join(objects)
+    reader, found, at = ValueReader(10_000), [], 0
+    while at < len(whole):
+        size = data.draw(st.integers(1, 9))
+        found += reader.read(whole[at : at + size])
+        at += size
+    assert found == objects
+
+
+def test_value_reader_refuses_an_object_without_end():
+    reader = ValueReader(100)
+    assert reader.read(b'{"a":"' + b"b" * 90) == []
+    with pytest.raises(NotJson):
+        reader.read(b"b" * 10)

@@ -1,0 +1,133 @@
+"""`kvshim import` of compressed files imports the file inside."""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import hashlib
+import lzma
+import tarfile
+import zipfile
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from kvshim.base.errors import KvshimError
+from kvshim.cli.data import import_data
+from kvshim.store.exchange.export import Export
+from tests.store.exchange.support import change, open_store
+from tests.support.messages import says, wording
+
+
+def snapshot(path: Path) -> Path:
+    """A small snapshot, as etcdctl saves it."""
+    store = open_store(path.with_suffix(".store"))
+    change(store, (b"a", b"1"))
+    with path.open("w+b") as file:
+        export = Export(store, file)
+        while export.step():
+            pass
+        export.close()
+    store.close()
+    data = path.read_bytes()
+    path.write_bytes(data + hashlib.sha256(data).digest())
+    return path
+
+
+def in_zip(source: Path, target: Path) -> None:
+    with zipfile.ZipFile(target, "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.mkdir("snapshots")
+        archive.write(source, f"snapshots/{source.name}")
+
+
+def in_tar(source: Path, target: Path) -> None:
+    with tarfile.open(target, "w:gz") as archive:
+        archive.add(source, source.name)
+
+
+def in_plain_tar(source: Path, target: Path) -> None:
+    with tarfile.open(target, "w") as archive:
+        archive.add(source, source.name)
+
+
+def by(compress: Callable[[bytes], bytes]) -> Callable[[Path, Path], None]:
+    return lambda source, target: (target.write_bytes(compress(source.read_bytes())), None)[1]
+
+
+WAYS = {
+    "zip": in_zip,
+    "tar.gz": in_tar,
+    "tar": in_plain_tar,
+    "gz": by(gzip.compress),
+    "bz2": by(bz2.compress),
+    "xz": by(lzma.compress),
+}
+
+
+def run(source: Path, target: Path) -> int:
+    return import_data.run([str(source), "--data-dir", str(target), "--bump-revision=0"])
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_compressed_snapshot_is_imported_whatever_its_name(tmp_path: Path, way: str) -> None:
+    packed = tmp_path / "on-demand"
+    WAYS[way](snapshot(tmp_path / "etcd.db"), packed)
+    assert run(packed, tmp_path / "new") == 0
+    assert {file.name for file in (tmp_path / "new").iterdir()} == {"lock", "kv-1.db"}
+    store = open_store(tmp_path / "new" / "kv-1.db")
+    with store.read() as view:
+        found = view.get(b"a")
+    store.close()
+    assert found is not None
+    assert found.value == b"1"
+
+
+def test_compressed_kvshim_store_is_imported(tmp_path: Path) -> None:
+    store = open_store(tmp_path / "kv-2.db")
+    change(store, (b"a", b"1"))
+    store.close()
+    in_zip(tmp_path / "kv-2.db", tmp_path / "kv.zip")
+    assert run(tmp_path / "kv.zip", tmp_path / "new") == 0
+    assert {file.name for file in (tmp_path / "new").iterdir()} == {"lock", "kv-1.db"}
+
+
+def test_unreadable_archive_is_refused_and_leaves_no_files(tmp_path: Path) -> None:
+    complete = snapshot(tmp_path / "etcd.db")
+    data = complete.read_bytes()
+    two = tmp_path / "two.zip"
+    with zipfile.ZipFile(two, "w") as archive:
+        archive.write(complete, "a")
+        archive.write(complete, "b")
+    method = tmp_path / "method.zip"
+    with zipfile.ZipFile(method, "w") as archive:
+        archive.write(complete, "a")
+    cases = {
+        two: wording("import.archive_with_several_files", count=2),
+        tmp_path / "short.gz": wording("import.archive_damaged", path="short.gz"),
+        tmp_path / "short.zip": wording("import.archive_damaged", path="short.zip"),
+        tmp_path / "spoilt.bz2": wording("import.archive_damaged", path="spoilt.bz2"),
+        method: wording("import.unknown_compression"),
+        tmp_path / "x.zst": wording("import.zstd"),
+        tmp_path / "bare.gz": wording("import.no_checksum", path="bare.gz, unpacked,"),
+        tmp_path / "notes.gz": wording("import.wrong_length", path="notes.gz, unpacked,"),
+        tmp_path / "cut.db": wording("import.wrong_length", path="cut.db", length=9999),
+        tmp_path / "empty.db": wording("import.wrong_length", length=0),
+    }
+    (tmp_path / "short.gz").write_bytes(gzip.compress(data)[:-100])
+    (tmp_path / "short.zip").write_bytes(two.read_bytes()[:-100])
+    (tmp_path / "spoilt.bz2").write_bytes(bz2.compress(data).replace(b"1AY&SY", b"1AY&SZ"))
+    zipped = bytearray(method.read_bytes())
+    for header, place in ((b"PK\x03\x04", 8), (b"PK\x01\x02", 10)):
+        zipped[zipped.rindex(header) + place] = 97  # WavPack
+    method.write_bytes(zipped)
+    (tmp_path / "x.zst").write_bytes(b"\x28\xb5\x2f\xfd" + data)
+    (tmp_path / "bare.gz").write_bytes(gzip.compress(data[:-32]))
+    (tmp_path / "cut.db").write_bytes(data[:9999])
+    (tmp_path / "empty.db").write_bytes(b"")
+    (tmp_path / "notes.gz").write_bytes(gzip.compress(b"notes"))
+    for source, sentence in cases.items():
+        with pytest.raises(KvshimError) as caught:
+            run(source, tmp_path / "deep" / "new")
+        assert says(caught.value, sentence)
+        assert not (tmp_path / "deep").exists()

@@ -1,0 +1,24 @@
+"""`kvshim import --from-endpoint` explains a refusal by the server's authentication."""
+
+import pytest
+
+from kvshim.cli.data import import_endpoint
+from kvshim.cli.main import main
+from tests.support.messages import says, wording
+
+
+@pytest.mark.parametrize(
+    ("answer", "advises"),
+    [("user name is empty", True), ("permission denied", True), ("no leader", False)],
+)
+def test_import_advises_a_user_if_the_server_requires_one(
+    answer, advises, tmp_path, monkeypatch, capsys
+):
+    def refuse(url, _credentials):
+        raise import_endpoint.SourceError(f"{url} answered: etcdserver: {answer}")
+
+    monkeypatch.setattr(import_endpoint.EtcdSource, "connected", refuse)
+    assert main(["import", "--from-endpoint=unix://absent", f"--data-dir={tmp_path / 'd'}"]) == 1
+    error = capsys.readouterr().err
+    assert answer in error
+    assert says(error, wording("import.needs_root_user", "--user")) is advises

@@ -1,0 +1,40 @@
+"""Months in the life of a destination, from a seed (docs/suites.md, "Months of backups").
+
+`MONTHS_SEEDS=200` runs more seeds.
+"""
+
+import os
+
+import pytest
+
+from tests.support.seeds import seeds
+from tests.system.backup_months.faults import FAULTS
+from tests.system.backup_months.generator import run
+from tests.system.backup_months.model import Violation
+
+SEEDS_IN_CI = 3
+SEEDS = int(os.environ.get("MONTHS_SEEDS", "60"))
+
+NIGHTLY = pytest.mark.nightly(part="simulation")
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(seed, marks=NIGHTLY if SEEDS_IN_CI <= number < SEEDS else pytest.mark.long)
+        for number, seed in enumerate(seeds(SEEDS))
+    ],
+)
+def test_backups_keep_their_promises_for_months(seed):
+    counts = run(seed)
+    print(dict(counts))
+    assert counts["restores"] > 0
+
+
+@NIGHTLY
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.plant.__name__)
+def test_generator_finds_a_planted_fault(fault, monkeypatch):
+    fault.plant(monkeypatch)
+    with pytest.raises(Violation) as found:
+        run(fault.seed)
+    assert found.value.check == fault.check

@@ -1,0 +1,114 @@
+"""For tests of real nodes' backups: a steady writer, and the commands that read them."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import grpc
+
+from kvshim.base.errors import KvshimError
+from kvshim.cli.admin_options import node_at
+from kvshim.store.backend.backend import Backend
+from kvshim.store.mvcc.store import Store
+from tests.support.backups import content
+from tests.support.program import KVSHIM
+from tests.support.waiting import wait_until
+from tests.system.cluster.clients import client
+
+LOST_SECONDS_MAX = 10.0
+"""Greatest loss of changes if the whole cluster is lost: docs/backups.md."""
+
+SECONDS_MAX = 60.0
+PACE_SECONDS = 0.02
+
+
+class Writer:
+    """Puts new values at a steady pace, at any target that answers. Notes the time of each."""
+
+    def __init__(self, targets: Callable[[], Sequence[str]], pace: float = PACE_SECONDS) -> None:
+        self._targets, self._pace = targets, pace
+        self._stop = threading.Event()
+        self.acknowledged: dict[bytes, float] = {}
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread.start()
+
+    def stop(self) -> None:
+        self._stop.set()
+        self._thread.join(SECONDS_MAX)
+
+    def _run(self) -> None:
+        number = 0
+        while not self._stop.is_set() and (targets := self._targets()):
+            try:
+                with client(targets[number % len(targets)]) as etcd:
+                    for _ in range(20):
+                        number += 1
+                        key = b"/paced/%06d" % number
+                        etcd.put(key, b"value")
+                        self.acknowledged[key] = time.time()
+                        if self._stop.wait(self._pace):
+                            return
+            except grpc.RpcError:
+                self._stop.wait(self._pace)
+
+
+def kvshim(*arguments: object, code: int = 0, program: Sequence[object] = (KVSHIM,)) -> str:
+    """All output of a command that must end with `code`."""
+    done = subprocess.run(
+        [*map(str, program), *map(str, arguments)],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=SECONDS_MAX,
+        check=False,
+    )
+    assert done.returncode == code, done.stdout
+    assert "Traceback" not in done.stdout
+    return done.stdout
+
+
+def restore(url: object, data_dir: Path, *options: object, **named: Any) -> str:
+    where = (f"--from={url}", f"--data-dir={data_dir}", "--address=127.0.0.1")
+    return kvshim("restore", *where, *options, **named)
+
+
+def restored_keys(url: object, *options: object, **named: Any) -> set[bytes]:
+    """The keys that `kvshim restore` brings back."""
+    with tempfile.TemporaryDirectory() as name:
+        restore(url, Path(name, "data"), *options, **named)
+        (path,) = Path(name, "data").glob("kv-*.db")
+        with closing(Store(Backend.open(path))) as store:
+            return set(content(store))
+
+
+def listed(url: object) -> list[dict[str, Any]]:
+    """The clusters of `kvshim backup list`."""
+    return list(json.loads(kvshim("backup", "list", url, "-o", "json"))["clusters"])
+
+
+def put(target: str, key: bytes) -> None:
+    with client(target) as etcd:
+        etcd.put(key, b"value")
+
+
+def wait_sender(data_dir: Path, after: float = 0.0) -> str:
+    """The name of the sender, once it has a verified full backup and a moment after a time."""
+
+    def look() -> str | None:
+        status = node_at(data_dir).call_json("status", {})
+        names = {member["id"]: member["name"] for member in status["members"]}
+        for each in status["backups"]:
+            if each["sends"] and each["proved_ms"] and each["sent_ms"] > after * 1000:
+                return str(names[each["member_id"]])
+        return None
+
+    return wait_until(look, SECONDS_MAX, ignoring=KvshimError, every=0.3)

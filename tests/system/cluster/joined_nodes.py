@@ -1,0 +1,164 @@
+"""Nodes that join by `kvshim join`: real processes, each with its own ports. Test's thread."""
+
+from __future__ import annotations
+
+import subprocess
+from collections import Counter
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+import grpc
+
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
+from kvshim.pb.etcd import rpc_pb2
+from tests.support.ports import free_ports
+from tests.support.process import Server
+from tests.support.program import KVSHIM
+from tests.support.waiting import Why, wait_until
+
+_T = TypeVar("_T")
+
+
+class Node(Server):
+    """A node and its ports for clients."""
+
+    def __init__(self, directory: Path, name: str, *flags: str) -> None:
+        super().__init__(directory / f"{name}.log")
+        self.name = name
+        self.flags = flags
+        self.data = directory / name
+        self.client, self.metrics, self.peer = free_ports(3)
+
+    def start(self, *command: str) -> None:
+        url = f"http://127.0.0.1:{self.client}"
+        flags = [
+            *("--data-dir", str(self.data), "--name", self.name),
+            *("--listen-client-urls", url, "--advertise-client-urls", url),
+            *("--listen-metrics-urls", f"http://127.0.0.1:{self.metrics}"),
+            *self.flags,
+        ]
+        self.spawn([KVSHIM, *command, *flags])
+
+    def join_line(self) -> str:
+        """The line that `kvshim add-node` prints. This may be the cluster's only node."""
+        here = f"127.0.0.1:{self.peer}"
+        return command("add-node", "--data-dir", str(self.data), "--address", here)
+
+    def join(self, line: str, closed_port: int = 0) -> None:
+        """Run the printed line with an address for this node: all nodes are on one machine.
+
+        The others cannot connect to `closed_port`. The node announces it, and listens on all
+        addresses, which do not tell where it could be reached.
+        """
+        word = line.split()[2]
+        host = word.rsplit(":", 1)[0]
+        listens = f"https://{'0.0.0.0' if closed_port else host}:{self.peer}"
+        announced = f"https://{host}:{closed_port or self.peer}"
+        urls = ("--listen-peer-urls", listens, "--initial-advertise-peer-urls", announced)
+        replaces = [each for each in line.split() if each.startswith("--replace=")]
+        self.start("join", word, *replaces, *urls)
+
+    def ask(self, service: str, request: object, response: type[_T]) -> _T:
+        with grpc.insecure_channel(f"127.0.0.1:{self.client}") as channel:
+            call = channel.unary_unary(
+                f"/etcdserverpb.{service}",
+                request_serializer=lambda message: message.SerializeToString(),
+                response_deserializer=response.FromString,  # type: ignore[attr-defined]
+            )
+            return call(request, timeout=8)  # type: ignore[no-any-return]
+
+    def members(self) -> list[rpc_pb2.Member]:
+        request = rpc_pb2.MemberListRequest(linearizable=False)
+        return list(self.ask("Cluster/MemberList", request, rpc_pb2.MemberListResponse).members)
+
+    def names(self) -> set[str]:
+        """The names of the members that have started."""
+        return {member.name for member in self.members()}
+
+    def voters(self) -> int:
+        return sum(not member.isLearner for member in self.members())
+
+    def roles(self) -> Counter[str]:
+        """The number of members in each role, as the leader sees it."""
+        return Counter(str(member["role"]) for member in self.status())
+
+    def status(self) -> list[dict[str, Any]]:
+        """Every member, as `kvshim status` shows it."""
+        return list(AdminClient(self.data / SOCKET_NAME).call_json("status", {})["members"])
+
+    def members_with_role(self, role: str) -> set[str]:
+        """The names of the members with a role."""
+        return {str(member["name"]) for member in self.status() if member["role"] == role}
+
+
+class TlsNode(Node):
+    """A node that serves clients on https://, by the flags that a user gives."""
+
+    def __init__(self, directory: Path, name: str, *flags: str) -> None:
+        super().__init__(directory, name)
+        url = f"https://127.0.0.1:{self.client}"
+        urls = (f"--listen-client-urls={url}", f"--advertise-client-urls={url}")
+        self.flags = (*urls, "--client-tls", *flags)
+
+    def put(self, files: Path, host: str = "127.0.0.1") -> int:
+        """Write with the certificate in a folder, to a server that must be `host`.
+
+        Returns the revision. Raises `grpc.RpcError`.
+        """
+        names = ("ca.crt", "client.key", "client.crt")
+        credentials = grpc.ssl_channel_credentials(*((files / name).read_bytes() for name in names))
+        options = [("grpc.ssl_target_name_override", host), ("grpc.use_local_subchannel_pool", 1)]
+        address = f"127.0.0.1:{self.client}"
+        with grpc.secure_channel(address, credentials, options) as channel:
+            call = channel.unary_unary(
+                "/etcdserverpb.KV/Put",
+                request_serializer=rpc_pb2.PutRequest.SerializeToString,
+                response_deserializer=rpc_pb2.PutResponse.FromString,
+            )
+            revision: int = call(
+                rpc_pb2.PutRequest(key=b"a", value=b"b"), timeout=5
+            ).header.revision
+            return revision
+
+    def make_client_certificate(self, folder: Path, *flags: str) -> tuple[Path, str]:
+        """Make a client certificate in `folder`. Returns the folder, and the command's output."""
+        here = ("--into", str(folder), "--data-dir", str(self.data))
+        return folder, command("certs", "client", *here, *flags)
+
+
+def join_all(first: Node, others: Sequence[Node]) -> None:
+    """Let the others join by the first node, one by one. Returns once all have their roles."""
+    for node in others:
+        node.join(first.join_line())
+        wait_on_nodes(lambda node=node: node.name in first.names(), f"{node.name} does not join")
+    count = len(first.members())
+    voters = min(3, count - 1 + count % 2)
+    wanted = {"voter": voters, "standby": min(2, count - voters), "spare": max(0, count - 5)}
+    wait_on_nodes(lambda: first.roles() == Counter(wanted), f"the roles are not {wanted}")
+    for node in others:
+        node.require_running()
+
+
+def run(*arguments: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:
+    """Run a command that must end with this exit code; None accepts any."""
+    done = subprocess.run(
+        [str(KVSHIM), *arguments], capture_output=True, text=True, timeout=30, check=False
+    )
+    assert "Traceback" not in done.stderr
+    assert code in (None, done.returncode), done.stderr
+    return done
+
+
+def command(*arguments: str) -> str:
+    return run(*arguments).stdout
+
+
+def error_of(*arguments: str) -> str:
+    return run(*arguments, code=1).stderr
+
+
+def wait_on_nodes(look: Callable[[], object], why: Why, seconds: float = 40.0) -> None:
+    """Wait for a state of nodes that refuse calls while they start, join or elect a leader."""
+    wait_until(look, seconds, why, ignoring=(grpc.RpcError, KvshimError), every=0.2)

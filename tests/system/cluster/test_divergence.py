@@ -1,0 +1,271 @@
+"""Members with different data are found, named and repaired, and no data is lost."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import apsw
+import grpc
+import pytest
+
+from kvshim.logs import LogEvent
+from kvshim.pb.etcd import rpc_pb2 as pb
+from kvshim.store.backend.repairs import recorded_repairs
+from tests.support.messages import pattern, says, wording
+from tests.support.program import KVSHIM
+from tests.support.waiting import wait_until
+from tests.system.cluster.clients import Traffic, client
+from tests.system.cluster.cluster import Cluster
+from tests.system.cluster.conftest import FormCluster
+from tests.system.cluster.member import Member
+from tests.system.cluster.test_kills import check_when_whole
+
+SECONDS_MAX = 60.0
+
+
+def alarms(cluster: Cluster) -> set[tuple[int, int]]:
+    """(member, kind) of each alarm that the leader knows."""
+    with client(cluster.wait_leader().target) as etcd:
+        answer = etcd.call("etcdserverpb.Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse)
+    return {(alarm.memberID, alarm.alarm) for alarm in answer.alarms}
+
+
+def id_of(member: Member) -> int:
+    status = wait_until(member.status, SECONDS_MAX, member.tail)
+    return int(status.header.member_id)
+
+
+def store_of(member: Member) -> Path:
+    (path,) = member.data_dir.glob("kv-*.db")
+    return path
+
+
+def change(member: Member, statement: str) -> None:
+    """Change a member's store behind its back, like a bug or a bad disk."""
+    outside = apsw.Connection(str(store_of(member)))
+    try:
+        outside.set_busy_timeout(10_000)
+        outside.execute(statement).fetchall()
+        assert outside.changes() == 1
+    finally:
+        outside.close()
+
+
+CHANGE = "UPDATE history SET value = CAST('wrong' AS BLOB) WHERE key = CAST('victim' AS BLOB)"
+
+
+def put(target: str, key: bytes, value: bytes) -> None:
+    with client(target) as etcd:
+        etcd.put(key, value)
+
+
+def repair(at: Member, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [str(KVSHIM), "repair", f"--data-dir={at.data_dir}", *arguments],
+        capture_output=True,
+        text=True,
+        timeout=SECONDS_MAX,
+        check=False,
+    )
+
+
+def lines(member: Member, text: str) -> list[dict[str, Any]]:
+    found = []
+    for line in member.log.read_text(errors="replace").splitlines():
+        if text in line and line.startswith("{"):
+            found.append(json.loads(line))
+    return found
+
+
+def wait_repaired(member: Member) -> None:
+    """Wait for the end of the member's only automatic repair."""
+
+    def has_ended() -> bool:
+        return [bool(each.action) for each in recorded_repairs(member.data_dir)] == [True]
+
+    wait_until(has_ended, SECONDS_MAX, member.tail)
+
+
+def writable(cluster: Cluster) -> bool | None:
+    try:
+        put(cluster.wait_leader().target, b"after", b"x")
+    except grpc.RpcError:
+        return None
+    return True
+
+
+@pytest.mark.parametrize("who", ["follower", "leader"])
+def test_divergence_of_a_value_raises_the_alarm_and_repair_disarms_it(
+    form: FormCluster, who: str
+) -> None:
+    # Given three members, and a value that is changed on one of them while it runs
+    cluster = form(3, "--corrupt-check-time=1s", "--self-repair=false")
+    leader = cluster.wait_leader()
+    put(leader.target, b"victim", b"right")
+    victim = leader if who == "leader" else cluster.followers()[0]
+    named = id_of(victim)
+    cluster.wait_same_revision()
+    change(victim, CHANGE)
+    # Then every member names it in an alarm, and writes are refused
+    wait_until(lambda: {(named, pb.CORRUPT)} == alarms(cluster), SECONDS_MAX, cluster.log_tails)
+    with pytest.raises(grpc.RpcError) as refused:
+        put(cluster.wait_leader().target, b"other", b"x")
+    assert refused.value.code() is grpc.StatusCode.DATA_LOSS
+    assert refused.value.details() == "etcdserver: corrupt cluster"
+    failed = "[-]data_corruption failed: " + wording("health.corrupt_alarm")
+    wait_until(lambda: says(victim.page("/readyz?verbose")[1], failed), SECONDS_MAX, victim.tail)
+    assert victim.page("/readyz")[0] == 503
+    # When the operator repairs it, from any node
+    at = victim if who == "follower" else next(m for m in cluster.members if m is not victim)
+    done = repair(at, *([] if at is victim else ["--member", victim.name]))
+    # Then all members are equal, and writes go on
+    assert done.returncode == 0, done.stderr + cluster.log_tails()
+    assert says(done.stdout, wording("repair.done"))
+    assert alarms(cluster) == set()
+    wait_until(lambda: writable(cluster), SECONDS_MAX, cluster.log_tails)
+    revision = cluster.wait_same_revision()
+    assert len(set(cluster.hashes(revision))) == 1
+    with client(victim.target) as etcd:
+        request = pb.RangeRequest(key=b"victim", serializable=True)
+        answer = etcd.call("etcdserverpb.KV/Range", request, pb.RangeResponse)
+        assert answer.kvs[0].value == b"right"
+    assert lines(victim, LogEvent.RESYNC_DONE)
+
+
+def test_divergence_of_apply_is_found_and_repaired_automatically(form: FormCluster) -> None:
+    """The outcome of applying the log differs, although nobody reads the stored data."""
+    cluster = form(3)
+    victim = cluster.followers()[0]
+    named = id_of(victim)
+    put(victim.target, b"counted", b"1")
+    cluster.wait_same_revision()
+    change(victim, "UPDATE kv SET version = 7 WHERE key = CAST('counted' AS BLOB)")
+    change(victim, "UPDATE history SET version = 7 WHERE key = CAST('counted' AS BLOB)")
+    with client(cluster.wait_leader().target) as etcd:
+        for number in range(150):
+            with suppress(grpc.RpcError):  # the alarm refuses writes
+                etcd.put(b"counted", b"%d" % number)
+    raised = wait_until(lambda: lines(victim, LogEvent.ALARM_RAISED), SECONDS_MAX, victim.tail)
+    assert [(each["alarm"], each["member_id"]) for each in raised] == [("CORRUPT", f"{named:x}")]
+    (line,) = (line for each in cluster.members for line in lines(each, LogEvent.MEMBERS_DIFFER))
+    assert re.match(pattern(wording("repair.log_segment")), line["point"])
+    wait_repaired(victim)
+    wait_until(lambda: writable(cluster), SECONDS_MAX, cluster.log_tails)
+    assert len(set(cluster.hashes(cluster.wait_same_revision()))) == 1
+
+
+def test_divergence_by_a_damaged_page_is_repaired_automatically(form: FormCluster) -> None:
+    # Given a member that starts on a store with an overwritten page
+    cluster = form(3, "--scrub-interval=1s")
+    leader = cluster.wait_leader()
+    with client(leader.target) as etcd:
+        for number in range(200):
+            etcd.put(b"page%03d" % number, b"content %03d " % number * 100)
+    victim = cluster.followers()[0]
+    cluster.wait_same_revision()
+    victim.stop()
+    path = store_of(victim)
+    data = bytearray(path.read_bytes())
+    at = data.index(b"content 100 " * 2) // 8192 * 8192
+    data[at : at + 8192] = bytes((7 * n + 13) % 256 for n in range(8192))
+    path.write_bytes(data)
+    cluster.restart(victim)
+    # Then it gets the leader's store automatically, and raises no alarm
+    wait_until(lambda: lines(victim, LogEvent.RESYNC_DONE), SECONDS_MAX, cluster.log_tails)
+    assert lines(victim, LogEvent.RESYNC_STARTED)
+    wait_repaired(victim)
+    assert data[at : at + 8192] in (victim.data_dir / "damaged/store" / path.name).read_bytes()
+    put(cluster.wait_leader().target, b"after", b"x")
+    revision = cluster.wait_same_revision()
+    assert len(set(cluster.hashes(revision))) == 1
+    assert alarms(cluster) == set()
+    assert not any(lines(member, LogEvent.ALARM_RAISED) for member in cluster.members)
+
+
+def test_repair_under_load_loses_nothing(form: FormCluster, seed: int) -> None:
+    cluster = form(3)
+    with Traffic(cluster.targets(), seed) as traffic:
+        traffic.wait_writes(100, SECONDS_MAX)
+        for victim in (cluster.followers()[0], cluster.wait_leader()):
+            done = repair(victim)
+            assert done.returncode == 0, done.stderr + cluster.log_tails()
+            traffic.wait_writes(50, SECONDS_MAX)
+        check_when_whole(cluster, traffic)
+    assert alarms(cluster) == set()
+
+
+@pytest.mark.nightly(part="clusters")
+def test_divergence_check_under_load_blames_no_member(
+    form: FormCluster, seed: int, trouble_seconds: float
+) -> None:
+    """Compactions, restarts and lagging members, while all are compared continuously."""
+    cluster = form(
+        3,
+        "--corrupt-check-time=1s",
+        "--auto-compaction-mode=revision",
+        "--auto-compaction-retention=200",
+    )
+    with Traffic(cluster.targets(), seed) as traffic:
+        for _ in range(2):
+            traffic.wait_writes(150, SECONDS_MAX)
+            victim = cluster.followers()[0]
+            victim.kill()
+            traffic.wait_writes(150, SECONDS_MAX)
+            cluster.restart(victim)
+            cluster.wait_leader(everyone=True)
+        traffic.wait_writes(int(20 * trouble_seconds), SECONDS_MAX)
+        check_when_whole(cluster, traffic)
+    assert alarms(cluster) == set()
+    assert not any(lines(member, LogEvent.MEMBERS_DIFFER) for member in cluster.members)
+
+
+def test_divergence_of_two_members_leaves_the_choice_to_the_operator(form: FormCluster) -> None:
+    cluster = form(2, "--corrupt-check-time=1s")
+    put(cluster.wait_leader().target, b"victim", b"right")
+    (victim,) = cluster.followers()
+    cluster.wait_same_revision()
+    change(victim, CHANGE)
+    wait_until(lambda: {(0, pb.CORRUPT)} == alarms(cluster), SECONDS_MAX, cluster.log_tails)
+    done = repair(cluster.wait_leader(), "--member", f"{id_of(victim):x}")
+    assert done.returncode == 0, done.stderr + cluster.log_tails()
+    assert alarms(cluster) == set()
+    wait_until(lambda: writable(cluster), SECONDS_MAX, cluster.log_tails)
+    assert len(set(cluster.hashes(cluster.wait_same_revision()))) == 1
+
+
+def test_damage_that_stops_apply_is_repaired_under_load(form: FormCluster, seed: int) -> None:
+    """SQLite cannot read the page for the next write, so the member waits for a new store."""
+    cluster = form(3)
+    with Traffic(cluster.targets(), seed) as traffic:
+        traffic.wait_writes(100, SECONDS_MAX)
+        victim = cluster.followers()[0]
+        victim.stop()
+        store = store_of(victim)
+        outside = apsw.Connection(str(store))
+        ((root,),) = outside.execute("SELECT rootpage FROM sqlite_schema WHERE name = 'kv'")
+        page_bytes = outside.pragma("page_size")
+        outside.close()
+        data = bytearray(store.read_bytes())
+        data[(root - 1) * page_bytes] = 0xEE  # not a valid type of page
+        store.write_bytes(data)
+        cluster.restart(victim)
+        wait_until(
+            lambda: lines(victim, LogEvent.RESYNC_DONE),
+            SECONDS_MAX,
+            cluster.log_tails,
+        )
+        traffic.wait_writes(100, SECONDS_MAX)
+        check_when_whole(cluster, traffic)
+    assert alarms(cluster) == set()
+
+
+def test_repair_of_a_sole_member_is_refused(form: FormCluster) -> None:
+    cluster = form(1)
+    done = repair(cluster.members[0])
+    assert done.returncode == 1
+    assert done.stderr == ("kvshim: " + wording("repair.only_member") + "\n")

@@ -1,0 +1,287 @@
+"""Real nodes lose data. Their advice is run to the letter, and the surviving writes are counted."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from kvshim.cli.cluster.status import ask_node
+from kvshim.logs import LogEvent
+from tests.support.advice import commands_in, paste
+from tests.support.messages import says, wording
+from tests.system.cluster.backup_checks import SECONDS_MAX, kvshim, wait_sender
+from tests.system.cluster.clients import client
+from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
+
+WRITES = 20
+nightly = pytest.mark.nightly(part="clusters")
+
+
+@pytest.fixture
+def nas(tmp_path: Path) -> Path:
+    (tmp_path / "the nas").mkdir()
+    return tmp_path / "the nas"
+
+
+@pytest.fixture
+def nodes(tmp_path: Path, nas: Path) -> Iterator[list[Node]]:
+    flags = (f"--backup-to={nas}", "--self-repair=false")
+    made = [Node(tmp_path, name, *flags) for name in ("one", "two", "three")]
+    yield made
+    for node in made:
+        if node.running:
+            node.kill()
+
+
+@pytest.fixture
+def node(nodes: list[Node]) -> Node:
+    """A sole member with a full backup. Its flags keep a restored member on loopback."""
+    nodes[0].flags += (f"--listen-peer-urls=http://127.0.0.1:{nodes[0].peer}",)
+    start(nodes[0])
+    wait_sender(nodes[0].data)
+    return nodes[0]
+
+
+def start(node: Node) -> None:
+    node.start()
+    wait_on_nodes(lambda: count(node, b"any") == 0, node.tail)
+
+
+def write(node: Node, prefix: bytes, writes: int = WRITES) -> list[int]:
+    with client(f"127.0.0.1:{node.client}") as etcd:
+        return [etcd.put(b"%s/%d" % (prefix, n), b"v").header.revision for n in range(writes)]
+
+
+def write_and_stop(node: Node, prefix: bytes) -> int:
+    revisions = write(node, prefix)
+    wait_sender(node.data, after=time.time())
+    node.stop_cleanly(SECONDS_MAX)
+    return revisions[-1]
+
+
+def count(node: Node, prefix: bytes) -> int:
+    with client(f"127.0.0.1:{node.client}") as etcd:
+        return etcd.list_prefix(prefix).count
+
+
+def refusal(node: Node) -> str:
+    node.start()
+    assert node.wait_exit(SECONDS_MAX) == 1
+    return node.log.read_text().rpartition("\nkvshim: ")[2]
+
+
+def problems(node: Node, *codes: str) -> str:
+    causes = ask_node(node.data).health.causes
+    return " ".join(each.sentence for each in causes if each.code in codes)
+
+
+def wait_problem(node: Node, *codes: str) -> str:
+    """The problem, once it has a complete command."""
+    seen = [""]
+
+    def look() -> bool:
+        seen[0] = problems(node, *codes)
+        return "--data-dir" in seen[0]
+
+    wait_on_nodes(look, lambda: seen[0] + node.tail(), SECONDS_MAX)
+    return seen[0]
+
+
+def recover(node: Node, *options: str, code: int = 0) -> str:
+    return kvshim("recover", f"--data-dir={node.data}", *options, code=code)
+
+
+def roll_back(node: Node) -> int:
+    """Lose the writes under `late`. Returns their last revision."""
+    node.stop_cleanly(SECONDS_MAX)
+    image = shutil.copytree(node.data, node.data.with_name("image"))
+    start(node)
+    revision = write_and_stop(node, b"late")
+    shutil.rmtree(node.data)
+    image.rename(node.data)
+    return revision
+
+
+def test_advice_for_a_lost_store_keeps_every_write(node: Node) -> None:
+    write_and_stop(node, b"late")
+    (node.data / "kv-1.db").write_bytes(b"garbage" * 1000)
+    (node.data / "notes.txt").write_text("not kvshim's")
+
+    (command,) = commands_in(refusal(node))
+    assert set(commands_in(recover(node, code=1))) == {command}
+    paste(command)
+
+    start(node)
+    assert count(node, b"late") == WRITES
+    assert (node.data / "notes.txt").exists()
+    (kept,) = node.data.glob("backups/*/kv-1.db")
+    assert kept.read_bytes().startswith(b"garbage")
+
+
+def test_empty_member_whose_cluster_is_gone_is_sent_to_the_backups(
+    node: Node, nodes: list[Node]
+) -> None:
+    write_and_stop(node, b"late")
+    shutil.rmtree(node.data)
+    own, other = (f"http://127.0.0.1:{each.peer}" for each in nodes[:2])
+    node.flags += (
+        "--initial-cluster-state=existing",
+        f"--initial-advertise-peer-urls={own}",
+        f"--initial-cluster=one={own},two={other}",
+    )
+    (command,) = commands_in(refusal(node))
+    paste(command)
+    start(node)
+    assert count(node, b"late") == WRITES
+
+
+def test_rolled_back_node_repeats_no_revision_and_gets_its_writes_back(node: Node) -> None:
+    lost = roll_back(node)
+    assert says(recover(node, "--from-this-node", "--yes", code=1), wording("recover.behind"))
+    start(node)
+    if LogEvent.ROLLBACK_UNCHECKED in node.log.read_text():  # a very busy machine
+        wait_problem(node, "backup-shared")
+    assert write(node, b"new")[0] > lost
+
+    problem = wait_problem(node, "backup-shared")
+    assert says(problem, wording("recover.rolled_back"))
+    write_and_stop(node, b"new")
+    assert says(recover(node), wording("recover.choose"))
+    paste(commands_in(problem)[0])
+    start(node)
+    assert (count(node, b"late"), count(node, b"new")) == (WRITES, 0)
+    wait_sender(node.data)
+    assert not problems(node, "backup-shared", "started-empty")
+
+
+@nightly
+def test_rollback_is_found_when_the_destination_returns(node: Node, nas: Path) -> None:
+    lost = roll_back(node)
+    away = nas.rename(nas.with_name("away"))
+    nas.mkdir()
+    assert says(recover(node), wording("recover.unchecked", url=nas))
+    start(node)
+    assert LogEvent.ROLLBACK_UNCHECKED in node.log.read_text()
+    write(node, b"new", 2)
+    node.stop_cleanly(SECONDS_MAX)
+    away.rename(nas)
+    assert says(recover(node), wording("recover.choose")), "the longer history is not the newer one"
+
+    nas.rename(away)
+    nas.mkdir()
+    start(node)
+    away.rename(nas)
+    problem = wait_problem(node, "backup-shared")
+    assert write(node, b"new")[0] > lost
+    paste(commands_in(problem)[1])
+    assert not problems(node, "backup-shared")
+
+
+@pytest.mark.parametrize("answer", ["dismiss", pytest.param("restore", marks=nightly)])
+def test_empty_node_beside_its_backups_warns(node: Node, answer: str) -> None:
+    write_and_stop(node, b"old")
+    shutil.rmtree(node.data)
+    node.flags += ("--initial-cluster-token=another-id",)
+    start(node)
+    wait_sender(node.data)
+    node.stop_cleanly(SECONDS_MAX)
+    start(node)
+    problem = wait_problem(node, "started-empty")
+    assert says(problem, wording("recover.backup_contents", keys=0))
+    restore, dismiss = commands_in(problem)
+    if answer == "dismiss":
+        paste(dismiss)
+        assert not problems(node, "started-empty")
+    node.stop_cleanly(SECONDS_MAX)
+    if answer == "restore":
+        paste(restore)
+    start(node)
+    wait_sender(node.data, after=time.time())
+    assert not problems(node, "started-empty")
+    assert count(node, b"old") == (WRITES if answer == "restore" else 0)
+
+
+@nightly
+def test_running_neighbour_causes_no_lasting_warning(node: Node, nodes: list[Node]) -> None:
+    start(nodes[1])
+    wait_sender(nodes[1].data)
+    wait_on_nodes(lambda: not problems(nodes[1], "started-empty"), "it warns", 120)
+    assert not problems(node, "started-empty")
+
+
+@nightly
+def test_hanging_destination_is_named_and_blocks_nothing(
+    nodes: list[Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = nodes[0]
+    node.flags = ("--backup-to=s3://bucket/path",)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{silent.getsockname()[1]}")
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", "dummy")
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "dummy-secret")
+        monkeypatch.setenv("AWS_REGION", "us-east-1")
+        start(node)
+        assert problems(node, "backup-not-compared", "backup-failing")
+        write(node, b"key")
+        node.stop_cleanly(SECONDS_MAX)
+        said = recover(node, "--from-this-node", "--yes")
+    assert says(said, wording("recover.unchecked", url="s3://bucket/path"))
+    assert "dummy" not in (node.data / "member.json").read_text()
+
+
+def three_with_one_behind(nodes: list[Node], tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("a passphrase for this test\n")
+    for each in nodes:
+        each.flags += (f"--backup-key-file={tmp_path / 'key'}",)
+    start(nodes[0])
+    join_all(nodes[0], nodes[1:])
+    wait_sender(nodes[0].data)
+    wait_on_nodes(lambda: count(nodes[2], b"any") == 0, "three has no data")
+    nodes[2].stop_cleanly(SECONDS_MAX)
+    wait_on_nodes(lambda: write(nodes[0], b"late"), "no writes")
+    wait_sender(nodes[0].data, after=time.time())
+
+
+@nightly
+def test_stale_survivor_is_sent_to_the_backups(nodes: list[Node], tmp_path: Path) -> None:
+    one, two, three = nodes
+    three_with_one_behind(nodes, tmp_path)
+    one.kill()
+    two.kill()
+    three.start()
+    (command,) = commands_in(wait_problem(three, "no-quorum"))
+    three.stop_cleanly(SECONDS_MAX)
+
+    assert commands_in(recover(three, "--from-this-node", "--yes", code=1)) == [command]
+    lossy, *others = commands_in(recover(three))
+    assert set(others) == {command}
+    for pasted, kept in ((lossy, 0), (command, WRITES)):
+        paste(pasted)
+        start(three)
+        assert count(three, b"late") == kept
+        three.stop_cleanly(SECONDS_MAX)
+
+
+@nightly
+def test_member_without_a_log_is_sent_to_the_others(nodes: list[Node], tmp_path: Path) -> None:
+    one, two, three = nodes
+    three_with_one_behind(nodes, tmp_path)
+    (three.data / "raft.db").unlink()
+    said = refusal(three)
+    assert says(said, wording("data_dir.advice_rejoin"))
+    assert commands_in(said)[0].startswith("kvshim add-node --replace three")
+
+    two.kill()
+    said = refusal(three)
+    assert says(said, wording("recover.start_others", members="two"))
+    one.stop_cleanly(SECONDS_MAX)
+    (command,) = commands_in(said)
+    assert f"{command}` on one" in said
+    paste(command)
+    start(one)
+    assert count(one, b"late") == WRITES

@@ -1,0 +1,147 @@
+"""Rolling upgrades and reboots, one member at a time, hardly disturb clients."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from kvshim.base.version import FORMAT_VERSION
+from tests.support.previous_versions import (
+    LAST_COMMIT,
+    RELEASES,
+    NoHistory,
+    Previous,
+    previous_version,
+)
+from tests.system.cluster.clients import Traffic
+from tests.system.cluster.cluster import Cluster
+from tests.system.cluster.conftest import FormCluster
+from tests.system.cluster.member import Member
+from tests.system.cluster.test_kills import check_when_whole
+
+NOBODY_THERE = "UNAVAILABLE: failed to connect to all addresses"
+FROZEN_VERSION = 9
+"""From this cluster version on, an upgrade alone changes no format."""
+
+
+@pytest.fixture(params=RELEASES.values(), ids=RELEASES)
+def previous(tmp_path: Path, request: pytest.FixtureRequest) -> Previous:
+    try:
+        return previous_version(tmp_path, request.param)
+    except NoHistory as reason:
+        pytest.skip(str(reason))
+
+
+def set_version(member: Member, version: Previous | None) -> None:
+    """Set the version of the member's next start; None is the present version."""
+    member.program = version.program if version else ()
+    member.environment = version.environment if version else {}
+
+
+def restart_each(
+    cluster: Cluster,
+    traffic: Traffic,
+    version: Previous | None,
+    members: Sequence[Member] | None = None,
+) -> int:
+    """Stop each member gracefully and start it as `version`, with writes before and after.
+
+    Returns the number of restarts. Without a limit, all members are restarted.
+    """
+    chosen = cluster.members if members is None else members
+    for member in chosen:
+        traffic.wait_writes(50, 40)
+        member.stop()
+        traffic.wait_writes(50, 40)
+        set_version(member, version)
+        cluster.restart(member)
+        cluster.wait_leader(40, everyone=True)
+    return len(chosen)
+
+
+def check_failures(traffic: Traffic, stops: int, oldest: int = FORMAT_VERSION) -> None:
+    """Check that no call failed that a member accepted, before, during and after each hand-over.
+
+    A client may only fail to reach the stopped member, once for each stop, and then uses another
+    one. On an overloaded machine a client may also give up a connection to a running member, after
+    50 ms at first, and so try the stopped one once more. Programs of version 1 sometimes lose a
+    call when a leader hands over; `oldest` says whether some ran.
+    """
+    failed = [op for op in traffic.record.ops if op.error]
+    print(f"{len(failed)} of {len(traffic.record.ops)} failed: {traffic.record.errors()}")
+    taken = [op for op in failed if NOBODY_THERE not in op.error]
+    if oldest == 1:
+        assert len(taken) <= traffic.clients * stops, taken
+        taken = [op for op in taken if "DEADLINE_EXCEEDED" not in op.error]
+    assert not taken, taken
+    away = Counter(op.client for op in failed if "Connection refused" in op.error)
+    impatient = Counter(op.client for op in failed if "Connection refused" not in op.error)
+    assert all(away[client] <= stops + impatient[client] for client in away), failed
+
+
+@pytest.mark.timeout(400)  # ten restarts under load, each with limits of its own
+@pytest.mark.parametrize(
+    "previous",
+    [
+        pytest.param(
+            commit,
+            id=name,
+            marks=() if name == list(RELEASES)[-1] else pytest.mark.nightly(part="clusters"),
+        )
+        for name, commit in {"last-commit": LAST_COMMIT, **RELEASES}.items()
+    ],
+    indirect=True,
+)
+def test_rolling_upgrade_and_downgrade_lose_nothing(
+    form: FormCluster, seed: int, previous: Previous
+) -> None:
+    """Members can go back until the last one is upgraded; to 0.3.0 or later, also afterwards."""
+    print(f"previous version: {previous.commit}, cluster version {previous.format_version}")
+    cluster = form(3, prepare=lambda member: set_version(member, previous))
+    with Traffic(cluster.targets(), seed) as traffic:
+        stops = restart_each(cluster, traffic, None, cluster.members[:2])
+        stops += restart_each(cluster, traffic, previous, cluster.members[:2])
+        stops += restart_each(cluster, traffic, None)
+        if previous.format_version >= FROZEN_VERSION:
+            stops += restart_each(cluster, traffic, previous)
+        check_when_whole(cluster, traffic)
+        check_failures(traffic, stops, previous.format_version)
+
+
+@pytest.mark.nightly(part="clusters")
+def test_cluster_of_mixed_versions_works_with_any_leader(
+    form: FormCluster, seed: int, previous: Previous
+) -> None:
+    cluster = form(3, prepare=lambda member: set_version(member, previous))
+    with Traffic(cluster.targets(), seed) as traffic:
+        upgraded = cluster.members[0]
+        upgraded.stop()
+        set_version(upgraded, None)
+        cluster.restart(upgraded)
+        for _ in range(3):
+            leader = cluster.wait_leader(40, everyone=True)
+            traffic.wait_writes(100, 40)
+            leader.stop()
+            cluster.restart(leader)
+        check_when_whole(cluster, traffic)
+
+
+@pytest.mark.nightly(part="clusters")
+def test_rolling_reboot_loses_nothing(form: FormCluster, seed: int) -> None:
+    cluster = form(3)
+    with Traffic(cluster.targets(), seed) as traffic:
+        stops = restart_each(cluster, traffic, None)
+        check_when_whole(cluster, traffic)
+        check_failures(traffic, stops)
+
+
+@pytest.mark.nightly(part="clusters")
+def test_rolling_reboot_leaves_no_call_without_an_answer(form: FormCluster, seed: int) -> None:
+    cluster = form(3)
+    with Traffic(cluster.targets(), seed) as traffic:
+        stops = restart_each(cluster, traffic, None)
+        traffic.stop_clients()
+        check_failures(traffic, stops)

@@ -1,0 +1,306 @@
+"""kvshim refuses what it may not or cannot use: one sentence, a non-zero exit, untouched data."""
+
+from __future__ import annotations
+
+import socket
+import sqlite3
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from kvshim.pb.etcd.rpc_pb2 import DeleteRangeRequest
+from kvshim.pb.kvshim.command_pb2 import Command
+from raft.interface import Entry, Index
+from raft.storage.log_storage import LogStorage
+from tests.support.datastore import Datastore, Kind
+from tests.support.grpc_client import EtcdClient
+from tests.support.messages import says, wording
+from tests.system.crash.support import WITHOUT_ROOT, ProcessResult, contents, datastore, run_to_end
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture(autouse=True)
+def _only_kvshim(request: pytest.FixtureRequest) -> None:
+    if request.config.getoption("--datastore") != Kind.KVSHIM.value:
+        pytest.skip("etcd behaves differently")
+
+
+@pytest.fixture(scope="module")
+def written(tmp_path_factory: pytest.TempPathFactory) -> dict[str, bytes]:
+    """The data directory of a node that wrote some keys and was stopped."""
+    directory = tmp_path_factory.mktemp("written")
+    with Datastore(Kind.KVSHIM, directory) as store:
+        client = EtcdClient(store.target)
+        for number in range(200):
+            client.put(b"key-%d" % number, b"v" * 500)
+        client.close()
+    return contents(directory / "data")
+
+
+@pytest.fixture
+def store(tmp_path: Path, written: dict[str, bytes]) -> Datastore:
+    """A stopped node with data."""
+    store = datastore(tmp_path)
+    data = tmp_path / "data"
+    data.mkdir(0o700)
+    for name, content in written.items():
+        (data / name).write_bytes(content)
+    return store
+
+
+def test_start_is_refused_on_a_directory_in_use(tmp_path: Path) -> None:
+    with Datastore(Kind.KVSHIM, tmp_path) as first:
+        EtcdClient(first.target).put(b"key", b"value")
+        second = datastore(tmp_path)
+
+        ended = run_to_end(second)
+
+        ended.assert_refused()
+        assert says(ended.sentence, wording("data_dir.in_use"))
+        assert EtcdClient(first.target).range(b"key").kvs[0].value == b"value"
+
+
+@pytest.mark.parametrize("mode", [0o000, 0o500])
+def test_start_is_refused_without_permission_for_the_directory(store: Datastore, mode: int) -> None:
+    data = store.directory / "data"
+    before = contents(data)
+    data.chmod(mode)
+
+    ended = run_to_end(store, WITHOUT_ROOT)
+
+    data.chmod(0o700)
+    ended.assert_refused()
+    assert "ermission denied" in ended.sentence
+    assert contents(data) == before
+
+
+@pytest.mark.parametrize("name", ["raft.db", "kv-1.db"])
+def test_start_is_refused_without_permission_for_a_file(store: Datastore, name: str) -> None:
+    data = store.directory / "data"
+    before = contents(data)
+    (data / name).chmod(0o000)
+
+    ended = run_to_end(store, WITHOUT_ROOT)
+
+    (data / name).chmod(0o600)
+    ended.assert_refused()
+    assert name in ended.sentence
+    assert "ermission denied" in ended.sentence
+    assert contents(data) == before
+
+
+def test_start_is_refused_without_permission_to_create_the_directory(tmp_path: Path) -> None:
+    store = datastore(tmp_path / "closed")
+    (tmp_path / "closed").chmod(0o500)
+
+    ended = run_to_end(store, WITHOUT_ROOT)
+
+    ended.assert_refused()
+    assert "ermission denied" in ended.sentence
+    assert not (tmp_path / "closed" / "data").exists()
+
+
+@pytest.mark.parametrize("port", ["client_port", "metrics_port"])
+def test_start_is_refused_on_a_port_in_use(store: Datastore, port: str) -> None:
+    before = contents(store.directory / "data")
+    with socket.socket() as other:
+        other.bind(("127.0.0.1", 0))
+        other.listen()
+        setattr(store, port, other.getsockname()[1])
+
+        ended = run_to_end(store)
+
+        ended.assert_refused()
+        assert str(getattr(store, port)) in ended.sentence
+        assert says(ended.sentence, wording("listen.address_in_use"), "already in use")
+    assert contents(store.directory / "data").keys() == before.keys()
+
+
+def test_start_is_refused_on_a_foreign_file_with_a_name_of_ours(tmp_path: Path) -> None:
+    store = datastore(tmp_path)
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data" / "reserve").write_text("dear diary")
+
+    ended = run_to_end(store)
+
+    ended.assert_refused()
+    assert str(tmp_path / "data" / "reserve") in ended.sentence
+    assert [file.name for file in (tmp_path / "data").iterdir()] == ["reserve"]
+
+
+def test_start_is_refused_on_a_directory_of_etcd(tmp_path: Path) -> None:
+    store = datastore(tmp_path)
+    (tmp_path / "data" / "member" / "wal").mkdir(parents=True)
+
+    ended = run_to_end(store)
+
+    ended.assert_refused()
+    assert says(ended.sentence, wording("data_dir.holds_etcd_data", "kvshim import"))
+    assert [file.name for file in (tmp_path / "data").iterdir()] == ["member"]
+
+
+def test_start_is_refused_if_the_data_directory_is_a_file(tmp_path: Path) -> None:
+    store = datastore(tmp_path)
+    (tmp_path / "data").write_text("a file")
+
+    run_to_end(store).assert_refused()
+
+    assert (tmp_path / "data").read_text() == "a file"
+
+
+def flip(offset: int) -> Callable[[Path], None]:
+    """Damage some bytes."""
+
+    def damage(path: Path) -> None:
+        content = bytearray(path.read_bytes())
+        for place in range(offset, offset + 16):
+            content[place] ^= 0xFF
+        path.write_bytes(content)
+
+    return damage
+
+
+def statement(sql: str) -> Callable[[Path], None]:
+    """Change the database as an outsider would."""
+
+    def change(path: Path) -> None:
+        db = sqlite3.connect(path)
+        db.execute(sql)
+        db.commit()
+        db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+        db.close()
+
+    return change
+
+
+def cut_short(path: Path) -> None:
+    """Drop the second half of a file."""
+    content = path.read_bytes()
+    path.write_bytes(content[: len(content) // 2])
+
+
+def replace_by_text(path: Path) -> None:
+    """Replace the database by text."""
+    path.write_text("not a database\n" * 500)
+
+
+def replace_by_foreign_database(path: Path) -> None:
+    """Replace the database by a foreign one."""
+    path.unlink()
+    statement("CREATE TABLE people(name TEXT)")(path)
+
+
+def refused_untouched(store: Datastore) -> ProcessResult:
+    """Run the node, and check that it left every database unchanged."""
+    before = contents(store.directory / "data")
+    ended = run_to_end(store)
+    ended.assert_refused()
+    after = contents(store.directory / "data")
+    assert {name: after.get(name) for name in before} == before
+    assert all(not content for name, content in after.items() if name not in before)
+    return ended
+
+
+@pytest.mark.parametrize("name", ["raft.db", "kv-1.db"])
+@pytest.mark.parametrize(
+    "damage",
+    [
+        pytest.param(flip(0), id="magic"),
+        pytest.param(flip(100), id="schema page"),
+        pytest.param(cut_short, id="cut short"),
+        pytest.param(replace_by_text, id="text"),
+        pytest.param(replace_by_foreign_database, id="foreign database"),
+        pytest.param(statement("PRAGMA user_version = 99"), id="newer format"),
+    ],
+)
+def test_start_is_refused_with_a_damaged_or_foreign_database(
+    store: Datastore, name: str, damage: Callable[[Path], None]
+) -> None:
+    damage(store.directory / "data" / name)
+
+    assert name in refused_untouched(store).sentence
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        pytest.param("UPDATE extents SET last_index = 150", id="changed extent"),
+        pytest.param("DELETE FROM entries", id="missing entries"),
+        pytest.param("DELETE FROM extents", id="log older than store"),
+        pytest.param("UPDATE state SET term = 1000", id="changed state"),
+    ],
+)
+def test_start_is_refused_with_an_inconsistent_log(store: Datastore, sql: str) -> None:
+    statement(sql)(store.directory / "data" / "raft.db")
+
+    assert "raft.db" in refused_untouched(store).sentence
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda data: data.replace(b"key-", b"kex-", 1), id="changed entry"),
+        pytest.param(lambda data: data[: data.rindex(b"key-") // 2], id="half of the entries"),
+        pytest.param(lambda _: b"", id="empty file"),
+    ],
+)
+def test_start_is_refused_with_damaged_entries(
+    store: Datastore, change: Callable[[bytes], bytes]
+) -> None:
+    file = store.directory / "data" / "raft.db-entries"
+    file.write_bytes(change(file.read_bytes()))
+
+    assert says(
+        refused_untouched(store).sentence,
+        wording("raft_log.entries_damaged", path="raft.db-entries"),
+    )
+
+
+def test_start_is_refused_without_the_store_of_a_truncated_log(store: Datastore) -> None:
+    """An empty kv.db and a log that does not begin at entry 1 cannot restore the data."""
+    data = store.directory / "data"
+    (data / "kv-1.db").unlink()
+    log = LogStorage.open(data / "raft.db")
+    log.compact(Index(50))
+    log.close()
+    before = (data / "raft.db").read_bytes()
+
+    ended = run_to_end(store)
+
+    ended.assert_refused()
+    assert says(ended.sentence, wording("data_dir.log_begins_too_late", first_index="51…"))
+    assert (data / "raft.db").read_bytes() == before
+
+
+def test_lost_store_is_rebuilt_from_a_complete_log(store: Datastore) -> None:
+    (store.directory / "data" / "kv-1.db").unlink()
+    store.start()
+    try:
+        client = EtcdClient(store.target)
+        assert client.list_prefix(b"key-", count_only=True).count == 200
+        client.close()
+    finally:
+        store.stop()
+
+
+def test_start_ends_if_replaying_the_log_finds_damage(store: Datastore) -> None:
+    """The node ends with a reason, instead of keeping its ports open without serving."""
+    data = store.directory / "data"
+    log = LogStorage.open(data / "raft.db")
+    request = DeleteRangeRequest(key=b"key-", range_end=b"key.", prev_kv=True)
+    command = Command(id=1, delete_range=request).SerializeToString()
+    log.append([Entry(Index(log.last_index + 1), log.last_term, command)])
+    log.close()
+    content = bytearray((data / "kv-1.db").read_bytes())
+    page_bytes = int.from_bytes(content[16:18], "big")
+    for page in range(page_bytes, len(content), page_bytes):
+        if b"v" * 500 in content[page : page + page_bytes]:
+            content[page] = 0xEE  # not a valid type of page
+    (data / "kv-1.db").write_bytes(content)
+
+    ended = run_to_end(store)
+
+    ended.assert_refused()
+    assert says(ended.sentence, wording("apply.restore_only_member"))

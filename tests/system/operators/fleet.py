@@ -1,0 +1,185 @@
+"""A cluster as the README recommends it: joined nodes with backups and notifications.
+
+A `Fleet` owns the processes, and remembers each acknowledged write and each command that an
+operator has typed. Called from the test's thread.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import grpc
+
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
+from tests.support.datastore import Kind
+from tests.support.logs import require_no_traceback
+from tests.support.ports import free_ports
+from tests.support.process import inherited_environment
+from tests.support.program import KVSHIM
+from tests.support.receiver import Receiver
+from tests.support.waiting import wait_until
+from tests.system.operators.machines import START_SECONDS_MAX, Fault
+from tests.system.operators.model import Founding
+from tests.system.operators.service import Service
+from tests.system.operators.writer import Clients, Record
+
+SETTLE_SECONDS_MAX = 120.0
+
+
+class Fleet:
+    """The machines a, b, c and so on. The first three become the voters."""
+
+    def __init__(self, directory: Path, size: int, program: Sequence[str], inbox: Receiver) -> None:
+        self.inbox = inbox
+        self.clients, self.record = Clients(), Record()
+        self.typed: list[str] = []
+        """The machine of each command."""
+        self.nodes: list[Service] = []
+        self._bin = directory / "bin"
+        self._bin.mkdir()
+        (self._bin / "kvshim").write_text(f'#!/bin/sh\nexec {shlex.join(program)} "$@"\n')
+        (self._bin / "kvshim").chmod(0o755)
+        (backups := directory / "nas").mkdir()
+        flags = [f"--backup-to={backups}", "--backup-send-interval=1s", *inbox.flags("5s")]
+        for name in "abcde"[:size]:
+            client, peer, metrics = free_ports(3)
+            node = Service(Kind.KVSHIM, name, directory / name, client, peer, peer, metrics)
+            node.program, node.founding = program, Founding.JOIN
+            node.unit = [*node.own_flags, *flags]
+            self.nodes.append(node)
+
+    def form(self) -> None:
+        first, *others = self.nodes
+        first.launch()
+        self.wait_healthy([first])
+        for count, node in enumerate(others, 2):
+            line = self.run(first, f"kvshim add-node --address {first.host}:{first.peer_port}")
+            self.join(node, line)
+            self.wait_healthy(self.nodes[:count])
+        self.write()
+        self.run(first, "kvshim backup now")
+        self.write()
+        self.typed.clear()
+        self.inbox.messages.clear()
+
+    def node(self, name: str) -> Service:
+        return next(node for node in self.nodes if node.name == name)
+
+    @property
+    def running(self) -> list[Service]:
+        return [node for node in self.nodes if node.running and not node.paused]
+
+    # -- an operator
+
+    def run(self, node: Service, line: str) -> str:
+        """Paste a line into a shell on a machine. It must succeed; returns its output."""
+        self.typed.append(node.name)
+        here = {"PATH": f"{self._bin}:{os.environ['PATH']}"}
+        if "--data-dir" not in line:  # all machines are one
+            here["ETCD_DATA_DIR"] = str(node.data_dir)
+        done = subprocess.run(
+            ["sh", "-c", line],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=SETTLE_SECONDS_MAX,
+            check=False,
+            env=inherited_environment() | here,
+        )
+        if done.returncode:
+            raise Fault("advice", f"`{line}` fails on {node.name}: {done.stderr}")
+        return done.stdout
+
+    def join(self, node: Service, line: str) -> None:
+        """Run the line that `add-node` has printed, with this machine's directory and ports."""
+        flags = shlex.join(["--no-start", *node.own_flags, *node.peer_flags])
+        self.run(node, f"{line.strip()} {flags}")
+        node.set_flags(*node.peer_flags)
+        node.launch()
+
+    def status(self, node: Service) -> dict[str, Any]:
+        """What `kvshim status` shows; empty if the node does not answer."""
+        try:
+            return AdminClient(node.data_dir / SOCKET_NAME).call_json("status")
+        except KvshimError:
+            return {}
+
+    def wait_healthy(self, nodes: Sequence[Service]) -> None:
+        """Wait until each says OK, and that as many voters may fail as their number allows."""
+
+        def is_healthy(node: Service) -> bool:
+            found = self.status(node)
+            if not found.get("healthy") or not all(each["reached"] for each in found["members"]):
+                return False
+            return found["quorum"]["failures_tolerated"] == (len(nodes) >= 3)
+
+        wait_until(
+            lambda: all(map(is_healthy, nodes)),
+            SETTLE_SECONDS_MAX,
+            lambda: Fault("unhealthy", self.describe()),
+            every=0.5,
+        )
+
+    def describe(self) -> str:
+        states = (self.status(n).get("causes") if n.running else n.tail() for n in self.nodes)
+        return "\n".join(map(str, [*states, *self.inbox.messages]))
+
+    # -- clients
+
+    def write(self, count: int = 20, node: Service | None = None) -> None:
+        target = (node or self.running[0]).target
+        for _ in range(count):
+            promise = wait_until(
+                lambda: self.clients.put(target, self.record.new_key(), 10),
+                START_SECONDS_MAX,
+                lambda: Fault("no writes", self.describe()),
+                ignoring=grpc.RpcError,
+            )
+            self.record.promised(promise)
+
+    def require_everything(self, node: Service) -> None:
+        """The node lists every acknowledged write, and takes another."""
+        (listed,) = wait_until(
+            lambda: [self.clients.listed(node.target, serializable=False)],
+            START_SECONDS_MAX,
+            lambda: Fault("no reads", self.describe()),
+            ignoring=grpc.RpcError,
+        )
+        if lost := self.record.missing(listed, self.record.keys()):
+            raise Fault("lost", f"{node.name} lacks {len(lost)} of {len(self.record.keys())}")
+        self.write(1, node)
+
+    def wait_backed_up(self) -> None:
+        now_ms = time.time() * 1000
+        wait_until(
+            lambda: any(
+                report["sent_ms"] > now_ms
+                for report in self.status(self.running[0]).get("backups") or ()
+            ),
+            SETTLE_SECONDS_MAX,
+            self.describe,
+            every=0.5,
+        )
+
+
+@contextmanager
+def formed_fleet(directory: Path, size: int, program: Sequence[str] = ()) -> Iterator[Fleet]:
+    with Receiver(directory) as inbox:
+        fleet = Fleet(directory, size, program or [str(KVSHIM)], inbox)
+        try:
+            fleet.form()
+            yield fleet
+        finally:
+            fleet.clients.close()
+            for node in fleet.nodes:
+                node.kill()
+    for node in fleet.nodes:
+        require_no_traceback(node.log)
