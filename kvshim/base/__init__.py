@@ -1,0 +1,4 @@
+"""Types, errors and small tools that every package uses.
+
+It may import only `pb`.
+"""

@@ -1,1 +1,5 @@
-"""The `kvshim` command: reads the settings, starts the node, and runs the operator's commands."""
+"""The `kvshim` command: it parses arguments, calls the other packages, and prints.
+
+It may import `testing`, `migration`, `node`, `inspection`, `serving`, `notifications`, `backup`,
+`cluster`, `store` and the foundations.
+"""

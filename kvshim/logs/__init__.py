@@ -3,6 +3,8 @@
 Operators search for the texts of `LogEvent`, so these are stable and documented in `docs/logs.md`.
 The command line makes one `NodeLog`, which opens the outputs. Any thread may use the logger. A
 disabled level costs one call that returns at once.
+
+It may import `config` and `base`.
 """
 
 from __future__ import annotations

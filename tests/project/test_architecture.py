@@ -1,66 +1,62 @@
-"""Packages import only lower ones, and each library belongs to one package."""
+"""Packages import only lower ones, each library belongs to one package, and the map is true."""
 
 from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
-from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+import pytest
 
-# From top to bottom. A package imports lower packages, and its own modules.
+from tests.project.sources import ROOT, imports, modules
+
+# From top to bottom. A module belongs to the longest name that covers it. It may import the modules
+# of that name, and those of lower rows.
 LAYERS = [
-    {"kvshim.cli", "kvshim.pytest_plugin"},
-    {"kvshim.testing"},
-    {"kvshim.node", "kvshim.inspection.ui"},
-    {"kvshim.inspection"},
-    {"kvshim.node.front_ends"},
-    {"kvshim.node.startup"},
-    {"kvshim.serving.http"},
-    {"kvshim.serving.gateway"},
-    {"kvshim.serving.transport"},
-    {"kvshim.serving.api"},
-    {"kvshim.notifications"},
-    {"kvshim.backup"},
-    {"kvshim.cluster.operator", "kvshim.cluster.integrity"},
-    {"kvshim.cluster.joining", "kvshim.cluster.leases"},
-    {"kvshim.cluster.membership"},
-    {"kvshim.cluster.reads"},
-    {"kvshim.cluster.proposals", "kvshim.cluster.upkeep"},
-    {"kvshim.store.exchange"},
-    {"kvshim.store.apply", "kvshim.store.watch"},
-    {"kvshim.store.mvcc"},
-    {"kvshim.store.backend"},
-    {"kvshim.pki", "kvshim.auth", "kvshim.store.bbolt", "kvshim.inspection.kubernetes"},
+    "cli pytest_plugin",
+    "testing",
+    "migration",
+    "node inspection.ui",
+    "inspection",
+    "inspection.kubernetes node.front_ends",
+    "node.startup",
+    "serving",
+    "serving.http",
+    "serving.gateway",
+    "serving.transport",
+    "serving.api",
+    "notifications",
+    "backup",
+    "backup.sending",
+    "backup.work",
+    "backup.restore",
+    "backup.layout",
+    "backup.destination",
+    "cluster",
+    "cluster.operator cluster.integrity",
+    "cluster.joining cluster.leases",
+    "cluster.membership",
+    "cluster.reads",
+    "cluster.proposals cluster.upkeep",
+    "store",
+    "store.exchange",
+    "store.apply store.watch",
+    "store.mvcc",
+    "store.backend",
+    "store.bbolt",
+    "auth pki",
+    "admin",
+    "metrics",
+    "limits",
+    "logs",
+    "config",
+    "base",
+    "pb former_paths __version__",
 ]
-# Every package may import these.
-SHARED = {
-    "kvshim.base.types",
-    "kvshim.base.errors",
-    "kvshim.base.files",
-    "kvshim.base.child_process",
-    "kvshim.base.json_values",
-    "kvshim.admin",
-    "kvshim.base.lazy",
-    "kvshim.limits",
-    "kvshim.base.periodic",
-    "kvshim.base.requests",
-    "kvshim.base.component",
-    "kvshim.base.rpc",
-    "kvshim.base.text",
-    "kvshim.pb",
-    "kvshim.config",
-    "kvshim.logs",
-    "kvshim.logs.console",
-    "kvshim.logs.output",
-    "kvshim.logs.rotation",
-    "kvshim.metrics",
-    "kvshim.base.version",
-    "kvshim",
-}
+LEVELS = {f"kvshim.{name}": level for level, row in enumerate(LAYERS) for name in row.split()}
+GROUPS = ("cli", "node", "inspection", "serving", "backup", "cluster", "store")
 # Libraries that only one package may import, so that they can be replaced.
 ONLY_IN = {
     "apprise": ("kvshim.notifications",),
@@ -88,37 +84,16 @@ ONLY_IN = {
 }
 
 
-def modules() -> list[tuple[str, Path]]:
-    found = []
-    for package in ("kvshim", "pglog", "raft"):
-        for path in sorted((ROOT / package).rglob("*.py")):
-            if "pb" in path.relative_to(ROOT).parts:
-                continue
-            parts = path.relative_to(ROOT).with_suffix("").parts
-            name = ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
-            found.append((name, path))
-    return found
-
-
-def imports(path: Path) -> Iterator[str]:
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0, f"{path}: relative import"
-            assert node.module is not None
-            yield from (f"{node.module}.{alias.name}" for alias in node.names)
+PAGE = ROOT / "docs" / "ARCHITECTURE.md"
 
 
 def is_in(module: str, package: str) -> bool:
     return module == package or module.startswith(package + ".")
 
 
-def level_of(module: str) -> int | None:
-    for level, packages in enumerate(LAYERS):
-        if any(is_in(module, package) for package in packages):
-            return level
-    return None
+@cache
+def layer_of(module: str) -> str:
+    return max((name for name in LEVELS if is_in(module, name)), key=len, default="")
 
 
 @cache
@@ -127,108 +102,115 @@ def all_imports() -> list[tuple[str, str]]:
     return [(name, imported) for name, path in modules() for imported in imports(path)]
 
 
-def objection(name: str, imported: str) -> str:
-    """Why the module must not import this; empty if it may."""
-    if is_in(imported, "pglog") and is_in(name, "raft"):
-        return "raft must not know pglog"
-    if not is_in(imported, "kvshim"):
-        return ""
-    if not is_in(name, "kvshim"):
-        return "a log must not know kvshim"
-    level, target = level_of(name), level_of(imported)
-    if target is None:
-        return "" if any(is_in(imported, package) for package in SHARED) else "it is in no package"
-    if level is None:
-        return "a shared module imports only shared ones"
-    same_package = name.split(".")[:2] == imported.split(".")[:2]
-    return "" if same_package or target > level else "it is not in a lower package"
+@cache
+def mapped_folders() -> list[str]:
+    """The folders of the page's maps, in their order, as dotted names."""
+    found, path = [], []
+    blocks = "".join(PAGE.read_text().split("```")[1::2])
+    for indent, name in re.findall(r"(?m)^( *)([a-z0-9_]+)/\s", blocks):
+        path[len(indent) // 2 :] = [name]
+        found.append(".".join(path))
+    return found
 
 
-def test_packages_import_only_lower_packages():
-    offenders = [
-        f"{name} imports {imported}: {why}"
-        for name, imported in all_imports()
-        if (why := objection(name, imported))
-    ]
-    assert not offenders, "\n".join(offenders)
+@cache
+def named_by(group: str) -> list[str]:
+    docstring = ast.get_docstring(ast.parse((ROOT / "kvshim" / group / "__init__.py").read_text()))
+    return re.findall(r"`(\w+)`", docstring.partition("may import")[2])
 
 
-def test_no_modules_import_each_other_in_a_cycle():
-    """Imports inside functions and under `TYPE_CHECKING` count."""
+def imports_upwards(name: str, imported: str) -> bool:
+    own, other = layer_of(name), layer_of(imported)
+    return bool(own and other) and own != other and LEVELS[other] <= LEVELS[own]
+
+
+def log_knows_its_user(name: str, imported: str) -> bool:
+    users = {"raft": ("pglog", "kvshim"), "pglog": ("kvshim",)}
+    return imported.partition(".")[0] in users.get(name.partition(".")[0], ())
+
+
+def is_in_no_layer(name: str, imported: str) -> bool:
+    return any(each.startswith("kvshim.") and not layer_of(each) for each in (name, imported))
+
+
+def uses_anothers_library(name: str, imported: str) -> bool:
+    owners = ONLY_IN.get(imported.partition(".")[0], (name,))
+    return not any(is_in(name, owner) for owner in owners)
+
+
+def contradicts_its_group(name: str, imported: str) -> bool:
+    if not layer_of(name) or LEVELS.get(layer_of(imported), len(LAYERS)) >= LEVELS["kvshim.auth"]:
+        return False
+    own, other = name.split(".")[1], imported.split(".")[1]
+    return own in GROUPS and other not in (own, *named_by(own))
+
+
+def contradicts_the_map(name: str, imported: str) -> bool:
+    order = mapped_folders()
+    for depth in (1, 2, 3):
+        own, other = (".".join(each.split(".")[:depth]) for each in (name, imported))
+        if own != other:
+            return own in order and other in order and order.index(other) < order.index(own)
+    return False
+
+
+PLANTED = {
+    imports_upwards: [
+        ("kvshim.store.mvcc.a", "kvshim.store.apply.b"),
+        ("kvshim.store.apply.a", "kvshim.store.watch.b"),
+        ("kvshim.node.startup.a", "kvshim.node.run"),
+        ("kvshim.base.a", "kvshim.config.b"),
+    ],
+    log_knows_its_user: [("raft.a", "pglog.b"), ("raft.a", "kvshim.b"), ("pglog.a", "kvshim.b")],
+    is_in_no_layer: [("kvshim.loose", "os"), ("kvshim.cli.a", "kvshim.loose")],
+    uses_anothers_library: [("kvshim.store.mvcc.a", "apsw.Connection")],
+    contradicts_its_group: [("kvshim.node.run", "kvshim.inspection.b")],
+    contradicts_the_map: [("kvshim.cli.data.a", "kvshim.cli.inspecting.b")],
+}
+
+
+@pytest.mark.parametrize("rule", PLANTED)
+def test_each_rule_for_imports_finds_only_the_planted_offenders(rule):
+    assert [pair for pair in all_imports() + PLANTED[rule] if rule(*pair)] == PLANTED[rule]
+
+
+def cycle_in(pairs: Iterable[tuple[str, str]]) -> list[str]:
     graph: dict[str, set[str]] = {name: set() for name, _ in modules()}
-    for name, imported in all_imports():
+    for name, imported in pairs:
         graph[name].add(imported if imported in graph else imported.rpartition(".")[0])
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
-        raise AssertionError(" imports ".join(reversed(error.args[1]))) from None
+        return error.args[1][::-1]
+    return []
 
 
-def test_libraries_are_imported_by_their_own_packages_only():
-    offenders = [
-        f"{name} must not use {imported}"
-        for name, imported in all_imports()
-        if (packages := ONLY_IN.get(imported.split(".")[0])) is not None
-        and not any(is_in(name, package) for package in packages)
-    ]
-    assert not offenders, "\n".join(offenders)
+def test_no_modules_import_each_other_in_a_cycle():
+    """Imports inside functions and under `TYPE_CHECKING` count."""
+    assert cycle_in(all_imports()) == []
+    assert cycle_in([*all_imports(), ("kvshim.base.errors", "kvshim.base.files.name")])
 
 
-def test_every_module_belongs_to_a_package():
-    homeless = [
-        name
-        for name, _ in modules()
-        if name.startswith("kvshim")
-        and level_of(name) is None
-        and not any(is_in(name, package) for package in SHARED)
-    ]
-    assert homeless == []
-
-
-def page_parts() -> list[str]:
-    """The page's prose and its code blocks, alternating."""
-    return (ROOT / "docs" / "ARCHITECTURE.md").read_text().split("```")
-
-
-def mapped_folders() -> list[str]:
-    return re.findall(r"^\s*([a-z0-9_/]+/)\s", "".join(page_parts()[1::2]), re.MULTILINE)
-
-
-def test_architecture_page_map_is_in_import_order():
-    folders = [folder.rstrip("/").replace("/", ".") for folder in mapped_folders()]
-    order = [each for each in folders if each.startswith("kvshim.") or each in ("pglog", "raft")]
-
-    def position(module: str) -> int | None:
-        return next((at for at, package in enumerate(order) if is_in(module, package)), None)
-
-    pairs = {(position(name), position(imported)) for name, imported in all_imports()}
-    upwards = [
-        f"{order[importer]} imports {order[imported]}, which is above it"
-        for importer, imported in pairs
-        if importer is not None and imported is not None and imported < importer
-    ]
-    assert not upwards, "\n".join(upwards)
-
-
-def test_architecture_page_map_equals_folders():
+def test_the_map_equals_the_folders():
+    tops = ("kvshim", "pglog", "raft", "protos", "conformance", "bench")
     real = {
-        str(path.relative_to(ROOT)) + "/"
-        for package in ("kvshim", "pglog", "raft", "protos", "conformance", "bench")
-        for path in [ROOT / package, *(ROOT / package).glob("*/")]
-        if path.is_dir() and path.name not in ("__pycache__",)
+        ".".join(path.relative_to(ROOT).parts)
+        for parent in (*tops, *(f"kvshim/{group}" for group in GROUPS))
+        for path in [ROOT / parent, *(ROOT / parent).glob("*/")]
+        if path.is_dir() and path.name != "__pycache__"
     }
     assert sorted(mapped_folders()) == sorted(real)
 
 
 def test_the_modules_that_the_architecture_page_names_exist():
-    page = "".join(page_parts()[::2])
+    page = "".join(PAGE.read_text().split("```")[::2]) + "`apply.planted`"
     named = re.findall(r"`([a-z_]+(?:\.[a-z_0-9]+)+)(?:\.[A-Z]\w*)?`", page)
-    modules_named = {name for name in named if not name.endswith((".db", ".json", ".py"))}
-    known = {name for name, _ in modules()}
-    assert modules_named
-    assert {name for name in modules_named if not {name, f"kvshim.{name}"} & known} == set()
+    known = "".join(f".{name} " for name, _ in modules())
+    missing = {name for name in named if f".{name} " not in known}
+    assert {name for name in missing if not name.endswith((".db", ".json", ".py"))} == {
+        "apply.planted"
+    }
 
 
 def test_the_architecture_page_has_short_lines():
-    page = (ROOT / "docs" / "ARCHITECTURE.md").read_text()
-    assert [line for line in page.splitlines() if len(line) > 100] == []
+    assert [line for line in PAGE.read_text().splitlines() if len(line) > 100] == []

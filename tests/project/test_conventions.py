@@ -9,7 +9,7 @@ from functools import cache
 
 import pytest
 
-from tests.project.test_architecture import modules
+from tests.project.sources import modules
 
 CALLABLES_MAX = 2
 CLOCKS = {"now", "clock", "wall_clock", "sleep"}

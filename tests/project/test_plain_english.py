@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.logs import LogEvent
-from tests.project.test_architecture import ROOT, modules
+from tests.project.sources import ROOT, modules
 
 # Only phrases that are wrong in any sentence. A space also matches a line break or an underscore.
 INSTEAD_OF = {

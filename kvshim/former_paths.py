@@ -1,0 +1,89 @@
+"""Keeps the module paths of 0.3.0 importing, as the same modules as their present paths.
+
+`kvshim/__init__.py` loads this when an import finds no file, so a node never does.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import sys
+from importlib.abc import Loader
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import Final
+
+_MOVED_INTO: Final = {
+    "kvshim.backup.destination": (
+        "batched_delete blocking_calls data_disk destinations folder local_files object_clients"
+        " object_errors object_listing object_settings object_store opening"
+    ),
+    "kvshim.backup.layout": (
+        "catalog changes encryption histories index_format manifest markers missing_files names"
+        " position predecessors spans times"
+    ),
+    "kvshim.backup.restore": (
+        "change_recorder rebuild restore_plan restore_selection restore_target verification"
+    ),
+    "kvshim.backup.sending": (
+        "change_sender configured_destination full_backups host housekeeping member_host moments"
+        " progress resuming sender sender_assignment"
+    ),
+    "kvshim.backup.work": (
+        "copier full_backup_upload index_upload job_reports jobs pruning retention survey"
+    ),
+    "kvshim.base": (
+        "child_process component errors files json_values lazy periodic requests rpc text types"
+        " version"
+    ),
+    "kvshim.cli.cluster": (
+        "add_node certs client_cert join missing_certs move remove_node repair roles status"
+        " status_endpoints"
+    ),
+    "kvshim.cli.data": (
+        "backup backup_list backup_prune backup_verify export_data import_data import_endpoint"
+        " import_url recover restore restore_choice restore_flags restore_steps"
+    ),
+    "kvshim.cli.inspecting": "du history reach_text show source_options sql ui undo",
+    "kvshim.cluster": "integrity joining leases membership operator proposals reads upkeep",
+    "kvshim.inspection": "kubernetes ui",
+    "kvshim.node": "front_ends startup",
+    "kvshim.serving": "api gateway http transport",
+    "kvshim.store": "apply backend bbolt exchange mvcc watch",
+}
+"""For each package, the modules and packages that were in its parent."""
+
+MOVED: Final = {
+    "kvshim.log_console": "kvshim.logs.console",
+    "kvshim.log_output": "kvshim.logs.output",
+    "kvshim.logrotate": "kvshim.logs.rotation",
+    **{
+        f"{package.rpartition('.')[0]}.{name}": f"{package}.{name}"
+        for package, names in _MOVED_INTO.items()
+        for name in names.split()
+    },
+}
+
+
+def present_path(name: str) -> str:
+    """Where a module is now; `name` if it has not moved."""
+    for former, present in MOVED.items():
+        if f"{name}.".startswith(f"{former}."):
+            return present + name.removeprefix(former)
+    return name
+
+
+class _Aliases(Loader):
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        present = present_path(name)
+        if present == name or importlib.util.find_spec(present) is None:
+            return None
+        return ModuleSpec(name, self)
+
+    def exec_module(self, module: ModuleType) -> None:
+        sys.modules[module.__name__] = importlib.import_module(present_path(module.__name__))
+
+
+ALIASES: Final = _Aliases()
+
+# Before Python's own finder, which would load the files of a moved package a second time.
+sys.meta_path.insert(0, ALIASES)
