@@ -127,7 +127,7 @@ def _etcdctl(known: dict[str, Any]) -> Iterator[str]:
     yield "| command | status | test |\n|---|---|---|"
     for command, entry in known.items():
         if "test" in entry:
-            yield f"| `{command}` | works | {_test(entry['test'])} |"
+            yield f"| `{command}` | {entry.get('note', 'works')} | {_test(entry['test'])} |"
         else:
             yield f"| `{command}` | {entry['note']} | |"
     yield ""

@@ -27,7 +27,7 @@ MEMBER: tuple[Flag, ...] = (
     ),
     Flag(
         _M, "snapshot-count", Kind.UINT64, "10000", _A, "Number of commits between snapshots.",
-        "the log is truncated after each checkpoint, not after a number of commits",
+        "the log is truncated continuously, and needs no snapshot for that",
     ),
     Flag(
         _M, "heartbeat-interval", Kind.UINT, "100", _O,
@@ -63,7 +63,7 @@ MEMBER: tuple[Flag, ...] = (
     ),
     Flag(
         _M, "max-wals", Kind.UINT, "5", _A, "Write-ahead log files to keep.",
-        "the log is a single file, truncated after each checkpoint",
+        "the log's entries are in one file, raft.db-entries, whose space is reused",
     ),
     Flag(
         _M, "memory-mlock", Kind.BOOL, "false", _A, "Pin the pages of the store in memory.",
