@@ -90,6 +90,7 @@ PART ?= $(PARTS)
 
 .DEFAULT_GOAL := help
 .PHONY: demo-undo kubernetes-types surface released-stores other-python
+.PHONY: help-all
 .PHONY: help setup run run-cluster fmt lint type proto compatibility lock demo-ha demo-backup demo-install
 .PHONY: clean test test-long conformance test-all test-parts coverage suites users differential
 .PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators many versions wheel deb
@@ -99,7 +100,15 @@ PART ?= $(PARTS)
 .PHONY: programs/go programs/python real-cluster real-cluster/files install
 .PHONY: $(addprefix part/,$(PARTS))
 
+COMMON := run run-cluster install deb image fmt lint type test test-long conformance bench
+
 help:
+	@for target in $(COMMON); do \
+		awk -F ':.*## ' -v target=$$target '$$1 == target {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST); \
+	done
+	@printf '\nFor demos, longer tests, generators and releases, run: make help-all\n'
+
+help-all:
 	@awk -F ':.*## ' '/^##@ /{printf "%s%s\n", gap, substr($$0, 5); gap = "\n"} \
 		/^[a-z-]+:.*## /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
@@ -124,10 +133,10 @@ $(BROWSER_SETUP): $(SETUP) requirements/browser.txt
 	@touch $@
 
 RUN_BIN = $(shell $(MAKE) -s -q $(COMPILED) && echo build/compiled/bin || echo $(BIN))
-run: $(SETUP) ## start a node on 127.0.0.1:2379, data in ./kvshim.data; compiled if `make wheel` is current
+run: $(SETUP) ## start a node on 127.0.0.1:2379, with data in ./kvshim.data
 	$(RUN_BIN)/kvshim --name default --data-dir kvshim.data --log-format console
 
-run-cluster: $(SETUP) ## try three nodes on free ports, beside `make run`; Ctrl-C removes them
+run-cluster: $(SETUP) ## try three nodes on free ports; Ctrl-C removes them
 	@$(BIN)/python -m scripts.run_cluster
 
 fmt: $(SETUP) ## format the code
@@ -179,7 +188,7 @@ clean: ## remove the virtual environment and all build output
 
 ##@ Test
 
-test: lint type test/quick ## run lint, type checks and the quick tests; needs no root, Go or PostgreSQL (5 minutes)
+test: lint type test/quick ## run lint, type checks and the quick tests (5 minutes)
 
 test/quick: $(SETUP)
 	$(PYTEST) tests -m 'not long and not nightly' $(WORKERS)
@@ -189,7 +198,7 @@ test/quick: $(SETUP)
 test/collect: programs
 	-$(PYTEST) tests --collect-only -q > /dev/null
 
-test-long: ## test real clusters, power cuts, upgrades and front ends, and run more simulations
+test-long: ## test real clusters, power cuts, upgrades and front ends
 	$(MAKE) --no-print-directory -k -j 1 test-long/real test-long/alone test-long/simulated
 
 test-long/real test-long/alone: $(SETUP) $(if $(OTHER_PYTHON),build/other,$(TESTED))
@@ -231,7 +240,7 @@ build/pythons/%/.setup:
 		'python=$*.*=*_$(if $(filter 3.12,$*),cpython,cp$(subst .,,$*))' --prefix '$(abspath $(@D))'
 	@touch $@
 
-conformance: $(CONFORMANCE_SETUP) ## test against real etcd, etcdctl and kube-apiserver, built from their Go modules
+conformance: $(CONFORMANCE_SETUP) ## test with real etcd, etcdctl and kube-apiserver (needs Go)
 	$(MAKE) --no-print-directory -j 2 $(TESTED) programs
 	$(MAKE) --no-print-directory -k -j 1 conformance/alone conformance/others
 
@@ -397,7 +406,7 @@ $(COMPILED_LIBRARIES): $(SETUP) requirements/kvshim.txt
 	build/compiled/bin/python $(LOCKED)/kvshim.txt
 	@touch $@
 
-install: $(COMPILED_WHEEL) ## compile and install the kvshim command: in /usr/local/bin as root, else in ~/.local/bin
+install: $(COMPILED_WHEEL) ## compile and install kvshim, in ~/.local or as root in /opt
 	umask 022 && $(BIN)/python -m venv '$(INSTALL_DIR)'
 	umask 022 && '$(INSTALL_DIR)/bin/python' $(LOCKED)/kvshim.txt
 	umask 022 && '$(INSTALL_DIR)/bin/python' $(PIP_INSTALL) --no-deps --force-reinstall build/dist/kvshim-*.whl
@@ -405,13 +414,13 @@ install: $(COMPILED_WHEEL) ## compile and install the kvshim command: in /usr/lo
 	'$(COMMAND_DIR)/kvshim' version
 	@[ "$$(command -v kvshim)" -ef '$(COMMAND_DIR)/kvshim' ] || echo 'To run it as kvshim, put $(COMMAND_DIR) first in PATH.'
 
-deb: $(call packaged,$(PYTHONS),$(ARCHITECTURES)) ## build this machine's Debian package, in build/release; for others, pass PYTHONS='3.11 3.13' ARCHITECTURES=arm64
+deb: $(call packaged,$(PYTHONS),$(ARCHITECTURES)) ## build the Debian package, in build/release
 	$(if $(PYTHONS),,$(error /usr/bin/python3 does not exist: name the package's Pythons, as in PYTHONS='3.11 3.13'))
 	for architecture in $(ARCHITECTURES); do \
 		$(BIN)/python -m scripts.deb --architecture $$architecture --python $(PYTHONS) $(PACKAGE) || exit; \
 	done
 
-image: $(call packaged,$(IMAGE_PYTHON),$(ARCHITECTURE) $(FOREIGN)) ## build this machine's container images, in build/release; for both architectures, pass ARCHITECTURES='amd64 arm64' (needs mmdebstrap and Go)
+image: $(call packaged,$(IMAGE_PYTHON),$(ARCHITECTURE) $(FOREIGN)) ## build the container images (needs mmdebstrap and Go)
 	$(BIN)/python -m scripts.image $(if $(FOREIGN),,--native) $(PACKAGE)
 
 release: $(call compiled,$(RELEASE_PYTHONS),$(RELEASE_ARCHITECTURES)) ## build all release files, with checksums, in build/release (half an hour)
@@ -421,7 +430,7 @@ release: $(call compiled,$(RELEASE_PYTHONS),$(RELEASE_ARCHITECTURES)) ## build a
 	$(MAKE) --no-print-directory deb image PURE= PYTHONS='$(RELEASE_PYTHONS)' ARCHITECTURES='$(RELEASE_ARCHITECTURES)'
 	cd build/release && sha256sum * > SHA256SUMS
 
-bench: $(SETUP) $(TESTED) ## benchmark against etcd, and print each figure with its goal (40 minutes; needs micromamba)
+bench: $(SETUP) $(TESTED) ## benchmark against etcd (40 minutes; needs micromamba)
 	$(AS_TESTED) $(BIN)/python -m bench $(BENCH)
 
 bench-hour: $(SETUP) $(TESTED) ## run 300 writes/s and a compaction a minute for an hour; check that memory and files do not grow

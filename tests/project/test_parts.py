@@ -28,3 +28,12 @@ def test_every_nightly_test_belongs_to_a_part_that_runs_it():
 def test_suites_page_lists_the_parts():
     section = (ROOT / "docs/suites.md").read_text().partition("| part | ")[2].partition("\n\n")[0]
     assert re.findall(r"^\| `([a-z0-9.-]+)`", section, re.MULTILINE) == make("test-parts").split()
+
+
+def test_help_fits_a_terminal_and_points_to_the_other_targets():
+    short, full = make("help"), make("help-all")
+    common, every = (set(re.findall(r"(?m)^  make (\S+)", page)) for page in (short, full))
+    assert len(common) == 12
+    assert common < every
+    assert max(map(len, short.splitlines())) <= 80
+    assert short.endswith("make help-all\n")
