@@ -12,8 +12,8 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvshim.backup.layout.changes import Moment, encode_changes
-from kvshim.backup.layout.markers import Owner
+from kvshim.backup.layout.changes import TimeMark, encode_changes
+from kvshim.backup.layout.markers import TimelineOwner
 from kvshim.backup.layout.names import (
     MANIFEST,
     UPTIME,
@@ -74,7 +74,7 @@ class Past:
         self._age = age
         self._cluster = next(name for name in real if name.endswith(MANIFEST)).partition("/")[0]
         self._real = {name.split("/", 2)[2]: data for name, data in real.items() if "Z/" in name}
-        (self._owner,) = filter(None, map(Owner.parse, self._real))
+        (self._owner,) = filter(None, map(TimelineOwner.parse, self._real))
         (self._newest,) = {found[0] for found in map(FullBackupName.parse, self._real) if found}
         self._oldest_hour = age.hours + 24 * age.days + 1
 
@@ -122,7 +122,7 @@ class Past:
         entries = [Entry(Index(index), term, b"") for index in indexes]
         return encode_changes(
             LogPart(term, 0, entries, [0] * len(entries)),
-            [Moment(name.time_ms, name.last.index)],
+            [TimeMark(name.time_ms, name.last.index)],
             name.time_ms,
             cluster_id=int(self._cluster, 16),
             cluster_version=FORMAT_VERSION,

@@ -24,9 +24,9 @@ from typing import Any
 from unittest import mock
 
 from kvshim.backup.destination.folder import Folder
-from kvshim.backup.layout.changes import Moment, encode_changes
+from kvshim.backup.layout.changes import TimeMark, encode_changes
 from kvshim.backup.layout.index_format import CREATED, MODIFIED, IndexName, IndexWriter
-from kvshim.backup.layout.markers import HistoryId, Owner
+from kvshim.backup.layout.markers import HistoryId, TimelineOwner
 from kvshim.backup.layout.names import (
     MANIFEST,
     UPTIME,
@@ -130,7 +130,7 @@ class Day:
         self.written: set[bytes] = set()
         for folder in ("about", "copies", "changes", "index"):
             (self.root / folder).mkdir(parents=True)
-        self._put(Owner(HistoryId(1), _BEGIN_MS, 1).file)
+        self._put(TimelineOwner(HistoryId(1), _BEGIN_MS, 1).file)
 
     def generated_hour(self) -> None:
         stem = FullBackupName(self._at, self._now_ms).stem
@@ -172,7 +172,7 @@ class Day:
                     self._index += 1
                     old = self._revision - COMPACTION_SECONDS * WRITES_PER_SECOND
                     entries.append(self._entry(compaction=pb.CompactionRequest(revision=old)))
-                moments.append(Moment(self._now_ms, self._index))
+                moments.append(TimeMark(self._now_ms, self._index))
             replay.apply(entries)
             name, data = encode_changes(
                 LogPart(_TERM, 0, entries, [0] * len(entries)),

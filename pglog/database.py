@@ -16,7 +16,7 @@ from pglog.connection_string import parse
 from pglog.entries import EntryMissing, EntryPosition, read
 from pglog.front_ends import read_view
 from pglog.guard import Guard
-from pglog.identity import SeenTimelines, Server, Stamp
+from pglog.identity import SeenTimelines, ServerRun, Stamp
 from pglog.inspection import INCOMPLETE, LogState, read_state, refuse_if_locked
 from pglog.options import FrontEnd
 from pglog.replay import is_ahead
@@ -58,7 +58,7 @@ class Database:
         """Does the log have entries, as far as is known?"""
         self.local_host = ""
         """This machine's address towards the server; empty if the server runs on this machine."""
-        self.server = Server()
+        self.server = ServerRun()
         self.stamp = Stamp()
         """The server and the database of the newest connection."""
 
@@ -152,7 +152,7 @@ class Database:
         session.bind(Guard(server.started, state.table_oid, state.log_id, lock), stamp)
         return session
 
-    def _note(self, server: Server, state: LogState) -> Stamp:
+    def _note(self, server: ServerRun, state: LogState) -> Stamp:
         self.stamp = stamp = Stamp.of(server, state.database_oid, state.table_oid)
         self.begun, self.server = state.begun, server
         return stamp

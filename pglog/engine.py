@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Final
 
 from pglog import snapshots
-from pglog.backoff import PAUSE_SECONDS, Backoff
 from pglog.batch import DamagedBatch, EntryBatch
 from pglog.connection import ThreadConnection
 from pglog.database import Database
@@ -30,6 +29,7 @@ from pglog.proposals import ProposalQueue
 from pglog.replay import EntryReplay, is_ahead
 from pglog.session import ConnectionLost, DatabaseError, PostgresSession, is_read_only
 from pglog.wire import CommittedEntries
+from raft.backoff import PAUSE_SECONDS, Backoff
 from raft.interface import Index, LogError, StateMachine, Term, UnexpectedLogError
 from raft.options import NodeHooks
 

@@ -16,7 +16,7 @@ REPLACED: Final = 1 << 32
 
 
 @dataclass(frozen=True, slots=True)
-class Timeline:
+class WalTimeline:
     """A system identifier and one of its timelines; "" and 0 if the server hides them."""
 
     system: str = ""
@@ -36,17 +36,17 @@ class Timeline:
             return self.system and f"{self.system}/"
         return f"{self.system}/{self.number:08X}"
 
-    def differs_from(self, other: Timeline) -> bool:
+    def differs_from(self, other: WalTimeline) -> bool:
         """Do the two differ in a part that is known for both?"""
         parts = ((self.system, other.system), (self.number, other.number))
         return any(mine and theirs and mine != theirs for mine, theirs in parts)
 
 
 @dataclass(frozen=True, slots=True)
-class Server:
+class ServerRun:
     """One run of one PostgreSQL server. `started` is in microseconds, and 0 if it is hidden."""
 
-    timeline: Timeline = Timeline()
+    timeline: WalTimeline = WalTimeline()
     started: int = 0
 
     @property
@@ -63,12 +63,12 @@ class Stamp:
     if they are unknown.
     """
 
-    timeline: Timeline = Timeline()
+    timeline: WalTimeline = WalTimeline()
     tables: int = 0
     run: int = 0
 
     @classmethod
-    def of(cls, server: Server, database_oid: int, table_oid: int) -> Self:
+    def of(cls, server: ServerRun, database_oid: int, table_oid: int) -> Self:
         """Make the stamp of a log's tables on a server."""
         run = crc32(b"%d" % server.started) >> 4 | 1 if server.started else 0
         tables = crc32(b"%d/%d" % (database_oid, table_oid)) | 1 if database_oid else 0
@@ -94,15 +94,15 @@ class Stamp:
 class Acceptance:
     """Records that an operator went back to `timeline`, at server time `at` in microseconds."""
 
-    timeline: Timeline = Timeline()
+    timeline: WalTimeline = WalTimeline()
     at: int = 0
 
-    def passes_over(self, timeline: Timeline) -> bool:
+    def passes_over(self, timeline: WalTimeline) -> bool:
         """Is this a later timeline of the same system?"""
         accepted = self.timeline
         return timeline.system == accepted.system and 0 < accepted.number < timeline.number
 
-    def abandoned(self, used_on: Timeline, epoch: int) -> bool:
+    def abandoned(self, used_on: WalTimeline, epoch: int) -> bool:
         """Was the log whose last epoch began on this timeline abandoned?
 
         A later failover reuses the abandoned timeline numbers, but has newer epochs.
@@ -127,31 +127,31 @@ class SeenTimelines:
         """Replaced, never modified in place. The most recently changed system comes last."""
         self.in_use = in_use
         self._lock = threading.Lock()
-        self._listeners: list[Callable[[Timeline], None]] = []
+        self._listeners: list[Callable[[WalTimeline], None]] = []
 
-    def on_change(self, listener: Callable[[Timeline], None]) -> None:
+    def on_change(self, listener: Callable[[WalTimeline], None]) -> None:
         """Call `listener` synchronously after each change, on the thread that made it."""
         self._listeners.append(listener)
 
-    def is_superseded(self, timeline: Timeline) -> bool:
+    def is_superseded(self, timeline: WalTimeline) -> bool:
         """Has a later timeline of the same system been seen, or has the system been replaced?"""
         highest = self.highest.get(timeline.system, 0)
         return highest == REPLACED or 0 < timeline.number < highest
 
-    def see(self, timeline: Timeline) -> None:
+    def see(self, timeline: WalTimeline) -> None:
         """Remember a timeline if it is the highest one of its system."""
         with self._lock:
             if timeline.number > self.highest.get(timeline.system, 0):
                 self._set(timeline)
 
-    def use(self, timeline: Timeline) -> None:
+    def use(self, timeline: WalTimeline) -> None:
         """Remember that the log is on this system now."""
         with self._lock:
             if timeline.system in ("", self.in_use):
                 return
             before, self.in_use = self.in_use, timeline.system
             if before:
-                self._set(Timeline(before, REPLACED))
+                self._set(WalTimeline(before, REPLACED))
             else:
                 self._notify(timeline)
 
@@ -161,11 +161,15 @@ class SeenTimelines:
             self.acceptance = acceptance
             self._set(acceptance.timeline)
 
-    def _set(self, timeline: Timeline) -> None:
+    def _set(self, timeline: WalTimeline) -> None:
         others = [item for item in self.highest.items() if item[0] != timeline.system]
         self.highest = dict([*others[1 - SYSTEMS_MAX :], (timeline.system, timeline.number)])
         self._notify(timeline)
 
-    def _notify(self, timeline: Timeline) -> None:
+    def _notify(self, timeline: WalTimeline) -> None:
         for listener in self._listeners:
             listener(timeline)
+
+
+Server, Timeline = ServerRun, WalTimeline
+"""The names in 0.3.0."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final, Self
 
-from pglog.identity import Stamp, Timeline
+from pglog.identity import Stamp, WalTimeline
 from pglog.session import PostgresSession, Row
 
 READ_RECORD: Final = """
@@ -105,8 +105,10 @@ def stamp_of(token: str, server: str) -> Stamp:
     """Read the stamp in the record's columns."""
     digits = token.replace("-", "")
     if digits[12] != _STAMPED:
-        return Stamp(Timeline.parse(server))
-    return Stamp(Timeline.parse(server), int(digits[:8], 16), int(digits[8:12] + digits[13:16], 16))
+        return Stamp(WalTimeline.parse(server))
+    return Stamp(
+        WalTimeline.parse(server), int(digits[:8], 16), int(digits[8:12] + digits[13:16], 16)
+    )
 
 
 def _new_token(stamp: Stamp) -> str:

@@ -22,7 +22,7 @@ from pglog.front_ends import (
     leave,
     read_view,
 )
-from pglog.identity import Stamp, Timeline
+from pglog.identity import Stamp, WalTimeline
 from pglog.inspection import MissingRights, missing_rights, missing_standby
 from pglog.leader_record import LeaderRecord
 from pglog.options import DatabaseNotes, FrontEnd, PostgresOptions
@@ -50,7 +50,7 @@ class MonitorObserver(Protocol):
     def checked(self, failure: str) -> None:
         """The reason why the database fails; empty when it works."""
 
-    def connected(self, address: str, timeline: Timeline) -> None:
+    def connected(self, address: str, timeline: WalTimeline) -> None:
         """The first connection to this run of a server is open."""
 
     def noted(self, notes: DatabaseNotes) -> None:

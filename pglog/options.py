@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from pglog.identity import Timeline
+from pglog.identity import WalTimeline
 from raft.former_names import former_fields
 from raft.interface import MemberId
 
@@ -79,7 +79,7 @@ class PostgresHooks:
     """Gets a clause that says why PostgreSQL cannot be used; empty when it works again."""
     on_history_lost: Callable[[str], None] = _ignore
     """Gets a message: the database has lost acknowledged entries, or may have."""
-    on_server: Callable[[str, Timeline], None] = _ignore
+    on_server: Callable[[str, WalTimeline], None] = _ignore
     """Gets the host and port of the server in use, at the start and whenever it changes."""
     on_notes: Callable[[DatabaseNotes], None] = _ignore
     """Gets the limitations of a database that otherwise works, whenever they change."""

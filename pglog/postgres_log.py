@@ -21,7 +21,7 @@ from pglog.database import Database
 from pglog.engine import PostgresEngine
 from pglog.entries import EntryPosition
 from pglog.forwarder import Forwarder
-from pglog.identity import REPLACED, Timeline
+from pglog.identity import REPLACED, WalTimeline
 from pglog.leader_record import LeaderRecord
 from pglog.monitor import Monitor
 from pglog.options import DatabaseNotes, FrontEnd, FrontEndCalls, PostgresHooks, PostgresOptions
@@ -413,7 +413,7 @@ class PostgresLog:
         """See `pglog.monitor.MonitorObserver`."""
         self._note_failure("watch", failure)
 
-    def connected(self, address: str, timeline: Timeline) -> None:
+    def connected(self, address: str, timeline: WalTimeline) -> None:
         """See `pglog.monitor.MonitorObserver`."""
         self._on_loop.call(self._hooks.on_server, address, timeline)
 
@@ -479,7 +479,7 @@ class PostgresLog:
         if self._engine.commit_index < position.index:
             self._engine.mailbox.put(partial(self._engine.confirmed, position))
 
-    def _broadcast_timeline(self, timeline: Timeline) -> None:
+    def _broadcast_timeline(self, timeline: WalTimeline) -> None:
         """Tell the other front ends of a timeline, in case their addresses lead to an older one."""
 
         async def send(to: MemberId) -> None:

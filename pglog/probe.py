@@ -18,14 +18,8 @@ import psycopg
 from psycopg.conninfo import conninfo_attempts
 
 from pglog.guard import STARTED
-from pglog.identity import Server, Timeline
-from pglog.session import (
-    ConnectionLost,
-    DatabaseError,
-    PostgresSession,
-    StatementRefused,
-    Value,
-)
+from pglog.identity import ServerRun, WalTimeline
+from pglog.session import ConnectionLost, DatabaseError, PostgresSession, StatementRefused, Value
 
 ANSWER_SECONDS: Final = 2.0
 """How long to wait for the other addresses if one has a usable server."""
@@ -61,7 +55,7 @@ class Answer:
 
     address: Address
     session: PostgresSession
-    server: Server
+    server: ServerRun
     is_writable: bool
     has_tables: bool
     now: int
@@ -82,7 +76,7 @@ def ask(parameters: dict[str, str], address: Address, schema: str, seconds: floa
         session.close()
         raise ConnectionLost(str(error)) from None
     number = int(str(written), 16) if written else int(replayed or 0)
-    server = Server(Timeline(str(system or ""), number), int(started or 0))
+    server = ServerRun(WalTimeline(str(system or ""), number), int(started or 0))
     is_writable = not standby and not read_only
     return Answer(address, session, server, is_writable, bool(has_tables), int(now or 0))
 

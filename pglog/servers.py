@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from pglog.identity import REPLACED, Acceptance, SeenTimelines, Server, Timeline
+from pglog.identity import REPLACED, Acceptance, SeenTimelines, ServerRun, WalTimeline
 from pglog.probe import Address, Answer, Survey, ask
 from pglog.session import ConnectionLost, DatabaseError, PostgresSession
 
@@ -29,7 +29,7 @@ class TwoPrimaries(ConnectionLost):
 
 
 class Servers:
-    """The servers that an address names. `accept` is a `Server.id` that may be superseded."""
+    """The servers that an address names. `accept` is a `ServerRun.id` that may be superseded."""
 
     def __init__(
         self, parameters: dict[str, str], schema: str, seen: SeenTimelines, accept: str = ""
@@ -39,13 +39,13 @@ class Servers:
         self._seen = seen
         self._accept = accept
         self._lock = threading.RLock()
-        self._sessions: WeakKeyDictionary[PostgresSession, Server] = WeakKeyDictionary()
+        self._sessions: WeakKeyDictionary[PostgresSession, ServerRun] = WeakKeyDictionary()
         self.refusals: tuple[str, ...] = ()
         """The errors of servers that run but refuse a connection, at the last `probe_all`."""
         self.lockout = ""
         """Why the last two `probe_all` reached no primary; empty once a connection is opened."""
         self._probe_failure = ""
-        self._chosen: Server | None = None
+        self._chosen: ServerRun | None = None
         self._shortcut: Address | None = None
         """The address of the chosen server, until a connection to it fails."""
         seen.on_change(self._leave_superseded)
@@ -128,7 +128,7 @@ class Servers:
         except DatabaseError as error:
             return f"{name}: {error}"
         if not rows or not acceptance.abandoned(
-            Timeline.parse(str(rows[0][0])), int(rows[0][1] or 0)
+            WalTimeline.parse(str(rows[0][0])), int(rows[0][1] or 0)
         ):
             return ""
         return (
@@ -176,10 +176,10 @@ class Servers:
             self.lockout = self._probe_failure = ""
             return True
 
-    def _leave_superseded(self, _: Timeline) -> None:
+    def _leave_superseded(self, _: WalTimeline) -> None:
         self._leave(lambda server: self._seen.is_superseded(server.timeline))
 
-    def _leave(self, is_wrong: Callable[[Server], bool]) -> None:
+    def _leave(self, is_wrong: Callable[[ServerRun], bool]) -> None:
         with self._lock:
             if self._chosen is not None and is_wrong(self._chosen):
                 self._shortcut = None

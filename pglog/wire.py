@@ -10,7 +10,7 @@ from typing import Final, Self
 
 from pglog.batch import EntryBatch
 from pglog.entries import EntryPosition
-from pglog.identity import Timeline
+from pglog.identity import WalTimeline
 from pglog.leader_record import LeaderRecord
 from raft.interface import ENTRY_BYTES_MAX, Index, Term
 
@@ -62,7 +62,7 @@ class CommittedEntries:
     commit_index: int
     before: EntryPosition
     batches: tuple[EntryBatch, ...]
-    timeline: Timeline = field(default_factory=Timeline)
+    timeline: WalTimeline = field(default_factory=WalTimeline)
 
     def encode(self) -> bytes:
         """Encode the message as a payload."""
@@ -97,11 +97,11 @@ def payload_bytes(batches: Sequence[EntryBatch]) -> int:
 
 
 @lru_cache(maxsize=4)
-def decode_timeline(payload: bytes) -> Timeline:
+def decode_timeline(payload: bytes) -> WalTimeline:
     """Decode a payload. Raises `Malformed`."""
     if len(payload) > _TIMELINE_BYTES_MAX or not payload.isascii():
         raise Malformed
-    return Timeline.parse(payload.decode())
+    return WalTimeline.parse(payload.decode())
 
 
 def encode_record(record: LeaderRecord) -> bytes:

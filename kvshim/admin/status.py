@@ -173,7 +173,7 @@ class MemberView:
 
 
 @dataclass(frozen=True, slots=True)
-class PeerStatus:
+class PeerReport:
     """A member's answer to another member."""
 
     view: Annotated[MemberView, INLINE]

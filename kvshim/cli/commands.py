@@ -12,7 +12,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 
-class Command(NamedTuple):
+class CliCommand(NamedTuple):
     """One row of the table."""
 
     name: str
@@ -52,160 +52,165 @@ INSPECT: Final = "Inspect"
 # fmt: off
 GROUPS: Final = {
     "Cluster": (
-        Command("status", "cluster.status", "Show cluster health, problems and members", (
+        CliCommand("status", "cluster.status", "Show cluster health, problems and members", (
             "kvshim status",
             "kvshim status --watch",
             "kvshim status --check",
             "kvshim status --endpoints https://10.0.0.1:2379 --cluster --cacert ca.crt",
         )),
-        Command("add-node", "cluster.add_node", "Print the command that joins another node", (
+        CliCommand("add-node", "cluster.add_node", "Print the command that joins another node", (
             "kvshim add-node",
             "kvshim add-node --renew node-2",
         )),
-        Command("join", "cluster.join", "Join a cluster and start this node", (
+        CliCommand("join", "cluster.join", "Join a cluster and start this node", (
             "kvshim join 10.0.0.1:2380#TOKEN",
             "kvshim join 10.0.0.1:2380 --token-file token --install-service",
         )),
-        Command("remove-node", "cluster.remove_node", "Remove a member from the cluster", (
+        CliCommand("remove-node", "cluster.remove_node", "Remove a member from the cluster", (
             "kvshim remove-node node-3",
         )),
-        Command("roles", "cluster.roles", "Show or set the number of voters and standbys", (
+        CliCommand("roles", "cluster.roles", "Show or set the number of voters and standbys", (
             "kvshim roles",
             "kvshim roles --voters 5 --standbys 1",
         )),
-        Command("certs", "cluster.certs", "Show certificates, or issue one for a client", (
+        CliCommand("certs", "cluster.certs", "Show certificates, or issue one for a client", (
             "kvshim certs",
             "kvshim certs -o json",
         )),
-        Command("certs client", "cluster.client_cert",
-                "Issue a client certificate, as for an API server", (
+        CliCommand("certs client", "cluster.client_cert",
+                   "Issue a client certificate, as for an API server", (
             "kvshim certs client --into /etc/kubernetes/pki/kvshim",
             "kvshim certs client --into alice --name alice --days 90",
         )),
-        Command("notify", "cluster.notify", "Test notifications", (
+        CliCommand("notify", "cluster.notify", "Test notifications", (
             "kvshim notify test",
         )),
-        Command("notify test", "cluster.notify",
-                "Send a test message, and call the heartbeat URL", (
+        CliCommand("notify test", "cluster.notify",
+                   "Send a test message, and call the heartbeat URL", (
             "kvshim notify test",
             "kvshim notify test --notify-file /etc/kvshim/notify.urls",
         )),
-        Command("install-service", "service", "Run the node as a systemd service", (
+        CliCommand("install-service", "service", "Run the node as a systemd service", (
             "kvshim install-service",
             "kvshim install-service --backup-to=/mnt/nas/kvshim",
         )),
     ),
     "Data": (
-        Command("backup", "data.backup", "List, verify, create or prune backups", (
+        CliCommand("backup", "data.backup", "List, verify, create or prune backups", (
             "kvshim backup list",
             "kvshim backup now",
         )),
-        Command("backup list", "data.backup", "Show the restorable periods and full backups", (
+        CliCommand("backup list", "data.backup", "Show the restorable periods and full backups", (
             "kvshim backup list",
             "kvshim backup list s3://backups/prod -o json",
         )),
-        Command("backup verify", "data.backup", "Check that the backups can be restored", (
+        CliCommand("backup verify", "data.backup", "Check that the backups can be restored", (
             "kvshim backup verify --max-age 5m",
             "kvshim backup verify s3://backups/prod --all --key-file backup.key",
         )),
-        Command("backup now", "data.backup", "Create and verify a full backup", (
+        CliCommand("backup now", "data.backup", "Create and verify a full backup", (
             "kvshim backup now",
             "kvshim backup now --pin before-upgrade",
         )),
-        Command("backup unpin", "data.backup", "Let a pinned backup expire", (
+        CliCommand("backup unpin", "data.backup", "Let a pinned backup expire", (
             "kvshim backup unpin before-upgrade",
         )),
-        Command("backup dismiss", "data.backup",
-                "End the warning about an earlier cluster's backups", (
+        CliCommand("backup dismiss", "data.backup",
+                   "End the warning about an earlier cluster's backups", (
             "kvshim backup dismiss",
         )),
-        Command("backup prune", "data.backup",
-                "Delete expired backups, or those of an old cluster", (
+        CliCommand("backup prune", "data.backup",
+                   "Delete expired backups, or those of an old cluster", (
             "kvshim backup prune --dry-run",
             "kvshim backup prune s3://backups/prod --cluster 5f3a9c0e1b2d4a67",
         )),
-        Command("restore", "data.restore",
-                "Restore a backup to a point in time, as a new cluster", (
+        CliCommand("restore", "data.restore",
+                   "Restore a backup to a point in time, as a new cluster", (
             "kvshim restore --from s3://backups/prod --data-dir /var/lib/kvshim",
             "kvshim restore --from /mnt/nas/kvshim --at '10m ago' --dry-run",
             "kvshim restore --from /mnt/nas/kvshim --data-dir trial --rehearse --start",
         )),
-        Command("import", "data.import_data", "Import the data of etcd, kine or k8s-dqlite", (
+        CliCommand("import", "data.import_data", "Import the data of etcd, kine or k8s-dqlite", (
             "kvshim import snapshot.db --data-dir /var/lib/kvshim",
             "kvshim import --from-endpoint http://127.0.0.1:2379 --data-dir kvshim.data",
         )),
-        Command("export", "data.export_data", "Export a stopped node's data as an etcd snapshot", (
+        CliCommand("export", "data.export_data",
+                   "Export a stopped node's data as an etcd snapshot", (
             "kvshim export snapshot.db --data-dir /var/lib/kvshim",
         )),
-        Command("move", "cluster.move", "Move a running cluster's log to PostgreSQL", (
+        CliCommand("move", "cluster.move", "Move a running cluster's log to PostgreSQL", (
             "kvshim move --to postgresql://kvshim@db.example.com/kvshim",
         )),
     ),
     INSPECT: (
-        Command("du", "inspecting.du", "Show what is big, and what is written most", (
+        CliCommand("du", "inspecting.du", "Show what is big, and what is written most", (
             "kvshim du",
             "kvshim du --by namespace",
             "kvshim du configmaps --by key --limit 10",
             "kvshim du --sort writes --since 1h",
             "kvshim du --from snapshot.db",
         )),
-        Command("history", "inspecting.history", "Show the changes of an object or a namespace", (
+        CliCommand("history", "inspecting.history",
+                   "Show the changes of an object or a namespace", (
             "kvshim history deploy/web -n shop --diff",
             "kvshim history -n shop --since 2h",
             "kvshim history namespaces --deleted --since 7d",
             "kvshim history --prefix /service/batman/",
         )),
-        Command("diff", "inspecting.diff", "Show what differs between two moments", (
+        CliCommand("diff", "inspecting.diff", "Show what differs between two moments", (
             "kvshim diff --since 1h",
             "kvshim diff -n shop --since 2h --until 1h --diff",
             "kvshim diff deployments --since 1d --from s3://backups/prod -o json",
         )),
-        Command("show", "inspecting.show", "Show an object as it is, or as it was", (
+        CliCommand("show", "inspecting.show", "Show an object as it is, or as it was", (
             "kvshim show deploy/web -n shop",
             "kvshim show configmaps/shop/settings --at '2h ago'",
             "kvshim show nodes/node-1 --from s3://backups/prod -o json",
         )),
-        Command("sql", "inspecting.sql", "Query the objects with SQL", (
+        CliCommand("sql", "inspecting.sql", "Query the objects with SQL", (
             'kvshim sql "SELECT namespace, count(*) FROM objects GROUP BY 1"',
             "kvshim sql \"SELECT name, field(object, 'spec.nodeName') FROM objects\"",
             "kvshim sql --at '2h ago' -o csv < pods.sql",
         )),
-        Command("undo", "inspecting.undo", "Print manifests that bring back what was deleted", (
+        CliCommand("undo", "inspecting.undo", "Print manifests that bring back what was deleted", (
             "kvshim undo namespaces/shop -o shop.yaml",
             "kvshim undo deploy/web -n shop -o web.yaml",
             "kvshim undo -n shop --at '10m ago' -o shop.yaml",
             "kvshim undo -n shop --since 30m -o shop.yaml",
             "kvshim undo ns/shop --from snapshot.db --include-existing -o shop.yaml",
         )),
-        Command("ui", "inspecting.ui", "Show health, sizes and changes in a browser", (
+        CliCommand("ui", "inspecting.ui", "Show health, sizes and changes in a browser", (
             "kvshim ui",
             "kvshim ui --demo",
             "kvshim ui --from snapshot.db --port 8379",
         )),
     ),
     "Repair": (
-        Command("repair", "cluster.repair", "Replace a member's corrupt store with the leader's", (
+        CliCommand("repair", "cluster.repair",
+                   "Replace a member's corrupt store with the leader's", (
             "kvshim repair --member node-2",
         )),
-        Command("recover", "data.recover", "Rebuild a cluster that has permanently lost quorum", (
+        CliCommand("recover", "data.recover",
+                   "Rebuild a cluster that has permanently lost quorum", (
             "kvshim recover --data-dir /var/lib/kvshim",
             "kvshim recover --data-dir /var/lib/kvshim --from-this-node",
         )),
     ),
     "Other": (
-        Command("with-server", "with_server", "Run tests or any command with a temporary etcd", (
+        CliCommand("with-server", "with_server", "Run tests or any command with a temporary etcd", (
             "kvshim with-server -- pytest -x",
             "kvshim with-server --data-dir kept -- go test ./...",
         )),
-        Command("completion", "completion", "Print the completion script for bash, zsh or fish", (
+        CliCommand("completion", "completion",
+                   "Print the completion script for bash, zsh or fish", (
             "source <(kvshim completion bash)",
             'kvshim completion zsh > "${fpath[1]}/_kvshim"',
             "kvshim completion fish > ~/.config/fish/completions/kvshim.fish",
         )),
-        Command("version", "version", "Show version information", (
+        CliCommand("version", "version", "Show version information", (
             "kvshim version",
         )),
-        Command("help", "help", "Show help for a command, or list the node's flags", (
+        CliCommand("help", "help", "Show help for a command, or list the node's flags", (
             "kvshim help backup verify",
             "kvshim help flags",
             "kvshim help man | man -l -",
@@ -217,14 +222,14 @@ GROUPS: Final = {
 COMMANDS: Final = {command.name: command for group in GROUPS.values() for command in group}
 
 
-def find(arguments: Sequence[str]) -> Command | None:
+def find(arguments: Sequence[str]) -> CliCommand | None:
     """The command or subcommand that the arguments begin with."""
     if not arguments or " " in arguments[0]:
         return None
     return COMMANDS.get(" ".join(arguments[:2])) or COMMANDS.get(arguments[0])
 
 
-def subcommands(name: str = "") -> dict[str, Command]:
+def subcommands(name: str = "") -> dict[str, CliCommand]:
     """The subcommands of `name` by their last word; without a name, the top-level commands."""
     split = ((command.name.rpartition(" "), command) for command in COMMANDS.values())
     return {word: command for (parent, _, word), command in split if parent == name}

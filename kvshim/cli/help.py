@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from kvshim.cli.commands import GROUPS, INSPECT, Command, Option, Syntax, find, subcommands
+from kvshim.cli.commands import GROUPS, INSPECT, CliCommand, Option, Syntax, find, subcommands
 from kvshim.cli.output import Style, say
 from kvshim.cli.syntax import (
     FLAGS,
@@ -93,7 +93,7 @@ def _overview() -> Iterator[str]:
     yield "More:    kvshim version | kvshim help COMMAND | kvshim help flags"
 
 
-def _page(command: Command) -> Iterator[str]:
+def _page(command: CliCommand) -> Iterator[str]:
     syntax = syntax_of(command)
     yield f"Usage: kvshim {command.name} {syntax.arguments}".rstrip()
     for paragraph in (syntax.description or f"{command.summary}.").split("\n\n"):

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from kvshim.base.version import KVSHIM_VERSION
-from kvshim.cli.commands import COMMANDS, Command, Option
+from kvshim.cli.commands import COMMANDS, CliCommand, Option
 from kvshim.cli.syntax import HELP_OPTION, RETIRED_NOTE, SOURCES_NOTE, flag_sections, syntax_of
 
 _DESCRIPTION: Final = (
@@ -57,7 +57,7 @@ def man_page() -> Iterator[str]:
     yield from (".SH SEE ALSO", ".BR etcdctl (1)")
 
 
-def _command(command: Command) -> Iterator[str]:
+def _command(command: CliCommand) -> Iterator[str]:
     syntax = syntax_of(command)
     yield f".SS {_escaped(f'kvshim {command.name} {syntax.arguments}')}"
     for paragraph in (syntax.description or f"{command.summary}.").split("\n\n"):

@@ -8,7 +8,7 @@ from importlib import import_module
 
 import click
 
-from kvshim.cli.commands import Command, Option, Syntax, subcommands
+from kvshim.cli.commands import CliCommand, Option, Syntax, subcommands
 from kvshim.config.extra_flags import EXTRAS
 from kvshim.config.flag import SIZES, Disposition, Flag, Kind, Section
 from kvshim.config.flag_tables import ETCD_FLAGS
@@ -49,7 +49,7 @@ _SUGGESTIONS = {
 """Values of flags that etcd parses as plain strings."""
 
 
-def syntax_of(command: Command) -> Syntax:
+def syntax_of(command: CliCommand) -> Syntax:
     """The syntax of a command, with its subcommands and -h. Imports the command's module."""
     module = import_module(f"kvshim.cli.{command.module}")
     syntax: Syntax = getattr(module, "SYNTAX", None) or _from_click(

@@ -20,7 +20,12 @@ from kvshim.backup.layout.encryption import Keyring
 from kvshim.backup.layout.histories import History, read_histories, replaced_by
 from kvshim.backup.layout.index_format import CREATED, DELETED, IndexBlockValues, IndexReader
 from kvshim.backup.restore.restore_selection import BackupNotFound, choose_lineage
-from kvshim.backup.restore.restore_target import Target, TimeSeenTwice, newest_target, target_at
+from kvshim.backup.restore.restore_target import (
+    RestoreTarget,
+    TimeSeenTwice,
+    newest_target,
+    target_at,
+)
 from kvshim.base.errors import StorageError
 from kvshim.base.files import rename_unsynced
 from kvshim.inspection.backup_reader import BackupReader
@@ -113,7 +118,7 @@ class BackupsSource:
             raise NotKept(str(error)) from None
         return self._moment_of_target(target)
 
-    def _moment_of_target(self, target: Target) -> Moment:
+    def _moment_of_target(self, target: RestoreTarget) -> Moment:
         if target.missing:
             raise NotKept(f"{target.missing}: {self._kept()}")
         for segment in reversed(self._segments.all):

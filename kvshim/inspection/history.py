@@ -59,7 +59,7 @@ class HistoryRow:
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class KeyHistory:
     reach: Reach
     window: Window
     rows: tuple[HistoryRow, ...]
@@ -70,12 +70,12 @@ class History:
     """Whether changes of Events or Leases were left out."""
 
 
-def history(inspector: Inspector, query: HistoryQuery) -> History:
+def history(inspector: Inspector, query: HistoryQuery) -> KeyHistory:
     """Raises `KvshimError`."""
     return consistently(lambda: _history(inspector, query))
 
 
-def _history(inspector: Inspector, query: HistoryQuery) -> History:
+def _history(inspector: Inspector, query: HistoryQuery) -> KeyHistory:
     keys = WithoutRoutine(inspector, query)
     _, _, until = inspector.locate(query.until)
     source, reach, window = inspector.window(query.since, until, DEFAULT_WINDOW_MS)
@@ -97,7 +97,7 @@ def _history(inspector: Inspector, query: HistoryQuery) -> History:
         )
         rows = list(islice(kept, query.limit))
         has_more = next(kept if query.without_status else changes, None) is not None
-    return History(reach, window, tuple(reversed(rows)), has_more, keys.omitted)
+    return KeyHistory(reach, window, tuple(reversed(rows)), has_more, keys.omitted)
 
 
 def is_status_update(inspector: Inspector, edit: Edit) -> bool:

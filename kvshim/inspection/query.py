@@ -21,7 +21,7 @@ _INTEGERS: Final = range(-(1 << 63), 1 << 63)
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class QueryResult:
     reach: Reach
     moment: Moment
     columns: tuple[str, ...]
@@ -30,17 +30,17 @@ class Answer:
     """Sentences on values for which `field` may have given NULL in place of their content."""
 
 
-def query(inspector: Inspector, text: str, when: When, limits: Limits) -> Answer:
+def query(inspector: Inspector, text: str, when: When, limits: Limits) -> QueryResult:
     """Raises `QueryError`, and other `KvshimError`."""
 
     prefix, decoder = inspector.prefix, inspector.decoder
 
-    def run() -> Answer:
+    def run() -> QueryResult:
         source, reach, moment = inspector.locate(when)
         objects = _Objects(source.state(moment.revision), prefix, decoder)
         with inspector.progress("Running the query"):
             columns, rows = run_query(text, objects.rows(), objects.field, limits)
-        return Answer(reach, moment, columns, rows, objects.warnings())
+        return QueryResult(reach, moment, columns, rows, objects.warnings())
 
     return consistently(run)
 

@@ -121,7 +121,7 @@ class Selection:
         return self.keys.contains(key) and (self.accepts is None or self.accepts(key))
 
 
-class Entry(NamedTuple):
+class KeyInfo(NamedTuple):
     """A key in a state, without its value."""
 
     key: bytes
@@ -162,7 +162,7 @@ class Edit(NamedTuple):
 class State(Protocol):
     """All keys at one revision. It is valid until its source is closed or asked for another."""
 
-    def entries(self, selection: Selection) -> Iterator[Entry]:
+    def entries(self, selection: Selection) -> Iterator[KeyInfo]:
         """The selected keys in key order. Reads no value."""
 
     def objects(self, selection: Selection) -> Iterator[KeyValue]:

@@ -13,7 +13,7 @@ from kvshim.base.types import KeyValue, LeaseID, Revision
 from kvshim.inspection.source import (
     Change,
     Edit,
-    Entry,
+    KeyInfo,
     Moment,
     NotKept,
     Period,
@@ -153,10 +153,10 @@ class StoreState:
         self._reader = reader
         self._revision = revision
 
-    def entries(self, selection: Selection) -> Iterator[Entry]:
+    def entries(self, selection: Selection) -> Iterator[KeyInfo]:
         accepts = selection.accepts
         rows = self._reader.entries(selection.keys, self._revision)
-        return map(Entry._make, rows if accepts is None else (r for r in rows if accepts(r[0])))
+        return map(KeyInfo._make, rows if accepts is None else (r for r in rows if accepts(r[0])))
 
     def objects(self, selection: Selection) -> Iterator[KeyValue]:
         for entry in self.entries(selection):

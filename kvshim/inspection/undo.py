@@ -25,7 +25,7 @@ from kvshim.inspection.kubernetes.lifecycle import (
 )
 from kvshim.inspection.kubernetes.manifests import is_terminating, items
 from kvshim.inspection.kubernetes.paths import lookup
-from kvshim.inspection.kubernetes.plan import Cluster, LeftOut, Plan
+from kvshim.inspection.kubernetes.plan import KnownObjects, LeftOut, Plan
 from kvshim.inspection.kubernetes.undo import Incident, name_list, plan_incident
 from kvshim.inspection.kubernetes.values import Format, Value
 from kvshim.inspection.kubernetes.volumes import rescue
@@ -182,7 +182,7 @@ class _Planner:
         targets = (*scope.targets, *map(self._inspector.select, _WITH_VOLUMES))
         return [*(each.selection for each in targets), *map(Selection.of_key, near)]
 
-    def _cluster(self, source: Source, moment: Moment, past: Collection[Name]) -> Cluster:
+    def _cluster(self, source: Source, moment: Moment, past: Collection[Name]) -> KnownObjects:
         def read(state: State, resource: str) -> Iterator[tuple[Name, Value]]:
             keys = Selection.of_prefix(make_key(Name(resource, "", ""), self._prefix))
             for each in state.objects(keys):
@@ -192,7 +192,7 @@ class _Planner:
         if any(name.resource == "persistentvolumeclaims" for name in past):
             volumes = dict(read(source.state(moment.revision), "persistentvolumes"))
         is_live = store is not None and store.is_of_node and self._existing is Existing.LEAVE_OUT
-        return Cluster(self._present, volumes, lambda: read(self._now(), "services"), is_live)
+        return KnownObjects(self._present, volumes, lambda: read(self._now(), "services"), is_live)
 
     def _incident(
         self, source: Source, moment: Moment, past: dict[Name, Value], selected: list[Name]

@@ -13,7 +13,7 @@ from kvshim.inspection.kubernetes.lifecycle import is_default_account, left_to_c
 from kvshim.inspection.kubernetes.manifests import is_terminating
 from kvshim.inspection.kubernetes.noise import is_noise
 from kvshim.inspection.kubernetes.paths import lookup
-from kvshim.inspection.kubernetes.plan import Cluster, LeftOut, Objects, Plan
+from kvshim.inspection.kubernetes.plan import KnownObjects, LeftOut, Objects, Plan
 from kvshim.inspection.kubernetes.restoring import revert
 from kvshim.inspection.kubernetes.undo import differs, name_list
 from kvshim.inspection.kubernetes.values import Format, Value
@@ -167,7 +167,7 @@ def _retire_records(plan: Plan, present: Objects) -> None:
         status = record_status(now.content)
         is_undone = status == "deployed" and recorded_in(name) in restored
         if is_undone and (failed := as_failed(now.content)):
-            revert(plan, name, replace(now, content=failed), now, Cluster(present))
+            revert(plan, name, replace(now, content=failed), now, KnownObjects(present))
         if name in plan.manifests:
             plan.reasons[name] = "the undone revision, marked as failed"
             del plan.left_out[name]

@@ -28,7 +28,7 @@ from kvshim.base.text import go_duration as go_duration
 from kvshim.base.text import printable, printable_json
 from kvshim.config import ConfigError, LogConfig, LogFormat, Url
 from kvshim.logs.console import console_line
-from kvshim.logs.output import Descriptor, Destination, QueuedOutput
+from kvshim.logs.output import Descriptor, LogSink, QueuedOutput
 from kvshim.logs.rotation import RotatingFile
 
 FINISH_SECONDS_MAX: Final = 1.0
@@ -298,7 +298,7 @@ def _line(chain: list[Processor], level: str, fields: dict[str, object]) -> byte
     return cast(bytes, line)
 
 
-def _open(name: str, config: LogConfig) -> Destination:
+def _open(name: str, config: LogConfig) -> LogSink:
     if name in ("stdout", "stderr"):
         return Descriptor(_STDERR if name == "stderr" else _STDOUT)
     try:

@@ -23,7 +23,7 @@ WAIT_SECONDS_MAX: Final = 0.02
 long. A crash then loses no line, and a request is logged before it is answered."""
 
 
-class Destination(Protocol):
+class LogSink(Protocol):
     """A stream or a file."""
 
     def write(self, lines: Sequence[bytes]) -> None:
@@ -57,7 +57,7 @@ class Descriptor:
 class QueuedOutput:
     """One output of the log. `report` makes the line that says how many lines were dropped."""
 
-    def __init__(self, destination: Destination, report: Callable[[int], bytes]) -> None:
+    def __init__(self, destination: LogSink, report: Callable[[int], bytes]) -> None:
         self._destination = destination
         self._report = report
         self._changed = threading.Condition()  # reentrant: a finalizer may log at any point

@@ -36,7 +36,7 @@ from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.log_handle import LogHandle
 from kvshim.cluster.membership.peer_times import PeerTimes
 from kvshim.cluster.membership.peers import Peers
-from kvshim.cluster.membership.removal import Removal
+from kvshim.cluster.membership.removal import MemberRemoval
 from kvshim.cluster.operator.admin_socket import AdminServer
 from kvshim.cluster.operator.client_expiry import ClientExpiry
 from kvshim.cluster.operator.component import Operator
@@ -107,7 +107,7 @@ class Components:
     machine: ApplyMachine
     delivery: OutcomeDispatcher
     auth: Authenticator
-    removal: Removal
+    removal: MemberRemoval
     peers: Peers
     membership: ClusterMembership
     joining: Joining
@@ -392,7 +392,9 @@ def _assemble(core: _Core) -> Components:
     log_move_changed = asyncio.Event()
     postponed = PostponedInstall(context)
     machine = _machine(core, on_corrupt, log_move_changed, postponed)
-    removal = Removal(context.data_dir, context.cluster_id, context.registry, store, context.logger)
+    removal = MemberRemoval(
+        context.data_dir, context.cluster_id, context.registry, store, context.logger
+    )
     tls = MemberTls(context)
     warn_of_ignored_flags(context)
     peers = _peers(core, removal, tls)
@@ -498,7 +500,7 @@ def _disk_times(core: _Core) -> DiskTimes:
     )
 
 
-def _peers(core: _Core, removal: Removal, tls: MemberTls) -> Peers:
+def _peers(core: _Core, removal: MemberRemoval, tls: MemberTls) -> Peers:
     context, own_log = core.context, core.own_log
     config, version = context.config, context.version
     options = (

@@ -30,14 +30,14 @@ _M_MMAP_THRESHOLD = -3
 _M_ARENA_MAX = -8
 
 
-class Cache(Protocol):
+class Shrinkable(Protocol):
     """Holds data in memory that it can read from the disk again."""
 
     def release_memory(self) -> None:
         """Drop what is unlikely to be needed soon. Must not wait. Event loop."""
 
 
-async def release_unused_memory(caches: Sequence[Cache]) -> None:
+async def release_unused_memory(caches: Sequence[Shrinkable]) -> None:
     """Keep the caches in proportion to the present load, until cancelled."""
     # `free` returns only the end of the heap to the system; this returns all of its free pages.
     malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)

@@ -19,11 +19,11 @@ from kvshim.cluster.membership.member_calls import NOTIFIED, MemberCalls
 from kvshim.store.backend.repairs import recorded_repairs
 
 if TYPE_CHECKING:
-    from kvshim.notifications.notifier import Notifier
+    from kvshim.notifications.notifier import ClusterNotifier
 
 
 class Notifications:
-    """Answers the call `NOTIFIED`, and runs the `Notifier` if the node has one."""
+    """Answers the call `NOTIFIED`, and runs the `ClusterNotifier` if the node has one."""
 
     def __init__(
         self,
@@ -32,11 +32,11 @@ class Notifications:
         status: Callable[[], Awaitable[NodeStatus]],
     ) -> None:
         self._context = context
-        self._notifier: Notifier | None = None
+        self._notifier: ClusterNotifier | None = None
         if context.config.notify is not None:
             from kvshim.notifications import notifier
 
-            self._notifier = notifier.Notifier(context, context.config.notify, calls, status)
+            self._notifier = notifier.ClusterNotifier(context, context.config.notify, calls, status)
         calls.answer(NOTIFIED, self._answer)
 
     async def run(self) -> None:

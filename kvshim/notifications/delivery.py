@@ -26,7 +26,7 @@ HEARTBEAT: Final = Message("", "", "")
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class SendResult:
     """The URLs that were reached, with their lines, and why the others were not."""
 
     reached: Mapping[str, int] = field(repr=False)
@@ -45,17 +45,17 @@ class Recipients:
         """Raises `UrlFileError`."""
         return await asyncio.to_thread(read_urls, self.path)
 
-    async def send(self, message: Message | None, skip: Collection[str] = ()) -> Outcome:
+    async def send(self, message: Message | None, skip: Collection[str] = ()) -> SendResult:
         """Try each URL that is not in `skip`. Without a message, only check that they are valid."""
         try:
             lines = {url: line for url, line in (await self.urls()).items() if url not in skip}
         except UrlFileError as error:
-            return Outcome({}, [str(error)])
+            return SendResult({}, [str(error)])
         if not self.is_heartbeat and find_spec("apprise") is None:
             missing = f"the library apprise is not installed: {install_advice('notify')}"
-            return Outcome({}, [python_replaced() or missing])
+            return SendResult({}, [python_replaced() or missing])
         failures = await self._run_worker(list(lines), message)
-        return Outcome(
+        return SendResult(
             {url: line for url, line in lines.items() if not failures[url]},
             [f"line {lines[url]} of {self.path}: {why}" for url, why in failures.items() if why],
         )

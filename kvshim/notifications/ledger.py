@@ -19,7 +19,7 @@ OWN: Final = "own/"
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class LedgerEntry:
     """The last message about one key."""
 
     version: int
@@ -31,7 +31,7 @@ class Entry:
     """How many times in a row the problem came back within a day."""
 
 
-Ledger: TypeAlias = Mapping[str, Entry]
+Ledger: TypeAlias = Mapping[str, LedgerEntry]
 
 
 def merged(ledger: Ledger, other: Ledger) -> Ledger:

@@ -19,7 +19,7 @@ _EXCEPTION: Final = re.compile(r"(Error(?=\()|Exception(?=\()|unexpectedly(?=:))
 """The details of an unexpected error, which may quote a stored key or value."""
 
 
-class Event(StrEnum):
+class Occasion(StrEnum):
     """Why a message is sent. The value is part of its title."""
 
     PROBLEM = "problem"
@@ -38,16 +38,16 @@ class Message:
     kind: str
 
 
-def compose(event: Event, causes: Collection[Cause], action: str, sender: str) -> Message:
+def compose(event: Occasion, causes: Collection[Cause], action: str, sender: str) -> Message:
     """One message about all `causes`. `action` is what kvshim did; a repair has its own."""
     causes = [replace(cause, text=_EXCEPTION.sub(r"\1", cause.text)) for cause in causes]
     ordered = sorted(causes, key=lambda cause: list(Severity).index(cause.severity))
     worst, lines = ordered[0], []
-    if event is Event.RESOLVED:
+    if event is Occasion.RESOLVED:
         kind = "success"
         lines += [f"No longer the case: {cause.text}" for cause in ordered]
         lines += [f"What kvshim did: {action}", "What to do: nothing more about this"]
-    elif event is Event.REPAIRED:
+    elif event is Occasion.REPAIRED:
         kind = "info"
         lines += [f"What happened: {worst.text}", f"What kvshim did: {worst.advice}"]
         lines += ["What to do: nothing now; if it happens again, check that machine's disk"]
@@ -65,7 +65,7 @@ def compose(event: Event, causes: Collection[Cause], action: str, sender: str) -
 def trial_message(sender: str) -> Message:
     """The message of `kvshim notify test`, and of a member that checks a URL which has failed."""
     body = f"Notifications reach you. There is nothing to do.\n\n{printable(sender)}"
-    return Message(f"kvshim {Event.TEST}: notifications work", body, "info")
+    return Message(f"kvshim {Occasion.TEST}: notifications work", body, "info")
 
 
 def action_of(health: Health) -> str:

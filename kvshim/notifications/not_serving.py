@@ -1,7 +1,7 @@
 """Notifications of a node that does not serve: it exits with an error, or waits at its start.
 
-It has no status and no peers, so it sends for itself. Once it serves again, its `Notifier` finds
-the problem in the ledger, and ends it.
+It has no status and no peers, so it sends for itself. Once it serves again, its `ClusterNotifier`
+finds the problem in the ledger, and ends it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from kvshim.config.model import NotifyConfig
 from kvshim.logs import LogEvent, Logger
 from kvshim.notifications.containment import contained
 from kvshim.notifications.delivery import Recipients
-from kvshim.notifications.ledger import OWN, Entry
+from kvshim.notifications.ledger import OWN, LedgerEntry
 from kvshim.notifications.ledger_file import load_ledger, save_ledger
 from kvshim.notifications.messages import compose, signature
 from kvshim.notifications.problems import Observation
@@ -113,7 +113,7 @@ class LoneSender:
         notice, last = next(schedule.due(now, {}), None), schedule.ledger.get(_FAILED_ATTEMPT)
         if notice is None or (last and abs(now - last.sent_at) < self.config.delay_s):
             return ()
-        attempt = Entry(last.version + 1 if last else 1, now)
+        attempt = LedgerEntry(last.version + 1 if last else 1, now)
         schedule.record({_FAILED_ATTEMPT: attempt})
         if not await asyncio.to_thread(save_ledger, self.data_dir, schedule.ledger):
             return ["every restart would repeat it: make the data directory or /dev/shm writable"]

@@ -30,7 +30,7 @@ from kvshim.notifications.ledger import Ledger
 from kvshim.notifications.ledger_file import load_ledger, save_ledger
 from kvshim.notifications.messages import action_of, compose, signature, trial_message, utc
 from kvshim.notifications.not_serving import start_delay
-from kvshim.notifications.outbox import Outbox
+from kvshim.notifications.outbox import MessageOutbox
 from kvshim.notifications.problems import observation_of
 from kvshim.notifications.schedule import Schedule
 from kvshim.store.backend.repairs import recorded_repairs
@@ -41,7 +41,7 @@ _FIRST_LEADER_SECONDS: Final = 10.0
 _ADVICE: Final = "check that file and the service, then run `kvshim notify test` on that machine"
 
 
-class Notifier:
+class ClusterNotifier:
     """Watches the cluster, and sends what is due."""
 
     def __init__(
@@ -58,7 +58,7 @@ class Notifier:
         self.agreement = Agreement(
             self._schedule, calls, context.registry.own_id, lambda: list(self._names())
         )
-        self._outbox = Outbox(Recipients(config.file)) if config.file else None
+        self._outbox = MessageOutbox(Recipients(config.file)) if config.file else None
         self._saved: Ledger = {}
         self._health = NOT_DIAGNOSED
         self._now = asyncio.get_running_loop().time
@@ -137,7 +137,7 @@ class Notifier:
             self._beat_at = self._now()
             self._beat_failures = (await recipients.send(HEARTBEAT)).failures
 
-    async def _send_round(self, outbox: Outbox) -> None:
+    async def _send_round(self, outbox: MessageOutbox) -> None:
         await outbox.begin_round()
         repairs = await self._exchange()
         while outbox.is_ready and any(self._schedule.due(time.time(), repairs)):

@@ -18,7 +18,7 @@ BACKLOG_MAX: Final = 10
 PAUSE_ROUNDS_MAX: Final = 16
 
 
-class Outbox:
+class MessageOutbox:
     """Each round calls `begin_round`, then `send` while `is_ready`, then `retry`."""
 
     def __init__(self, recipients: Recipients) -> None:

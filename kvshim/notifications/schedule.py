@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from kvshim.admin.status import Cause, Severity
-from kvshim.notifications.ledger import Entry, Ledger, merged
-from kvshim.notifications.messages import Event
+from kvshim.notifications.ledger import Ledger, LedgerEntry, merged
+from kvshim.notifications.messages import Occasion
 from kvshim.notifications.problems import Observation
 
 DAY_SECONDS: Final = 86400.0
@@ -25,7 +25,7 @@ RELAPSES_MAX: Final = 4
 class Notice:
     """A message that is due, and the ledger's new entries once it has been sent."""
 
-    event: Event
+    event: Occasion
     causes: Collection[Cause]
     entries: Ledger
 
@@ -87,15 +87,15 @@ class Schedule:
         opened = self._open()
         begun = {key: s.problem for key, s in self._sightings.items() if self._is_news(key, s)}
         if begun:
-            yield self._notice(Event.PROBLEM, begun, now)
+            yield self._notice(Occasion.PROBLEM, begun, now)
         for key, repair in repairs.items():
             if key not in self.ledger:
-                yield Notice(Event.REPAIRED, [repair], {key: Entry(1, now)})
+                yield Notice(Occasion.REPAIRED, [repair], {key: LedgerEntry(1, now)})
         if ended := {key: problem for key, problem in opened.items() if self._has_ended(key)}:
-            yield self._notice(Event.RESOLVED, ended, now)
+            yield self._notice(Occasion.RESOLVED, ended, now)
         lasting = {k: p for k, p in self.current.problems.items() if k in opened and k not in begun}
         if any(abs(now - self.ledger[key].sent_at) >= DAY_SECONDS for key in lasting):
-            yield self._notice(Event.REMINDER, lasting, now)
+            yield self._notice(Occasion.REMINDER, lasting, now)
 
     def _is_news(self, key: str, sighting: _Sighting) -> bool:
         is_critical = sighting.problem.severity is Severity.CRITICAL
@@ -113,11 +113,13 @@ class Schedule:
         needed = min(DAY_SECONDS, self._delay_seconds * 4.0 ** self.ledger[key].relapses)
         return key in self._quiet_seconds and self._quiet_seconds[key] >= needed
 
-    def _notice(self, event: Event, problems: Mapping[str, Cause], now: float) -> Notice:
+    def _notice(self, event: Occasion, problems: Mapping[str, Cause], now: float) -> Notice:
         entries = {}
         for key, problem in problems.items():
             last = self.ledger.get(key)
-            entry = Entry(self._version(key) + 1, now, None if event is Event.RESOLVED else problem)
+            entry = LedgerEntry(
+                self._version(key) + 1, now, None if event is Occasion.RESOLVED else problem
+            )
             if last is not None and last.problem is not None:
                 entry = replace(entry, relapses=last.relapses)
             elif last is not None and abs(now - last.sent_at) < DAY_SECONDS:

@@ -14,7 +14,7 @@ _CLIENT_HOSTS = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ServerPlan:
     """All flags of a server, and the address for its clients."""
 
     flags: tuple[str, ...]
@@ -24,7 +24,7 @@ class Plan:
     data_dir: Path
 
 
-def plan(flags: Sequence[str], free_port: int, data_dir: Path) -> Plan:
+def plan(flags: Sequence[str], free_port: int, data_dir: Path) -> ServerPlan:
     """Complete `flags`, which override `data_dir`. A port 0 in them becomes `free_port`.
 
     Raises `ConfigError`, as the server would.
@@ -52,7 +52,7 @@ def plan(flags: Sequence[str], free_port: int, data_dir: Path) -> Plan:
         "data-dir": str(data_dir),
     }
     complete = tuple(f"--{name}={text}" for name, text in decided.items())
-    return Plan(complete, endpoint, host, port, data_dir)
+    return ServerPlan(complete, endpoint, host, port, data_dir)
 
 
 def _given_texts(flags: Sequence[str]) -> Mapping[str, str]:

@@ -15,7 +15,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from kvshim.testing import environment, process
-from kvshim.testing.plan import Plan, plan
+from kvshim.testing.plan import ServerPlan, plan
 from kvshim.testing.ports import reserved_port
 from kvshim.testing.process import ServerError
 
@@ -25,7 +25,7 @@ __all__ = ["Server", "ServerError", "cluster", "server"]
 class Server:
     """A running server, made by `server()`."""
 
-    def __init__(self, plan: Plan, directory: Path, *, keeps_data: bool = False) -> None:
+    def __init__(self, plan: ServerPlan, directory: Path, *, keeps_data: bool = False) -> None:
         """With `keeps_data` the data is never removed, because other members rely on it."""
         self._plan = plan
         self._directory = directory

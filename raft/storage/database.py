@@ -113,7 +113,7 @@ def create(db: apsw.Connection, path: Path) -> None:
     db.execute(form.CONNECTION).fetchall()
     with db:
         db.execute(form.CREATE).fetchall()
-        db.execute(form.SAVE_STATE, form.LogState().row())
+        db.execute(form.SAVE_STATE, form.StateRow().row())
     db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
     sync_path(path.parent)  # SQLite does that for journals, not for the database file
 

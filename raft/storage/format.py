@@ -131,7 +131,7 @@ def entry_crc(index: int, term: int, data: bytes, kind: int) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class LogState:
+class StateRow:
     """The single row of `state`. Ids are 0 until set; `generation` names the kv file in use."""
 
     cluster_id: int = 0
@@ -162,14 +162,18 @@ class LogState:
         )
 
 
-def load_state(db: apsw.Connection, path: Path) -> LogState:
+LogState = StateRow
+"""The name in 0.3.0."""
+
+
+def load_state(db: apsw.Connection, path: Path) -> StateRow:
     """Read the state row and check its checksum. Raises `LogError`."""
     with suppress(TypeError, ValueError, struct.error):  # a torn page has values of any type
         row = db.execute(LOAD_STATE).fetchone()
         if row is None:
             raise LogDamaged(f"{path} is damaged and has no state row")
         cluster, member, generation, term, vote, commit, compacted_index, compacted_term, crc = row
-        state = LogState(
+        state = StateRow(
             int(cluster, 16),
             int(member, 16),
             generation,

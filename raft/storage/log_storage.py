@@ -40,7 +40,7 @@ from raft.storage.database import (
 )
 from raft.storage.entry_index import EntryIndex
 from raft.storage.entry_layout import LogEnd
-from raft.storage.format import LogState
+from raft.storage.format import StateRow
 from raft.storage.log_write import LogWrite, merged
 from raft.storage.stored_entries import StoredEntries
 
@@ -200,7 +200,7 @@ class LogStorage:
 
     def forget_bootstrap(self) -> None:
         """Undo `bootstrap`. Only for a log that never ran."""
-        self._restart(LogState())
+        self._restart(StateRow())
 
     def start_new_cluster(self, cluster_id: int, *, generation: int) -> None:
         """Turn this log into that of a new cluster, in one transaction and in a new term.
@@ -408,7 +408,7 @@ class LogStorage:
             self._index.append(entry)
 
     @property
-    def _current_state(self) -> LogState:
+    def _current_state(self) -> StateRow:
         """The state row with the newest commit index, which the file may lack."""
         if self._commit == self._state.commit_index:
             return self._state
@@ -460,7 +460,7 @@ class LogStorage:
         if compact_through is not None:
             self._index.compact(state.compacted_index)
 
-    def _state_after(self, batch: LogWrite, generation: int | None) -> LogState:
+    def _state_after(self, batch: LogWrite, generation: int | None) -> StateRow:
         """Return the state with the batch's term, vote and snapshot; else the same object."""
         state = self._state
         hard, snapshot, entries = batch.hard_state, batch.snapshot, batch.entries
@@ -480,7 +480,7 @@ class LogStorage:
                 raise ValueError(f"entry {entries[0].index} does not follow {last}")
         return state
 
-    def _append(self, entries: Sequence[Entry], state: LogState) -> bool:
+    def _append(self, entries: Sequence[Entry], state: StateRow) -> bool:
         """Add entries at the end and leave the state row as it is; False if that is impossible."""
         if entries[0].index <= self.last_index:
             return False
@@ -493,19 +493,19 @@ class LogStorage:
         self._wal_bytes += _TRANSACTION_BYTES
         return True
 
-    def _restart(self, state: LogState, entries: Sequence[Entry] = ()) -> None:
+    def _restart(self, state: StateRow, entries: Sequence[Entry] = ()) -> None:
         """Replace the whole log by `entries`, after the truncation point of `state`."""
         self._transact(state, entries, Index(0))
         self._index = EntryIndex(state.compacted_index, state.compacted_term)
 
-    def _save(self, state: LogState, entries: Sequence[Entry] = ()) -> None:
+    def _save(self, state: StateRow, entries: Sequence[Entry] = ()) -> None:
         """Write the state row, and entries that replace all from the first one's index on."""
         if entries:
             self._transact(state, entries, Index(entries[0].index - 1))
         else:  # a new term seals the open extent: a row never names entries of a later term
             self._transact(state, (), None if state.term == self._saved.term else self.last_index)
 
-    def _transact(self, state: LogState, entries: Sequence[Entry], last_kept: Index | None) -> None:
+    def _transact(self, state: StateRow, entries: Sequence[Entry], last_kept: Index | None) -> None:
         """In one transaction: remove entries after `last_kept`, add these, save the state."""
         db, extents = self._db, self._stored.extents
         added = extents.write_extent(entries) if extents is not None and entries else None
@@ -536,8 +536,8 @@ class LogStorage:
         self._commit = state.commit_index
 
     def _compacted_state(
-        self, state: LogState, index: Index, entries: Sequence[Entry] = ()
-    ) -> LogState:
+        self, state: StateRow, index: Index, entries: Sequence[Entry] = ()
+    ) -> StateRow:
         """Return `state` truncated up to `index`, which may be one of the `entries` to write."""
         last = entries[-1].index if entries else self.last_index
         if not state.compacted_index <= index <= last:

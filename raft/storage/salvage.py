@@ -30,7 +30,7 @@ from raft.storage.database import (
     transaction,
     truncate_wal,
 )
-from raft.storage.format import LogState
+from raft.storage.format import StateRow
 from raft.storage.stored_entries import StoredEntries
 
 
@@ -38,7 +38,7 @@ from raft.storage.stored_entries import StoredEntries
 class Salvage:
     """The state and the entries with which a damaged log restarts."""
 
-    state: LogState
+    state: StateRow
     entries: Sequence[Entry]
     refill_term: Term
 

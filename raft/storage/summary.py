@@ -100,7 +100,7 @@ def term_in(path: Path, index: int, options: LogOptions | None = None) -> Term |
             return stored.term_at(Index(index))
 
 
-def _refuse_other_wal(path: Path, state: form.LogState, options: LogOptions) -> None:
+def _refuse_other_wal(path: Path, state: form.StateRow, options: LogOptions) -> None:
     """Raise `LogError` when file and WAL belong to different members: SQLite would mix them.
 
     A file that is merely older than its WAL is detected by its missing entries.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from kvshim.backup.layout.changes import Moment, encode_changes
+from kvshim.backup.layout.changes import TimeMark, encode_changes
 from kvshim.backup.layout.manifest import Manifest
-from kvshim.backup.layout.markers import Gap, HistoryId, Mark, Owner, Predecessor
+from kvshim.backup.layout.markers import Gap, HistoryId, Mark, Predecessor, TimelineOwner
 from kvshim.backup.layout.names import (
     MANIFEST,
     UPTIME,
@@ -59,7 +59,9 @@ class Writer:
         self.folder = f"{cluster}{TimelineName(len(taken) + 1, self.now_ms)}/"
         self.begun_ms = self.begun_ms or self.now_ms
         if self.founding is not None:
-            self.put(Owner(HistoryId(self.founding, self.fork), self.begun_ms, self.index).file)
+            self.put(
+                TimelineOwner(HistoryId(self.founding, self.fork), self.begun_ms, self.index).file
+            )
             for each in self.predecessors:
                 self.put(each.file)
         self.copy(whole=whole)
@@ -86,7 +88,7 @@ class Writer:
             self.wait(seconds / entries)
             self.index += 1
             made.append(Entry(Index(self.index), Term(2), b""))
-            moments.append(Moment(self.now_ms, self.index))
+            moments.append(TimeMark(self.now_ms, self.index))
         part = LogPart(Term(2), 0, made, [0] * entries)
         name, data = encode_changes(
             part, moments, self.now_ms, cluster_id=self.cluster_id, cluster_version=7, cipher=None

@@ -14,7 +14,7 @@ from kvshim.backup.destination.folder import Folder
 from kvshim.backup.layout import index_format
 from kvshim.backup.layout.encryption import KeyFileError, Keyring
 from kvshim.backup.layout.index_format import IndexName, IndexWriter
-from kvshim.backup.layout.markers import Gap, HistoryId, Mark, Owner, Predecessor
+from kvshim.backup.layout.markers import Gap, HistoryId, Mark, Predecessor, TimelineOwner
 from kvshim.backup.layout.names import PRUNED, FullBackupName
 from kvshim.backup.layout.times import format_start
 from kvshim.backup.restore.restore_selection import BackupNotFound, SeveralClusters
@@ -270,7 +270,7 @@ async def successor_of(written, tmp_path, *, replaces):
         with other.store.write() as batch:
             batch.skip(999)
         await other.begin_timeline()
-        markers = [Owner(HistoryId(7), other.time_ms, 1).file]
+        markers = [TimelineOwner(HistoryId(7), other.time_ms, 1).file]
         markers += [Predecessor(CLUSTER, 0, Mark(written.index, written.time_ms)).file] * replaces
         for marker in markers:
             await other.place.put(other.folder + marker, b"")
@@ -301,7 +301,7 @@ def test_unrelated_clusters_are_never_mixed(written, opened, tmp_path):
 def test_store_gets_the_newest_of_its_forks_and_a_note(written, opened):
     for fork in (0, 5):
         (written.root / "about").mkdir()
-        (written.root / Owner(HistoryId(7, fork), BEGIN_MS, 10).file).touch()
+        (written.root / TimelineOwner(HistoryId(7, fork), BEGIN_MS, 10).file).touch()
         if not fork:
             asyncio.run(written.begin_timeline())
             written.root = written.root.with_name(str(written.timeline))

@@ -12,7 +12,7 @@ import pytest
 
 from kvshim.base.errors import MemberRemoved, StartupError, StorageError
 from kvshim.cli.main import main
-from kvshim.cluster.operator.newest_data import Comparison
+from kvshim.cluster.operator.newest_data import DataComparison
 from kvshim.config import load
 from kvshim.config.joiner_flags import flags_for_joiner, shared_flags
 from kvshim.config.model import NotifyConfig
@@ -21,7 +21,7 @@ from kvshim.node.startup.data_survey import with_advice
 from kvshim.notifications import delivery
 from kvshim.notifications.delivery import HEARTBEAT, Recipients
 from kvshim.notifications.ledger_file import load_ledger
-from kvshim.notifications.messages import Event, Message, compose
+from kvshim.notifications.messages import Message, Occasion, compose
 from kvshim.notifications.not_serving import LoneSender
 from kvshim.notifications.url_files import UrlFileError, read_urls
 from kvshim.store.backend.datadir import InUse
@@ -168,11 +168,11 @@ def test_service_does_not_report_a_failed_start_just_after_a_boot(receiver, tmp_
 
 
 def test_command_of_a_refusal_is_its_advice_and_is_not_repeated_at_its_end(receiver, tmp_path):
-    error = StartupError(with_advice("bad", Comparison(rejoin="run `it`")))
+    error = StartupError(with_advice("bad", DataComparison(rejoin="run `it`")))
     sender(receiver, tmp_path).report_exit(error)
     assert "`it`" in receiver.messages[0].body.partition("What to do:")[2]
     problems = [entry.problem for entry in load_ledger(tmp_path).values() if entry.problem]
-    assert "`it`" not in compose(Event.RESOLVED, problems, "", "").body
+    assert "`it`" not in compose(Occasion.RESOLVED, problems, "", "").body
 
 
 def test_unreadable_file_names_the_command_that_shares_it(receiver):

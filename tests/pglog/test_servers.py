@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pglog.database import Database
-from pglog.identity import REPLACED, SYSTEMS_MAX, SeenTimelines, Timeline
+from pglog.identity import REPLACED, SYSTEMS_MAX, SeenTimelines, WalTimeline
 from pglog.options import DatabaseNotes
 from raft.interface import LogError
 from tests.pglog.conftest import Keep, Start
@@ -224,9 +224,9 @@ async def test_hidden_timeline_is_reported_and_hides_nothing_else(
 def test_timelines_of_a_bounded_number_of_systems_are_remembered():
     seen = SeenTimelines()
     for system in range(SYSTEMS_MAX + 5):
-        seen.see(Timeline(str(system), 3))
-        seen.use(Timeline(str(system), 3))
-        seen.see(Timeline(str(system), 2))
+        seen.see(WalTimeline(str(system), 3))
+        seen.use(WalTimeline(str(system), 3))
+        seen.see(WalTimeline(str(system), 2))
     assert len(seen.highest) == SYSTEMS_MAX
     assert sorted(set(seen.highest.values())) == [3, REPLACED]
-    assert not seen.is_superseded(Timeline(str(system), 3))
+    assert not seen.is_superseded(WalTimeline(str(system), 3))

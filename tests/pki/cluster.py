@@ -99,7 +99,7 @@ class Voter:
     def now(self):
         return self.shared.now + self.ahead
 
-    # `kvshim.cluster.joining.admission.Cluster`
+    # `kvshim.cluster.joining.admission.AdmittingCluster`
 
     def members(self):
         return self.shared.members

@@ -14,7 +14,7 @@ from pathlib import Path
 from zstandard import ZstdCompressor
 
 from kvshim.backup.destination.destinations import Destination
-from kvshim.backup.layout.changes import Moment, encode_changes
+from kvshim.backup.layout.changes import TimeMark, encode_changes
 from kvshim.backup.layout.encryption import Cipher
 from kvshim.backup.layout.manifest import Manifest
 from kvshim.backup.layout.names import (
@@ -71,7 +71,7 @@ class Source:
     """By entry."""
     revisions: dict[int, int] = field(default_factory=dict)
     """By entry."""
-    moments: list[Moment] = field(default_factory=list)
+    moments: list[TimeMark] = field(default_factory=list)
     timeline: TimelineName = field(default_factory=lambda: TimelineName(1, BEGIN_MS))
 
     def __post_init__(self) -> None:
@@ -111,7 +111,7 @@ class Source:
             self.time_ms += ENTRY_MS
             self._note()
             if index % MOMENT_ENTRIES == 0:
-                self.moments.append(Moment(self.time_ms, index))
+                self.moments.append(TimeMark(self.time_ms, index))
         self.log.append(made)
 
     def wait(self, seconds: float) -> None:
@@ -177,7 +177,7 @@ class Source:
     def folder(self) -> str:
         return f"{cluster_folder(self.cluster_id)}{self.timeline}/"
 
-    def moment_before(self, time_ms: int) -> Moment:
+    def moment_before(self, time_ms: int) -> TimeMark:
         return max(
             (moment for moment in self.moments if moment.time_ms <= time_ms),
             key=lambda moment: moment.index,

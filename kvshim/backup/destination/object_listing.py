@@ -29,7 +29,7 @@ _INTERRUPTIONS_MAX: Final = 2
 _name: Final = attrgetter("name")
 
 
-class Listing:
+class ObjectListing:
     """Event loop. `request(folder, offset)` gives the server's pages; only the last is short."""
 
     def __init__(self, store_id: str, request: Callable[[str, str], Pages]) -> None:

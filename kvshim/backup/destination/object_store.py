@@ -39,7 +39,7 @@ from kvshim.backup.destination.object_errors import (
     was_interrupted,
     was_refused,
 )
-from kvshim.backup.destination.object_listing import Listing
+from kvshim.backup.destination.object_listing import ObjectListing
 from kvshim.backup.destination.object_settings import CLOUDS, has_identity
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ class ObjectStore:
         self._clients = clients
         self._limits = limits
         self._cloud = CLOUDS[url.partition(":")[0]]
-        self._listing = Listing(self.id, self._list)
+        self._listing = ObjectListing(self.id, self._list)
         self._has_bulk_delete = True
 
     @classmethod

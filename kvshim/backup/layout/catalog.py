@@ -13,7 +13,15 @@ from typing import Final, cast
 
 from kvshim.backup.destination.destinations import Destination, StoredFile
 from kvshim.backup.layout.encryption import Cipher, Keyring
-from kvshim.backup.layout.markers import ABOUT, IDLE, Dismissal, Gap, Mark, Owner, Predecessor
+from kvshim.backup.layout.markers import (
+    ABOUT,
+    IDLE,
+    Dismissal,
+    Gap,
+    Mark,
+    Predecessor,
+    TimelineOwner,
+)
 from kvshim.backup.layout.names import (
     CHANGES,
     ENCRYPTED,
@@ -94,7 +102,7 @@ class Timeline:
     """The window, sorted by first entry."""
     key: str = ""
     """The name of the key that encrypts the whole timeline; empty without encryption."""
-    owner: Owner | None = None
+    owner: TimelineOwner | None = None
     """None in a timeline of 0.2.0."""
     predecessors: list[Predecessor] = field(default_factory=list)
     gaps: list[Gap] = field(default_factory=list)
@@ -181,7 +189,7 @@ async def timeline(destination: Destination, cluster_id: int, name: TimelineName
     for file in await destination.files(found.folder + KEYS):
         found.key = file.name.rpartition("/")[2]
     for about in _names(found, await destination.files(found.folder + ABOUT)):
-        found.owner = found.owner or Owner.parse(about)
+        found.owner = found.owner or TimelineOwner.parse(about)
         if (predecessor := Predecessor.parse(about)) is not None:
             found.predecessors.append(predecessor)
         if (gap := Gap.parse(about)) is not None:

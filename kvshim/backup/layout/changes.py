@@ -18,7 +18,7 @@ _LEVEL = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class TimeMark:
     """A restore point: entries up to `index` include every write acknowledged before `time_ms`."""
 
     time_ms: int
@@ -32,12 +32,12 @@ class Changes:
     previous: EntryName
     cluster_version: int
     entries: Sequence[Entry]
-    moments: Sequence[Moment]
+    moments: Sequence[TimeMark]
 
 
 def encode_changes(
     part: LogPart,
-    moments: Iterable[Moment],
+    moments: Iterable[TimeMark],
     time_ms: int,
     *,
     cluster_id: int,
@@ -90,12 +90,12 @@ def decode_changes(name: ChangesName, data: bytes, cipher: Cipher | None) -> Cha
         EntryName(name.first - 1, message.previous_term, message.previous_crc),
         message.cluster_version,
         entries,
-        [Moment(m.time_ms, m.index) for m in message.moments],
+        [TimeMark(m.time_ms, m.index) for m in message.moments],
     )
 
 
-def with_rising_times(moments: Iterable[Moment], after_ms: int) -> Iterator[Moment]:
+def with_rising_times(moments: Iterable[TimeMark], after_ms: int) -> Iterator[TimeMark]:
     """Make the times strictly increasing and later than `after_ms`, in case the clock went back."""
     for moment in moments:
         after_ms = max(moment.time_ms, after_ms + 1)
-        yield Moment(after_ms, moment.index)
+        yield TimeMark(after_ms, moment.index)

@@ -35,7 +35,7 @@ class HistoryId:
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Owner:
+class TimelineOwner:
     """The history that a timeline belongs to."""
 
     history: HistoryId

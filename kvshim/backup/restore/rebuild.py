@@ -26,7 +26,7 @@ from kvshim.backup.destination.destinations import (
     ProgressCallback,
 )
 from kvshim.backup.layout.catalog import FullBackup, Timeline
-from kvshim.backup.layout.changes import Changes, Moment, decode_changes
+from kvshim.backup.layout.changes import Changes, TimeMark, decode_changes
 from kvshim.backup.layout.encryption import Cipher, KeyFileError
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.names import FULL_BACKUPS, ChangesName, EntryName
@@ -265,7 +265,7 @@ class _ReplayRun:
         self._first = self._at.index
         last = max((changes.last.index for changes in timeline.changes), default=0)
         self._goal = max(self._first, last if index is None else index)
-        self._moments: list[Moment] = []
+        self._moments: list[TimeMark] = []
         self._problem = ""
         self.finished = False
 
@@ -291,7 +291,7 @@ class _ReplayRun:
         self._on_progress(self._at.index - self._first, self._goal - self._first)
         return self.finished
 
-    def _apply(self, entries: Sequence[Entry], moments: Sequence[Moment]) -> None:
+    def _apply(self, entries: Sequence[Entry], moments: Sequence[TimeMark]) -> None:
         """Apply a file's entries; for an observer, one moment at a time."""
         if self._observer is not None:
             for moment in moments:

@@ -36,7 +36,7 @@ from kvshim.backup.restore.restore_selection import (
     named,
 )
 from kvshim.backup.restore.restore_target import (
-    Target,
+    RestoreTarget,
     newest_target,
     pinned_target,
     target_at,
@@ -94,7 +94,7 @@ class RestorePlan:
     destination: Destination
     keys: Keyring
     wanted: RestorePoint
-    target: Target
+    target: RestoreTarget
     starts: Sequence[tuple[Timeline, FullBackup]]
     """Full backups to start from, the best first."""
     backup: FullBackup
@@ -244,7 +244,7 @@ async def plan_restore(
 
 async def _target(
     destination: Destination, found: Sequence[History], wanted: RestorePoint, keys: Keyring
-) -> Target:
+) -> RestoreTarget:
     if wanted.pin:
         return pinned_target(await _history_with_pin(destination, found, wanted), wanted.pin)
     lineage = await choose_lineage(destination, found, wanted.cluster, wanted.time_ms)
@@ -276,7 +276,7 @@ async def _history_with_pin(
     return having[0]
 
 
-def _starts(target: Target) -> list[tuple[Timeline, FullBackup]]:
+def _starts(target: RestoreTarget) -> list[tuple[Timeline, FullBackup]]:
     """The full backups up to the target: its own timeline's first, then newest first."""
     last = target.index if target.backup is None else target.backup.index
     fitting = [each for each in reversed(target.history.full_backups) if each[1].index <= last]

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from kvshim.backup.destination.destinations import Destination
 from kvshim.backup.layout import catalog
 from kvshim.backup.layout.catalog import FullBackup, Timeline
-from kvshim.backup.layout.changes import Moment
+from kvshim.backup.layout.changes import TimeMark
 from kvshim.backup.layout.encryption import KeyFileError, Keyring
 from kvshim.backup.layout.histories import History, replaced_by
 from kvshim.backup.layout.spans import PRECISION_MS, Span, runs_of, spans_of
@@ -18,7 +18,7 @@ from kvshim.backup.restore.restore_selection import BackupNotFound, choose, firs
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class RestoreTarget:
     """The state to restore."""
 
     history: History
@@ -35,7 +35,7 @@ class Target:
 class TimeSeenTwice(BackupNotFound):
     """The operator must choose among `targets`, which are in the order in which they happened."""
 
-    def __init__(self, time_ms: int, targets: Sequence[Target]) -> None:
+    def __init__(self, time_ms: int, targets: Sequence[RestoreTarget]) -> None:
         super().__init__(
             f"the backups hold {format_time(time_ms)} more than once, because a clock went back:"
             " repeat the command with the --occurrence of one candidate"
@@ -49,7 +49,7 @@ class TimeSeenTwice(BackupNotFound):
         ]
 
 
-def newest_target(history: History) -> Target:
+def newest_target(history: History) -> RestoreTarget:
     """The newest state that can be restored."""
     timeline = history.latest
     at, time_ms = timeline.end
@@ -59,14 +59,16 @@ def newest_target(history: History) -> Target:
             f"the changes from {format_time(time_ms)} to {format_time(history.newest.time_ms)} "
             "depend on a file that is missing or still being uploaded"
         )
-    return Target(history, timeline, at.index, time_ms, missing)
+    return RestoreTarget(history, timeline, at.index, time_ms, missing)
 
 
-def pinned_target(history: History, pin: str) -> Target:
+def pinned_target(history: History, pin: str) -> RestoreTarget:
     """Raises `BackupNotFound`."""
     for timeline, backup in reversed(history.full_backups):
         if pin in backup.pins:
-            return Target(history, timeline, backup.index, backup.name.time_ms, backup=backup)
+            return RestoreTarget(
+                history, timeline, backup.index, backup.name.time_ms, backup=backup
+            )
     raise BackupNotFound(f"a file of the backup pinned as {pin} is missing")
 
 
@@ -79,7 +81,7 @@ async def target_at(
     keys: Keyring,
     time_ms: int,
     occurrence: int | None = None,
-) -> Target:
+) -> RestoreTarget:
     """The state at a time, or else the last one before it. Raises `KvshimError`.
 
     If clocks showed the time more than once, `occurrence` must choose; 1 is the first.
@@ -109,8 +111,8 @@ async def _earlier_occurrence(
     keys: Keyring,
     time_ms: int,
     *,
-    later: Target,
-) -> Target | None:
+    later: RestoreTarget,
+) -> RestoreTarget | None:
     """A timeline's state at a time, if a clock went back between that state and `later`.
 
     A clock that goes back begins a timeline. Timelines also overlap while two members send, but
@@ -125,7 +127,7 @@ async def _earlier_occurrence(
     found = await _held(destination, history, timeline, keys, time_ms)
     if found is None or not is_same_log:
         return found
-    soon: Target | None = found
+    soon: RestoreTarget | None = found
     if last.index > later.timeline.first_index:  # both were written at once
         soon = await _held(destination, history, timeline, keys, time_ms + STEP_BACK_MS_MAX)
         if soon is not None and soon.missing:
@@ -135,7 +137,7 @@ async def _earlier_occurrence(
 
 async def _held(
     destination: Destination, history: History, timeline: Timeline, keys: Keyring, time_ms: int
-) -> Target | None:
+) -> RestoreTarget | None:
     """The state at a time, if this timeline holds it."""
     for span, window in await _spans_before(
         destination, replace(history, timelines=[timeline]), time_ms
@@ -146,13 +148,13 @@ async def _held(
             except KeyFileError as error:  # only a restore of this state needs its key
                 backup = _backup_at(window, time_ms)
                 assert backup is not None
-                return Target(history, window, backup.index, backup.name.time_ms, str(error))
+                return RestoreTarget(history, window, backup.index, backup.name.time_ms, str(error))
     return None
 
 
 async def _last_target_at(
     destination: Destination, lineage: Sequence[History], keys: Keyring, time_ms: int
-) -> Target:
+) -> RestoreTarget:
     head, *replaced = lineage
     spans = await _spans_before(destination, head, time_ms)
     if not any(span.holds(time_ms) for span, *_ in spans):
@@ -226,13 +228,13 @@ async def _window(
 
 async def _moment(
     destination: Destination, history: History, window: Timeline, keys: Keyring, time_ms: int
-) -> Target:
+) -> RestoreTarget:
     """The last restore point up to `time_ms`, which must be in one of the timeline's spans."""
     backup = _backup_at(window, time_ms)
     assert backup is not None
     chain = window.since(backup.index)
     needed = next((i for i, each in enumerate(chain) if each.time_ms >= time_ms), len(chain))
-    found, damage = Moment(backup.name.time_ms, backup.index), ""
+    found, damage = TimeMark(backup.name.time_ms, backup.index), ""
     for name in reversed(chain[: needed + 1]):
         changes = await read_changes(destination, window, name, window.cipher(keys))
         if isinstance(changes, str):
@@ -242,7 +244,7 @@ async def _moment(
                 found = moments[-1]
             break
     missing = damage if time_ms >= found.time_ms + PRECISION_MS else ""
-    return Target(history, window, found.index, found.time_ms, missing)
+    return RestoreTarget(history, window, found.index, found.time_ms, missing)
 
 
 # -- a revision
@@ -250,7 +252,7 @@ async def _moment(
 
 async def target_of_revision(
     destination: Destination, lineage: Sequence[History], revision: int
-) -> Target:
+) -> RestoreTarget:
     """Raises `KvshimError`. Only the replay shows whether the revision exists."""
     starts = []
     for history in lineage:
@@ -277,4 +279,4 @@ async def target_of_revision(
         destination, [each for each in backups[high:] if each[0] is timeline]
     )
     index = timeline.end[0].index if above is None else above[1].index
-    return Target(history, timeline, index, backup.name.time_ms, backup=backup)
+    return RestoreTarget(history, timeline, index, backup.name.time_ms, backup=backup)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvshim.backup.layout.names import PREDECESSOR, cluster_folder
-from kvshim.backup.sending.progress import RETRY_SECONDS, Progress
+from kvshim.backup.sending.progress import RETRY_SECONDS, SenderState
 
 CHECK_SECONDS: Final = 60.0
 
@@ -13,7 +13,7 @@ CHECK_SECONDS: Final = 60.0
 class AccessCheck:
     """Makes one request a minute with this member's own credentials, and more after a failure."""
 
-    def __init__(self, progress: Progress) -> None:
+    def __init__(self, progress: SenderState) -> None:
         self._progress = progress
         self._checked_at = progress.clock.now()
         self._failures = ("", "")

@@ -9,10 +9,10 @@ from typing import Final
 
 from kvshim.backup.destination.destinations import Destination
 from kvshim.backup.layout.catalog import FILE_ENTRIES_MAX
-from kvshim.backup.layout.changes import Moment, encode_changes, with_rising_times
+from kvshim.backup.layout.changes import TimeMark, encode_changes, with_rising_times
 from kvshim.backup.layout.markers import Mark
 from kvshim.backup.layout.position import Position, read_following
-from kvshim.backup.sending.progress import Progress
+from kvshim.backup.sending.progress import SenderState
 from raft.core.types import Compacted
 from raft.interface import LogError, ProposalDropped
 from raft.storage.log_reader import LogPart
@@ -33,7 +33,7 @@ _EARLY_SECONDS: Final = 0.5
 class ChangeSender:
     """Methods raise `KvshimError`, `LogError` and `OSError`."""
 
-    def __init__(self, progress: Progress) -> None:
+    def __init__(self, progress: SenderState) -> None:
         self._progress = progress
         self._host, self._clock = progress.host, progress.clock
         self._sent_at = self._recorded_at = float("-inf")
@@ -115,7 +115,7 @@ class ChangeSender:
             cluster_version=position.cluster_version,
             cipher=progress.destination.cipher,
         )
-        await self._put(destination, position, name.file, data, Moment(name.time_ms, last))
+        await self._put(destination, position, name.file, data, TimeMark(name.time_ms, last))
         self.files_total += 1
         self.bytes_total += len(data)
         self._advance(position, replace(position, at=name.last, time_ms=name.time_ms))
@@ -132,7 +132,12 @@ class ChangeSender:
         return True
 
     async def _put(
-        self, destination: Destination, position: Position, name: str, data: bytes, reaches: Moment
+        self,
+        destination: Destination,
+        position: Position,
+        name: str,
+        data: bytes,
+        reaches: TimeMark,
     ) -> None:
         """Upload gaps first, or the file would claim points in time that were never recorded."""
         folder = position.folder(self._host.cluster_id)

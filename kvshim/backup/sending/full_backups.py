@@ -8,21 +8,23 @@ from functools import partial
 from typing import Final
 
 from kvshim.backup.destination.destinations import DestinationError
-from kvshim.backup.layout.markers import Owner
+from kvshim.backup.layout.markers import TimelineOwner
 from kvshim.backup.layout.names import KEYS, MANIFEST, PREDECESSOR, TimelineName, cluster_folder
 from kvshim.backup.layout.position import Position
 from kvshim.backup.sending.housekeeping import Housekeeping
-from kvshim.backup.sending.progress import Backoff, NextTimeline, Progress
+from kvshim.backup.sending.progress import (
+    RETRY_SECONDS,
+    RETRY_SECONDS_MAX,
+    NextTimeline,
+    SenderState,
+)
 from kvshim.backup.sending.resuming import LEADER_SECONDS_MAX
 from kvshim.backup.work.copier import Copier, LocalCopy
-from kvshim.backup.work.job_reports import (
-    JobReport,
-    Uploaded,
-    Verified,
-)
+from kvshim.backup.work.job_reports import JobReport, Uploaded, Verified
 from kvshim.backup.work.jobs import UploadJob
 from kvshim.logs import LogEvent
 from raft.aio.futures import shielded
+from raft.backoff import Backoff
 from raft.interface import ProposalDropped
 
 REPLAY_ENTRIES_MAX: Final = 300_000
@@ -42,13 +44,13 @@ class UploadResult:
 class FullBackups:
     """Takes one full backup at a time."""
 
-    def __init__(self, progress: Progress, copier: Copier, housekeeping: Housekeeping) -> None:
+    def __init__(self, progress: SenderState, copier: Copier, housekeeping: Housekeeping) -> None:
         self._progress = progress
         self._copier = copier
         self._housekeeping = housekeeping
         self._lock = asyncio.Lock()
         self._tasks: set[asyncio.Task[UploadResult]] = set()
-        self._backoff = Backoff(progress.clock)
+        self._backoff = Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX)
         self.awaited_index = 0
         """A running verification is waiting for the changes up to this entry."""
         self.failures_total = 0
@@ -63,7 +65,7 @@ class FullBackups:
         if not self._is_due():
             if self._progress.position is not None:
                 self.failure = ""  # another member has taken the backup
-        elif self._backoff.is_over:
+        elif not self._backoff.pause_left(self._progress.clock.now()):
             self._start("").add_done_callback(self._record_result)
 
     async def make(self, pin: str = "") -> UploadResult:
@@ -98,7 +100,7 @@ class FullBackups:
     def _record_result(self, task: asyncio.Task[UploadResult]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             self.failure = f"the full backup failed: {self._progress.reason_for(error)}"
-            self._backoff.failed()
+            self._backoff.fail(self._progress.clock.now())
             self.failures_total += 1
 
     async def _make(self, pin: str) -> UploadResult:
@@ -174,7 +176,7 @@ class FullBackups:
         position = Position(
             name, progress.history, local.entry, local.time_ms, key, host.cluster_version()
         )
-        owner = Owner(
+        owner = TimelineOwner(
             progress.history, planned.history_begun_ms or name.begun_ms, local.entry.index
         )
         markers = [owner.file, *(each.file for each in host.predecessors())]
@@ -208,7 +210,7 @@ class FullBackups:
         if isinstance(report, Uploaded):
             progress.observe_stamp(report.stamp_ms)
             self.failure = ""
-            self._backoff.reset()
+            self._backoff.succeed()
         if position is None or position.timeline != TimelineName(*job.timeline):
             return
         if isinstance(report, Uploaded) and name.at.index >= position.full_backup_index:

@@ -15,7 +15,12 @@ from kvshim.backup.layout.position import Position
 from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.sending.host import NotCaughtUp
 from kvshim.backup.sending.left_behind import left_behind
-from kvshim.backup.sending.progress import RETRY_SECONDS, Backoff, NextTimeline, Progress
+from kvshim.backup.sending.progress import (
+    RETRY_SECONDS,
+    RETRY_SECONDS_MAX,
+    NextTimeline,
+    SenderState,
+)
 from kvshim.backup.sending.resuming import Resumed, resume
 from kvshim.backup.work.job_reports import (
     Failed,
@@ -31,6 +36,7 @@ from kvshim.base.shortage import is_shortage
 from kvshim.logs import LogEvent
 from kvshim.store.apply.backup_retention import ClusterRetention
 from kvshim.store.backend.last_backup import OLD_COPY_NAME
+from raft.backoff import Backoff
 
 SURVEY_SECONDS: Final = 600.0
 CHECK_SECONDS: Final = 60.0
@@ -49,11 +55,11 @@ _NEVER: Final = float("-inf")
 class Housekeeping:
     """`not_deleted`, `key_problem` and `other_clusters` are for `kvshim status`."""
 
-    def __init__(self, progress: Progress) -> None:
+    def __init__(self, progress: SenderState) -> None:
         self._progress = progress
         self._host, self._clock = progress.host, progress.clock
         self._locating, self._pruning = asyncio.Lock(), asyncio.Lock()
-        self._backoff = Backoff(progress.clock)
+        self._backoff = Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX)
         self._surveyed_at = self._checked_at = self._opened_old_at = _NEVER
         self._keys_read_at = _NEVER
         self._retention: ClusterRetention | None = None
@@ -100,7 +106,7 @@ class Housekeeping:
             if (
                 progress.position
                 or progress.next_timeline
-                or not (at_once or self._backoff.is_over)
+                or (not at_once and self._backoff.pause_left(self._progress.clock.now()))
             ):
                 return
             await self._probe()
@@ -108,9 +114,9 @@ class Housekeeping:
                 surveyed = (await self._run(SurveyJob(progress.job()))).require(Surveyed)
                 resumed = await self._resume(surveyed)
             except KvshimError:
-                self._backoff.failed()
+                self._backoff.fail(self._progress.clock.now())
                 raise
-            self._backoff.reset()
+            self._backoff.succeed()
             if resumed.position is not None and progress.can_continue(resumed.position):
                 assert resumed.found is not None
                 time_ms = resumed.found.recorded_ms or resumed.position.time_ms

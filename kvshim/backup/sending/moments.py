@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final
 
-from kvshim.backup.layout.changes import Moment
+from kvshim.backup.layout.changes import TimeMark
 from kvshim.backup.layout.markers import Gap
 
 MOMENTS_MAX: Final = 50_000
@@ -28,9 +28,9 @@ class Moments:
     """Every member with --backup-to records moments, in case it must take over as the sender."""
 
     def __init__(self) -> None:
-        self._moments: list[Moment] = []
+        self._moments: list[TimeMark] = []
         self._gaps: list[Gap] = []
-        self.newest: Moment | None = None
+        self.newest: TimeMark | None = None
         """The last recorded moment, even if it has no new entry."""
 
     def reach(self, time_ms: int) -> bool:
@@ -46,17 +46,17 @@ class Moments:
         if last is None or time_ms > last.time_ms + GAP_MS:
             self._add_gap(Gap(index, 0 if last is None else last.time_ms, time_ms))
         if last is None or index > last.index:
-            self._moments.append(Moment(time_ms, index))
-        self.newest = Moment(time_ms, index if last is None else max(index, last.index))
+            self._moments.append(TimeMark(time_ms, index))
+        self.newest = TimeMark(time_ms, index if last is None else max(index, last.index))
         if len(self._moments) > MOMENTS_MAX:
             dropped = self._moments[MOMENTS_MAX // 10]
             self.forget(dropped.index, dropped.time_ms)
 
-    def between(self, index: int, last: int) -> Sequence[Moment]:
+    def between(self, index: int, last: int) -> Sequence[TimeMark]:
         """Moments of entries after `index`, up to `last`."""
         return self._moments[self._after(index) : self._after(last)]
 
-    def first_after(self, index: int) -> Moment | None:
+    def first_after(self, index: int) -> TimeMark | None:
         """The oldest moment of an entry after `index`."""
         at = self._after(index)
         return self._moments[at] if at < len(self._moments) else None

@@ -21,26 +21,6 @@ RETRY_SECONDS: Final = 5.0
 RETRY_SECONDS_MAX: Final = 60.0
 
 
-@dataclass(slots=True)
-class Backoff:
-    """Exponential backoff for an expensive operation that keeps failing."""
-
-    clock: Clock
-    seconds: float = 0.0
-    until: float = float("-inf")
-
-    @property
-    def is_over(self) -> bool:
-        return self.clock.now() >= self.until
-
-    def failed(self) -> None:
-        self.seconds = min(RETRY_SECONDS_MAX, 2 * self.seconds or RETRY_SECONDS)
-        self.until = self.clock.now() + self.seconds
-
-    def reset(self) -> None:
-        self.seconds, self.until = 0.0, float("-inf")
-
-
 @dataclass(frozen=True, slots=True)
 class NextTimeline:
     """What a survey determined for the next timeline."""
@@ -50,7 +30,7 @@ class NextTimeline:
 
 
 @dataclass(slots=True)
-class Progress:
+class SenderState:
     """The sender's state. Without `position` or `next_timeline`, a survey must run first."""
 
     config: BackupConfig

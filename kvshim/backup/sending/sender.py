@@ -23,7 +23,7 @@ from kvshim.backup.sending.full_backups import FullBackups, UploadResult
 from kvshim.backup.sending.host import BackupHost, Clock
 from kvshim.backup.sending.housekeeping import Housekeeping
 from kvshim.backup.sending.moments import CLOCK_MS_MAX, GAP_MS
-from kvshim.backup.sending.progress import Progress
+from kvshim.backup.sending.progress import SenderState
 from kvshim.backup.sending.sender_assignment import AssignmentRequest
 from kvshim.backup.work.copier import Copier
 from kvshim.backup.work.jobs import JobRunner
@@ -60,7 +60,7 @@ class BackupSender:
         self._clock = clock
         self._copier = copier
         self._destination = ConfiguredDestination(config, host)
-        self.progress = Progress(config, host, clock, run, self._destination)
+        self.progress = SenderState(config, host, clock, run, self._destination)
         self.housekeeping = Housekeeping(self.progress)
         self.full_backups = FullBackups(self.progress, copier, self.housekeeping)
         self.changes = ChangeSender(self.progress)
@@ -161,7 +161,9 @@ class BackupSender:
         if not (self._destination.id or self.failure):
             return  # assignment needs the destination's id, which the next send reads
         is_in_touch = progress.moments.reach(self._clock.wall_ms())
-        position = progress.position if is_in_touch else None  # see `Progress.invalidate_position`
+        position = (
+            progress.position if is_in_touch else None
+        )  # see `SenderState.invalidate_position`
         request = AssignmentRequest(
             self.report(),
             first_index=host.log_status().first_index,

@@ -68,7 +68,7 @@ class Assignment:
 
 
 @dataclass(frozen=True, slots=True)
-class Candidate:
+class SenderCandidate:
     """A member with --backup-to, and its last request."""
 
     asked_at: float
@@ -96,7 +96,7 @@ class SenderAssignment:
     def __init__(self, own_id: int, now: Callable[[], float]) -> None:
         self._own_id = own_id
         self._now = now
-        self._candidates: dict[int, Candidate] = {}
+        self._candidates: dict[int, SenderCandidate] = {}
         self._destinations: dict[str, _DestinationState] = {}
 
     def ask(self, request: AssignmentRequest) -> Assignment:
@@ -107,7 +107,7 @@ class SenderAssignment:
         now, member = self._now(), request.report.member_id
         if not self.candidates():
             self._destinations.clear()  # left from an earlier term
-        candidate = self._candidates[member] = Candidate(now, request)
+        candidate = self._candidates[member] = SenderCandidate(now, request)
         rivals = {
             other: each
             for other, each in self._candidates.items()
@@ -132,7 +132,7 @@ class SenderAssignment:
             stamp_ms=max(each.request.stamp_ms for each in rivals.values()),
         )
 
-    def candidates(self) -> Mapping[int, Candidate]:
+    def candidates(self) -> Mapping[int, SenderCandidate]:
         """Members that want to send, by id."""
         late = self._now() - GONE_SECONDS
         self._candidates = {

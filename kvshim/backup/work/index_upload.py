@@ -15,7 +15,7 @@ from kvshim.backup.destination.destinations import Destination
 from kvshim.backup.layout.catalog import FullBackup, Timeline
 from kvshim.backup.layout.encryption import Cipher
 from kvshim.backup.layout.index_format import IndexName
-from kvshim.backup.layout.markers import ABOUT, Owner
+from kvshim.backup.layout.markers import ABOUT, TimelineOwner
 from kvshim.backup.layout.names import CHANGES, EntryName
 from kvshim.backup.restore.change_recorder import ChangeRecorder
 from kvshim.store.mvcc.store import Store
@@ -100,4 +100,4 @@ class IndexUpload:
 async def _is_marked(destination: Destination, timeline: Timeline) -> bool:
     """Retention deletes nothing in a timeline whose owner is unknown."""
     files = await destination.files(timeline.folder + ABOUT)
-    return any(Owner.parse(file.name.removeprefix(timeline.folder)) for file in files)
+    return any(TimelineOwner.parse(file.name.removeprefix(timeline.folder)) for file in files)

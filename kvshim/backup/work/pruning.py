@@ -16,7 +16,15 @@ from kvshim.backup.layout import catalog
 from kvshim.backup.layout.catalog import FullBackup, Timeline
 from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.index_format import INDEX, IndexName
-from kvshim.backup.layout.markers import ABOUT, IDLE, Dismissal, Gap, Mark, Owner, Predecessor
+from kvshim.backup.layout.markers import (
+    ABOUT,
+    IDLE,
+    Dismissal,
+    Gap,
+    Mark,
+    Predecessor,
+    TimelineOwner,
+)
 from kvshim.backup.layout.names import (
     CHANGES,
     KEYS,
@@ -27,7 +35,7 @@ from kvshim.backup.layout.names import (
     ChangesName,
     cluster_folder,
 )
-from kvshim.backup.work.retention import Expiry
+from kvshim.backup.work.retention import Deletable
 from kvshim.base.json_values import Key
 
 REFUSALS_MAX: Final = 4
@@ -61,7 +69,7 @@ class Pruner:
         self._refusals: list[DeleteRefused] = []
         self.done = Pruned()
 
-    async def expire(self, expiry: Expiry) -> None:
+    async def expire(self, expiry: Deletable) -> None:
         """Delete what has expired."""
         base = expiry.base.backup
         marker = expiry.base.timeline.folder + base.name.stem + PRUNED
@@ -161,7 +169,7 @@ class Pruner:
         await self._delete_matching(timeline, IDLE, Mark.parse)
         if timeline.key:
             await self._delete([timeline.folder + KEYS + timeline.key])
-        for parse in (Dismissal.parse, Gap.parse, Predecessor.parse, Owner.parse):
+        for parse in (Dismissal.parse, Gap.parse, Predecessor.parse, TimelineOwner.parse):
             await self._delete_matching(timeline, ABOUT, parse)
 
     async def _delete_matching(

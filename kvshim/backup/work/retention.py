@@ -35,7 +35,7 @@ class AgedBackup:
 
 
 @dataclass(frozen=True, slots=True)
-class Expiry:
+class Deletable:
     """What may be deleted."""
 
     base: AgedBackup
@@ -48,7 +48,7 @@ class Expiry:
     """The timelines among them that become empty."""
 
 
-def expiry(history: History, uptime_ms: int, keep: Retention) -> Expiry | None:
+def expiry(history: History, uptime_ms: int, keep: Retention) -> Deletable | None:
     """What has expired at the running time `uptime_ms`; None if nothing has."""
     aged = _aged(history, uptime_ms)
     base = _newest_verified(aged, keep.moments_ms)
@@ -78,7 +78,7 @@ def expiry(history: History, uptime_ms: int, keep: Retention) -> Expiry | None:
             (each.name, backup.name) in gone for backup in (*each.full_backups, *each.unfinished)
         )
     ]
-    return Expiry(base, backups, timelines, emptied)
+    return Deletable(base, backups, timelines, emptied)
 
 
 def newest_uptime(history: History) -> int:

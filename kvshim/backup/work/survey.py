@@ -16,7 +16,7 @@ from kvshim.backup.layout.catalog import Timeline
 from kvshim.backup.layout.encryption import KeyFileError, Keyring
 from kvshim.backup.layout.histories import History, group, not_replaced, read_histories, replaced_by
 from kvshim.backup.layout.manifest import manifest_of
-from kvshim.backup.layout.markers import HistoryId, Owner
+from kvshim.backup.layout.markers import HistoryId, TimelineOwner
 from kvshim.backup.layout.names import MANIFEST
 from kvshim.backup.layout.position import Position
 from kvshim.backup.layout.restorable import Restorable
@@ -30,7 +30,7 @@ from kvshim.backup.work.job_reports import (
 )
 from kvshim.backup.work.jobs import SurveyJob
 from kvshim.backup.work.pruning import Pruner
-from kvshim.backup.work.retention import Expiry, Retention, expiry, newest_uptime
+from kvshim.backup.work.retention import Deletable, Retention, expiry, newest_uptime
 from kvshim.base.errors import StorageError
 
 
@@ -84,7 +84,10 @@ def _own(job: SurveyJob, histories: Sequence[History]) -> History | None:
 
 
 async def _describe(
-    destination: Destination, history: History, histories: Sequence[History], expired: Expiry | None
+    destination: Destination,
+    history: History,
+    histories: Sequence[History],
+    expired: Deletable | None,
 ) -> FoundHistory:
     oldest = 0 if expired is None else expired.base.backup.index
     position, recorded_ms = None, None
@@ -176,7 +179,7 @@ async def _mark_old_timelines(
                 founding = await _founding(destination, timeline, keys, scratch)
                 history = own.id if founding == own.id.founding else HistoryId(founding)
                 begun_ms = own.begun_ms if history == own.id else timeline.name.begun_ms
-                marker = Owner(history, begun_ms, timeline.first_index)
+                marker = TimelineOwner(history, begun_ms, timeline.first_index)
                 await destination.put(timeline.folder + marker.file, b"")
 
 

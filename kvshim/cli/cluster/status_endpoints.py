@@ -32,7 +32,7 @@ from kvshim.serving.transport.grpcio_environment import prepare
 prepare(())
 
 from kvshim.serving.transport.client.grpcio_client import Credentials  # noqa: E402 - grpc reads its environment
-from kvshim.serving.transport.client.grpcio_endpoints import Answer, Endpoints  # noqa: E402
+from kvshim.serving.transport.client.grpcio_endpoints import EndpointAnswer, Endpoints  # noqa: E402
 
 __all__ = ["Credentials", "Endpoints", "ask_cluster"]
 
@@ -66,7 +66,7 @@ def ask_cluster(
     return replace(found, health=replace(found.health, causes=causes))
 
 
-def _status(answers: Sequence[Answer]) -> RemoteStatus:
+def _status(answers: Sequence[EndpointAnswer]) -> RemoteStatus:
     alive = [answer for answer in answers if not answer.error]
     if not alive:
         reasons = "; ".join(f"{answer.endpoint}: {answer.error}" for answer in answers)
@@ -118,7 +118,7 @@ def _role(member: rpc_pb2.Member, status: rpc_pb2.StatusResponse) -> str:
 def _member(
     member: rpc_pb2.Member,
     newest: rpc_pb2.StatusResponse,
-    answers: Sequence[Answer],
+    answers: Sequence[EndpointAnswer],
     shared: Mapping[str, list[str]],
 ) -> MemberSummary:
     """The values of one member. `reached` is None if no endpoint of the member was asked."""
@@ -147,7 +147,7 @@ def _host_port(url: str) -> str:
     return url.rpartition("://")[2].rstrip("/")
 
 
-def _endpoint(answer: Answer, names: Mapping[int, str]) -> EndpointStatus:
+def _endpoint(answer: EndpointAnswer, names: Mapping[int, str]) -> EndpointStatus:
     status = answer.status
     return EndpointStatus(
         endpoint=answer.endpoint,
@@ -161,7 +161,7 @@ def _endpoint(answer: Answer, names: Mapping[int, str]) -> EndpointStatus:
     )
 
 
-def _causes(answers: Sequence[Answer], newest: Answer) -> Iterator[Cause]:
+def _causes(answers: Sequence[EndpointAnswer], newest: EndpointAnswer) -> Iterator[Cause]:
     for address, sharing in _shared_addresses(newest.members).items():
         text = (
             f"{', '.join(sharing)} advertise the same client address, {address}, so only one of"

@@ -29,7 +29,7 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.output import say
 from kvshim.cli.service_variables import service_data_dir, service_variables
-from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, Comparison, End, Origin
+from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, DataComparison, End, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.data_survey import compare_now, with_advice
@@ -212,7 +212,7 @@ def _may_start(facts: DataDirFacts) -> bool:
     return True
 
 
-def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: Comparison) -> None:
+def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: DataComparison) -> None:
     if isinstance(found, DataLost):
         say(f"Found: {found}.")
     else:
@@ -227,7 +227,7 @@ def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: Compar
         raise RecoverError("this node's own data cannot be recovered; nothing was changed")
 
 
-def _refuse_if_behind(compared: Comparison) -> None:
+def _refuse_if_behind(compared: DataComparison) -> None:
     own = next(each for each in compared.candidates if each.origin is Origin.THIS_NODE)
     if ahead := compared.ahead_of(own):
         raise RecoverError(

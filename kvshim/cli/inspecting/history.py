@@ -29,7 +29,7 @@ from kvshim.cli.inspecting.source_options import (
     target_of,
 )
 from kvshim.cli.output import Style, say, say_json, table
-from kvshim.inspection.history import History, HistoryQuery, HistoryRow, history
+from kvshim.inspection.history import HistoryQuery, HistoryRow, KeyHistory, history
 from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.mistyped import name_hint
 from kvshim.inspection.periods import When
@@ -114,7 +114,7 @@ def _lines(rows: Sequence[HistoryRow], *, with_names: bool) -> Iterator[str]:
         yield from (f"    {each}" for each in row.diff)
 
 
-def _remarks(found: History, since: When) -> Iterator[str]:
+def _remarks(found: KeyHistory, since: When) -> Iterator[str]:
     yield from window_warnings(found.window)
     names = {row.warning: row.name for row in found.rows if row.warning}
     yield from (f"Warning: {name}: {warning}." for warning, name in names.items())
@@ -128,7 +128,7 @@ def _remarks(found: History, since: When) -> Iterator[str]:
         yield "Events and Leases are left out: --all includes them."
 
 
-def _json(found: History, *, with_diffs: bool) -> dict[str, object]:
+def _json(found: KeyHistory, *, with_diffs: bool) -> dict[str, object]:
     changes = [
         {
             **moment_json(Moment(row.change.revision, row.change.time_ms)),

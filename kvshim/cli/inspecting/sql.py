@@ -22,7 +22,7 @@ from kvshim.cli.inspecting.source_options import (
 from kvshim.cli.output import say, say_json
 from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.periods import When
-from kvshim.inspection.query import Answer, query
+from kvshim.inspection.query import QueryResult, query
 from kvshim.store.backend.query_sandbox import Cell, Limits
 
 _QUERY_BYTES_MAX: Final = 1 << 20
@@ -112,7 +112,7 @@ def _text(cell: Cell) -> str:
     return printable(cell.hex() if isinstance(cell, bytes) else "" if cell is None else str(cell))
 
 
-def _table(answer: Answer) -> Iterator[str]:
+def _table(answer: QueryResult) -> Iterator[str]:
     rows = [answer.columns, *answer.rows]
     widths = [0] * len(answer.columns)
     for row in rows:
@@ -123,7 +123,7 @@ def _table(answer: Answer) -> Iterator[str]:
         yield "  ".join(map(str.ljust, map(_text, row), widths)).rstrip()
 
 
-def _csv(answer: Answer) -> Iterator[str]:
+def _csv(answer: QueryResult) -> Iterator[str]:
     for row in (answer.columns, *answer.rows):
         yield ",".join(map(_csv_cell, row))
 
@@ -137,7 +137,7 @@ def _csv_cell(cell: Cell) -> str:
     return '"' + mark + text.replace('"', '""') + '"'
 
 
-def _json(answer: Answer) -> dict[str, object]:
+def _json(answer: QueryResult) -> dict[str, object]:
     return {
         "columns": answer.columns,
         "rows": [list(map(_json_cell, row)) for row in answer.rows],

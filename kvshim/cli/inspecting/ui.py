@@ -26,7 +26,7 @@ from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.ui.access import Access
 from kvshim.inspection.ui.one_object import OneObject
 from kvshim.inspection.ui.questions import Questions
-from kvshim.inspection.ui.server import ADDRESS, Site, listening
+from kvshim.inspection.ui.server import ADDRESS, UiSite, listening
 from kvshim.inspection.ui.worker import Worker
 
 _Status = Callable[[], NodeStatus]
@@ -91,7 +91,7 @@ def _serve(
         questions = Questions(inspector, worker.require_wanted)
         one_object = OneObject(inspector, where.arguments())
         access = Access(lambda token: _say_next_link(bound, token))
-        site = Site(
+        site = UiSite(
             access,
             worker,
             questions={

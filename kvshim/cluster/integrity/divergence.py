@@ -62,7 +62,7 @@ CONTENT_TRIES: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class StoreComparison:
     """How the members' stores compare at one revision.
 
     `equal` members agree with the majority and `wrong` ones do not. `unknown` members did not
@@ -118,7 +118,7 @@ class Divergence:
         self._contents = ContentHash(
             context.store, context.reader.on_thread, lambda: corruption_handler.is_replacing
         )
-        self._comparing: defaultdict[int, PolledJob[Comparison]] = defaultdict(PolledJob)
+        self._comparing: defaultdict[int, PolledJob[StoreComparison]] = defaultdict(PolledJob)
         self._undecided_checks = 0
         self._comparison_lock = asyncio.Lock()
         self._content_seconds = 0.0
@@ -179,7 +179,7 @@ class Divergence:
             await self.compare()
             self._content_due = time.monotonic() + self._content_interval()
 
-    async def compare(self) -> Comparison:
+    async def compare(self) -> StoreComparison:
         """Compare the whole history of all members, and raise the alarm about those that differ.
 
         Raises `RequestError` if the alarms cannot be changed.
@@ -191,12 +191,12 @@ class Divergence:
                     break
             else:
                 revision = int(self._store.revision)
-                return Comparison(revision, frozenset(), frozenset(), self._members())
+                return StoreComparison(revision, frozenset(), frozenset(), self._members())
         if found.wrong:
             await self._raise_alarms(found.wrong, point=f"revision {found.revision}")
         return found
 
-    async def _confirm(self, request: CompareRequest) -> Comparison:
+    async def _confirm(self, request: CompareRequest) -> StoreComparison:
         """Compare, and clear the alarm of a repaired member if it is equal to the others."""
         found, voters = await self.compare(), self._voters()
         if request.automatic and 2 * len(found.equal & voters) <= len(voters):
@@ -233,7 +233,7 @@ class Divergence:
         if disagreement.is_final or self._undecided_checks > UNDECIDED_CHECKS_MAX:
             await self._raise_alarms(disagreement.wrong, point)
 
-    async def _compare_once(self) -> Comparison | None:
+    async def _compare_once(self) -> StoreComparison | None:
         """None if the comparison has to be repeated at a later revision."""
         began = time.monotonic()
         revision = int(self._store.revision)
@@ -245,7 +245,7 @@ class Divergence:
             return None  # all members, or some, have compacted this revision
         wrong = find_disagreement(found, members).wrong
         equal = frozenset[int]() if UNKNOWN_MEMBER in wrong else frozenset(found.keys() - wrong)
-        return Comparison(revision, equal, wrong, members - found.keys())
+        return StoreComparison(revision, equal, wrong, members - found.keys())
 
     async def _all_contents(self, revision: int) -> dict[int, tuple[int, int]]:
         members = sorted(self._members())

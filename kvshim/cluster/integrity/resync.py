@@ -17,14 +17,13 @@ from kvshim.admin.calls import Empty
 from kvshim.base.errors import KvshimError, MemberIsNotLeader
 from kvshim.cluster.integrity.copy_sources import CopySources
 from kvshim.cluster.membership.context import MemberContext
-from kvshim.cluster.membership.integrity_messages import (
-    StoreRequest,
-)
+from kvshim.cluster.membership.integrity_messages import StoreRequest
 from kvshim.cluster.membership.member_calls import SEND_STORE
 from kvshim.cluster.membership.peers import Peers
 from kvshim.logs import LogEvent
 from raft import interface as raft
 from raft.aio.futures import shielded
+from raft.backoff import Backoff
 
 POLL_SECONDS: Final = 0.5
 ASK_AGAIN_SECONDS: Final = 15.0
@@ -191,7 +190,8 @@ class Resync:
         """Ask the leader for its store until the log has installed it."""
         installing = asyncio.create_task(self._log.adopt_store(held_at))
         request = StoreRequest(self._context.registry.own_id, held_at)
-        asked_at, asked_leader, ask_again_seconds = 0.0, 0, ASK_AGAIN_SECONDS
+        backoff = Backoff(ASK_AGAIN_SECONDS, ASK_AGAIN_SECONDS_MAX)
+        asked_at, asked_leader, ask_again_seconds = 0.0, 0, backoff.next_pause()
         refused_since = 0.0
         try:
             while not installing.done():
@@ -212,7 +212,7 @@ class Resync:
                             ) from None
                     else:
                         asked_at, asked_leader, refused_since = now, leader, 0.0
-                        ask_again_seconds = min(2 * ask_again_seconds, ASK_AGAIN_SECONDS_MAX)
+                        ask_again_seconds = backoff.next_pause()
                 await asyncio.wait([installing], timeout=POLL_SECONDS)
             await installing
         except raft.LogError as error:

@@ -99,7 +99,7 @@ class AdmissionRefused(KvshimError):
     """The request is refused. The message is for the node or operator that sent it."""
 
 
-class Cluster(LiveMembers, Protocol):
+class AdmittingCluster(LiveMembers, Protocol):
     """The part of the cluster that admission reads and changes."""
 
     @property
@@ -136,7 +136,7 @@ class Admission:
     def __init__(
         self,
         pki: Pki,
-        cluster: Cluster,
+        cluster: AdmittingCluster,
         log: Logger,
         *,
         ranks: Mapping[int, int],

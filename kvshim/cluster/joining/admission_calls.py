@@ -42,7 +42,7 @@ _M = TypeVar("_M", bound=Message)
 
 
 class LoggedCluster:
-    """Implements `admission.Cluster` with the member registry and the log."""
+    """Implements `admission.AdmittingCluster` with the member registry and the log."""
 
     def __init__(
         self,

@@ -18,7 +18,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from kvshim.admin.calls import Empty, RepairReply
-from kvshim.admin.status import PeerStatus
+from kvshim.admin.status import PeerReport
 from kvshim.base.errors import ClusterHasNoLeader, RequestError
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cluster.membership.integrity_messages import (
@@ -51,7 +51,7 @@ _M = TypeVar("_M", bound=Message)
 
 
 @dataclass(frozen=True, slots=True)
-class Format(Generic[_T]):
+class Codec(Generic[_T]):
     """How a value becomes the bytes of a call or an answer, and how these are read.
 
     `decode` raises `DecodeError` or `ValueError`.
@@ -61,8 +61,8 @@ class Format(Generic[_T]):
     decode: Callable[[bytes], _T]
 
 
-def _protobuf(kind: type[_M]) -> Format[_M]:
-    return Format(kind.SerializeToString, kind.FromString)
+def _protobuf(kind: type[_M]) -> Codec[_M]:
+    return Codec(kind.SerializeToString, kind.FromString)
 
 
 def _json_object(payload: bytes) -> Mapping[str, Any]:
@@ -79,14 +79,14 @@ def _to_json(value: Mapping[str, Any]) -> bytes:
     return json.dumps(value).encode()
 
 
-def _report(kind: type[_T]) -> Format[_T]:
+def _report(kind: type[_T]) -> Codec[_T]:
     """A dataclass as a JSON object."""
-    return Format(
+    return Codec(
         lambda value: _to_json(to_json(value)), lambda data: from_json(kind, _json_object(data))
     )
 
 
-def _json_with(**fields: Callable[[Any], object]) -> Format[Mapping[str, Any]]:
+def _json_with(**fields: Callable[[Any], object]) -> Codec[Mapping[str, Any]]:
     """A JSON object with at least these fields; each value must pass its function."""
 
     def decode(payload: bytes) -> Mapping[str, Any]:
@@ -98,21 +98,21 @@ def _json_with(**fields: Callable[[Any], object]) -> Format[Mapping[str, Any]]:
             raise ValueError(f"a field is missing or has the wrong type: {error}") from None
         return value
 
-    return Format(_to_json, decode)
+    return Codec(_to_json, decode)
 
 
 def _hex_id(text: str) -> int:
     return int(text, 16)
 
 
-def _report_or_none(kind: type[_T]) -> Format[_T | None]:
+def _report_or_none(kind: type[_T]) -> Codec[_T | None]:
     """As `_report`, with None as `{}`."""
 
     def decode(payload: bytes) -> _T | None:
         value = _json_object(payload)
         return from_json(kind, value) if value else None
 
-    return Format(_encode_or_empty, decode)
+    return Codec(_encode_or_empty, decode)
 
 
 def _encode_or_empty(value: object) -> bytes:
@@ -126,10 +126,10 @@ def _decode_repair_outcome(payload: bytes) -> RepairReply | RepairFailure | None
     return from_json(RepairReply, value) if value else None
 
 
-JSON: Final[Format[Mapping[str, Any]]] = Format(_to_json, _json_object)
-TEXT: Final[Format[str]] = Format(str.encode, bytes.decode)
-NUMBER: Final[Format[int]] = Format(lambda number: b"%d" % number, int)
-NOTHING: Final[Format[None]] = Format(lambda _: b"", lambda _: None)
+JSON: Final[Codec[Mapping[str, Any]]] = Codec(_to_json, _json_object)
+TEXT: Final[Codec[str]] = Codec(str.encode, bytes.decode)
+NUMBER: Final[Codec[int]] = Codec(lambda number: b"%d" % number, int)
+NOTHING: Final[Codec[None]] = Codec(lambda _: b"", lambda _: None)
 
 
 class Callers(Enum):
@@ -145,8 +145,8 @@ class MemberCall(Generic[_Request, _Reply]):
     """One call that a member answers."""
 
     name: str
-    request: Format[_Request]
-    reply: Format[_Reply]
+    request: Codec[_Request]
+    reply: Codec[_Reply]
     callers: Callers = Callers.MEMBERS
 
 
@@ -197,7 +197,7 @@ FOLLOW: Final = MemberCall(
 RUNS_TWICE: Final = MemberCall("runs-twice", TEXT, NOTHING)
 """A second process runs on a copy of the called member's data, at this address."""
 
-STATUS: Final = MemberCall("status", TEXT, _report(PeerStatus))
+STATUS: Final = MemberCall("status", TEXT, _report(PeerReport))
 """What `kvshim status` shows, as the called member sees it."""
 
 DISK_TIMES: Final = MemberCall("disk-times", NOTHING, _protobuf(member_pb2.DiskTimes))
@@ -277,7 +277,7 @@ COMPARE: Final = MemberCall("compare", _report(CompareRequest), _report_or_none(
 """A repaired member asks the leader whether it matches the others; None until that is known."""
 
 REPAIR: Final = MemberCall(
-    "repair", _report(RepairRequest), Format(_encode_or_empty, _decode_repair_outcome)
+    "repair", _report(RepairRequest), Codec(_encode_or_empty, _decode_repair_outcome)
 )
 """The called member replaces its store; None until it has a result."""
 

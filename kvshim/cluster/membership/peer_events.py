@@ -10,7 +10,7 @@ from typing import Final
 from kvshim.cluster.membership.duplicate_member import DuplicateMember
 from kvshim.cluster.membership.peer_addresses import PeerAddresses
 from kvshim.cluster.membership.peer_times import PeerTimes
-from kvshim.cluster.membership.removal import Removal
+from kvshim.cluster.membership.removal import MemberRemoval
 from kvshim.logs import LogEvent, Logger
 from raft.interface import MemberId
 from raft.transport import Announcement, Purpose, Timed, TransportHooks
@@ -30,7 +30,7 @@ class PeerEvents(TransportHooks):
     def __init__(
         self,
         logger: Logger,
-        removal: Removal,
+        removal: MemberRemoval,
         addresses: PeerAddresses,
         twice: DuplicateMember,
         times: PeerTimes,

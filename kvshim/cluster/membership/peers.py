@@ -15,18 +15,14 @@ from kvshim.base.errors import StartupError
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.duplicate_member import DuplicateMember
 from kvshim.cluster.membership.log_handle import LogLink
-from kvshim.cluster.membership.member_calls import (
-    CLUSTER_INFO,
-    RUNS_TWICE,
-    MemberCalls,
-)
+from kvshim.cluster.membership.member_calls import CLUSTER_INFO, RUNS_TWICE, MemberCalls
 from kvshim.cluster.membership.newer_members import NewerMembers
 from kvshim.cluster.membership.own_address import OwnAddress
 from kvshim.cluster.membership.peer_addresses import PeerAddresses
 from kvshim.cluster.membership.peer_events import PeerEvents
 from kvshim.cluster.membership.peer_times import PeerTimes
 from kvshim.cluster.membership.reconfiguration import PeerConnections, keeps_majority
-from kvshim.cluster.membership.removal import Removal
+from kvshim.cluster.membership.removal import MemberRemoval
 from kvshim.cluster.membership.spare_registry import SpareRegistry
 from kvshim.config import Url
 from kvshim.config.own_host import is_own_host
@@ -55,7 +51,7 @@ class Peers:
         self,
         context: MemberContext,
         link: LogLink,
-        removal: Removal,
+        removal: MemberRemoval,
         options: TransportOptions,
         *,
         listen_urls: Callable[[], Sequence[Url]],

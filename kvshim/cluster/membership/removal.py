@@ -36,7 +36,7 @@ def refuse_removed(data_dir: Path) -> None:
         )
 
 
-class Removal:
+class MemberRemoval:
     """Tracks removed members, in particular whether this member is one."""
 
     def __init__(

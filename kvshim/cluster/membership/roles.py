@@ -35,7 +35,7 @@ RETIRE_SECONDS = 5.0
 """How long a second voter keeps its vote, so that the first one can be removed."""
 
 
-class Reachability(Protocol):
+class PeerStates(Protocol):
     """The part of `kvshim.cluster.membership.peers.Peers` that roles depend on."""
 
     def reached(self) -> AbstractSet[int]:
@@ -57,7 +57,7 @@ class Roles:
     def __init__(
         self,
         context: MemberContext,
-        peers: Reachability,
+        peers: PeerStates,
         numbers: Callable[[], RoleNumbers | None],
         now: Callable[[], float],
     ) -> None:

@@ -23,7 +23,7 @@ from kvshim.cluster.operator.newcomers import Newcomers
 from kvshim.cluster.operator.outage import Outage
 from kvshim.cluster.operator.self_check import SelfCheck
 from kvshim.cluster.operator.status import ClusterStatus, Reporter
-from kvshim.cluster.operator.survey import Survey
+from kvshim.cluster.operator.survey import ClusterSurvey
 from kvshim.pb.kvshim.member_pb2 import DiskTimes
 
 
@@ -57,7 +57,7 @@ class Operator:
         disk_times: Callable[[], DiskTimes],
         reporters: Iterable[Reporter],
     ) -> None:
-        """Also registers the handlers of `STATUS`, and of the calls of `Survey`.
+        """Also registers the handlers of `STATUS`, and of the calls of `ClusterSurvey`.
 
         `reporters` return the causes that other components have found.
         """
@@ -83,7 +83,7 @@ class Operator:
             membership,
             reporters,
             backups.reports,
-            survey=Survey(context, peers, disk_times),
+            survey=ClusterSurvey(context, peers, disk_times),
         )
         peers.calls.answer(STATUS, self.status.handle)
         LeaderChangeLog(context.leadership, context.logger, self.status.leaderless)

@@ -82,7 +82,7 @@ class Candidate:
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class DataComparison:
     """All data that one node can see."""
 
     candidates: Sequence[Candidate] = ()

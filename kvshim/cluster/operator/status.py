@@ -24,7 +24,7 @@ from kvshim.admin.status import (
     MemberStatus,
     MemberView,
     NodeStatus,
-    PeerStatus,
+    PeerReport,
     Severity,
 )
 from kvshim.base.errors import KvshimError, RequestError
@@ -53,7 +53,7 @@ from kvshim.cluster.operator.status_values import (
     with_diagnosis,
     with_quorum,
 )
-from kvshim.cluster.operator.survey import Survey
+from kvshim.cluster.operator.survey import ClusterSurvey
 from kvshim.cluster.operator.write_proof import WriteProof, prove_write
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT
 from kvshim.pki.files import Pki
@@ -99,8 +99,8 @@ class _Probe:
 
     reads_here: bool
     writes_here: bool
-    answers: Mapping[int, PeerStatus]
-    leaders: PeerStatus | None
+    answers: Mapping[int, PeerReport]
+    leaders: PeerReport | None
     """The answer of the leader, or else of a voter that knows it; None on the leader."""
     has_slow_disks: bool
 
@@ -127,7 +127,7 @@ class ClusterStatus:
         reporters: Iterable[Reporter],
         backups: Callable[[], Sequence[BackupReport]],
         *,
-        survey: Survey,
+        survey: ClusterSurvey,
     ) -> None:
         """`backups` returns the reports of the members that run with --backup-to; only the leader
         has them.
@@ -184,9 +184,9 @@ class ClusterStatus:
             has_own_ca=self._has_own_ca,
         )
 
-    async def handle(self, request: str) -> PeerStatus:
+    async def handle(self, request: str) -> PeerReport:
         """Answer another member."""
-        status = PeerStatus(self._view(), self._reported())
+        status = PeerReport(self._view(), self._reported())
         if request != TRY:
             return status
         reads, writes = await asyncio.gather(
@@ -275,7 +275,7 @@ class ClusterStatus:
         return answers[leader].view if answers else None
 
     def _merged(
-        self, probe: _Probe, own: Sequence[Cause], answers: Mapping[int, PeerStatus]
+        self, probe: _Probe, own: Sequence[Cause], answers: Mapping[int, PeerReport]
     ) -> list[Cause]:
         """What the components of this member and of the others have found."""
         reports: dict[int, Sequence[Cause]] = {self._context.registry.own_id: own}
@@ -437,7 +437,7 @@ def _with_leaders_view(own: MemberView, leaders: MemberView) -> MemberView:
     )
 
 
-def _fails(answer: PeerStatus) -> bool:
+def _fails(answer: PeerReport) -> bool:
     return any(cause.severity is Severity.CRITICAL for cause in answer.reported)
 
 

@@ -36,7 +36,7 @@ ANSWER_SECONDS_MAX: Final = 2.0
 """An answer may wait in the queue of a slow link."""
 
 
-class Survey:
+class ClusterSurvey:
     """Answers `DISK_TIMES`, `CLOCK` and `LINK_FAULTS`, and asks the other members."""
 
     def __init__(

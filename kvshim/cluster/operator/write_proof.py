@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from kvshim.admin.status import MemberStatus, MemberView
+from raft.backoff import Backoff
 
 FIRST_PAUSE_SECONDS: Final = 0.01
 PAUSE_SECONDS_MAX: Final = 0.3
@@ -34,7 +35,7 @@ async def prove_write(
 
     Returns None if no leader answers within `seconds`.
     """
-    proof, index, pause = None, 0, FIRST_PAUSE_SECONDS
+    proof, index, backoff = None, 0, Backoff(FIRST_PAUSE_SECONDS, PAUSE_SECONDS_MAX)
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             while True:
@@ -45,8 +46,7 @@ async def prove_write(
                     proof = WriteProof(view, lacking)
                     if not lacking:
                         break
-                await asyncio.sleep(pause)
-                pause = min(2 * pause, PAUSE_SECONDS_MAX)
+                await asyncio.sleep(backoff.next_pause())
     return proof
 
 

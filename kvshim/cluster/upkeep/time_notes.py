@@ -22,6 +22,7 @@ from kvshim.cluster.upkeep.disk_space import DiskSpace
 from kvshim.cluster.upkeep.times_file import PRECISION_MS, TimeNote, TimesFile
 from kvshim.logs import LogEvent, Logger
 from kvshim.store.mvcc.store import Store
+from raft.backoff import Backoff
 from raft.interface import LogStatus, ReplicatedLog
 
 TICK_SECONDS = 1.0
@@ -76,8 +77,9 @@ class TimeNotes:
 
         A follower's commit index does not show that: it is never ahead of the follower's own log.
         """
-        pause = _PAUSE_SECONDS
+        backoff = Backoff(_PAUSE_SECONDS, _PAUSE_SECONDS_MAX)
         while True:
+            pause = backoff.next_pause()
             await self._wait_for_leader()
             with suppress(Exception):  # others report what is wrong with the log
                 async with asyncio.timeout(_PAUSE_SECONDS_MAX):
@@ -87,7 +89,6 @@ class TimeNotes:
                 if self._store.applied_index >= index:
                     return
             await asyncio.sleep(pause)
-            pause = min(2 * pause, _PAUSE_SECONDS_MAX)
 
     async def _note_while_in_step(self) -> None:
         status, time_ms = self._log.status(), self._note()

@@ -15,7 +15,7 @@ from kvshim.inspection.kubernetes.manifests import (
     remove,
 )
 from kvshim.inspection.kubernetes.paths import Path, format_path, lookup, parse_path
-from kvshim.inspection.kubernetes.plan import Cluster, Plan
+from kvshim.inspection.kubernetes.plan import KnownObjects, Plan
 
 _IMMUTABLE: Final = {
     **dict.fromkeys(("deployments", "replicasets", "daemonsets"), "spec.selector"),
@@ -112,7 +112,7 @@ def _fixed_in_pod(part: object) -> object:
     return list(map(_fixed_in_pod, part)) if isinstance(part, list) else part
 
 
-def yield_addresses(plan: Plan, cluster: Cluster) -> None:
+def yield_addresses(plan: Plan, cluster: KnownObjects) -> None:
     """Let Services ask for new cluster IPs and node ports where others have taken theirs."""
     services = {name: each for name, each in plan.manifests.items() if name.resource == "services"}
     holders = {

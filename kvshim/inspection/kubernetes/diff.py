@@ -37,7 +37,7 @@ ABSENT: Final = Absent.ABSENT
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class FieldChange:
     steps: Path
     old: Any
     new: Any
@@ -47,7 +47,7 @@ class Change:
         return format_path(self.steps)
 
 
-def changes(old: Value | None, new: Value | None) -> list[Change]:
+def changes(old: Value | None, new: Value | None) -> list[FieldChange]:
     """The changed paths, without the API server's bookkeeping. What people set comes first."""
     return sorted(_compare((), _content(old), _content(new)), key=_rank)
 
@@ -120,7 +120,7 @@ def _content(value: Value | None) -> object:
     return {**value.content, "metadata": kept}
 
 
-def _compare(path: Path, old: object, new: object) -> Iterator[Change]:
+def _compare(path: Path, old: object, new: object) -> Iterator[FieldChange]:
     if isinstance(old, dict) and isinstance(new, dict):
         for name in {**new, **old}:
             yield from _compare((*path, name), old.get(name, ABSENT), new.get(name, ABSENT))
@@ -129,9 +129,9 @@ def _compare(path: Path, old: object, new: object) -> Iterator[Change]:
             yield from _compare((*path, index), before, after)
     elif isinstance(old, Hidden) and isinstance(new, Hidden):
         if old.digest != new.digest:
-            yield Change(path, old, new)
+            yield FieldChange(path, old, new)
     elif old != new or isinstance(old, bool) != isinstance(new, bool):
-        yield Change(path, old, new)
+        yield FieldChange(path, old, new)
 
 
 def _pair_items(old: list[Any], new: list[Any]) -> Iterator[tuple[int, object, object]]:
@@ -153,7 +153,7 @@ def _by_key(items: list[Any], key: str) -> dict[str, Any]:
     return {name: item for item in items if isinstance(name := lookup(item, (key,)), str)}
 
 
-def _rank(change: Change) -> tuple[int, bool]:
+def _rank(change: FieldChange) -> tuple[int, bool]:
     """The start of a deletion; then the spec or data, labels and the like, and the status."""
     if change.steps == ("metadata", "deletionTimestamp"):
         return -1, False
@@ -161,7 +161,7 @@ def _rank(change: Change) -> tuple[int, bool]:
     return section, change.path.endswith(("Time", "Timestamp", "observedGeneration"))
 
 
-def _describe(change: Change) -> str:
+def _describe(change: FieldChange) -> str:
     if change.new is ABSENT:
         return "removed"
     if change.old is ABSENT:
@@ -244,14 +244,16 @@ def _stamp(entry: dict[str, Any]) -> list[object]:
     return [entry.get(name) for name in ("manager", "operation", "subresource", "time")]
 
 
-def _owners(entries: list[dict[str, Any]], content: object, change: Change) -> list[dict[str, Any]]:
+def _owners(
+    entries: list[dict[str, Any]], content: object, change: FieldChange
+) -> list[dict[str, Any]]:
     """The entries that own the changed field most closely."""
     depths = [_owned_depth(entry.get("fieldsV1"), content, change) for entry in entries]
     deepest = max(depths)
     return [entry for entry, depth in zip(entries, depths, strict=True) if depth == deepest > 0]
 
 
-def _owned_depth(fields: object, content: object, change: Change) -> int:
+def _owned_depth(fields: object, content: object, change: FieldChange) -> int:
     """How many steps of the path a set of fields owns; 0 if it does not own the change."""
     for depth, step in enumerate(change.steps):
         if not isinstance(fields, dict):

@@ -17,7 +17,7 @@ Objects = Callable[[Name], Value | None]
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class KnownObjects:
     """What a source knows of the objects around an incident."""
 
     present: Objects

@@ -34,7 +34,7 @@ _Convert = Callable[[Any, list[str]], Any]
 """Turns what protobuf parsed into JSON, and adds what it does not know to the list."""
 
 
-class Envelope(NamedTuple):
+class RuntimeUnknown(NamedTuple):
     """Kubernetes' `runtime.Unknown`, which wraps every stored message."""
 
     api_version: str
@@ -42,14 +42,14 @@ class Envelope(NamedTuple):
     message: bytes
 
 
-def unwrap(value: bytes) -> Envelope:
+def unwrap(value: bytes) -> RuntimeUnknown:
     """The envelope of a value that begins with `MAGIC`."""
     outer = _flat("bytes", "bytes")(value[len(MAGIC) :])
     api_version, kind = _type_meta(outer.f1)
-    return Envelope(api_version, kind, outer.f2)
+    return RuntimeUnknown(api_version, kind, outer.f2)
 
 
-def to_object(envelope: Envelope) -> tuple[dict[str, Any], list[str]]:
+def to_object(envelope: RuntimeUnknown) -> tuple[dict[str, Any], list[str]]:
     """The object, and what it holds that the table lacks, such as `field 45 of PodSpec`."""
     unknown: list[str] = []
     message = _kind(envelope.api_version, envelope.kind)
@@ -60,7 +60,7 @@ def to_object(envelope: Envelope) -> tuple[dict[str, Any], list[str]]:
     return head | content, list(dict.fromkeys(unknown))
 
 
-def read_path(envelope: Envelope, path: Path) -> Any:  # noqa: ANN401 - JSON
+def read_path(envelope: RuntimeUnknown, path: Path) -> Any:  # noqa: ANN401 - JSON
     """The same as `lookup` in the whole object, but it converts only what the path names."""
     if not path:
         return to_object(envelope)[0]
@@ -69,7 +69,7 @@ def read_path(envelope: Envelope, path: Path) -> Any:  # noqa: ANN401 - JSON
     return _kind(envelope.api_version, envelope.kind).read(envelope.message, path)
 
 
-def without(envelope: Envelope, *paths: Path) -> Envelope:
+def without(envelope: RuntimeUnknown, *paths: Path) -> RuntimeUnknown:
     """Without the fields at these paths, which lead through no list. Unknown fields stay."""
     message, data = _kind(envelope.api_version, envelope.kind), envelope.message
     for path in paths:

@@ -35,11 +35,11 @@ from kvshim.inspection.kubernetes.manifests import (
 )
 from kvshim.inspection.kubernetes.masking import mask_secret
 from kvshim.inspection.kubernetes.paths import lookup
-from kvshim.inspection.kubernetes.plan import Cluster, LeftOut, Plan
+from kvshim.inspection.kubernetes.plan import KnownObjects, LeftOut, Plan
 from kvshim.inspection.kubernetes.values import Format, Value
 
 
-def create(plan: Plan, name: Name, value: Value, cluster: Cluster) -> None:
+def create(plan: Plan, name: Name, value: Value, cluster: KnownObjects) -> None:
     if not _is_usable(plan, name, value):
         return
     manifest = for_create(name.resource, value.content)
@@ -62,7 +62,7 @@ def create(plan: Plan, name: Name, value: Value, cluster: Cluster) -> None:
         plan.warnings.append(f"{name} gets a new token: give it to whoever used the old one.")
 
 
-def revert(plan: Plan, name: Name, old: Value, current: Value, cluster: Cluster) -> None:
+def revert(plan: Plan, name: Name, old: Value, current: Value, cluster: KnownObjects) -> None:
     """Give an existing object its old content. Without a difference, there is no manifest."""
     if not (_is_usable(plan, name, old) and _is_usable(plan, name, current)):
         return
@@ -129,7 +129,7 @@ def patch_default_account(plan: Plan, name: Name, value: Value) -> None:
     plan.notes.append(f"{name} had its own settings: restart Pods that start before its patch.")
 
 
-def finish(plan: Plan, cluster: Cluster) -> None:
+def finish(plan: Plan, cluster: KnownObjects) -> None:
     """Settle what depends on the other objects of the plan."""
     constraints.yield_addresses(plan, cluster)
     returning = {str(plan.metadata[name].get("uid")): name for name in plan.manifests}
@@ -168,7 +168,7 @@ def _status(version: Manifest, value: Value) -> Manifest:
     return {"status": value.content["status"]} if is_plain and "status" in value.content else {}
 
 
-def _create_volume(plan: Plan, claim: Manifest, cluster: Cluster) -> None:
+def _create_volume(plan: Plan, claim: Manifest, cluster: KnownObjects) -> None:
     """Deleting a retained volume leaves its disk."""
     key = volumes.volume_of(claim)
     if key is None or key in plan.manifests or key in plan.left_out or cluster.present(key):
@@ -181,7 +181,7 @@ def _listed(references: list[Manifest]) -> str:
     return ", ".join(f"{lookup(each, ('kind',))} {lookup(each, ('name',))}" for each in references)
 
 
-def _surviving(name: Name, reference: Manifest, cluster: Cluster) -> Name | None:
+def _surviving(name: Name, reference: Manifest, cluster: KnownObjects) -> Name | None:
     """A reference names a kind. Its resource is guessed, and the UID confirms the guess."""
     kind = str(reference.get("kind")).lower()
     group = str(reference.get("apiVersion")).rpartition("/")[0]

@@ -27,7 +27,7 @@ from kvshim.inspection.kubernetes.manifests import (
     remove,
 )
 from kvshim.inspection.kubernetes.paths import lookup
-from kvshim.inspection.kubernetes.plan import Cluster, LeftOut, Objects, Plan
+from kvshim.inspection.kubernetes.plan import KnownObjects, LeftOut, Objects, Plan
 from kvshim.inspection.kubernetes.restoring import create, finish, patch_default_account, revert
 from kvshim.inspection.kubernetes.steps import order
 from kvshim.inspection.kubernetes.values import Format, Value
@@ -56,7 +56,7 @@ class Incident:
     """They are terminating, or are gone and do not come back."""
 
 
-def plan_incident(incident: Incident, cluster: Cluster) -> Plan:
+def plan_incident(incident: Incident, cluster: KnownObjects) -> Plan:
     plan = Plan(creator="" if cluster.is_live else f"kvshim-undo-{incident.revision}")
     for name in sorted(incident.objects, key=order):
         if name in incident.excluded:
@@ -85,7 +85,7 @@ def name_list(names: Iterable[object]) -> str:
     return ", ".join(texts[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
-def _plan_missing(plan: Plan, incident: Incident, name: Name, cluster: Cluster) -> None:
+def _plan_missing(plan: Plan, incident: Incident, name: Name, cluster: KnownObjects) -> None:
     old = incident.objects[name]
     reason = _reason_to_leave_out(incident, name, cluster.present)
     if reason and name not in incident.named:
@@ -127,7 +127,7 @@ def _reason_to_leave_out(incident: Incident, name: Name, present: Objects) -> Le
     return left_to_controller(name, content, lambda n: incident.objects.get(n) or present(n))
 
 
-def _plan_existing(plan: Plan, incident: Incident, name: Name, cluster: Cluster) -> None:
+def _plan_existing(plan: Plan, incident: Incident, name: Name, cluster: KnownObjects) -> None:
     old, now = incident.objects[name], incident.current[name]
     is_another = _is_another(old, now)
     managed = left_to_controller(name, old.content, cluster.present)

@@ -13,7 +13,7 @@ from kvshim.inspection.kubernetes.keys import Name
 from kvshim.inspection.kubernetes.kubectl import Command, Join, compact, kubectl, patch
 from kvshim.inspection.kubernetes.manifests import Manifest, for_create, is_terminating, remove
 from kvshim.inspection.kubernetes.paths import lookup
-from kvshim.inspection.kubernetes.plan import Cluster, Objects, Plan
+from kvshim.inspection.kubernetes.plan import KnownObjects, Objects, Plan
 from kvshim.inspection.kubernetes.values import Format, Value
 
 _POLICY: Final = "persistentVolumeReclaimPolicy"
@@ -43,7 +43,7 @@ def rescue(name: Name, value: Value, present: Objects) -> Command | None:
     return patch(key, _RETAIN) if key and volume and not is_retained(volume) else None
 
 
-def reconnect(plan: Plan, name: Name, claim: Manifest, cluster: Cluster) -> None:
+def reconnect(plan: Plan, name: Name, claim: Manifest, cluster: KnownObjects) -> None:
     """Bind the manifest of a new claim to its old volume, or let it ask for another."""
     key = volume_of(claim)
     if former := _former_volumes(name, key, cluster):
@@ -102,7 +102,9 @@ def reconnect(plan: Plan, name: Name, claim: Manifest, cluster: Cluster) -> None
             )
 
 
-def offer_old_volume(plan: Plan, name: Name, old: object, now: object, cluster: Cluster) -> None:
+def offer_old_volume(
+    plan: Plan, name: Name, old: object, now: object, cluster: KnownObjects
+) -> None:
     """For a claim that was created again. Only its user can say which disk is the right one."""
     key, new = volume_of(old), volume_of(now)
     if key is None or key == new:
@@ -130,7 +132,7 @@ def offer_old_volume(plan: Plan, name: Name, old: object, now: object, cluster: 
     )
 
 
-def _former_volumes(name: Name, own: Name | None, cluster: Cluster) -> list[str]:
+def _former_volumes(name: Name, own: Name | None, cluster: KnownObjects) -> list[str]:
     created = {
         key: str(lookup(volume.content, ("metadata", "creationTimestamp")))
         for key, volume in cluster.volumes.items()
@@ -159,7 +161,7 @@ def _protect(plan: Plan, key: Name, volume: Value | None) -> None:
         plan.before.insert(0, _patch_if(key, "name", _RETAIN))
 
 
-def _reserve(plan: Plan, name: Name, key: Name, volume: Value, cluster: Cluster) -> None:
+def _reserve(plan: Plan, name: Name, key: Name, volume: Value, cluster: KnownObjects) -> None:
     if cluster.is_live and is_retained(volume):
         if uid := lookup(volume.content, ("spec", "claimRef", "uid")):
             path = "/spec/claimRef/uid"

@@ -54,7 +54,7 @@ _HEADERS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class UiSite:
     """What a server answers, by the name after /api/."""
 
     access: Access
@@ -66,7 +66,7 @@ class Site:
 
 
 @contextmanager
-def listening(site: Site, port: int) -> Iterator[int]:
+def listening(site: UiSite, port: int) -> Iterator[int]:
     """Serve on a thread, and give the port; 0 takes a free one. Raises `KvshimError`."""
     try:
         server = _Server(site, port)
@@ -88,7 +88,7 @@ class _Server(socketserver.ThreadingTCPServer):
     daemon_threads = True
     request_queue_size = 4 * CONNECTIONS_MAX
 
-    def __init__(self, site: Site, port: int) -> None:
+    def __init__(self, site: UiSite, port: int) -> None:
         self.site = site
         self.files = {
             f"/{path.name}": (_TYPES[path.suffix], path.read_bytes())

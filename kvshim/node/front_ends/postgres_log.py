@@ -46,7 +46,7 @@ from kvshim.store.apply.commands import Command
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
 from pglog.database import Database
-from pglog.identity import Timeline
+from pglog.identity import WalTimeline
 from pglog.options import DatabaseNotes, FrontEnd, PostgresHooks, PostgresOptions, Replacement
 from pglog.wire import CALL_BYTES_MAX
 from raft.interface import LogError
@@ -169,7 +169,7 @@ class FrontEndNode:
         self._tls.trust(info.certificate for info in infos.values())
         self._known.set_front_ends(infos)
 
-    def _record_timelines(self, end: Callable[[LogError], None], _: Timeline) -> None:
+    def _record_timelines(self, end: Callable[[LogError], None], _: WalTimeline) -> None:
         try:
             save_timelines(self._directory, self._database.timelines)
         except (StartupError, StorageError) as error:
@@ -191,7 +191,7 @@ class FrontEndNode:
             self._logged_reasons.add(reason)
             self._logger.warn(LogEvent.DATABASE_AWAY, reason=reason)
 
-    def _report_server(self, address: str, timeline: Timeline) -> None:
+    def _report_server(self, address: str, timeline: WalTimeline) -> None:
         self._logger.info(
             LogEvent.DATABASE_SERVER,
             address=address,

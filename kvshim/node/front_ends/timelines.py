@@ -6,12 +6,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from kvshim.store.backend.member_file import MemberNote, change_member
-from pglog.identity import Acceptance, SeenTimelines, Timeline
+from pglog.identity import Acceptance, SeenTimelines, WalTimeline
 
 
 def load_timelines(note: MemberNote) -> SeenTimelines:
     """Read the timelines from the contents of `member.json`."""
-    acceptance = Acceptance(Timeline.parse(note.accepted_timeline), note.accepted_at)
+    acceptance = Acceptance(WalTimeline.parse(note.accepted_timeline), note.accepted_at)
     return SeenTimelines(note.timelines, note.system, acceptance)
 
 

@@ -18,7 +18,7 @@ from typing import Final, Self
 from kvshim.base.errors import StartupError, StorageError
 from kvshim.base.files import sync
 from kvshim.logs import LogEvent, Logger
-from kvshim.node.startup.cache_check import StoreState, has_lost_wal, state_of
+from kvshim.node.startup.cache_check import StoreEnd, has_lost_wal, state_of
 from kvshim.node.startup.set_aside import keep_copy, keep_store
 from kvshim.node.startup.storage import FIRST_INDEX, FIRST_TERM
 from kvshim.store.apply.generations import Generations
@@ -132,7 +132,7 @@ class Cache:
         """
         store = self.store
         with store.read() as view:  # `store.revision` is set a moment after the applied index
-            state = StoreState(store.applied_index, store.applied_term, view.revision)
+            state = StoreEnd(store.applied_index, store.applied_term, view.revision)
         if state.revision == 1:
             return
         gap = state_of(snapshot, self.backend.options).revision - state.revision
@@ -167,9 +167,7 @@ def has_other_history(note: MemberNote, history: str) -> bool:
     return note.history not in ("", history)
 
 
-def unusable_state(
-    data_dir: DataDir, options: BackendOptions, cluster_id: int
-) -> StoreState | None:
+def unusable_state(data_dir: DataDir, options: BackendOptions, cluster_id: int) -> StoreEnd | None:
     """The state of a store with data that `Cache.open` would remove; revision 0 if unreadable."""
     note = read_member(data_dir.path)
     if note is None or _is_usable(data_dir, note, cluster_id, options):
@@ -179,11 +177,11 @@ def unusable_state(
     try:
         state = state_of(data_dir.generation_path(note.generation), options)
     except StartupError:
-        return StoreState(term=time.time_ns() // 1000, revision=0)
+        return StoreEnd(term=time.time_ns() // 1000, revision=0)
     return state if state.revision > 1 else None
 
 
-def rescue_unusable(data_dir: DataDir, state: StoreState, logger: Logger) -> None:
+def rescue_unusable(data_dir: DataDir, state: StoreEnd, logger: Logger) -> None:
     """Set aside a store that may be wrong, but may be the last copy of some writes."""
     note = read_member(data_dir.path)
     assert note is not None
@@ -192,7 +190,7 @@ def rescue_unusable(data_dir: DataDir, state: StoreState, logger: Logger) -> Non
 
 
 def _set_aside(
-    data_dir: DataDir, state: StoreState, keep: Callable[[Path, int, int], Path], logger: Logger
+    data_dir: DataDir, state: StoreEnd, keep: Callable[[Path, int, int], Path], logger: Logger
 ) -> None:
     """Raises `StorageError`; the caller must then keep the store."""
     try:

@@ -23,7 +23,7 @@ from kvshim.store.mvcc.store import read_store_state
 
 
 @dataclass(frozen=True, slots=True)
-class StoreState:
+class StoreEnd:
     """The last entry and the revision of a store; by default those of an empty one."""
 
     index: int = 0
@@ -55,7 +55,7 @@ def check_cache(
     if note is not None and note.cluster_id == log_id and begun:
         return
     store = data_dir.generation_path(FIRST_GENERATION if note is None else note.generation)
-    state = StoreState(revision=0)  # damaged, and perhaps the last copy
+    state = StoreEnd(revision=0)  # damaged, and perhaps the last copy
     if note is None:
         state = state_of(store, options)
     elif not has_lost_wal(data_dir, note):
@@ -96,7 +96,7 @@ def has_lost_wal(data_dir: DataDir, note: MemberNote) -> bool:
     return note.running and store.exists() and not wal_of(store).exists()
 
 
-def _other_log(store: Path, state: StoreState, cached_id: int, log_id: int) -> str:
+def _other_log(store: Path, state: StoreEnd, cached_id: int, log_id: int) -> str:
     found = f"the log of cluster {log_id:x}" if log_id else "no kvshim log"
     cached = f"{cached_id:x} at revision {state.revision}" if state.revision else f"{cached_id:x}"
     return (
@@ -108,10 +108,10 @@ def _other_log(store: Path, state: StoreState, cached_id: int, log_id: int) -> s
     )
 
 
-def state_of(path: Path, options: BackendOptions) -> StoreState:
+def state_of(path: Path, options: BackendOptions) -> StoreEnd:
     """Read a store, which may be missing. Raises `StartupError`."""
 
-    def read(session: Session) -> StoreState:
-        return StoreState(*read_store_state(session, lambda view: view.revision))
+    def read(session: Session) -> StoreEnd:
+        return StoreEnd(*read_store_state(session, lambda view: view.revision))
 
-    return (read_existing(path, options, read) if path.exists() else None) or StoreState()
+    return (read_existing(path, options, read) if path.exists() else None) or StoreEnd()

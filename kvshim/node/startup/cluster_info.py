@@ -29,7 +29,7 @@ _RETRY_SECONDS: Final = 1.0
 _LOG_AGAIN_SECONDS: Final = 60.0
 
 
-class NoAnswer(StartupError):
+class NoMemberAnswered(StartupError):
     """None of the members that were asked has answered."""
 
 
@@ -82,7 +82,7 @@ async def ask_cluster(
     infos = [answer for answer in answers if not isinstance(answer, str)]
     if not infos:
         reasons = "; ".join(answer for answer in answers if isinstance(answer, str))
-        raise NoAnswer(
+        raise NoMemberAnswered(
             f"cannot fetch cluster information from any member in --initial-cluster: {reasons}"
         )
     return infos
@@ -96,7 +96,7 @@ async def wait_for_cluster(
     while True:
         try:
             return await ask_cluster(urls, config, directory, logger)
-        except NoAnswer as error:
+        except NoMemberAnswered as error:
             if not urls:
                 raise
             if now() >= log_at:

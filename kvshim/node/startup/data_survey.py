@@ -23,7 +23,7 @@ from kvshim.cluster.membership.joined import Peer
 from kvshim.cluster.membership.member_calls import AddressCalls, LogEndRequest
 from kvshim.cluster.operator.newest_data import (
     Candidate,
-    Comparison,
+    DataComparison,
     End,
     Machine,
     Origin,
@@ -50,16 +50,16 @@ def advised(finding: DataLost, data_dir: DataDir, config: Config) -> DataLost:
     return DataLost(with_advice(finding, found))
 
 
-def with_advice(finding: object, found: Comparison) -> str:
+def with_advice(finding: object, found: DataComparison) -> str:
     """The message for data that cannot be used as it is."""
     return f"{finding}{BEFORE_ADVICE}{found.advice()}"
 
 
-def compare_now(local: LocalData, setup: NodeSetup) -> Comparison:
+def compare_now(local: LocalData, setup: NodeSetup) -> DataComparison:
     """`compare`, blocking. It has its own thread, since closing a loop waits for name lookups."""
-    result: Future[Comparison] = Future()
+    result: Future[DataComparison] = Future()
 
-    async def from_outside() -> Comparison:
+    async def from_outside() -> DataComparison:
         async with outside_caller(local.path, setup) as calls:
             return await compare(local, setup, calls)
 
@@ -76,7 +76,7 @@ def compare_now(local: LocalData, setup: NodeSetup) -> Comparison:
 
 async def compare(
     local: LocalData, setup: NodeSetup, calls: AddressCalls, name: str = ""
-) -> Comparison:
+) -> DataComparison:
     """Compare a node's data with that of the members that answer, and with the backups.
 
     `name` is the node's, for advice that may be read on another machine.
@@ -89,7 +89,7 @@ async def compare(
     voters = {each.id for each in members if not each.learner}
     voting = voters & {each.peer.id for each in ours if not (each.log and each.log.awaits_refill)}
     has_quorum = 2 * len(voting) > len(voters)
-    return Comparison(
+    return DataComparison(
         [
             *(
                 replace(each, may_lack_more=not local.knows_end)
@@ -205,9 +205,9 @@ def _rejoin(local: LocalData, members: Sequence[Peer], voters: Sequence[MemberAn
 # -- backups
 
 
-async def _backups(local: LocalData, setup: NodeSetup, here: Machine) -> Comparison:
+async def _backups(local: LocalData, setup: NodeSetup, here: Machine) -> DataComparison:
     if not setup.backup_to:
-        return Comparison()
+        return DataComparison()
     has_data = local.is_recoverable or local.store is not None
     try:
         async with asyncio.timeout(SECONDS_MAX):
@@ -217,9 +217,11 @@ async def _backups(local: LocalData, setup: NodeSetup, here: Machine) -> Compari
     except (KvshimError, OSError) as error:
         reason = str(error) or f"no answer within {SECONDS_MAX:g} seconds"
         url = redacted_url(setup.backup_to)
-        return Comparison(
+        return DataComparison(
             unchecked=[f"the backups in {url} may be newer, and could not be checked ({reason})"]
         )
     urls = [url for each in local.members if each.id == local.member_id for url in each.peer_urls]
     options = setup.restore_options(local.path, urls)
-    return Comparison([each.candidate(here, options, is_fork=is_fork) for each, is_fork in found])
+    return DataComparison(
+        [each.candidate(here, options, is_fork=is_fork) for each, is_fork in found]
+    )

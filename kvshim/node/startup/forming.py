@@ -18,7 +18,7 @@ from kvshim.config import ClusterState, Config, Url
 from kvshim.config.checks import check_initial_cluster, restore_advice, same_addresses
 from kvshim.config.url import parse_url
 from kvshim.logs import Logger
-from kvshim.node.startup.cluster_info import NoAnswer, ask_cluster, wait_for_cluster
+from kvshim.node.startup.cluster_info import NoMemberAnswered, ask_cluster, wait_for_cluster
 from kvshim.node.startup.founding import wait_for_all
 from kvshim.node.startup.initial_members import Founder, bootstrapped, founding_id, initial_members
 from kvshim.node.startup.restored_peers import apply_peer_flags
@@ -197,9 +197,9 @@ async def _join(storage: Storage, config: Config, directory: Path, logger: Logge
     _require_certificate(config)
     try:
         infos = await ask_cluster(_others(config), config, directory, logger)
-    except NoAnswer as error:
+    except NoMemberAnswered as error:
         restore = restore_advice(config, "--replace")  # this start has created an empty store
-        raise NoAnswer(
+        raise NoMemberAnswered(
             f"{error}. {config.data_dir} contains no data: check that this member's disk is"
             f" mounted, and that the other members are running{restore}"
         ) from None

@@ -18,7 +18,7 @@ from kvshim.serving.api import validate
 from kvshim.serving.api.header import Headers
 from kvshim.store.mvcc.encoding import encode_pair, frame
 from kvshim.store.mvcc.ranges import RangeResult, execute_range, rows_wanted
-from kvshim.store.mvcc.view import Chunk, Extent, ReadView
+from kvshim.store.mvcc.view import Chunk, RangeSize, ReadView
 
 FIRST_CHUNK_ROWS = 10
 
@@ -115,5 +115,5 @@ class ChunkReader:
         ]
         last_key = versions[-1].key if versions else None
         joined = b"".join(pairs)
-        extent = Extent(len(joined), len(pairs), last_key, is_last=len(pairs) < limit)
+        extent = RangeSize(len(joined), len(pairs), last_key, is_last=len(pairs) < limit)
         return Chunk(joined, extent)

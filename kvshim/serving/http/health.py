@@ -64,7 +64,7 @@ Check: TypeAlias = Callable[[], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class HealthReport:
     """A line for each check, and whether all passed."""
 
     passed: bool
@@ -144,7 +144,7 @@ class HealthPages:
         alone = {f"{root}/{name}": run_one(name, check) for name, check in checks.items()}
         return {root: run_all, **alone}
 
-    async def _run(self, kind: CheckType, checks: Mapping[str, Check]) -> Outcome:
+    async def _run(self, kind: CheckType, checks: Mapping[str, Check]) -> HealthReport:
         lines: list[str] = []
         passed = True
         for name, check in checks.items():
@@ -157,9 +157,9 @@ class HealthPages:
             else:
                 lines.append(f"[+]{name} ok\n")
                 self._metrics.check_passed(kind.value, name)
-        return Outcome(passed, "".join(lines))
+        return HealthReport(passed, "".join(lines))
 
-    def _page(self, request: HttpRequest, path: str, outcome: Outcome) -> HttpResponse:
+    def _page(self, request: HttpRequest, path: str, outcome: HealthReport) -> HttpResponse:
         """Details are shown when a check failed or `?verbose` asks for them."""
         if not outcome.passed:
             self._log.error("Health check error", path=path, reason=outcome.report, status=503)

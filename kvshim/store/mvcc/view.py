@@ -48,7 +48,7 @@ I64_MAX: Final = (1 << 63) - 1
 _new: Final = tuple.__new__
 
 
-class Extent(NamedTuple):
+class RangeSize(NamedTuple):
     """The first keys of a range: size of their framed pairs in bytes, their number, the last one.
 
     `is_last` is true when the range ends with them.
@@ -79,7 +79,7 @@ class Chunk(NamedTuple):
     """Framed pairs end to end, and their extent."""
 
     pairs: bytes
-    extent: Extent
+    extent: RangeSize
 
 
 def key_value(row: tuple[Any, ...]) -> KeyValue:
@@ -205,20 +205,20 @@ class ReadView:
         assert row is not None
         return row[0] or b""
 
-    def _short_extent(self, keys: KeyRange, at: Revision, rows: int) -> Extent:
+    def _short_extent(self, keys: KeyRange, at: Revision, rows: int) -> RangeSize:
         """As many of the first `rows` keys as do not make a very long chunk, at least one."""
         extent = self.extent(keys, at, rows)
         while extent.size > CHUNK_BYTES_MAX and extent.rows > 1:
             extent = self.extent(keys, at, extent.rows_for_next)
         return extent
 
-    def extent(self, keys: KeyRange, at: Revision, limit: int) -> Extent:
+    def extent(self, keys: KeyRange, at: Revision, limit: int) -> RangeSize:
         """The extent of the first `limit` keys. Reads no value."""
         statement = sql.LIVE_EXTENT if at >= self.revision else sql.EXTENT_AT
         row = self._session.one(*statement.bind(keys, last_id(at), limit))
         assert row is not None
         size, rows, last_key = row
-        return Extent(size, rows, last_key, rows < limit)
+        return RangeSize(size, rows, last_key, rows < limit)
 
     def versions(self, keys: KeyRange, at: Revision, limit: int) -> list[KeyValue]:
         """Versions in key order; a `limit` of -1 means all."""

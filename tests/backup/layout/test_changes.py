@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.changes import (
     Changes,
-    Moment,
+    TimeMark,
     decode_changes,
     encode_changes,
     with_rising_times,
@@ -29,12 +29,12 @@ CIPHER = AgeCipher(key_of("correct horse battery", 7))
 
 def encoded_file(
     data: list[bytes], first: int = 5, cipher: AgeCipher | None = None
-) -> tuple[ChangesName, bytes, LogPart, list[Moment]]:
+) -> tuple[ChangesName, bytes, LogPart, list[TimeMark]]:
     entries = [
         Entry(Index(first + at), Term(3), each, EntryKind.NORMAL) for at, each in enumerate(data)
     ]
     part = LogPart(Term(2), 77, entries, [at * 11 for at in range(len(entries))])
-    moments = [Moment(1_000 + at, entry.index) for at, entry in enumerate(entries)]
+    moments = [TimeMark(1_000 + at, entry.index) for at, entry in enumerate(entries)]
     name, file = encode_changes(
         part, moments, 2_000, cluster_id=9, cluster_version=4, cipher=cipher
     )
@@ -85,7 +85,7 @@ def test_changes_file_under_a_wrong_name_is_refused():
 
 @given(st.lists(st.integers(0, 100)), st.integers(0, 50))
 def test_moments_rise_even_if_the_clock_goes_back(times: list[int], after_ms: int):
-    found = list(with_rising_times([Moment(time, at) for at, time in enumerate(times)], after_ms))
+    found = list(with_rising_times([TimeMark(time, at) for at, time in enumerate(times)], after_ms))
     assert [moment.index for moment in found] == list(range(len(times)))
     for before, behind in zip([after_ms, *(m.time_ms for m in found)], found, strict=False):
         assert behind.time_ms > before

@@ -2,7 +2,7 @@
 
 from itertools import pairwise
 
-from kvshim.backup.layout.changes import Moment
+from kvshim.backup.layout.changes import TimeMark
 from kvshim.backup.layout.markers import Gap
 from kvshim.backup.sending.moments import GAPS_MAX, MOMENTS_MAX, Moments
 
@@ -11,8 +11,8 @@ def test_moments_without_new_entries_are_dropped():
     moments = Moments()
     for second, index in enumerate([5, 5, 5, 8, 8, 9]):
         moments.note(1000 * second, index)
-    assert moments.between(0, 9) == [Moment(0, 5), Moment(3000, 8), Moment(5000, 9)]
-    assert moments.between(5, 8) == [Moment(3000, 8)]
+    assert moments.between(0, 9) == [TimeMark(0, 5), TimeMark(3000, 8), TimeMark(5000, 9)]
+    assert moments.between(5, 8) == [TimeMark(3000, 8)]
 
 
 def test_moments_that_were_sent_are_forgotten_and_leave_a_gap_if_sent_again():
@@ -49,4 +49,4 @@ def test_moments_before_a_clock_went_back_are_dropped():
     moments = Moments()
     moments.note(900_000, 5)
     moments.note(100_000, 6)
-    assert moments.between(0, 99) == [Moment(100_000, 6)]
+    assert moments.between(0, 99) == [TimeMark(100_000, 6)]

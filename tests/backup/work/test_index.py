@@ -106,7 +106,7 @@ async def test_replay_that_fails_verification_gives_no_index(cluster, tmp_path):
 
 
 async def test_timeline_that_retention_does_not_own_gets_no_index(cluster, tmp_path, monkeypatch):
-    monkeypatch.setattr(index_upload.Owner, "parse", lambda _: None)
+    monkeypatch.setattr(index_upload.TimelineOwner, "parse", lambda _: None)
     await require_verified_without_index(cluster, tmp_path)
 
 

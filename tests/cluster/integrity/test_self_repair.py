@@ -9,7 +9,7 @@ import pytest
 
 from kvshim.base.errors import RequestTimedOut
 from kvshim.cluster.integrity import self_repair
-from kvshim.cluster.integrity.divergence import Comparison, Divergence
+from kvshim.cluster.integrity.divergence import Divergence, StoreComparison
 from kvshim.cluster.integrity.resync import RepairError
 from kvshim.cluster.membership.integrity_messages import CompareReply, CompareRequest
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -87,7 +87,7 @@ async def test_repair_does_not_end_while_its_alarm_is_undecided(tmp_path: Path) 
 async def test_alarm_for_no_member_gives_way_to_that_of_the_wrong_one(monkeypatch) -> None:
     alarms = Mock(corrupt_members=set, set_corrupt=AsyncMock())
     divergence = Divergence(MagicMock(), Mock(), Mock(), alarms)
-    found = [Comparison(5, frozenset(), frozenset({wrong}), frozenset()) for wrong in (0, 2)]
+    found = [StoreComparison(5, frozenset(), frozenset({wrong}), frozenset()) for wrong in (0, 2)]
     monkeypatch.setattr(divergence, "_compare_once", AsyncMock(side_effect=found))
     for _ in found:
         await divergence.compare()
@@ -149,7 +149,7 @@ async def test_automatic_repair_clears_only_its_own_alarm(
     context = MagicMock(registry=Mock(holders=[Member(id=each) for each in (1, 2, 3)]))
     alarms = Mock(corrupt_members=lambda: {0, 1, 3}, set_corrupt=AsyncMock())
     divergence = Divergence(context, Mock(), Mock(), alarms)
-    found = Comparison(5, frozenset(equal), frozenset(), frozenset({1, 2, 3} - equal))
+    found = StoreComparison(5, frozenset(equal), frozenset(), frozenset({1, 2, 3} - equal))
     monkeypatch.setattr(divergence, "compare", AsyncMock(return_value=found))
     while await divergence.handle_compare(CompareRequest(1, "a", automatic)) is None:
         pass

@@ -23,7 +23,7 @@ from kvshim.cluster.operator import status as status_module
 from kvshim.cluster.operator.cluster_facts import DiskFacts
 from kvshim.cluster.operator.link_causes import link_causes
 from kvshim.cluster.operator.status import TRY, ClusterStatus
-from kvshim.cluster.operator.survey import Survey
+from kvshim.cluster.operator.survey import ClusterSurvey
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.cluster.upkeep.alarms import Alarms
 from kvshim.config import LoadedConfig, load
@@ -37,7 +37,7 @@ THIRD = 3
 UNREACHED = SimpleNamespace(failure="http://c:2380: no answer in time", recovered_into=0)
 
 
-class FakeSurvey(Survey):
+class FakeSurvey(ClusterSurvey):
     """Makes real calls for the status, and takes the rest from its member."""
 
     def __init__(self, context: MemberContext, peers: Any, member: FakeMember) -> None:

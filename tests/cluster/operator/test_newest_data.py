@@ -8,7 +8,7 @@ import pytest
 from kvshim.cluster.operator import node_setup
 from kvshim.cluster.operator.newest_data import (
     Candidate,
-    Comparison,
+    DataComparison,
     End,
     Machine,
     Origin,
@@ -26,7 +26,7 @@ RESTORE = "kvshim restore --from /nas --data-dir /a --replace"
 
 
 def advised(*candidates, **facts):
-    return commands_in(Comparison(candidates, **facts).advice())
+    return commands_in(DataComparison(candidates, **facts).advice())
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def test_term_decides_then_the_entry_and_a_member_wins_a_tie(end, command):
 
 @pytest.mark.parametrize("entry", [5, 50])
 def test_forks_are_never_ranked(entry):
-    found = Comparison([OWN, replace(BACKUPS, end=End(2, entry), is_fork=True)], can_start=True)
+    found = DataComparison([OWN, replace(BACKUPS, end=End(2, entry), is_fork=True)], can_start=True)
     assert says(found.advice(), wording("recover.choose"))
     assert commands_in(found.advice()) == [f"{HERE} --accept-data-loss", RESTORE]
 

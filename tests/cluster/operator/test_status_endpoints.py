@@ -9,7 +9,7 @@ import pytest
 
 from kvshim.cli.cluster.status_endpoints import ask_cluster
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.serving.transport.client.grpcio_endpoints import Answer
+from kvshim.serving.transport.client.grpcio_endpoints import EndpointAnswer
 from tests.support.messages import says, wording
 
 HERE = "http://127.0.0.1:2379"
@@ -22,19 +22,19 @@ def members(*urls: str) -> list[rpc_pb2.Member]:
     ]
 
 
-def answer(endpoint: str, member_id: int, known: Sequence[rpc_pb2.Member]) -> Answer:
+def answer(endpoint: str, member_id: int, known: Sequence[rpc_pb2.Member]) -> EndpointAnswer:
     header = rpc_pb2.ResponseHeader(cluster_id=7, member_id=member_id)
     status = rpc_pb2.StatusResponse(header=header, leader=1, raftIndex=9, raftTerm=2)
-    return Answer(endpoint, "", status, known, (), reads=True, writes=True)
+    return EndpointAnswer(endpoint, "", status, known, (), reads=True, writes=True)
 
 
 class Answering:
     """Stands in for the connections."""
 
-    def __init__(self, *answers: Answer) -> None:
+    def __init__(self, *answers: EndpointAnswer) -> None:
         self._answers = {each.endpoint: each for each in answers}
 
-    def ask(self, endpoints: Sequence[str]) -> list[Answer]:
+    def ask(self, endpoints: Sequence[str]) -> list[EndpointAnswer]:
         return [self._answers[endpoint] for endpoint in endpoints]
 
 

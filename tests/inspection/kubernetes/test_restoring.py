@@ -10,7 +10,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.cli.inspecting.undo_output import instructions, write_files
 from kvshim.inspection.kubernetes.keys import Name
 from kvshim.inspection.kubernetes.kubectl import line
-from kvshim.inspection.kubernetes.plan import Cluster
+from kvshim.inspection.kubernetes.plan import KnownObjects
 from kvshim.inspection.kubernetes.steps import steps_of
 from kvshim.inspection.kubernetes.undo import Incident, plan_incident
 from tests.inspection.kubernetes.test_undo import CLAIM, VOLUME, crd, definition, shop, value
@@ -32,7 +32,7 @@ def plan(past, present=(), volumes=(), *, named=True, is_live=True):
     past, present, volumes = (
         {name: value(each) for name, each in dict(d).items()} for d in (past, present, volumes)
     )
-    cluster = Cluster(present.get, volumes, present.items, is_live)
+    cluster = KnownObjects(present.get, volumes, present.items, is_live)
     return plan_incident(Incident(past, present, named=past if named else ()), cluster)
 
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from kvshim.inspection.kubernetes.keys import Name, make_key
-from kvshim.inspection.kubernetes.plan import Cluster, LeftOut
+from kvshim.inspection.kubernetes.plan import KnownObjects, LeftOut
 from kvshim.inspection.kubernetes.steps import steps_of
 from kvshim.inspection.kubernetes.undo import Incident, plan_incident
 from kvshim.inspection.kubernetes.values import Decoder, Secrets
@@ -45,11 +45,13 @@ def value(content):
 def plan(past, present=(), named=()):
     present = {crd(n.resource): definition() for n in past if "." in n.resource} | dict(present)
     past, present = ({n: value(each) for n, each in dict(d).items()} for d in (past, present))
-    return plan_incident(Incident(past, present, named=named), Cluster(present.get))
+    return plan_incident(Incident(past, present, named=named), KnownObjects(present.get))
 
 
 def plan_replace(name, old, now):
-    return plan_incident(Incident({name: old}, {name: now}, named=[name]), Cluster({name: now}.get))
+    return plan_incident(
+        Incident({name: old}, {name: now}, named=[name]), KnownObjects({name: now}.get)
+    )
 
 
 def manifest(resource, content):

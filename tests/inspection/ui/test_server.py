@@ -111,7 +111,7 @@ def test_a_node_imports_nothing_of_the_page():
 
 @pytest.fixture
 def site():
-    return server.Site(Access(lambda _token: None), Worker(), {}, {})
+    return server.UiSite(Access(lambda _token: None), Worker(), {}, {})
 
 
 def exchange(port, request):

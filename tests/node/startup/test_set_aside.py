@@ -12,7 +12,7 @@ import pytest
 from kvshim.base.errors import StartupError, StorageError
 from kvshim.logs import LogEvent
 from kvshim.node.startup.cache import rescue_unusable, unusable_state
-from kvshim.node.startup.cache_check import StoreState, check_cache, state_of
+from kvshim.node.startup.cache_check import StoreEnd, check_cache, state_of
 from kvshim.node.startup.set_aside import INCIDENT_SECONDS, copies_in, keep_copy
 from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
@@ -22,10 +22,10 @@ from tests.node.startup.test_cache import CLUSTER, OPTIONS, close, damage, doubt
 from tests.support.backup_senders import KeptLog
 from tests.support.messages import pattern, wording
 
-CACHED = StoreState(index=100, term=3, revision=50)
+CACHED = StoreEnd(index=100, term=3, revision=50)
 
 
-def advance(store: Store, state: StoreState) -> None:
+def advance(store: Store, state: StoreEnd) -> None:
     with store.write() as batch:
         batch.advance(state.revision)
         batch.set_applied(state.index, state.term)
@@ -41,7 +41,7 @@ def directory(tmp_path: Path) -> Path:
 
 def snapshot(path: Path, index: int, revision: int) -> Path:
     with closing(Store(Backend.open(path))) as store:
-        advance(store, StoreState(index, 9, revision))
+        advance(store, StoreEnd(index, 9, revision))
     return path
 
 

@@ -5,7 +5,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from types import SimpleNamespace
 
-from kvshim.backup.layout.changes import Moment
+from kvshim.backup.layout.changes import TimeMark
 from kvshim.backup.sending.member_host import MemberHost
 from kvshim.backup.sending.sender import BackupSender
 from kvshim.backup.sending.sender_assignment import SenderAssignment
@@ -119,7 +119,7 @@ class Member(MemberHost):
         """Fakes the moments of a skipped quiet stretch: each would only have replaced the last."""
         moments = self.sender.progress.moments
         if self.has_leader and (last := moments.newest) is not None:
-            moments.newest = Moment(last.time_ms + skipped_ms, last.index)
+            moments.newest = TimeMark(last.time_ms + skipped_ms, last.index)
 
     def _connection(self, *, is_job):
         return Connection(self.cluster.world.bucket, self, is_job=is_job)

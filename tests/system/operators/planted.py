@@ -116,9 +116,9 @@ def reachable_voters_count() -> None:
 
 
 def advice_ignores_backups() -> None:
-    from kvshim.cluster.operator.newest_data import Comparison, Origin
+    from kvshim.cluster.operator.newest_data import DataComparison, Origin
 
-    Comparison.choices = property(
+    DataComparison.choices = property(
         lambda self: [each for each in self.candidates if each.origin is not Origin.BACKUPS][:1]
     )
 

@@ -63,7 +63,7 @@ _Outcomes: TypeAlias = Mapping[str, _M | Failure]
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class EndpointAnswer:
     """The answer of one endpoint. If `error` says why there is none, the other fields are empty."""
 
     endpoint: str
@@ -105,7 +105,7 @@ class Endpoints:
         for channel in self._channels.values():
             channel.close()
 
-    def ask(self, endpoints: Iterable[str]) -> list[Answer]:
+    def ask(self, endpoints: Iterable[str]) -> list[EndpointAnswer]:
         """The answer of each endpoint, in order. Raises `SourceError` for an invalid endpoint."""
         named = list(dict.fromkeys(endpoints))
         failures = self._log_in(named)
@@ -127,7 +127,7 @@ class Endpoints:
             reading, "Maintenance/Alarm", request, rpc_pb2.AlarmResponse, WRITE_SECONDS_MAX
         )
         return [
-            Answer(
+            EndpointAnswer(
                 endpoint=each,
                 error=failures[each].reason if each in failures else "",
                 status=_answered(status, each) or rpc_pb2.StatusResponse(),

@@ -15,7 +15,7 @@ from kvshim.base.rpc import AnswerListener, EncodedResponse, PendingReply, Reply
 from kvshim.metrics.calls import MethodMetrics
 from kvshim.serving.transport.codec import decode, encode
 from kvshim.serving.transport.http2.connection import Http2Connection
-from kvshim.serving.transport.http2.stream import State, Stream
+from kvshim.serving.transport.http2.stream import Stream, StreamState
 
 EARLY_FLUSH_BYTES: Final = 16 << 10
 """Output of a connection that is worth a `send` of its own before the loop iteration ends. Less
@@ -160,7 +160,7 @@ class Http2Call(AnswerListener):
         return not (
             driver.is_full
             or stream.queued > driver.connection.sender.send_queue_bytes
-            or stream.state == State.CLOSED
+            or stream.state == StreamState.CLOSED
         )
 
     async def _wait_until_sent(self) -> None:
@@ -174,7 +174,7 @@ class Http2Call(AnswerListener):
             self.writable.clear()
             stream.is_waited_for = True
             await self.writable.wait()
-        if stream.state == State.CLOSED:
+        if stream.state == StreamState.CLOSED:
             # The client is gone; the cancellation may be on its way to another task.
             raise asyncio.CancelledError
 

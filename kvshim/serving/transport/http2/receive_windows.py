@@ -11,7 +11,7 @@ from kvshim.serving.transport.http2 import frames
 from kvshim.serving.transport.http2.limits import Http2Limits
 from kvshim.serving.transport.http2.messages import PREFIX_BYTES
 from kvshim.serving.transport.http2.sender import FrameSender
-from kvshim.serving.transport.http2.stream import CLIENT_ENDS, State, Stream, StreamTable
+from kvshim.serving.transport.http2.stream import CLIENT_ENDS, Stream, StreamState, StreamTable
 from kvshim.serving.transport.http2.wire import ErrorCode, Http2ConnectionError, Http2StreamError
 
 
@@ -48,7 +48,7 @@ class ReceiveWindows:
 
     def consumed(self, stream: Stream, message_bytes: int) -> None:
         """Note that a handler took a message; its stream may have ended."""
-        if stream.withheld and stream.state != State.CLOSED:
+        if stream.withheld and stream.state != StreamState.CLOSED:
             stream.withheld -= message_bytes + PREFIX_BYTES
             self.replenish(stream)
 

@@ -36,14 +36,9 @@ from kvshim.base.rpc import (
 )
 from kvshim.limits import LimitHits
 from kvshim.metrics.calls import CallMetrics
-from kvshim.serving.transport.codec import (
-    CLIENT_API_VERSION,
-    decode,
-    encode,
-    kind_of,
-)
+from kvshim.serving.transport.codec import CLIENT_API_VERSION, decode, encode, kind_of
 from kvshim.serving.transport.http2.call import Driver, Http2BidiCall, Http2Call
-from kvshim.serving.transport.http2.stream import State, Stream
+from kvshim.serving.transport.http2.stream import Stream, StreamState
 from kvshim.serving.transport.http2.streaming import (
     WHOLE_BYTES_MAX,
     parts_of,
@@ -170,7 +165,7 @@ class MethodRunner(ABC):
             return ServerStopped()
         if call.is_expired:
             return DeadlineExceeded()
-        if not call.is_reset and call.stream.state != State.CLOSED:
+        if not call.is_reset and call.stream.state != StreamState.CLOSED:
             # Something cancelled what the handler awaited; unanswered, the client would hang.
             self._options.log_failure(self._path, cancelled)
         return InternalError()

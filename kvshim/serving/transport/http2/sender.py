@@ -13,7 +13,7 @@ from typing import Final
 from kvshim.serving.transport.http2 import frames
 from kvshim.serving.transport.http2.fields import RESPONSE, TABLE_SIZE_ZERO, TRAILERS_OK, trailers
 from kvshim.serving.transport.http2.messages import PREFIX, PREFIX_BYTES
-from kvshim.serving.transport.http2.stream import SERVER_ENDS, State, Stream, StreamTable
+from kvshim.serving.transport.http2.stream import SERVER_ENDS, Stream, StreamState, StreamTable
 from kvshim.serving.transport.http2.wire import (
     END_HEADERS,
     END_STREAM,
@@ -98,7 +98,7 @@ class FrameSender:
             self.message(stream, message)
             self.end(stream)
             return
-        if stream.state == State.CLOSED:
+        if stream.state == StreamState.CLOSED:
             return
         stream_id = stream.id
         begin = _pack_reply(
@@ -123,7 +123,7 @@ class FrameSender:
 
     def message(self, stream: Stream, message: bytes) -> None:
         """Send one message; the first one is preceded by the response's headers."""
-        if stream.state == State.CLOSED:
+        if stream.state == StreamState.CLOSED:
             return
         self._headers_once(stream)
         length = len(message) + PREFIX_BYTES
@@ -138,20 +138,20 @@ class FrameSender:
 
     def begin_message(self, stream: Stream, length: int) -> None:
         """Send the prefix of a message of `length` bytes, which follow by `part`."""
-        if stream.state == State.CLOSED:
+        if stream.state == StreamState.CLOSED:
             return
         self._headers_once(stream)
         self._enqueue(stream, PREFIX.pack(0, length))
 
     def part(self, stream: Stream, data: bytes) -> None:
         """Send some bytes of a message that was begun."""
-        if stream.state == State.CLOSED:
+        if stream.state == StreamState.CLOSED:
             return
         self._enqueue(stream, data)
 
     def end(self, stream: Stream, status: int = 0, text: str = "") -> None:
         """End the call after its queued data; a call without headers ends in one frame."""
-        if stream.state == State.CLOSED:
+        if stream.state == StreamState.CLOSED:
             return
         block = trailers(status, text) if status else TRAILERS_OK
         if not stream.has_headers:
@@ -169,14 +169,14 @@ class FrameSender:
 
     def begin(self, stream: Stream, block: bytes) -> None:
         """Send the headers of a plain HTTP response, whose body follows by `part`."""
-        if stream.state == State.CLOSED:
+        if stream.state == StreamState.CLOSED:
             return
         stream.has_headers = True
         self._headers(stream, END_HEADERS, block)
 
     def finish(self, stream: Stream) -> None:
         """End a plain HTTP response after its queued data."""
-        if stream.state == State.CLOSED:
+        if stream.state == StreamState.CLOSED:
             return
         if stream.queued:
             stream.end_block = b""
@@ -185,7 +185,7 @@ class FrameSender:
 
     def reset(self, stream: Stream, code: ErrorCode) -> None:
         """Reset a stream; its queue is dropped."""
-        if stream.state == State.CLOSED:
+        if stream.state == StreamState.CLOSED:
             return
         self.control(frames.rst_stream(stream.id, code))
         self._streams.remember_reset(stream.id)
@@ -193,7 +193,7 @@ class FrameSender:
 
     def abandon(self, stream: Stream) -> None:
         """Forget a stream without a frame, since its connection is about to end."""
-        if stream.state != State.CLOSED:
+        if stream.state != StreamState.CLOSED:
             self._streams.close(stream)
 
     def pump(self, bytes_max: int) -> list[Stream]:
@@ -314,7 +314,7 @@ class FrameSender:
 
     def _server_ends(self, stream: Stream) -> None:
         state = SERVER_ENDS[stream.state]
-        if state == State.HALF_CLOSED_LOCAL:
+        if state == StreamState.HALF_CLOSED_LOCAL:
             self.control(frames.rst_stream(stream.id, ErrorCode.NO_ERROR))
             self._streams.remember_reset(stream.id)
         self._streams.close(stream)
@@ -335,7 +335,7 @@ class FrameSender:
             self._backlog.append(stream)
             if len(self._backlog) > BACKLOG_SLACK + 2 * len(self._streams):
                 # Closed streams stay in it while the client keeps the connection's window shut.
-                live = [one for one in self._backlog if one.state != State.CLOSED]
+                live = [one for one in self._backlog if one.state != StreamState.CLOSED]
                 self._backlog.clear()
                 self._backlog.extend(live)
 

@@ -25,7 +25,7 @@ RESET_REMEMBERED_MAX: Final = 1024
 """Streams that this side reset. Their frames may still be under way, which is not an error."""
 
 
-class State:
+class StreamState:
     """Plain numbers, since each call passes through several."""
 
     OPEN: Final = 1
@@ -35,12 +35,12 @@ class State:
 
 
 CLIENT_ENDS: Final[dict[int, int]] = {
-    State.OPEN: State.HALF_CLOSED_REMOTE,
-    State.HALF_CLOSED_LOCAL: State.CLOSED,
+    StreamState.OPEN: StreamState.HALF_CLOSED_REMOTE,
+    StreamState.HALF_CLOSED_LOCAL: StreamState.CLOSED,
 }
 SERVER_ENDS: Final[dict[int, int]] = {
-    State.OPEN: State.HALF_CLOSED_LOCAL,
-    State.HALF_CLOSED_REMOTE: State.CLOSED,
+    StreamState.OPEN: StreamState.HALF_CLOSED_LOCAL,
+    StreamState.HALF_CLOSED_REMOTE: StreamState.CLOSED,
 }
 
 
@@ -82,7 +82,7 @@ class Stream:
     ) -> None:
         self.id = stream_id
         self.head = head
-        self.state: int = State.OPEN
+        self.state: int = StreamState.OPEN
         self.opened_at = 0.0
         self.reader = reader
         self.receive_window, self.send_window = windows
@@ -149,7 +149,7 @@ class StreamTable:
 
     def close(self, stream: Stream) -> None:
         """Remove a stream that has ended, with what it held."""
-        stream.state = State.CLOSED
+        stream.state = StreamState.CLOSED
         stream.queue = None
         self.queued -= stream.queued
         stream.queued = 0

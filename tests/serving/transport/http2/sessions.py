@@ -4,7 +4,7 @@ import random
 from typing import Any
 
 from kvshim.serving.transport.http2.events import CallReset, ConnectionFailed, MessageReceived
-from kvshim.serving.transport.http2.stream import State
+from kvshim.serving.transport.http2.stream import StreamState
 from tests.serving.transport.http2 import peer as p
 from tests.serving.transport.http2.peer import PREFACE, Peer, message, raw_frame, request_headers
 
@@ -25,12 +25,12 @@ def answer_everything(peer: Peer, events: list[Any]) -> None:
 def check(peer: Peer) -> None:
     """Check the invariants of a connection."""
     connection = peer.connection
-    assert all(stream.state != State.CLOSED for stream in connection.streams)
+    assert all(stream.state != StreamState.CLOSED for stream in connection.streams)
     assert connection.streams.queued == sum(stream.queued for stream in connection.streams)
     assert connection._lingering >= 0
     assert connection.streams.held == sum(stream.held for stream in connection.streams)
     assert connection.streams.upload_bytes == sum(each.upload_bytes for each in connection.streams)
-    assert all(stream.state != State.CLOSED for stream in connection.streams.waiting_uploads)
+    assert all(stream.state != StreamState.CLOSED for stream in connection.streams.waiting_uploads)
     failed = [event for event in peer.events if isinstance(event, ConnectionFailed)]
     assert connection.is_failed == bool(failed)
     assert len(failed) < 2
