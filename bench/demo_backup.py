@@ -17,12 +17,12 @@ import threading
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from pathlib import Path
 
 import grpc
 
 from bench.nodes import Nodes, kvshim
+from kvshim.base.text import utc
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.process import ServerError, StartError
 from tests.support.program import KVSHIM
@@ -157,7 +157,7 @@ def demonstrate(directory: Path) -> None:
         print(f"\n$ kvshim status\n{kvshim('status', nodes.members[0].data_dir)}")
         destroy(nodes)
         load.end()
-    text = datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    text = utc(at)
     print(f"{len(load.writes)} writes were acknowledged. All nodes are killed, their disks wiped.")
     began = time.monotonic()
     with Nodes(directory / "new", flags=flags) as nodes:

@@ -1,4 +1,4 @@
-"""Escapes users' text for terminals and shells. Pure.
+"""Text for people: times, sizes, and users' text escaped for terminals and shells. Pure.
 
 Names of members and logins, paths, URLs and errors from peers may hold any character. They are
 stored and passed on unchanged, and escaped where they are shown: the log and `kvshim.cli.output`
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -58,3 +59,26 @@ def go_duration(seconds: float) -> str:
         if seconds >= size:
             return f"{round(seconds / size, 6):.15g}{unit}"
     return f"{round(seconds * 1e6, 3):.15g}µs"
+
+
+def duration_flag(seconds: float) -> str:
+    """A duration as people write it in a flag: whole hours as `72h`, others as `go_duration`."""
+    return go_duration(seconds) if seconds % 3600 else f"{seconds // 3600:.0f}h"
+
+
+def utc(seconds: float) -> str:
+    """A Unix time in RFC 3339, rounded down to the second."""
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))
+
+
+def format_size(size: int) -> str:
+    """Bytes with one decimal, in the largest unit that fits."""
+    for shift, unit in ((30, "GiB"), (20, "MiB"), (10, "KiB")):
+        if size >> shift:
+            return f"{size / (1 << shift):.1f} {unit}"
+    return f"{size} B" if size else "0"
+
+
+def rough_size(size: int) -> str:
+    """Bytes as whole MiB or KiB, for estimates."""
+    return f"{size >> 20} MiB" if size >> 20 else f"{max(1, size >> 10)} KiB"

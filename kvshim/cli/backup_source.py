@@ -101,11 +101,6 @@ class BackupSource:
         return sorted(own, key=lambda each: (each.id is not None, each.timelines[-1].name))[-1:]
 
 
-def format_size(size: int) -> str:
-    """Bytes as MiB or KiB."""
-    return f"{size >> 20} MiB" if size >> 20 else f"{max(1, size >> 10)} KiB"
-
-
 def folder_of(url: str) -> Path | None:
     """The local path that a URL or a path names; None for an object store."""
     if url.partition("://")[1] and not url.startswith("file://"):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -21,6 +20,7 @@ from kvshim.admin.status import (
     Status,
     View,
 )
+from kvshim.base.text import utc
 from kvshim.cli.output import LABELS, Style, table
 from kvshim.cluster.operator.diagnosis import REHEARSAL_CODE
 
@@ -199,14 +199,9 @@ def _continuous_backups(report: BackupReport, members: Sequence[MemberSummary]) 
         where += f" (sent by {names[0] if names else format(report.member_id, 'x')})"
     if not report.sent_ms:
         return f"{where}: {_NO_RESTORE_POINT}"
-    verified = f"last verified {_time(report.verified_ms)}" if report.verified_ms else ""
-    return (
-        f"{where}: latest restore point {_time(report.sent_ms)}, {verified or 'not verified yet'}"
-    )
-
-
-def _time(milliseconds: int) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(milliseconds / 1000))
+    verified = f"last verified {utc(report.verified_ms / 1000)}" if report.verified_ms else ""
+    latest = utc(report.sent_ms / 1000)
+    return f"{where}: latest restore point {latest}, {verified or 'not verified yet'}"
 
 
 def _last_backup(backup: LastBackup | None) -> str:

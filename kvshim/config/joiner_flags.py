@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from kvshim.base.text import go_duration
+from kvshim.base.text import duration_flag, go_duration
 from kvshim.config.model import (
     QUOTA_BYTES_DEFAULT,
     AutoCompaction,
@@ -54,9 +54,9 @@ def shared_flags(config: Config) -> list[str]:
 def retention_flags(retention: RetentionFlags) -> Iterator[str]:
     """The flags for an explicit retention."""
     if retention.keep_ms is not None:
-        yield f"--backup-keep={_duration(retention.keep_ms / 1000)}"
+        yield f"--backup-keep={duration_flag(retention.keep_ms / 1000)}"
     if retention.keep_daily_ms is not None:
-        yield f"--backup-keep-daily={_duration(retention.keep_daily_ms / 1000)}"
+        yield f"--backup-keep-daily={duration_flag(retention.keep_daily_ms / 1000)}"
 
 
 def peer_tls_flags(config: Config) -> list[str]:
@@ -114,7 +114,7 @@ def _interval_flags(config: Config) -> Iterator[str]:
         ("backup-send-interval", config.backup.send_interval_s),
     ):
         if seconds != Settings().seconds(name):
-            yield f"--{name}={_duration(seconds)}"
+            yield f"--{name}={duration_flag(seconds)}"
 
 
 def _notify_flags(notify: NotifyConfig) -> Iterator[str]:
@@ -123,11 +123,7 @@ def _notify_flags(notify: NotifyConfig) -> Iterator[str]:
     if notify.heartbeat_file is not None:
         yield f"--heartbeat-url-file={notify.heartbeat_file}"
     if notify.delay_s != Settings().seconds("notify-delay"):
-        yield f"--notify-delay={_duration(notify.delay_s)}"
-
-
-def _duration(seconds: float) -> str:
-    return go_duration(seconds) if seconds % 3600 else f"{seconds // 3600:.0f}h"
+        yield f"--notify-delay={duration_flag(notify.delay_s)}"
 
 
 def _tls_flags(config: Config) -> Iterator[str]:

@@ -80,9 +80,9 @@ def action_of(health: Health) -> str:
 def signature(name: str, host: str, now: float, cluster_id: int = 0) -> str:
     """The last line of a message."""
     cluster = f", cluster {cluster_id:x}" if cluster_id else ""
-    return f"From {name} on {host}{cluster}, at {utc(now)}"
+    return f"From {name} on {host}{cluster}, at {utc_minute(now)}"
 
 
-def utc(seconds: float) -> str:
+def utc_minute(seconds: float) -> str:
     """A Unix time, to the minute."""
     return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(seconds))

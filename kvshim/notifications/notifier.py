@@ -28,7 +28,7 @@ from kvshim.notifications.containment import contained
 from kvshim.notifications.delivery import HEARTBEAT, Recipients, recipients_of, try_all
 from kvshim.notifications.ledger import Ledger
 from kvshim.notifications.ledger_file import load_ledger, save_ledger
-from kvshim.notifications.messages import action_of, compose, signature, trial_message, utc
+from kvshim.notifications.messages import action_of, compose, signature, trial_message, utc_minute
 from kvshim.notifications.not_serving import start_delay
 from kvshim.notifications.outbox import MessageOutbox
 from kvshim.notifications.problems import observation_of
@@ -164,7 +164,8 @@ class ClusterNotifier:
         for member, found in {**records, context.registry.own_id: own}.items():
             name = names.get(member) or f"{member:x}"
             for each in filter(lambda record: record.action, found):
-                text = f"the {each.part.value} of {name}, at {utc(each.began_at)}: {each.finding}"
+                began = utc_minute(each.began_at)
+                text = f"the {each.part.value} of {name}, at {began}: {each.finding}"
                 key = f"repair/{each.part.value}/{each.began_at}"  # a recovery changes member ids
                 repairs[key] = Cause("repaired", Severity.INFO, text, each.action, member)
         return repairs

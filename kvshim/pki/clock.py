@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
 _SET_FROM: Final = 1_767_225_600
@@ -12,8 +11,3 @@ _SET_FROM: Final = 1_767_225_600
 def is_set(seconds: float) -> bool:
     """Can this Unix time be right? A machine without a battery boots in 1970, or in 2000."""
     return seconds >= _SET_FROM
-
-
-def utc(seconds: float) -> str:
-    """A Unix time for a message."""
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))

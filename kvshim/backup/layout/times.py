@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from typing import Final
+
+from kvshim.base.text import utc
 
 STEP_BACK_MS_MAX: Final = 5_000
 """A clock that goes back by more has shown times twice. Less is within a restore's precision."""
@@ -11,7 +12,7 @@ STEP_BACK_MS_MAX: Final = 5_000
 
 def format_time(time_ms: int) -> str:
     """To the second, rounded down."""
-    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return utc(time_ms // 1000)
 
 
 def format_start(time_ms: int) -> str:

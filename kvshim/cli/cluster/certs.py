@@ -9,13 +9,13 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
 
 import click
 
 from kvshim.base.json_values import HEX, to_json
+from kvshim.base.text import utc
 from kvshim.cli.admin_options import data_dir_option, data_dir_to_read, output_option, run_command
 from kvshim.cli.cluster.missing_certs import why_none
 from kvshim.cli.output import say, say_json, table
@@ -87,8 +87,8 @@ def _report(kind: str, path: Path, info: CertificateInfo) -> _Certificate:
         subject=info.subject,
         hosts=tuple(info.hosts),
         member_id=info.member_id or 0,
-        not_before=_date(info.not_before),
-        not_after=_date(info.not_after),
+        not_before=utc(info.not_before),
+        not_after=utc(info.not_after),
         sha256=info.fingerprint,
     )
 
@@ -96,7 +96,7 @@ def _report(kind: str, path: Path, info: CertificateInfo) -> _Certificate:
 def _table(found: Sequence[tuple[str, Path, CertificateInfo]]) -> list[str]:
     rows = [("CERTIFICATE", "SUBJECT", "EXPIRES", "LEFT", "FILE")]
     for kind, path, info in found:
-        rows.append((kind, info.subject, _date(info.not_after), _left(info), str(path)))
+        rows.append((kind, info.subject, utc(info.not_after), _left(info), str(path)))
     return table(rows)
 
 
@@ -108,7 +108,3 @@ def _left(info: CertificateInfo) -> str:
     if now < info.not_before:
         return "not valid yet"
     return f"{days} days" + (", renewal due" if not info.is_ca and info.renewal_due(now) else "")
-
-
-def _date(seconds: float) -> str:
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
-import os
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -16,7 +14,7 @@ import click
 from kvshim.admin.calls import STATUS, Empty
 from kvshim.admin.status import NOT_DIAGNOSED, NodeStatus, Status
 from kvshim.base.json_values import to_json
-from kvshim.base.text import shell
+from kvshim.base.text import shell, utc
 from kvshim.cli.admin_options import (
     CommandUsageError,
     data_dir_to_read,
@@ -26,6 +24,7 @@ from kvshim.cli.admin_options import (
     run_command,
 )
 from kvshim.cli.output import say, say_json
+from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
 from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import STYLES, check_line, lines
 from kvshim.cluster.operator.admin_socket import AdminError, NoAnswer
@@ -39,8 +38,6 @@ STATUS_SECONDS_MAX: Final = 10.0
 
 WATCH_SECONDS: Final = 2.0
 
-PASSWORD_VARIABLE: Final = "ETCDCTL_PASSWORD"
-"""The variable that etcdctl uses."""
 
 _HOME_AND_CLEAR: Final = "\x1b[H\x1b[2J"
 
@@ -144,7 +141,7 @@ def _open_source(
     cacert, cert, key, user = login
     name, colon, password = (user or "").partition(":")  # the format of etcdctl
     if user is not None and not colon:
-        password = _password()
+        password = ask_password()
     with Endpoints(Credentials(cacert, cert, key, name or None, password)) as connections:
         yield lambda: ask_cluster(connections, endpoints, whole_cluster=whole_cluster)
 
@@ -166,7 +163,7 @@ def _watch(ask: Callable[[], Status], output: str) -> NoReturn:
     exit_on_signals(0)
     while True:
         began = time.monotonic()
-        moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        moment = utc(time.time())
         try:
             found = ask()
         except AdminError as error:
@@ -180,15 +177,3 @@ def _watch(ask: Callable[[], Status], output: str) -> NoReturn:
                 sys.stdout.write(_HOME_AND_CLEAR)
             say(moment, *text, "", styles=STYLES)
         time.sleep(max(0.0, WATCH_SECONDS - (time.monotonic() - began)))
-
-
-def _password() -> str:
-    given = os.environ.get(PASSWORD_VARIABLE)
-    if given is not None:
-        return given
-    if not sys.stdin.isatty():
-        raise CommandUsageError(
-            "cannot prompt for the password, because stdin is not a terminal: set"
-            f" {PASSWORD_VARIABLE}"
-        )
-    return getpass.getpass("Password: ")

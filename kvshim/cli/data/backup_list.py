@@ -16,7 +16,8 @@ from kvshim.backup.layout.missing_files import missing_files, with_current_full_
 from kvshim.backup.layout.spans import PRECISION_MS, Span, read_runs, spans_of
 from kvshim.backup.layout.times import format_start, format_time
 from kvshim.backup.restore.restore_selection import named, origin
-from kvshim.cli.backup_source import format_size, open_backups
+from kvshim.base.text import rough_size
+from kvshim.cli.backup_source import open_backups
 from kvshim.cli.output import say, say_json
 from kvshim.cli.time_option import format_age
 
@@ -123,7 +124,7 @@ def _lines(cluster: _Cluster) -> Iterator[str]:
         yield from (f"    {_full_backup_line(each)}" for each in period.full_backups)
         before = period
     yield from (f"  WRONG: {each}" for each in cluster.missing)
-    yield f"  about {format_size(cluster.size_bytes)} in total"
+    yield f"  about {rough_size(cluster.size_bytes)} in total"
 
 
 def _full_backup_line(backup: _FullBackup) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 import time
 from collections.abc import Sequence
 from typing import Final
@@ -15,9 +14,10 @@ from kvshim.backup.layout.names import PIN
 from kvshim.backup.restore.restore_selection import BackupNotFound, describe, named
 from kvshim.backup.work.pruning import Pruned, Pruner
 from kvshim.base.errors import KvshimError
-from kvshim.base.text import go_duration, shell
-from kvshim.cli.backup_source import BackupSource, format_size, open_backups
+from kvshim.base.text import duration_flag, rough_size, shell
+from kvshim.cli.backup_source import BackupSource, open_backups
 from kvshim.cli.output import say
+from kvshim.cli.prompts import confirm
 
 WATCH_SECONDS: Final = 10.0
 """A running cluster sends something within this time, at the default interval."""
@@ -27,7 +27,7 @@ _RECENT_MS: Final = 3_600_000
 
 def say_expired(done: PruneReply, *, dry_run: bool) -> None:
     """Print a node's answer to `backup-prune`."""
-    keep, daily = _hours(done.keep_ms), _hours(done.keep_daily_ms)
+    keep, daily = duration_flag(done.keep_ms / 1000), duration_flag(done.keep_daily_ms / 1000)
     say(f"Retention: {keep} for point-in-time restore, {daily} for daily full backups.")
     _say_pruned(Pruned(done.full_backups, done.changes, done.size), dry_run=dry_run)
 
@@ -58,7 +58,7 @@ async def remove(
         )
     await _refuse_running(destination, history)
     if not dry_run and not yes:
-        _confirm()
+        confirm("delete all of its backups", "nothing was deleted")
     pruner = Pruner(destination, dry_run=dry_run)
     await pruner.remove(history)
     _say_pruned(pruner.done, dry_run=dry_run)
@@ -113,23 +113,11 @@ def _unpin_command(source: BackupSource, history: History, pin: str) -> str:
     return shell("kvshim", "backup", "unpin", pin, source.url, "--cluster", history.label)
 
 
-def _confirm() -> None:
-    if not sys.stdin.isatty():
-        raise KvshimError("stdin is not a terminal: pass --yes to confirm; nothing was deleted")
-    if input('Type "yes" to delete all of its backups: ').strip() != "yes":
-        raise KvshimError("nothing was deleted")
-
-
 def _say_pruned(done: Pruned, *, dry_run: bool) -> None:
     if not (done.full_backups or done.changes or done.size):
         say("There is nothing to delete.")
         return
     say(
         f"{'Would delete' if dry_run else 'Deleted'} {done.full_backups} full backups and"
-        f" {done.changes} change files, {format_size(done.size)}."
+        f" {done.changes} change files, {rough_size(done.size)}."
     )
-
-
-def _hours(milliseconds: int) -> str:
-    hours, rest = divmod(milliseconds, 3_600_000)
-    return go_duration(milliseconds / 1000) if rest else f"{hours}h"

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
-import os
-import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -29,6 +26,7 @@ from kvshim.cli.data.import_advice import refuse_backups, warn_of_newer_data
 from kvshim.cli.data.import_url import is_url, url_argument, url_from_file, url_from_variable
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
+from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
 from kvshim.config.datastore_url import SCHEMES
 from kvshim.node.startup.import_staging import make_data
 from kvshim.node.startup.offline_member import check_log_beside
@@ -43,9 +41,6 @@ from kvshim.store.exchange.load import LoadedStore, load_etcd_file, load_present
 from kvshim.store.exchange.saved_store import load_saved_store
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
-
-PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
-"""The variable that etcdctl uses."""
 
 _file = FilePath()
 
@@ -160,7 +155,7 @@ def _import(
         assert from_endpoint is not None
         from kvshim.cli.data.import_endpoint import Credentials, from_server
 
-        login = Credentials(cacert, cert, key, user, _password() if user is not None else "")
+        login = Credentials(cacert, cert, key, user, ask_password() if user is not None else "")
 
         def fill(store: Store, scratch: Path) -> _Imported:
             return _bump(store, bump_revision, from_server(from_endpoint, login, store, scratch))
@@ -323,18 +318,6 @@ def _versions(rows: Iterable[KineRow]) -> Iterator[KeyValue]:
             number,
             LeaseID(row.lease),
         )
-
-
-def _password() -> str:
-    given = os.environ.get(PASSWORD_VARIABLE)
-    if given is not None:
-        return given
-    if not sys.stdin.isatty():
-        raise CommandUsageError(
-            "cannot prompt for the password, because stdin is not a terminal: set"
-            f" {PASSWORD_VARIABLE}"
-        )
-    return getpass.getpass("Password: ")
 
 
 def _report(found: LoadedStore, lost: str, bumped: int) -> Iterator[str]:

@@ -7,7 +7,6 @@ compares the member with the others and with the backups (`kvshim.cluster.operat
 
 from __future__ import annotations
 
-import sys
 import textwrap
 from collections.abc import Iterator, Sequence
 from contextlib import closing
@@ -28,6 +27,7 @@ from kvshim.cli.admin_options import (
 )
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.output import say
+from kvshim.cli.prompts import confirm
 from kvshim.cli.service_variables import service_data_dir, service_variables
 from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, DataComparison, End, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
@@ -134,7 +134,8 @@ def _recover(
         ca = why_new_ca(Pki.of(data_dir), requested=new_ca) if found.has_own_ca else ""
         for line in (*_description(found), *_consequences(found, ca), *_loss_lines(facts)):
             _print_wrapped(line)
-        _confirm(yes=yes)
+        if not yes:
+            confirm()
         backups = backup_dir or data_dir / BACKUPS_NAME
         recover(directory, found, backups, _print_wrapped, new_ca=new_ca)
     _print_next_steps(data_dir, has_own_ca=found.has_own_ca, others=bool(found.others))
@@ -253,7 +254,8 @@ def _recover_sole_member(
         return
     for line in _loss_lines(facts):
         _print_wrapped(line)
-    _confirm(yes=yes)
+    if not yes:
+        confirm()
     accept_lost_wal(directory)
     say("The remaining data is consistent. Start the node.")
 
@@ -353,15 +355,6 @@ def _uncertain(found: OfflineMember) -> Iterator[str]:
             f"  - The last {count} entries of the log are kept. They may have been"
             " acknowledged, or clients may have been told that they timed out."
         )
-
-
-def _confirm(*, yes: bool) -> None:
-    if yes:
-        return
-    if not sys.stdin.isatty():
-        raise RecoverError("stdin is not a terminal: pass --yes to confirm; nothing was changed")
-    if input('Type "yes" to continue: ').strip() != "yes":
-        raise RecoverError("nothing was changed")
 
 
 def _print_next_steps(data_dir: Path, *, has_own_ca: bool, others: bool = True) -> None:

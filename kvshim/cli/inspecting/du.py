@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from kvshim.base.text import format_size
 from kvshim.cli.admin_options import output_option, run_command
 from kvshim.cli.inspecting.reach_text import reach_json, say_reach, window_json, window_warnings
 from kvshim.cli.inspecting.source_options import (
@@ -96,9 +97,9 @@ def _rows(report: UsageReport, by: By) -> Iterator[list[str]]:
     last = [] if by is By.KEY else ["MOST WRITTEN"]
     numbers = [["KEYS", "SIZE", "OLD VERSIONS", writes]]
     for each in (*report.rows, report.total):
-        old = _size(each.old_size) if report.knows_old_sizes else "-"
+        old = format_size(each.old_size) if report.knows_old_sizes else "-"
         rate = f"{each.writes:,}" if minutes is None else _rate(each.writes / minutes)
-        numbers.append([f"{each.keys:,}", _size(each.size), old, rate])
+        numbers.append([f"{each.keys:,}", format_size(each.size), old, rate])
     widths = [max(map(len, column)) for column in zip(*numbers, strict=True)]
     header, *cells, total = [list(map(str.rjust, row, widths)) for row in numbers]
     yield [by.upper(), *header, *last]
@@ -112,13 +113,6 @@ def _most_written(row: Usage, by: By) -> str:
         return ""
     name = row.most_written.removeprefix(f"{row.name}/" if by is By.RESOURCE and row.name else "")
     return f"{name} ({row.most_written_writes:,})"
-
-
-def _size(size: int) -> str:
-    for shift, unit in ((30, "GiB"), (20, "MiB"), (10, "KiB")):
-        if size >> shift:
-            return f"{size / (1 << shift):.1f} {unit}"
-    return f"{size} B" if size else "0"
 
 
 def _rate(rate: float) -> str:

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from kvshim.base.errors import KvshimError
+from kvshim.base.text import utc
 from kvshim.logs import LogEvent, Logger
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.certificates import PkiError
-from kvshim.pki.clock import utc
 from kvshim.pki.decoding import decode
 from kvshim.pki.files import Pki
 from kvshim.pki.peer_identity import authorize

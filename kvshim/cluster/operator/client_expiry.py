@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary
 
 from kvshim.admin.status import Cause, Severity
 from kvshim.base.periodic import run_periodically
-from kvshim.base.text import printable
+from kvshim.base.text import printable, utc
 from kvshim.cluster.joining.certificate_expiry import WARN_DAYS
 from kvshim.logs import LogEvent, Logger
 
@@ -54,7 +54,7 @@ class ClientCertificate:
 
     @property
     def date(self) -> str:
-        return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self.not_after))
+        return utc(self.not_after)
 
 
 class ClientExpiry:

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from kvshim.admin.status import Cause, Severity
+from kvshim.base.text import utc
 from kvshim.pki.certificates import NEW_CA_ADVICE, Validity
-from kvshim.pki.clock import is_set, utc
+from kvshim.pki.clock import is_set
 
 SKEW_SECONDS_MAX: Final = 60
 """Far more than the time that it takes to ask a member."""

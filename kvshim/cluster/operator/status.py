@@ -28,6 +28,7 @@ from kvshim.admin.status import (
     Severity,
 )
 from kvshim.base.errors import KvshimError, RequestError
+from kvshim.base.text import utc
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.cluster.joining.certificate_expiry import Expiry, expiries, warnings
 from kvshim.cluster.membership.component import ClusterMembership
@@ -343,12 +344,12 @@ class ClusterStatus:
         return NodeStatus(
             view,
             certificates=[
-                CertificateStatus(each.kind, each.file, "" if each.error else _date(each.not_after))
+                CertificateStatus(each.kind, each.file, "" if each.error else utc(each.not_after))
                 for each in found
             ],
             last_backup=None
             if backup is None
-            else LastBackup(_date(backup.taken_at), backup.kind, backup.path, backup.revision),
+            else LastBackup(utc(backup.taken_at), backup.kind, backup.path, backup.revision),
             backup_configured=self._context.config.backup is not None,
             warnings=problems,
         )
@@ -365,7 +366,7 @@ class ClusterStatus:
             member_id=self._context.registry.own_id,
             name=self._name,
             leader_id=leadership.leader_id if leadership.has_leader else 0,
-            leader_since=_date(time.time() + leadership.since - self._now()),
+            leader_since=utc(time.time() + leadership.since - self._now()),
             term=int(status.term),
             revision=self._context.store.revision,
             applied_index=self._context.store.applied_index,
@@ -453,7 +454,3 @@ async def _succeeds(work: Awaitable[object], seconds: float) -> bool:
     except (TimeoutError, RequestError):
         return False
     return True
-
-
-def _date(seconds: float) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))

@@ -1,0 +1,35 @@
+"""Questions at the terminal. Without one, each says how to give the answer instead."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import sys
+from typing import Final
+
+from kvshim.base.errors import KvshimError
+from kvshim.cli.admin_options import CommandUsageError
+
+PASSWORD_VARIABLE: Final = "ETCDCTL_PASSWORD"
+"""The variable that etcdctl uses."""
+
+
+def ask_password() -> str:
+    """The password of an etcd user, from the environment or else from a prompt."""
+    given = os.environ.get(PASSWORD_VARIABLE)
+    if given is not None:
+        return given
+    if not sys.stdin.isatty():
+        raise CommandUsageError(
+            "cannot prompt for the password, because stdin is not a terminal: set"
+            f" {PASSWORD_VARIABLE}"
+        )
+    return getpass.getpass("Password: ")
+
+
+def confirm(action: str = "continue", outcome: str = "nothing was changed") -> None:
+    """Raise `KvshimError` with `outcome`, unless the user agrees to `action`."""
+    if not sys.stdin.isatty():
+        raise KvshimError(f"stdin is not a terminal: pass --yes to confirm; {outcome}")
+    if input(f'Type "yes" to {action}: ').strip() != "yes":
+        raise KvshimError(outcome)
