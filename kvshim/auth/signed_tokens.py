@@ -16,14 +16,11 @@ from typing import Final, TypeAlias
 import jwt
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-from cryptography.hazmat.primitives.serialization import (
-    load_pem_private_key,
-    load_pem_public_key,
-)
+from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
 from jwt.algorithms import HMACAlgorithm
 
 from kvshim.auth.state import CallerIdentity
-from kvshim.base.errors import InvalidAuthToken, StartupError, VerifyOnly
+from kvshim.base.errors import InvalidAuthToken, StartupError, VerifyOnly, os_errors_as
 from kvshim.config import SignedTokenConfig
 
 _Private: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
@@ -129,10 +126,8 @@ def _keys(config: SignedTokenConfig) -> tuple[_Private | bytes | None, _Public |
 def _read(path: Path | None) -> bytes:
     if path is None:
         return b""
-    try:
+    with os_errors_as(StartupError, f"--auth-token: cannot read {path}"):
         return path.read_bytes()
-    except OSError as error:
-        raise StartupError(f"--auth-token: cannot read {path}: {error.strerror}") from error
 
 
 def _private_key(pem: bytes, config: SignedTokenConfig) -> _Private:

@@ -6,6 +6,8 @@ Only `api/` and the transports turn them into a gRPC status. Codes and texts are
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from enum import IntEnum
 
 
@@ -491,3 +493,12 @@ class CorruptStore(StorageError):
 
 class StoreNotOpened(StorageError):
     """SQLite could not open a file of the store. That says nothing about its content."""
+
+
+@contextmanager
+def os_errors_as(kind: Callable[[str], Exception], what: str) -> Iterator[None]:
+    """Raise an `OSError` of the block as `kind`, worded as `what: No space left on device`."""
+    try:
+        yield
+    except OSError as error:
+        raise kind(f"{what}: {error.strerror or error}") from error

@@ -11,7 +11,7 @@ import os
 from io import BufferedRandom
 from pathlib import Path
 
-from kvshim.base.errors import StorageError
+from kvshim.base.errors import StorageError, os_errors_as
 from raft.fsync import sync_file, sync_path
 
 
@@ -25,10 +25,8 @@ def write_atomically(path: Path, data: bytes) -> None:
 
 def write_text_durably(path: Path, text: str) -> None:
     """`write_atomically` for text. Raises `StorageError`, which names the file."""
-    try:
+    with os_errors_as(StorageError, f"cannot write {path}"):
         write_atomically(path, text.encode())
-    except OSError as error:
-        raise StorageError(f"cannot write {path}: {error.strerror or error}") from error
 
 
 def write_draft(draft: Path, data: bytes) -> None:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
-from kvshim.base.errors import StartupError
+from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.cli.signal_exit import hold_signals
 
 _NAME_BYTES_MAX: Final = 15
@@ -27,10 +27,8 @@ def become_node(flags: Sequence[str]) -> NoReturn:
         with suppress(OSError):
             stream.flush()
     hold_signals()
-    try:
+    with os_errors_as(StartupError, f"cannot run {program[0]}"):
         os.execv(program[0], [*program, *flags])
-    except OSError as error:
-        raise StartupError(f"cannot run {program[0]}: {error.strerror}") from None
 
 
 def _own_program() -> list[str]:

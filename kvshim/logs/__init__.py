@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 from kvshim.base.child_process import python_replaced
-from kvshim.base.errors import CorruptStore
+from kvshim.base.errors import CorruptStore, os_errors_as
 from kvshim.base.shortage import is_shortage
 from kvshim.base.text import go_duration as go_duration
 from kvshim.base.text import printable, printable_json
@@ -301,12 +301,10 @@ def _line(chain: list[Processor], level: str, fields: dict[str, object]) -> byte
 def _open(name: str, config: LogConfig) -> LogSink:
     if name in ("stdout", "stderr"):
         return Descriptor(_STDERR if name == "stderr" else _STDOUT)
-    try:
+    with os_errors_as(ConfigError, f"cannot open the log file {name}"):
         if config.rotation is not None:
             return RotatingFile(Path(name), config.rotation)
         return Descriptor(os.open(name, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o666))
-    except OSError as error:
-        raise ConfigError(f"cannot open the log file {name}: {error.strerror}") from None
 
 
 def _order_fields(level: str, fields: MutableMapping[str, Any]) -> MutableMapping[str, Any]:

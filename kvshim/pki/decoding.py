@@ -18,6 +18,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from kvshim.base.errors import os_errors_as
 from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import PkiError, Validity, alternative_names
 from raft.aio import python_version
@@ -97,15 +98,13 @@ def decode_pem(pem: bytes) -> DecodedCertificate:
 
     `ssl` decodes only files, so it reads the text from a pipe. That holds 64 KiB.
     """
-    try:
+    with os_errors_as(PkiError, "a certificate cannot be read"):
         reading, writing = os.pipe()
         with open(reading, "rb", buffering=0):
             with open(writing, "wb", buffering=0) as pipe:
                 os.set_blocking(writing, False)
                 pipe.write(pem)
             return _decode(f"{_DESCRIPTORS}/{reading}", "a certificate cannot be read")
-    except OSError as error:
-        raise PkiError(f"a certificate cannot be read: {error.strerror}") from None
 
 
 def is_ca(der: bytes) -> bool:

@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
 
+from kvshim.base.errors import os_errors_as
 from kvshim.base.files import write_atomically
 from kvshim.pki import operations
 from kvshim.pki.certificates import (
@@ -243,11 +244,9 @@ class Pki:
         self._write(self.client_ca_file, ssl.DER_cert_to_PEM_cert(certificate).encode())
 
     def _write(self, path: Path, data: bytes) -> None:
-        try:
+        with os_errors_as(PkiError, f"cannot write {path}"):
             self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             write_atomically(path, data)
-        except OSError as error:
-            raise PkiError(f"cannot write {path}: {error.strerror or error}") from None
 
 
 def _names_kvshim(file: Path) -> bool:

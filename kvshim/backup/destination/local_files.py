@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from kvshim.backup.destination.destinations import DestinationError
+from kvshim.base.errors import os_errors_as
 
 
 def created(path: Path) -> BinaryIO:
@@ -19,11 +20,8 @@ def created(path: Path) -> BinaryIO:
 
 def size_of(path: Path) -> int:
     """The size of a readable file. Raises `DestinationError` if it cannot be read."""
-    try:
-        with path.open("rb") as file:
-            return os.fstat(file.fileno()).st_size
-    except OSError as error:
-        raise DestinationError(f"cannot read {path}: {error.strerror}") from error
+    with os_errors_as(DestinationError, f"cannot read {path}"), path.open("rb") as file:
+        return os.fstat(file.fileno()).st_size
 
 
 @contextmanager
@@ -51,7 +49,5 @@ def _append(path: Path, data: bytes) -> None:
 
 @contextmanager
 def _named(path: Path) -> Iterator[None]:
-    try:
+    with os_errors_as(DestinationError, f"cannot write {path}"):
         yield
-    except OSError as error:
-        raise DestinationError(f"cannot write {path}: {error.strerror}") from error

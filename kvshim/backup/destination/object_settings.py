@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.backup.destination.destinations import DestinationError, redacted_url
+from kvshim.base.errors import os_errors_as
 from kvshim.config.normalize import normalize_variable
 
 
@@ -106,12 +107,8 @@ def client_of(environ: Mapping[str, str], cloud: Cloud) -> dict[str, bool | byte
     if environ.get(f"{cloud.prefix}ALLOW_HTTP", "").lower() in ("1", "true", "yes", "on"):
         options["allow_http"] = True
     if (bundle := environ.get("AWS_CA_BUNDLE")) is not None and cloud.prefix == "AWS_":
-        try:
+        with os_errors_as(DestinationError, f"cannot read AWS_CA_BUNDLE ({bundle})"):
             options["root_certificate"] = Path(bundle).read_bytes()
-        except OSError as error:
-            raise DestinationError(
-                f"cannot read AWS_CA_BUNDLE ({bundle}): {error.strerror}"
-            ) from None
     return options
 
 

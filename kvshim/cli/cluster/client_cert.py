@@ -18,7 +18,7 @@ from typing import Final
 import click
 
 from kvshim.admin.calls import STATUS, Empty
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.files import write_atomically
 from kvshim.base.text import printable_json, shell
 from kvshim.cli.admin_options import (
@@ -127,11 +127,9 @@ def _check_folder(folder: Path, pki: Pki) -> None:
 
 
 def _write(path: Path, data: bytes) -> None:
-    try:
+    with os_errors_as(PkiError, f"cannot write {path}"):
         path.parent.mkdir(parents=True, exist_ok=True)
         write_atomically(path, data)
-    except OSError as error:
-        raise PkiError(f"cannot write {path}: {error.strerror or error}") from None
 
 
 def _servers(data_dir: Path) -> list[str]:

@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from pathlib import Path
 
+from kvshim.base.errors import os_errors_as
 from kvshim.base.text import shell
 from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError
@@ -270,15 +271,13 @@ def _in_place_of(old: Member, newcomer: Newcomer, config: Config) -> Newcomer:
 def _own_host(address: str) -> str:
     """The address by which this machine reaches the cluster. Nothing is sent."""
     url = url_of(address)
-    try:
+    with os_errors_as(PkiError, f"cannot reach {address}"):
         family, kind, _, _, target = socket.getaddrinfo(url.host, url.port, type=socket.SOCK_DGRAM)[
             0
         ]
         with socket.socket(family, kind) as probe:
             probe.connect(target)
             return str(probe.getsockname()[0])
-    except OSError as error:
-        raise PkiError(f"cannot reach {address}: {error.strerror or error}") from None
 
 
 def _start_flags(given: Sequence[str], config: Config, joined: Joined) -> list[str]:

@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from kvshim.base.errors import os_errors_as
 from kvshim.base.files import write_atomically
 from kvshim.pb.kvshim.join_pb2 import JoinedMember
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -73,7 +74,5 @@ class Joined:
     def save(self, data_dir: Path) -> None:
         """Write the file. Raises `PkiError`."""
         path = data_dir / JOINED_NAME
-        try:
+        with os_errors_as(PkiError, f"cannot write {path}"):
             write_atomically(path, json.dumps(asdict(self), indent=1).encode() + b"\n")
-        except OSError as error:
-            raise PkiError(f"cannot write {path}: {error.strerror or error}") from None

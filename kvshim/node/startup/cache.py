@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Self
 
-from kvshim.base.errors import StartupError, StorageError
+from kvshim.base.errors import StartupError, StorageError, os_errors_as
 from kvshim.base.files import sync
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.cache_check import StoreEnd, has_lost_wal, state_of
@@ -69,14 +69,12 @@ class Cache:
         """
         path, found = data_dir.path, read_member(data_dir.path)
         note = found or MemberNote(generation=FIRST_GENERATION)
-        try:
+        with os_errors_as(StartupError, f"cannot clean up {path}"):
             if found is not None and not _is_usable(data_dir, note, cluster_id, options):
                 remove_database(data_dir.generation_path(note.generation))
             for other in data_dir.generations() - {note.generation}:
                 remove_database(data_dir.generation_path(other))
             (path / _DOUBTFUL).unlink(missing_ok=True)
-        except OSError as error:
-            raise StartupError(f"cannot clean up {path}: {error.strerror or error}") from error
         lost = note.lost_revision if note.cluster_id == cluster_id else 0
         note = replace(note, cluster_id=cluster_id, began=CACHE, running=False, lost_revision=lost)
         write_member(path, note)

@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kvshim.base.errors import StartupError
+from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.base.files import sync
 from kvshim.config import Config
 from kvshim.config.checks import check_front_end
@@ -114,14 +114,10 @@ def _with_tls(url: Url) -> Url:
 def _move_old_files(directory: Path) -> None:
     """Move the old files away. If a crash interrupts it, the next start moves the rest."""
     kept = directory / KEPT_FOLDER
-    try:
+    with os_errors_as(StartupError, f"cannot move the member's old data to {kept}"):
         kept.mkdir(mode=0o700, exist_ok=True)
         move_own(directory, kept, *_MOVED_FILES)
         if (kept / "pki").is_dir():
             sync(kept / "pki")
         sync(kept)
         sync(directory)
-    except OSError as error:
-        raise StartupError(
-            f"cannot move the member's old data to {kept}: {error.strerror or error}"
-        ) from error

@@ -23,7 +23,7 @@ from queue import SimpleQueue
 from typing import Final, TypeAlias
 
 from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
-from kvshim.base.errors import CorruptStore, DataLost, MemberNotFound
+from kvshim.base.errors import CorruptStore, DataLost, MemberNotFound, os_errors_as
 from kvshim.base.files import create_private, publish, rename_durably, sync
 from kvshim.cluster.joining.admission import hosts_of
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
@@ -272,11 +272,9 @@ def end(data_dir: DataDir, plan: RecoveryPlan, _on_step: OnStep) -> None:
         ).save(data_dir.path)
     begun = MemberNote(plan.cluster_id, plan.member_id, plan.generation, began=RECOVERED)
     change_member(data_dir.path, lambda old: replace(begun, setup=old.setup, unknown=old.unknown))
-    try:
+    with os_errors_as(RecoverError, "cannot remove the old store"):
         for generation in data_dir.generations() - {plan.generation}:
             remove_database(data_dir.generation_path(generation))
-    except OSError as error:
-        raise RecoverError(f"cannot remove the old store: {error.strerror or error}") from error
     for part in Part:
         end_repair(data_dir.path, part, "the operator recovered a new cluster from this node")
     forget_plan(data_dir.path)
@@ -377,7 +375,5 @@ def _copy(source: Path, target: Path) -> None:
 
 
 def _rename(old: Path, new: Path) -> None:
-    try:
+    with os_errors_as(RecoverError, f"cannot rename {old}"):
         rename_durably(old, new)
-    except OSError as error:
-        raise RecoverError(f"cannot rename {old}: {error.strerror or error}") from error

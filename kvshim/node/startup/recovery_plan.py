@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final, Self
 
-from kvshim.base.errors import StartupError
+from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.base.files import sync, write_text_durably
 
 PLAN_NAME: Final = "recover.json"
@@ -55,9 +55,7 @@ class RecoveryPlan:
 
 def forget_plan(data_dir: Path) -> None:
     """Remove the file: the recovery has ended. Raises `StartupError`."""
-    try:
+    with os_errors_as(StartupError, f"cannot remove {PLAN_NAME}"):
         sync(data_dir)  # a store that was removed must not come back without the plan
         (data_dir / PLAN_NAME).unlink(missing_ok=True)
         sync(data_dir)
-    except OSError as error:
-        raise StartupError(f"cannot remove {PLAN_NAME}: {error.strerror or error}") from error

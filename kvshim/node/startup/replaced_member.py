@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.files import sync
 from kvshim.cluster.joining.joiner import (
     JoinFailed,
@@ -88,13 +88,9 @@ def _has_old_files(data_dir: Path) -> bool:
 
 def _move_aside(data_dir: Path) -> Path:
     folder = backup_name(data_dir / BACKUPS_NAME)
-    try:
+    with os_errors_as(JoinFailed, f"cannot move the old member's files to {folder}"):
         for each in (folder.parent, folder):
             each.mkdir(mode=0o700, exist_ok=True)
             sync(each.parent)
         move_member(data_dir, folder)
-    except OSError as error:
-        raise JoinFailed(
-            f"cannot move the old member's files to {folder}: {error.strerror or error}"
-        ) from None
     return folder

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
-from kvshim.base.errors import StartupError, StorageError
+from kvshim.base.errors import StartupError, StorageError, os_errors_as
 from kvshim.base.files import sync
 from kvshim.config import Config
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
@@ -268,7 +268,5 @@ def _record_generation(data_dir: DataDir, generation: int) -> None:
 
 
 def _sync_names(data_dir: DataDir) -> None:
-    try:
+    with os_errors_as(StorageError, f"cannot sync {data_dir.path}"):
         sync(data_dir.path)
-    except OSError as error:
-        raise StorageError(f"cannot sync {data_dir.path}: {error.strerror or error}") from error

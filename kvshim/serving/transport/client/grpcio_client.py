@@ -15,7 +15,7 @@ from typing import Any, Final, Self, TypeVar
 import grpc
 from google.protobuf.message import Message
 
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.types import KeyValue, LeaseID, Revision
 from kvshim.config.url import is_local
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
@@ -194,10 +194,8 @@ def open_channel(url: str, credentials: Credentials) -> grpc.Channel:
 def _content(path: Path | None) -> bytes | None:
     if path is None:
         return None
-    try:
+    with os_errors_as(SourceError, f"cannot read {path}"):
         return path.read_bytes()
-    except OSError as error:
-        raise SourceError(f"cannot read {path}: {error.strerror or error}") from error
 
 
 def _is_missing(error: grpc.RpcError) -> bool:

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kvshim.base.errors import Code, RequestError, StartupError
+from kvshim.base.errors import Code, RequestError, StartupError, os_errors_as
 from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import DecodedCertificate, canonical, decode_pem
@@ -172,10 +172,8 @@ def matches_hostname(certificate: DecodedCertificate, host: str) -> bool:
 
 def _revoked_serials(path: Path) -> frozenset[int]:
     """The serial numbers of a CRL in DER, as etcd reads it, or in PEM, as some tools write it."""
-    try:
+    with os_errors_as(StartupError, f"cannot read the revocation list {path}"):
         data = path.read_bytes()
-    except OSError as error:
-        raise StartupError(f"cannot read the revocation list {path}: {error.strerror}") from error
     try:
         is_pem = data.lstrip().startswith(b"-----BEGIN")
         revocations = x509.load_pem_x509_crl(data) if is_pem else x509.load_der_x509_crl(data)

@@ -10,7 +10,7 @@ import ssl
 from collections.abc import Sequence
 from pathlib import Path
 
-from kvshim.base.errors import StartupError
+from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.base.files import rename_unsynced, write_draft
 from kvshim.pki import operations
 from kvshim.pki.child import in_child
@@ -26,14 +26,10 @@ def ensure_self_signed(
     if validity_years < 1:
         raise StartupError("--self-signed-cert-validity must be at least 1 year")
     key, certificate = in_child(operations.auto_tls_pair, list(hosts), validity_years)
-    try:
+    with os_errors_as(StartupError, f"cannot save the self-signed certificate in {directory}"):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         _write_private(key_file, key)
         _write_private(cert_file, ssl.DER_cert_to_PEM_cert(certificate).encode())
-    except OSError as error:
-        raise StartupError(
-            f"cannot save the self-signed certificate in {directory}: {error.strerror}"
-        ) from error
     return cert_file, key_file
 
 
