@@ -53,6 +53,7 @@ _MOVED_INTO: Final = {
 """For each package, the modules and packages that were in its parent."""
 
 MOVED: Final = {
+    "kvshim.cli.service_variables": "kvshim.config.service_variables",
     "kvshim.log_console": "kvshim.logs.console",
     "kvshim.log_output": "kvshim.logs.output",
     "kvshim.logrotate": "kvshim.logs.rotation",

@@ -14,9 +14,9 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli.local_nodes import main_process_data_dir, running_data_dirs
 from kvshim.cli.output import say
-from kvshim.cli.service_variables import SERVICE_DATA_DIR, service_data_dir
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, owners_of
 from kvshim.config.normalize import expand_path, resolve_data_dir
+from kvshim.config.service_variables import SERVICE_DATA_DIR, service_data_dir
 
 _Command = TypeVar("_Command", bound=Callable[..., object])
 

@@ -27,9 +27,9 @@ from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.names import PIN_NAME, cluster_named
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refuse_unreadable
-from kvshim.cli.service_variables import service_data_dir, service_variables
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.backup_url import check_backup_url
+from kvshim.config.service_variables import service_data_dir, service_variables
 
 _KEY_VARIABLE: Final = "KVSHIM_BACKUP_KEY_FILE"
 _CLOUD_PREFIXES: Final = ("AWS_", "AZURE_", "GOOGLE_")

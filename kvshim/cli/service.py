@@ -26,13 +26,6 @@ from kvshim.cli.admin_options import node_at
 from kvshim.cli.commands import Syntax
 from kvshim.cli.output import say
 from kvshim.cli.service_urls import share_url_files, unusable_url_files
-from kvshim.cli.service_variables import (
-    SERVICE_DATA_DIR,
-    VARIABLES,
-    service_data_dir,
-    service_variables,
-    with_variables,
-)
 from kvshim.cli.status_text import BACKUP_ADVICE
 from kvshim.cli.systemd import ServiceError, quoted
 from kvshim.cluster.operator.admin_socket import NOT_BEGUN, AdminError
@@ -44,6 +37,13 @@ from kvshim.config.decoding import decoded
 from kvshim.config.environment import CONFIG_FILE_VARIABLE, as_flags
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.normalize import expand_path
+from kvshim.config.service_variables import (
+    SERVICE_DATA_DIR,
+    VARIABLES,
+    service_data_dir,
+    service_variables,
+    with_variables,
+)
 from kvshim.config.values import parse_strings
 from kvshim.store.backend.datadir import DataDir, InUse, unrelated_files
 from kvshim.store.backend.member_file import REHEARSED, read_member

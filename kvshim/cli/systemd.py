@@ -17,7 +17,7 @@ from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_atomically
-from kvshim.cli.service_variables import VARIABLES
+from kvshim.config.service_variables import VARIABLES
 from kvshim.store.backend.own_files import chown_own
 
 UNIT: Final = "kvshim.service"

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from kvshim.cli import service, systemd
-from kvshim.cli.service_variables import variables_in
+from kvshim.config.service_variables import variables_in
 from tests.support.messages import pattern, wording
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")

@@ -28,9 +28,9 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
-from kvshim.cli.service_variables import service_data_dir, service_variables
 from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, DataComparison, End, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.config.service_variables import service_data_dir, service_variables
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.data_survey import compare_now, with_advice
 from kvshim.node.startup.local_data import LocalData, read_local

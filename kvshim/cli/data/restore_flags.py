@@ -19,13 +19,13 @@ from kvshim.base.errors import KvshimError
 from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.output import say
-from kvshim.cli.service_variables import service_data_dir
 from kvshim.config import ClusterState, Config, LoadedConfig, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.environment import as_flags
 from kvshim.config.joiner_flags import retention_flags
 from kvshim.config.model import QUOTA_BYTES_DEFAULT
 from kvshim.config.own_host import is_own_host
+from kvshim.config.service_variables import service_data_dir
 from kvshim.config.url import ANYWHERE, Url, bind_problem, parse_url
 from kvshim.node.startup.restored_member import OldCluster
 from kvshim.pb.kvshim.member_pb2 import Member

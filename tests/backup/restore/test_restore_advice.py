@@ -10,10 +10,10 @@ import pytest
 
 from kvshim.backup.destination.folder import Folder
 from kvshim.base.errors import KvshimError, StartupError
-from kvshim.cli import service_variables
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.data import import_data, recover, restore
 from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.config import service_variables
 from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.start_check import DataDirContents, check_start
 from kvshim.store.backend import own_files

@@ -9,7 +9,7 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli import service
-from kvshim.cli.service_variables import variables_in, with_variables
+from kvshim.config.service_variables import variables_in, with_variables
 from tests.support.messages import pattern, wording
 from tests.support.program import KVSHIM
 

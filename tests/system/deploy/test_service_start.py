@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.cli import service, systemd
-from kvshim.cli.service_variables import variables_in
+from kvshim.config.service_variables import variables_in
 from kvshim.logs import LogEvent
 from tests.node.startup.data_dirs import formed
 from tests.support.datastore import REPOSITORY
