@@ -20,7 +20,7 @@ FOLDER = Path("requirements")
 
 FILES = {
     "dev": ("dev", "wheel"),
-    "kvshim": ("backup", "notify", "postgres"),
+    "kvshim": ("backup", "dqlite", "notify", "postgres"),
     "conformance": ("conformance",),
     "browser": ("browser",),
 }

@@ -24,6 +24,7 @@ from kvshim.base.text import shell
 
 EXTRAS: Final = {
     "backup": ("obstore>=0.12,<0.13", "pyrage>=1.4,<2"),
+    "dqlite": ("lz4>=4.4.5,<5",),
     "notify": ("apprise>=2.4,<3",),
     "postgres": ("psycopg[binary]>=3.2,<4",),
 }
@@ -61,7 +62,7 @@ def collector_paused(name: str) -> Iterator[None]:
         gc.enable()
 
 
-def install_advice(extra: Literal["backup", "notify", "postgres"]) -> str:
+def install_advice(extra: Literal["backup", "dqlite", "notify", "postgres"]) -> str:
     """How to add optional libraries to this installation.
 
     The command names the libraries and not `kvshim[extra]`: that name is not ours on PyPI.

@@ -23,7 +23,8 @@ url = os.environ["ETCDCTL_ENDPOINTS"] + "/v3/kv/" + sys.argv[1]
 print(urllib.request.urlopen(url, sys.argv[2].encode()).read().decode())
 """
 LIBRARIES = (
-    "apprise, apsw, bcrypt, google_crc32c._crc32c, grpc, obstore, psycopg, pyrage, yaml, zstandard"
+    "apprise, apsw, bcrypt, google_crc32c._crc32c, grpc, lz4.frame, obstore, prometheus_client,"
+    " psycopg, pyrage, yaml, zstandard"
 )
 LACKING = "but /usr/bin/python3 is another version"
 
