@@ -28,7 +28,7 @@ from conformance.kubernetes.objects import (
     widget_definition,
 )
 from conformance.snapshots.files import restored, save, status
-from conformance.snapshots.test_from_etcd import run_import
+from conformance.snapshots.importing import run_import
 from tests.support.databases import NO_POSTGRES, new_database, shared
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient

@@ -17,8 +17,8 @@ import pytest
 from conformance.kubernetes.apiserver import ApiServer, Endpoints
 from conformance.kubernetes.conftest import keep_logs
 from conformance.kubernetes.informer import Informer
+from conformance.kubernetes.load import Load
 from conformance.kubernetes.objects import config_maps, namespace_object
-from conformance.kubernetes.test_story_3_survival import Load
 from tests.support.databases import NO_POSTGRES
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from conformance.snapshots.content import content, fill
 from conformance.snapshots.files import client, restored, save, status
-from conformance.snapshots.test_from_etcd import KEEP, imported
+from conformance.snapshots.importing import KEEP, imported
 from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from conformance.snapshots.files import client
-from conformance.snapshots.test_from_etcd import KEEP, SKIPPED, imported, run_import
+from conformance.snapshots.importing import KEEP, SKIPPED, imported, run_import
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient

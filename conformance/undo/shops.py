@@ -3,7 +3,8 @@
 import difflib
 import enum
 import json
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -219,3 +220,10 @@ class Twins:
     def _difference(self) -> str:
         found, wanted = (yaml.safe_dump(each.state()).splitlines() for each in self)
         return "\n".join(difflib.unified_diff(wanted, found, "twin", "shop", n=8, lineterm=""))
+
+
+MakeTwins = Callable[..., Twins]
+
+
+def warnings(plan: str) -> str:
+    return "\n".join(re.findall(r"^(?:Warning|Problem): .*", plan, re.MULTILINE))

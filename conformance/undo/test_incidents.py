@@ -3,7 +3,6 @@ compares with a twin namespace. `pytest -rP` shows the plans.
 """
 
 import re
-from collections.abc import Callable
 from pathlib import Path
 from string import Template
 
@@ -12,14 +11,13 @@ import pytest
 from bench import demo_undo
 from conformance.kubernetes.controllers import reconciling
 from conformance.undo.control_plane import SECONDS_MAX, ControlPlane, Terminal, commands
-from conformance.undo.shops import CLAIMS, HERE, Shop, Tool, Twins
+from conformance.undo.shops import CLAIMS, HERE, MakeTwins, Shop, Tool, Twins, warnings
 from conformance.undo.simulated import EMPTY, operate_databases
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(600)
 nightly = pytest.mark.nightly(part="undo")
 
-MakeTwins = Callable[..., Twins]
 KUBECTL = (Tool.CLIENT_SIDE, Tool.SERVER_SIDE)
 
 
@@ -33,10 +31,6 @@ def tools(*each: Tool, in_ci: Tool | None = None) -> pytest.MarkDecorator:
 
 def custom(kind: str, name: str, body: str, group: str = "example.com") -> str:
     return f"---\napiVersion: {group}/v1\nkind: {kind}\nmetadata:\n  name: {name}\n{body}\n"
-
-
-def warnings(plan: str) -> str:
-    return "\n".join(re.findall(r"^(?:Warning|Problem): .*", plan, re.MULTILINE))
 
 
 def delete_namespace(shop: Shop) -> None:

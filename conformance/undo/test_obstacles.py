@@ -7,9 +7,8 @@ import pytest
 
 from conformance.kubernetes.client import MERGE_PATCH
 from conformance.undo.control_plane import Terminal, commands
-from conformance.undo.shops import CLAIMS, Shop, Tool
+from conformance.undo.shops import CLAIMS, MakeTwins, Shop, Tool, warnings
 from conformance.undo.simulated import VOLUMES
-from conformance.undo.test_incidents import MakeTwins, warnings
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.nightly(part="undo")]
 

@@ -18,6 +18,8 @@ from typing import Any
 
 from tests.support.ports import free_ports
 from tests.support.process import Server
+from tests.support.waiting import wait_until
+from tests.system.cluster.cluster import Cluster
 
 PROGRAM = Path("/usr/bin/patroni")
 POSTGRES = Path("/usr/lib/postgresql")
@@ -161,3 +163,43 @@ class Database(Server):
                 ],
             },
         }
+
+
+FORM_SECONDS_MAX = 90.0
+FAILOVER_SECONDS_MAX = TTL_SECONDS + 30.0
+
+
+@dataclass(slots=True)
+class Site:
+    """The store and the two databases."""
+
+    store: Cluster
+    databases: list[Database]
+
+    def primary(self) -> Database | None:
+        roles = [(database, database.role()) for database in self.databases]
+        leaders = [database for database, role in roles if role in ("master", "primary")]
+        assert len(leaders) < 2, f"two primaries: {roles}"
+        return leaders[0] if leaders else None
+
+    def wait_primary(self, seconds: float, other_than: Database | None = None) -> Database:
+        def look() -> Database | None:
+            found = self.primary()
+            return found if found is not other_than else None
+
+        return wait_until(look, seconds, self.report, every=0.2)
+
+    def wait_replica(self, database: Database, seconds: float, rows: int) -> None:
+        """Wait until the database follows the primary and has all rows."""
+
+        def look() -> bool | None:
+            try:
+                count = database.sql("select count(*) from deeds")
+            except AssertionError:
+                return None
+            return (database.role() == "replica" and count == str(rows)) or None
+
+        wait_until(look, seconds, self.report, every=0.2)
+
+    def report(self) -> str:
+        return "\n".join(database.report() for database in self.databases)

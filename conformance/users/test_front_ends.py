@@ -14,10 +14,16 @@ from pathlib import Path
 
 import pytest
 
-from conformance.users.patroni import PASSWORD, Database, missing
-from conformance.users.test_patroni import FAILOVER_SECONDS_MAX, FORM_SECONDS_MAX, Site
+from conformance.users.patroni import (
+    FAILOVER_SECONDS_MAX,
+    FORM_SECONDS_MAX,
+    PASSWORD,
+    Database,
+    Site,
+    missing,
+)
 from tests.node.front_ends.conftest import FrontEnd
-from tests.node.front_ends.test_kills import Writer
+from tests.node.front_ends.support import Writer
 from tests.support.datastore import Kind
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster

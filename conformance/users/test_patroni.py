@@ -9,58 +9,26 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
-from conformance.users.patroni import LOOP_SECONDS, TTL_SECONDS, Database, missing
+from conformance.users.patroni import (
+    FAILOVER_SECONDS_MAX,
+    FORM_SECONDS_MAX,
+    LOOP_SECONDS,
+    TTL_SECONDS,
+    Database,
+    Site,
+    missing,
+)
 from tests.support.datastore import Kind
-from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
 
-FORM_SECONDS_MAX = 90.0
-FAILOVER_SECONDS_MAX = TTL_SECONDS + 30.0
 REJOIN_SECONDS_MAX = 90.0
 STAYS_SECONDS = TTL_SECONDS + 3 * LOOP_SECONDS
 
 pytestmark = pytest.mark.skipif(bool(missing()), reason=missing())
-
-
-@dataclass(slots=True)
-class Site:
-    """The store and the two databases."""
-
-    store: Cluster
-    databases: list[Database]
-
-    def primary(self) -> Database | None:
-        roles = [(database, database.role()) for database in self.databases]
-        leaders = [database for database, role in roles if role in ("master", "primary")]
-        assert len(leaders) < 2, f"two primaries: {roles}"
-        return leaders[0] if leaders else None
-
-    def wait_primary(self, seconds: float, other_than: Database | None = None) -> Database:
-        def look() -> Database | None:
-            found = self.primary()
-            return found if found is not other_than else None
-
-        return wait_until(look, seconds, self.report, every=0.2)
-
-    def wait_replica(self, database: Database, seconds: float, rows: int) -> None:
-        """Wait until the database follows the primary and has all rows."""
-
-        def look() -> bool | None:
-            try:
-                count = database.sql("select count(*) from deeds")
-            except AssertionError:
-                return None
-            return (database.role() == "replica" and count == str(rows)) or None
-
-        wait_until(look, seconds, self.report, every=0.2)
-
-    def report(self) -> str:
-        return "\n".join(database.report() for database in self.databases)
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from kvshim.config.extra_flags import EXTRAS
 from kvshim.config.flag_tables import ETCD_FLAGS, IGNORED
 from kvshim.logs import LogEvent, NodeLog
 from tests.config.helpers import config_of
-from tests.config.test_kubeadm import V1_37
+from tests.config.kubeadm_flags import V1_37
 from tests.support.logs import QUIET
 from tests.support.messages import says, wording
 from tests.support.program import KVSHIM

@@ -7,7 +7,7 @@ import pytest
 from kvshim.config.joiner_flags import advertised, flags_for_joiner
 from kvshim.config.url import parse_urls
 from tests.config.helpers import config_of
-from tests.config.test_kubeadm import V1_37
+from tests.config.kubeadm_flags import V1_37
 
 
 def test_joiner_flags_serve_a_second_api_server_by_tls() -> None:

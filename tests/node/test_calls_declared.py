@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvshim.cluster.membership.member_calls import Callers
 from kvshim.node.components import Components
-from tests.cluster.membership.test_member_calls import TABLE
+from tests.cluster.membership.support import TABLE
 
 OF_FRONT_ENDS = {"discard-cache"}
 """Calls that only front ends answer."""

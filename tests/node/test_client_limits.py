@@ -18,10 +18,10 @@ from kvshim.limits import Limit
 from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.transport.connection_limit import PROBES_MAX
-from tests.node.test_open_files import limited, page, takes_a_put
+from tests.node.limited_nodes import limited, page, takes_a_put
 from tests.serving.transport.http2 import peer as p
+from tests.serving.transport.http2.connections import GREETING, connected
 from tests.serving.transport.http2.peer import Peer, message, raw_frame
-from tests.serving.transport.http2.test_protocol import GREETING, connected
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.ports import free_ports

@@ -28,6 +28,7 @@ NEEDLESS = {
     "google.protobuf.json_format": "the JSON gateway",
     "grpc": "--transport=grpcio",
     "jwt": "--auth-token=jwt",
+    "kvshim.former_paths": "programs that import the module paths of 0.3.0",
     "kvshim.inspection.kubernetes": "the commands that look inside the store",
     "kvshim.notifications.notifier": "--notify-file and --heartbeat-url-file",
     "kvshim.node.startup.recovery": "kvshim recover",

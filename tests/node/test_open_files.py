@@ -7,7 +7,6 @@ import errno
 import os
 import resource
 import socket
-import urllib.request
 from contextlib import ExitStack, closing
 from pathlib import Path
 
@@ -16,48 +15,16 @@ import pytest
 
 from kvshim.logs import LogEvent
 from kvshim.node.open_files import LoopFailures
-from tests.serving.api.test_auth_certificate import TlsClient, TlsDatastore
+from tests.node.limited_nodes import limited, page, takes_a_put
+from tests.serving.api.tls import TlsClient, TlsDatastore
 from tests.serving.api.users import add_root, auth
 from tests.serving.transport.certs import Authority
-from tests.support.datastore import Datastore, Kind
+from tests.support.datastore import Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
 
 FILES = 128
-
-
-class Limited(Datastore):
-    """A server with a low soft limit of open files, and a higher hard one."""
-
-    limit = ""
-
-    def command(self) -> list[str]:
-        return ["prlimit", f"--nofile={self.limit}", *Datastore.command(self)]
-
-
-def limited(directory: Path, limit: str) -> Limited:
-    store = Limited(Kind.KVSHIM, directory)
-    store.limit = limit
-    store.start()
-    return store
-
-
-def page(store: Datastore, path: str) -> str:
-    url = f"http://127.0.0.1:{store.metrics_port}{path}"
-    with urllib.request.urlopen(url, timeout=10) as answer:
-        return answer.read().decode()
-
-
-def takes_a_put(store: Datastore) -> bool:
-    client = EtcdClient(store.target)
-    try:
-        client.put(b"key", b"value")
-    except grpc.RpcError:
-        return False
-    finally:
-        client.close()
-    return True
 
 
 def test_soft_limit_of_open_files_is_raised(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from pglog.schema import FORMAT
 from pglog.session import DatabaseError
 from raft.interface import Index, LogError, Term
 from tests.pglog.members import Ledger
-from tests.pglog.test_tables import NewSession, new_session
+from tests.pglog.support import NewSession, new_session
 from tests.support.messages import pattern, wording
 
 __all__ = ["new_session"]

@@ -12,15 +12,14 @@ from pglog.wire import INDEX
 from pglog.wire import MISSING as MISSING_CALL
 from raft.interface import Index, LogError, MemberId, NoLeader, SnapshotMeta
 from tests.pglog.conftest import Start
-from tests.pglog.members import LOST, Ledger, Member
+from tests.pglog.members import Ledger, Member
 from tests.pglog.relay import AN_APPEND, Relay
+from tests.pglog.support import MISSING, name_in
 from tests.support.messages import says, wording
 from tests.support.postgres import Postgres
 from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.long
-
-MISSING = LOST.decode()
 
 
 async def test_database_restart_begins_an_epoch_and_loses_no_entry(
@@ -479,11 +478,6 @@ async def test_commit_without_a_replica_is_not_acknowledged(start: Start, own_po
     own_postgres.reload()
     await async_wait_until(lambda: "b" in one.ledger.commands)
     assert await one.read() == ["a", "b"]
-
-
-def name_in(url: str) -> str:
-    """The database that a URL names."""
-    return url.rpartition("/")[2]
 
 
 def _delayed(function):

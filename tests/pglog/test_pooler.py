@@ -2,18 +2,16 @@
 
 import asyncio
 import os
-import shutil
 from collections.abc import Iterator
 
 import pytest
 
 from tests.pglog.conftest import Start
+from tests.pglog.support import PROGRAM
 from tests.support.ports import free_ports
 from tests.support.postgres import Postgres
 from tests.support.process import accepts, serving
 from tests.support.waiting import async_wait_until
-
-PROGRAM = shutil.which("pgbouncer") or shutil.which("pgbouncer", path="/usr/sbin")
 
 
 @pytest.fixture

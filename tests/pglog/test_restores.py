@@ -12,8 +12,7 @@ from pglog.session import ConnectionLost
 from raft.interface import LogError, NoLeader
 from tests.pglog.conftest import Keep, Start
 from tests.pglog.relay import Relay
-from tests.pglog.test_database_trouble import MISSING, name_in
-from tests.pglog.test_settings import keep_asking, trouble_is
+from tests.pglog.support import MISSING, keep_asking, name_in, trouble_is
 from tests.support.messages import pattern, wording
 from tests.support.postgres import Postgres, url_of
 from tests.support.waiting import async_wait_until

@@ -1,38 +1,20 @@
 """Settings, rights and locks that are not ours: the cause is named, and connections are bounded."""
 
 import asyncio
-import contextlib
 
 import psycopg
 import pytest
 
 from pglog.options import DatabaseNotes
-from raft.interface import NoLeader
 from tests.pglog.conftest import Start
-from tests.pglog.members import Member
-from tests.pglog.test_database_trouble import name_in
-from tests.support.messages import says, wording
+from tests.pglog.support import keep_asking, name_in, trouble_is
+from tests.support.messages import wording
 from tests.support.postgres import Postgres
 from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.long
 
 QUICK = {"statement_seconds": 0.3, "read_seconds_max": 0.3}
-
-
-async def trouble_is(member: Member, expected: str) -> None:
-    await async_wait_until(lambda: member.troubles and says(member.troubles[-1], expected))
-
-
-async def keep_asking(members: list[Member], seconds: float) -> None:
-    """Read as a readiness probe does, although it fails."""
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            while True:
-                for member in members:
-                    with contextlib.suppress(NoLeader):
-                        await member.log.read_index()
-                await asyncio.sleep(0.05)
 
 
 async def test_missing_standby_is_named_and_leaves_one_backend_for_each_thread(

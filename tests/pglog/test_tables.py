@@ -2,44 +2,23 @@
 
 import threading
 import time
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from pglog import snapshots
-from pglog.batch import EntryBatch, joined
+from pglog.batch import EntryBatch
 from pglog.database import Database
 from pglog.entries import EntryMissing, EntryPosition, append, confirm, end, read, truncate
 from pglog.leader_record import LeaderRecord, read_record, take_over
 from pglog.session import ConnectionLost, PostgresSession, StatementRefused
 from raft.interface import Index, LogError, Membership, SnapshotMeta, Term
+from tests.pglog.support import BEGIN, NewSession, new_session
 from tests.support.messages import pattern, wording
 from tests.support.postgres import Postgres
 from tests.support.waiting import wait_until
 
-BEGIN = SnapshotMeta(Index(1), Term(1), Membership.of([1], [2, 2**64 - 1]))
-
-NewSession = Callable[[], PostgresSession]
-
-
-@pytest.fixture
-async def new_session(url: str, tmp_path: Path) -> Iterator[NewSession]:
-    """Opens sessions on a log that begins after entry 1."""
-    database = await Database.open(url)
-    opened: list[PostgresSession] = []
-
-    def open_one() -> PostgresSession:
-        opened.append(database.open_session())
-        return opened[-1]
-
-    session = open_one()
-    file = tmp_path / "first"
-    file.write_bytes(b"store" * 1_000_000)
-    assert snapshots.start_log(session, snapshots.send(session, file, BEGIN), joined([b""]))
-    yield open_one
-    for session in opened:
-        session.close()
+__all__ = ["new_session"]
 
 
 def lead_of(session: PostgresSession, me: int = 7) -> LeaderRecord:

@@ -15,7 +15,7 @@ from pathlib import Path
 from kvshim.base.errors import RequestError
 from kvshim.cluster.joining.admission import Admission
 from kvshim.cluster.joining.certificates import CertificateRenewer
-from kvshim.cluster.joining.joiner import calls_before_joining
+from kvshim.cluster.joining.joiner import Newcomer, calls_before_joining, join
 from kvshim.cluster.joining.peer_trust import PeerTrust
 from kvshim.cluster.membership.member_calls import CLUSTER_INFO, answer_caller
 from kvshim.logs import make_logger
@@ -24,6 +24,7 @@ from kvshim.pki.certificates import CertificateAuthority, inspect, key_pem, make
 from kvshim.pki.files import Pki
 from kvshim.pki.issuing import at, self_signed
 from kvshim.pki.tls_contexts import PeerContexts
+from kvshim.pki.tokens import JoinToken
 from kvshim.store.apply.dispatch import Applier
 from kvshim.store.apply.join_tokens import find_token
 from kvshim.store.backend.backend import Backend
@@ -285,3 +286,20 @@ async def recording_server(chain: ssl.SSLContext):
         yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}", heard
     finally:
         server.close()
+
+
+HOSTS = {"second": "10.0.0.2", "third": "10.0.0.3", "a": "10.0.0.4", "b": "10.0.0.5"}
+
+
+def newcomer(name="second"):
+    host = HOSTS[name]
+    return Newcomer(name, (f"https://{host}:2380",), (f"https://{host}:2379",))
+
+
+async def new_token(voter, **options):
+    token, _ = await voter.admission.make_token(**options)
+    return JoinToken.parse(token.text)
+
+
+def join_cluster(voter, data_dir, token, name="second", **options):
+    return join(data_dir, voter.address, token, newcomer(name), Calls(), **options)

@@ -18,8 +18,7 @@ from kvshim.pki import child, operations
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.child import run_child
 from kvshim.pki.tokens import JoinToken
-from tests.pki.cluster import cluster_of_one
-from tests.pki.test_joining import join_cluster, new_token
+from tests.pki.cluster import cluster_of_one, join_cluster, new_token
 from tests.support.messages import pattern, says, wording
 
 NOW = 1_800_000_000.0

@@ -11,40 +11,15 @@ import pytest
 from kvshim.admin.calls import AddNodeRequest
 from kvshim.cli.main import main
 from kvshim.cluster.membership.joined import Joined
-from kvshim.cluster.operator.admin_socket import AdminServer
 from kvshim.config import LoadedConfig, load
-from kvshim.logs import make_logger
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.backend.member_file import MemberNote, write_member
-from tests.pki.cluster import KeptLines, cluster_of_one, make_expired
+from tests.pki.cluster import make_expired
+from tests.pki.commands import JOINING, add_node, first, run
 from tests.support.messages import says, wording
 
-
-@pytest.fixture
-async def first(tmp_path):
-    async with cluster_of_one(tmp_path) as voter:
-        handlers = voter.admission.admin_handlers()
-        path = tmp_path / "first" / "admin.sock"
-        server = AdminServer(path, handlers, make_logger(KeptLines(), [], 50))
-        await server.start()
-        yield voter
-        await server.stop()
-
-
-def run(*arguments):
-    return asyncio.to_thread(main, list(map(str, arguments)))
-
-
-async def add_node(tmp_path, capsys, *arguments):
-    assert await run("add-node", "--data-dir", tmp_path / "first", *arguments) == 0
-    line = capsys.readouterr().out
-    assert line.startswith("kvshim join 127.0.0.1:")
-    assert line.count("\n") == 1
-    return line.split()[2]
-
-
-JOINING = ("--no-start", "--name=second", "--initial-advertise-peer-urls=https://127.0.0.1:7380")
+__all__ = ["first"]
 
 
 async def test_add_node_join_and_remove_node(first, tmp_path, capsys):

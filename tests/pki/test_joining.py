@@ -41,7 +41,10 @@ from tests.pki.cluster import (
     Calls,
     cluster_of_one,
     dated_ca,
+    join_cluster,
     make_expired,
+    new_token,
+    newcomer,
     recording_server,
     second_voter,
 )
@@ -52,23 +55,6 @@ from tests.support.messages import pattern, says, wording
 async def first(tmp_path):
     async with cluster_of_one(tmp_path) as voter:
         yield voter
-
-
-HOSTS = {"second": "10.0.0.2", "third": "10.0.0.3", "a": "10.0.0.4", "b": "10.0.0.5"}
-
-
-def newcomer(name="second"):
-    host = HOSTS[name]
-    return Newcomer(name, (f"https://{host}:2380",), (f"https://{host}:2379",))
-
-
-async def new_token(voter, **options):
-    token, _ = await voter.admission.make_token(**options)
-    return JoinToken.parse(token.text)
-
-
-def join_cluster(voter, data_dir, token, name="second", **options):
-    return join(data_dir, voter.address, token, newcomer(name), Calls(), **options)
 
 
 async def test_join_with_a_token_may_be_repeated(first, tmp_path):

@@ -13,7 +13,7 @@ from kvshim.cluster.joining.admission import TOKEN_TTL_SECONDS
 from kvshim.pki.files import Pki
 from kvshim.store.backend import own_files
 from kvshim.store.backend.datadir import DataDir
-from tests.pki.test_commands import JOINING, add_node, first, run  # noqa: F401 - a fixture
+from tests.pki.commands import JOINING, add_node, first, run  # noqa: F401 - a fixture
 from tests.support.messages import says, wording
 
 

@@ -7,7 +7,7 @@ import pytest
 from kvshim.base.errors import MemberRefused
 from kvshim.cluster.joining import retirement
 from kvshim.cluster.membership.reconfiguration import PeerConnections
-from tests.pki.test_logged_cluster import log, newcomer  # noqa: F401 - a fixture
+from tests.pki.instant_log import log, newcomer  # noqa: F401 - a fixture
 from tests.support.messages import pattern, wording
 
 

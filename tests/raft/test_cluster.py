@@ -34,33 +34,9 @@ from raft.raft_log import RaftLog
 from raft.snapshots import SnapshotSender
 from raft.storage.log_storage import LogStorage
 from raft.types import ChangeKind
-from tests.raft.test_raft_log import Machine
+from tests.raft.members import QUICK, Machine, Net
 from tests.support.messages import pattern, wording
 from tests.support.waiting import async_wait_until
-
-QUICK = NodeOptions(tick_seconds=0.02)
-
-
-class Net:
-    """Delivers messages between members on one loop, except to and from the members in `cut`.
-
-    For a pair (sender, receiver) in `no_way` it returns the messages as not sent.
-    """
-
-    def __init__(self) -> None:
-        self.nodes: dict[int, RaftLog] = {}
-        self.cut: set[int] = set()
-        self.no_way: set[tuple[int, int]] = set()
-
-    def send(self, messages: Sequence[Message]) -> Sequence[Message]:
-        dropped: list[Message] = []
-        for message in messages:
-            target = self.nodes.get(message.to)
-            if (message.sender, message.to) in self.no_way:
-                dropped.append(message)
-            elif target is not None and not self.cut & {message.to, message.sender}:
-                target.received([message])
-        return dropped
 
 
 class Cluster:

@@ -10,18 +10,25 @@ from pathlib import Path
 
 import pytest
 
-from raft.interface import Entry, Index, LogDamaged, Term
-from raft.storage.database import LogOptions
+from raft.interface import Index, LogDamaged, Term
 from raft.storage.entry_file import entries_path
 from raft.storage.entry_layout import SECTOR_BYTES, LogEnd
 from raft.storage.extents import EntriesDamaged
 from raft.storage.log_storage import LogStorage
 from raft.storage.salvage import find_salvage, restart_with
 from raft.storage.summary import summarize
-from tests.raft.test_storage import entries, files, hard, read_all
+from tests.raft.logs import (
+    OPTIONS,
+    append_each,
+    damaged_at,
+    entries,
+    files,
+    hard,
+    read_all,
+    replaced,
+)
 from tests.support.messages import pattern, says, wording
 
-OPTIONS = LogOptions(extent_bytes=32 * SECTOR_BYTES)
 WAL_FRAME_BYTES = 4096 + 24
 
 
@@ -29,11 +36,6 @@ WAL_FRAME_BYTES = 4096 + 24
 def path(tmp_path: Path) -> Path:
     (tmp_path / "log").mkdir()
     return tmp_path / "log" / "raft.db"
-
-
-def append_each(storage: LogStorage, some: list[Entry]) -> None:
-    for entry in some:
-        storage.append([entry], hard_state=hard(entry.term, 0))
 
 
 def in_reused_space(path: Path, old_format: int = 4) -> LogStorage:
@@ -67,10 +69,6 @@ def crashed_with(path: Path, content: bytes) -> Path:
     shutil.copytree(path.parent, copy)
     entries_path(copy / path.name).write_bytes(content)
     return copy / path.name
-
-
-def replaced(content: bytes, at: int, new: bytes) -> bytes:
-    return content[:at] + new + content[at + len(new) :]
 
 
 @pytest.mark.parametrize("old_format", [3, 4])
@@ -199,17 +197,6 @@ def test_salvage_reads_on_in_extents_whose_rows_were_lost(path: Path) -> None:
 
     assert find_salvage(path, Index(10), Term(1), OPTIONS).entries == entries(11, 100)
     assert find_salvage(path, Index(101), Term(2), OPTIONS).entries == entries(102, 102, term=2)
-
-
-def damaged_at(path: Path, index: int, version: int = 4) -> None:
-    """A crashed log of 60 entries of term 2, of which one has a wrong byte."""
-    storage = LogStorage.open(path, OPTIONS)
-    storage.upgrade(version)
-    append_each(storage, entries(1, 60, term=2))
-    storage.save_hard_state(hard(2, 55))
-    storage.abandon()
-    content = entries_path(path).read_bytes()
-    entries_path(path).write_bytes(replaced(content, content.index(bytes([index]) * 100), b"\xff"))
 
 
 @pytest.mark.parametrize("version", [3, 4])

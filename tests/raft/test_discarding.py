@@ -14,7 +14,7 @@ from raft.interface import Index, LogDamaged, LogError, MemberId, Membership, Sn
 from raft.member import Member
 from raft.snapshots import SnapshotSender
 from raft.storage.log_storage import LogStorage
-from tests.raft.test_storage import entries, path, read_all, table
+from tests.raft.logs import entries, path, read_all, table
 from tests.support.messages import pattern, wording
 
 __all__ = ["path", "table"]

@@ -18,7 +18,7 @@ from raft.storage.database import LogOptions
 from raft.storage.entry_frames import encode_frame, frame_bytes
 from raft.storage.entry_layout import LogEnd
 from raft.storage.log_storage import LogStorage
-from tests.raft.test_storage import entries, files, hard, read_all, ready, transactions
+from tests.raft.logs import entries, files, hard, read_all, ready, transactions
 from tests.support.messages import pattern, wording
 from tests.support.seeds import seeds
 

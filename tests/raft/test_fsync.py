@@ -14,7 +14,7 @@ import pytest
 from kvshim.store.backend.backend import Backend
 from raft.fsync import sync_path
 from raft.storage.log_storage import LogStorage
-from tests.raft.test_storage import entries
+from tests.raft.logs import entries
 from tests.support.datastore import REPOSITORY
 
 F_FULLFSYNC = 51

@@ -11,7 +11,7 @@ from raft.interface import ConfChange, Index, MemberId, Term
 from raft.member import Member
 from raft.storage.log_storage import LogStorage
 from raft.types import ChangeKind
-from tests.raft.test_raft_log import Machine
+from tests.raft.members import Machine
 
 
 def test_commit_of_a_removal_is_durable_before_it_takes_effect(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
@@ -23,9 +23,7 @@ from raft.interface import (
     Index,
     LogError,
     MemberId,
-    Membership,
     NoLeader,
-    SnapshotMeta,
     Term,
     TooManyProposals,
 )
@@ -36,67 +34,9 @@ from raft.storage.database import LogOptions
 from raft.storage.entry_file import EntryFile
 from raft.storage.log_storage import LogStorage
 from raft.types import ChangeKind
+from tests.raft.members import Machine
 from tests.support.messages import pattern, wording
 from tests.support.waiting import async_wait_until
-
-
-class Machine:
-    """Remembers its entries; `durable` is its durable index."""
-
-    def __init__(self, applied: int = 0, voters: Sequence[int] = (2,)) -> None:
-        self.applied = Index(applied)
-        self.voters = voters
-        self.tell: Callable[[Index], None] = lambda _: None
-        self.durable = Index(0)
-        self.batches: list[list[Entry]] = []
-        self.gate = threading.Event()
-        self.gate.set()
-        self.changed = threading.Condition()
-
-    @property
-    def commands(self) -> list[bytes]:
-        return [entry.data for batch in self.batches for entry in batch if entry.data]
-
-    def apply(self, entries: Sequence[Entry]) -> None:
-        self.gate.wait()
-        with self.changed:
-            for entry in entries:
-                assert entry.index == self.applied + 1
-                self.applied = entry.index
-            self.batches.append(list(entries))
-            self.changed.notify_all()
-        self.tell(self.applied)
-
-    def is_quick(self) -> bool:
-        return self.gate.is_set()
-
-    def applied_index(self) -> Index:
-        return self.applied
-
-    def durable_index(self) -> Index:
-        return self.durable
-
-    def membership(self) -> Membership:
-        return Membership.of(self.voters)
-
-    def pending_bytes(self) -> int:
-        return 0
-
-    def copy(self, path: Path) -> SnapshotMeta:
-        raise NotImplementedError
-
-    def accept(self, path: Path, snapshot: SnapshotMeta) -> int:
-        raise NotImplementedError
-
-    def install(self, generation: int, snapshot: SnapshotMeta) -> None:
-        raise NotImplementedError
-
-    async def wait_for(self, index: int) -> None:
-        def wait() -> bool:
-            with self.changed:
-                return self.changed.wait_for(lambda: self.applied >= index, timeout=10)
-
-        assert await asyncio.to_thread(wait), f"stuck at {self.applied}"
 
 
 def node_on(

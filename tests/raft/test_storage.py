@@ -5,15 +5,13 @@ from __future__ import annotations
 import sqlite3
 import struct
 import zlib
-from collections.abc import Callable
 from pathlib import Path
 
 import apsw
 import pytest
 
 from raft.core.log import LogView
-from raft.core.ready import Ready
-from raft.core.types import Compacted, HardState, Role
+from raft.core.types import Compacted, HardState
 from raft.interface import (
     Entry,
     EntryKind,
@@ -25,42 +23,10 @@ from raft.interface import (
     Term,
 )
 from raft.storage.log_storage import LogStorage
+from tests.raft.logs import entries, files, hard, path, read_all, ready, table, transactions
 from tests.support.messages import pattern, wording
 
-
-def entries(first: int, last: int, term: int = 1, size: int = 100) -> list[Entry]:
-    return [
-        Entry(Index(index), Term(term), bytes([index % 256]) * size)
-        for index in range(first, last + 1)
-    ]
-
-
-def read_all(storage: LogStorage) -> list[Entry]:
-    if storage.last_index < storage.first_index:
-        return []
-    return storage.entries(storage.first_index, storage.last_index, 1 << 30)
-
-
-@pytest.fixture
-def table(tmp_path: Path) -> Path:
-    """A log that will have its entries in the table."""
-    return tmp_path / "raft.db"
-
-
-@pytest.fixture(params=["table", "extents"])
-def path(table: Path, request: pytest.FixtureRequest) -> Path:
-    """A log of each format."""
-    if request.param == "extents":
-        storage = LogStorage.open(table)
-        storage.upgrade()
-        storage.close()
-    return table
-
-
-def files(path: Path) -> dict[str, bytes]:
-    return {
-        file.name: file.read_bytes() for file in path.parent.iterdir() if "-shm" not in file.name
-    }
+__all__ = ["path", "table"]
 
 
 def test_new_log_is_empty(path: Path) -> None:
@@ -310,34 +276,6 @@ def test_directory_in_place_of_the_file_is_refused(table: Path) -> None:
         LogStorage.open(table)
 
 
-def ready(
-    number: int,
-    put: list[Entry] | None = None,
-    hard_state: HardState | None = None,
-    snapshot: SnapshotMeta | None = None,
-) -> Ready:
-    return Ready(
-        number=number,
-        role=Role.FOLLOWER,
-        leader=MemberId(1),
-        messages=(),
-        hard_state=hard_state,
-        must_sync=bool(put),
-        entries=tuple(put or ()),
-        snapshot=snapshot,
-        after_persist=(),
-        committed=(),
-        snapshot_orders=(),
-        reads=(),
-        reads_lost=(),
-        refused=(),
-    )
-
-
-def hard(term: int, commit: int, vote: int = 0) -> HardState:
-    return HardState(Term(term), MemberId(vote), Index(commit))
-
-
 def change(index: int, term: int = 1) -> Entry:
     return Entry(Index(index), Term(term), b"a member comes", EntryKind.CONF_CHANGE)
 
@@ -426,21 +364,6 @@ def test_cut_entries_raise_compacted(path: Path) -> None:
         view.term_at(Index(3))
     with pytest.raises(Compacted):
         view.entries(Index(4), Index(6), 1 << 20)
-
-
-def transactions(path: Path, storage: LogStorage, action: Callable[[], None]) -> int:
-    """Count an action's transactions: each ends with one commit frame in the WAL."""
-
-    def commits() -> int:
-        wal = path.with_name("raft.db-wal").read_bytes()
-        return sum(
-            struct.unpack_from(">I", wal, at + 4) != (0,) for at in range(32, len(wal), 24 + 4096)
-        )
-
-    storage.set_generation(storage.generation)  # the WAL exists and has a header
-    before = commits()
-    action()
-    return commits() - before
 
 
 def test_several_readies_are_one_transaction(path: Path) -> None:

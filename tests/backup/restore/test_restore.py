@@ -42,11 +42,11 @@ from kvshim.store.backend.datadir import DataDir
 from kvshim.store.mvcc.records import LeaseRecord
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
+from tests.backup.restore.commands import ADDRESS, run
 from tests.store.exchange.support import change, export, open_store
 from tests.support.backups import BEGIN_MS, CLUSTER, Source, content
 from tests.support.messages import pattern, says, wording
 
-ADDRESS = "127.0.0.1:23999"
 SECRET = "a passphrase of some length"
 TOKEN = re.compile(rf"kvshim join {ADDRESS}#(\S+) --data-dir=")
 
@@ -106,11 +106,6 @@ def backups(shared_backups: TwoTimelines, tmp_path: Path) -> TwoTimelines:
     place = tmp_path / "place"
     shutil.copytree(shared_backups.place, place)
     return TwoTimelines(shared_backups.source, place, shared_backups.gap)
-
-
-def run(place: Path, data_dir: Path, *more: str) -> int:
-    base = ("--from", str(place), "--data-dir", str(data_dir), "--address", ADDRESS)
-    return restore.run([*base, *more])
 
 
 def start(path: Path) -> tuple[DataDirContents, DataDirFacts]:

@@ -18,7 +18,7 @@ from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.start_check import DataDirContents, check_start
 from kvshim.store.backend import own_files
 from kvshim.store.backend.datadir import DataDir
-from tests.node.startup.test_stray_files import contents
+from tests.node.startup.starting import contents
 from tests.support.advice import commands_in
 from tests.support.backups import Source
 from tests.support.messages import pattern, wording

@@ -15,7 +15,7 @@ from kvshim.pb.kvshim.member_pb2 import BackupRetention, Member
 from kvshim.pki.files import Pki
 from tests.backup.old_clusters import backups_of, commands, start_flags
 from tests.config.helpers import config_of
-from tests.config.test_kubeadm import V1_37
+from tests.config.kubeadm_flags import V1_37
 from tests.support.messages import pattern, says, wording
 
 SETTINGS = [

@@ -18,7 +18,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply import replay
 from kvshim.store.mvcc.view import ReadView
-from tests.backup.work.test_unrestorable import ignore, job_for, source
+from tests.backup.work.support import ignore, job_for, source
 from tests.store.exchange.support import change
 from tests.support.backups import Source
 from tests.support.messages import pattern, wording

@@ -17,7 +17,7 @@ from kvshim.backup.work.pruning import Pruner
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from tests.backup.generated_backups import DAY, HOUR, Writer
-from tests.backup.work.test_retention import LimitedPlace, own, prune
+from tests.backup.work.support import LimitedPlace, own, prune
 from tests.inspection.watched_cluster import backed_up_cluster
 
 

@@ -7,40 +7,13 @@ import random
 import pytest
 
 from kvshim.backup.destination.destinations import DeleteRefused, DestinationError
-from kvshim.backup.layout.histories import read_histories
 from kvshim.backup.layout.missing_files import missing_files
 from kvshim.backup.layout.spans import read_runs, spans_of
 from kvshim.backup.work.jobs import Uptime
-from kvshim.backup.work.pruning import Pruner
-from kvshim.backup.work.retention import DAY_MS, Retention, expiry
+from kvshim.backup.work.retention import DAY_MS, Retention
 from tests.backup.generated_backups import DAY, HOUR, Writer, ms_at
-from tests.backup.memory_destination import MemoryDestination
-from tests.support.seeds import run_seed, seeds
-
-KEEP = Retention()
-
-
-class LimitedPlace(MemoryDestination):
-    """Fails after `deletes_left` files, and takes no file while `is_full`."""
-
-    deletes_left = 1 << 60
-    is_full = False
-    protected = "no name has this"
-
-    async def put(self, name, data):
-        if self.is_full:
-            raise DestinationError("full")
-        await super().put(name, data)
-
-    async def delete(self, names):
-        for name in random.Random(f"{run_seed()} {names}").sample(names, len(names)):
-            if self.protected in name:
-                raise DeleteRefused("403")
-            self.deletes_left -= 1
-            if self.deletes_left < 0:
-                raise DestinationError("cut")
-            self.is_full = False
-            await super().delete([name])
+from tests.backup.work.support import KEEP, LimitedPlace, own, prune
+from tests.support.seeds import seeds
 
 
 @pytest.fixture
@@ -54,24 +27,6 @@ def live(cluster: Writer, days: float, hours_between_copies: float = 6) -> Write
             cluster.changes(1, hours_between_copies * HOUR / 2)
         cluster.copy()
     return cluster
-
-
-async def own(cluster: Writer):
-    return next(
-        each
-        for each in await read_histories(cluster.place)
-        if each.cluster_id == cluster.cluster_id
-        and each.id
-        and (each.id.founding, each.id.fork) == (cluster.founding, cluster.fork)
-    )
-
-
-async def prune(cluster: Writer, keep=KEEP, **options):
-    history, pruner = await own(cluster), Pruner(cluster.place, **options)
-    if expired := expiry(history, int(cluster.uptime * 1000) + 1, keep):
-        await pruner.expire(expired)
-    await pruner.thin_idle_markers(history)
-    return pruner.done
 
 
 async def state(cluster: Writer):

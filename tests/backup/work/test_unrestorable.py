@@ -9,32 +9,19 @@ from pathlib import Path
 import pytest
 
 from kvshim.backup.destination.destinations import DestinationError
-from kvshim.backup.destination.folder import Folder
 from kvshim.backup.layout.encryption import Keyring
 from kvshim.backup.layout.histories import read_histories
 from kvshim.backup.layout.names import VERIFIED
 from kvshim.backup.restore.restore_selection import BackupNotFound
 from kvshim.backup.restore.verification import Verification
 from kvshim.backup.work.full_backup_upload import BackupMismatch, FullBackupUpload
-from kvshim.backup.work.jobs import Job, UploadJob
-from kvshim.store.mvcc.hashing import hash_kv
-from tests.backup.restore.test_restore import run
+from tests.backup.restore.commands import run
+from tests.backup.work.support import ignore, job_for, source
 from tests.store.exchange.support import change
-from tests.support.backups import CLUSTER, Source
+from tests.support.backups import Source
 from tests.support.messages import pattern, wording
 
-
-@pytest.fixture
-async def source(tmp_path: Path):
-    """A full backup at entry 21, and the changes up to entry 41."""
-    (tmp_path / "place").mkdir()
-    source = Source(tmp_path / "source", await Folder.open(tmp_path / "place"))
-    source.write(20)
-    await source.begin_timeline()
-    source.write(20)
-    await source.send()
-    yield source
-    source.close()
+__all__ = ["source"]
 
 
 def test_restore_without_a_whole_copy_creates_no_store(source: Source, tmp_path: Path) -> None:
@@ -56,21 +43,6 @@ def test_restore_refuses_revisions_outside_the_backups(source: Source, tmp_path:
         with pytest.raises(BackupNotFound, match=pattern(expected)):
             run(tmp_path / "place", tmp_path / "new", "--revision", str(revision))
         assert list(tmp_path.glob("new/kv-*")) == []
-
-
-def job_for(source: Source, path: Path) -> UploadJob:
-    index, term, _ = source.store.copy(path, lambda _: None)
-    with source.store.read() as view:
-        hashes = [(hash_kv(view, 0).hash, view.compact_revision)]
-    return UploadJob(
-        job=Job("", "", (), CLUSTER, 0, None, 0, None),
-        cluster_version=source.cluster_version,
-        timeline=(source.timeline.number, source.timeline.begun_ms),
-        entry=(index, term, source.sent.crc),
-        time_ms=source.time_ms,
-        path=str(path),
-        hashes=hashes,
-    )
 
 
 async def test_copy_that_differs_from_another_member_is_not_uploaded(
@@ -116,7 +88,3 @@ async def test_copy_is_verified_only_if_the_changes_lead_to_it(
     newer, older = [verdict async for verdict in found]
     assert not newer.problem
     assert bool(older.problem) == (fault != "none")
-
-
-def ignore(*_: object) -> None:
-    pass

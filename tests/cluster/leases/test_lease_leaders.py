@@ -3,65 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any, cast
 
 import pytest
 
 from kvshim.base.errors import ClusterHasNoLeader, LeaseNotFound, MemberIsNotLeader, RequestTimedOut
 from kvshim.base.types import LeaseID
 from kvshim.cluster.leases import lessor as lessor_module
-from kvshim.cluster.leases.calls import LeaseCalls, LeasePrimacy
-from kvshim.cluster.leases.lessor import EXPIRIES_PER_SECOND_MAX, Lessor, NotPrimary
+from kvshim.cluster.leases.lessor import EXPIRIES_PER_SECOND_MAX, NotPrimary
 from kvshim.cluster.leases.proposals import LeaseProposals
-from kvshim.cluster.membership.member_calls import LEASE_KEEPALIVE, LEASES_KEEPALIVE, MemberCall
 from kvshim.cluster.proposals.proposer import Proposer
-from kvshim.cluster.reads.reader import Reader
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
-from kvshim.store.apply.outcome import LeaseCheckpointed, LeaseGranted, LeaseRevoked
+from kvshim.store.apply.outcome import LeaseCheckpointed, LeaseGranted
 from kvshim.store.mvcc.records import LeaseRecord
-from kvshim.store.mvcc.store import Store as RealStore
-from raft.transport.options import CallRefused
-from tests.support.fake_log import ME, OTHER, Log, Store, settle
-
-A, B = LeaseID(1), LeaseID(2)
-HOUR = 3600
-
-
-class World:
-    """A lessor with a clock of the test; its proposals are applied when `applying` is set."""
-
-    def __init__(self, *leases: LeaseRecord) -> None:
-        self.time = 100.0
-        self.revoked: list[LeaseID] = []
-        self.checkpoints: list[list[tuple[LeaseID, int]]] = []
-        self.applying = asyncio.Event()
-        self.applying.set()
-        self.late = False
-        self.lessor = Lessor(
-            (), self, lambda: self.time, on_granted=lambda _: None, on_expired=lambda _: None
-        )
-        self.lessor.restore(leases)
-
-    async def revoke(self, lease: LeaseID) -> None:
-        await self.applying.wait()
-        self.revoked.append(lease)
-        self.lessor.observe([LeaseRevoked(lease)])
-
-    async def checkpoint(self, leases: Sequence[tuple[LeaseID, int]]) -> None:
-        self.checkpoints.append(list(leases))
-        if self.late:
-            raise RequestTimedOut
-        await self.applying.wait()
-        self.lessor.observe([LeaseCheckpointed(lease, left) for lease, left in leases])
-
-    async def pass_time(self, seconds: float) -> None:
-        self.time += seconds
-        self.lessor._changed.set()
-        await settle()
+from tests.cluster.leases.world import HOUR, A, B, Member, World, leader
+from tests.support.fake_log import ME, OTHER, Log, settle
 
 
 @asynccontextmanager
@@ -220,54 +178,6 @@ async def test_snapshot_replaces_all_leases():
     world.lessor.promote(0.5)
     assert world.lessor.leases() == [B]
     assert world.lessor.time_to_live(B) == (400, HOUR)
-
-
-class Member:
-    """One member's `LeaseCalls` on a log without a fixed leader; `forwarded` lists its calls."""
-
-    def __init__(self, *leases: LeaseRecord, timeout_seconds: float = 5.0) -> None:
-        self.world = World(*leases)
-        self.log, self.store = Log(), Store()
-        self.reader = Reader(
-            cast("RealStore", self.store),
-            self.log,
-            ThreadPoolExecutor(1),
-            timeout_seconds,
-            self.log.leadership,
-        )
-        self.primacy = LeasePrimacy(self.world.lessor, self.reader, self.log.leadership)
-        self.leader: LeaseCalls | None = None
-        self.leader_is_old = False
-        self.forwarded: list[str] = []
-        self.calls = LeaseCalls(
-            self.world.lessor,
-            self.reader,
-            self.log.leadership,
-            cast(Any, self),
-            timeout_seconds,
-        )
-
-    async def ask_leader(
-        self, call: MemberCall[Any, Any], request: Any, _seconds: float = 0
-    ) -> Any:
-        """`MemberCalls.ask_leader`."""
-        self.forwarded.append(call.name)
-        if self.leader is None:
-            raise OSError("connection refused")
-        if call is LEASES_KEEPALIVE:
-            if self.leader_is_old:
-                raise CallRefused("unknown-method", "there is no such method")
-            return await self.leader.handle_keepalives(request)
-        if call is LEASE_KEEPALIVE:
-            return await self.leader.handle_keepalive(request)
-        return await self.leader.handle_ttl(request)
-
-
-async def leader(*leases: LeaseRecord) -> Member:
-    member = Member(*leases)
-    member.log.lead(ME)
-    await settle(20)
-    return member
 
 
 async def test_lessor_is_promoted_after_earlier_entries_are_applied():

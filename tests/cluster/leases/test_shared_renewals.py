@@ -17,7 +17,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.api.lease import LeaseService
 from kvshim.serving.api.renewal_queue import RENEWALS_WAITING_MAX
 from kvshim.store.mvcc.records import LeaseRecord
-from tests.cluster.leases.test_lease_leaders import HOUR, A, B, Member, leader
+from tests.cluster.leases.world import HOUR, A, B, Member, leader
 from tests.support.fake_log import OTHER, settle
 
 MANY = [LeaseID(number) for number in range(1, 2_001)]

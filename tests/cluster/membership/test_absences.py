@@ -10,7 +10,7 @@ import pytest
 from kvshim.cluster.membership.absences import Absences
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.pb.kvshim.member_pb2 import Member
-from tests.cluster.membership.test_roles import roles_of
+from tests.cluster.membership.support import roles_of
 
 REPLACE_AFTER = 60
 

@@ -16,7 +16,7 @@ from kvshim.cluster.membership.peer_addresses import PeerAddresses
 from kvshim.config.url import parse_url
 from kvshim.store.backend.member_file import MemberNote, read_member, write_member
 from raft.transport import Announcement
-from tests.cluster.membership.test_members import Cluster, url
+from tests.cluster.membership.support import Cluster, url
 from tests.config.helpers import config_of
 from tests.support.waiting import async_wait_until
 

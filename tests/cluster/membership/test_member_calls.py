@@ -9,7 +9,6 @@ import pytest
 
 from kvshim.admin.calls import Empty, RepairReply
 from kvshim.base.errors import ClusterHasNoLeader, MemberIsNotLeader
-from kvshim.cluster.membership import member_calls
 from kvshim.cluster.membership.integrity_messages import (
     CompareReply,
     CompareRequest,
@@ -43,11 +42,10 @@ from kvshim.pb.kvshim.member_pb2 import ClusterInfoRequest
 from raft.transport.calls import Handler
 from raft.transport.options import CallPeer, CallRefused
 from raft.types import MemberId
+from tests.cluster.membership.support import TABLE
 from tests.support.messages import pattern, wording
 
 OWN, LEADER = 1, 2
-
-TABLE = {call.name: call for call in vars(member_calls).values() if isinstance(call, MemberCall)}
 
 
 class Wire:

@@ -25,56 +25,12 @@ from kvshim.base.rpc import Bidi, ServerStream, Unary
 from kvshim.cluster.membership import members as members_module
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.membership.reconfiguration import PeerConnections
-from kvshim.cluster.proposals.proposer import Proposer
 from kvshim.logs import Logger
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.serving.api.interceptors import intercept
-from kvshim.store.apply.members import apply_change, apply_update, members_of, store_members
-from raft.types import ConfChangeRefused
+from tests.cluster.membership.support import Cluster, url
 from tests.support.fake_log import Log
-
-
-def url(number):
-    return f"http://10.0.0.{number}:2380"
-
-
-class Cluster:
-    """A log that applies at once, and refuses the first `busy` changes."""
-
-    def __init__(self, started=(), unstarted=(), learners=(), strict=True):
-        self.values = {}
-        self.busy = 0
-        listed = [Member(id=n, name=f"n{n}", peer_urls=[url(n)]) for n in started]
-        listed += [Member(id=n, peer_urls=[url(n)]) for n in unstarted]
-        listed += [Member(id=n, peer_urls=[url(n)], learner=True) for n in learners]
-        store_members(self, listed)
-        self.proposer = Proposer(cast("Any", self), 1, 10_000, 5.0)
-        self.registry = MemberRegistry(1, members_of(self), self.proposer, strict=strict)
-        self.registry.connections = lambda: PeerConnections(1, 100.0, dict.fromkeys(started, 0.0))
-
-    format_version = 1
-
-    def meta(self, name):
-        return self.values.get(name)
-
-    def meta_put(self, name, value):
-        self.values[name] = value
-
-    def propose(self, data):
-        command = Command.FromString(data)
-        self._finish(command.id, apply_update(self, command.member_update))
-
-    async def propose_change(self, change):
-        if self.busy > 0:
-            self.busy -= 1
-            raise ConfChangeRefused("another change is under way")
-        self._finish(*apply_change(self, change))
-
-    def _finish(self, command_id, applied):
-        self.registry.observe(applied.effects)
-        self.proposer.resolve([(command_id, applied.response)])
 
 
 @pytest.fixture(autouse=True)

@@ -7,7 +7,6 @@ import itertools
 from collections import Counter
 from dataclasses import dataclass, field
 from random import Random
-from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -15,11 +14,11 @@ import pytest
 from kvshim.base.errors import MemberIsNotLeader
 from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.membership.role_steps import MemberRole, Step, needs_standby, next_step, role_of
-from kvshim.cluster.membership.roles import Roles
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.versions import FIRST_NODE_VERSION
+from tests.cluster.membership.support import roles_of
 from tests.support.seeds import seeds
 from tests.support.waiting import async_wait_until
 
@@ -297,30 +296,6 @@ def test_a_standby_that_is_not_reached_gets_no_vote_and_the_others_make_three() 
 @pytest.fixture(autouse=True)
 def frequent_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvshim.cluster.membership.roles.CHECK_SECONDS", 0.02)
-
-
-def roles_of(
-    leadership: Leadership,
-    members: list[Member],
-    *,
-    ready=set,
-    reached=lambda: {1},
-    numbers=lambda: None,
-    full=frozenset(),
-    clear_nospace=None,
-    now=lambda: 0.0,
-) -> Roles:
-    """Member 1's, who reaches itself alone, in a cluster that says nothing of roles."""
-    context = SimpleNamespace(
-        leadership=leadership,
-        registry=SimpleNamespace(members=members, own_id=1),
-        version=ClusterVersion(FIRST_NODE_VERSION),
-        config=SimpleNamespace(replace_after_s=60),
-        alarms=SimpleNamespace(nospace=full),
-        proposals=SimpleNamespace(clear_nospace=clear_nospace),
-        logger=None,
-    )
-    return Roles(context, SimpleNamespace(reached=reached, caught_up=ready), numbers, now)
 
 
 @pytest.mark.parametrize(

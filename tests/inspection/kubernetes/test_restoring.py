@@ -13,7 +13,7 @@ from kvshim.inspection.kubernetes.kubectl import line
 from kvshim.inspection.kubernetes.plan import KnownObjects
 from kvshim.inspection.kubernetes.steps import steps_of
 from kvshim.inspection.kubernetes.undo import Incident, plan_incident
-from tests.inspection.kubernetes.test_undo import CLAIM, VOLUME, crd, definition, shop, value
+from tests.inspection.kubernetes.objects import CLAIM, VOLUME, crd, definition, shop, value
 from tests.support.messages import says, wording
 
 WIDGET, WIDGETS = shop("widgets.example.com"), crd("widgets.example.com")

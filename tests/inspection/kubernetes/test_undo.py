@@ -4,42 +4,18 @@ import json
 
 import pytest
 
-from kvshim.inspection.kubernetes.keys import Name, make_key
 from kvshim.inspection.kubernetes.plan import KnownObjects, LeftOut
 from kvshim.inspection.kubernetes.steps import steps_of
 from kvshim.inspection.kubernetes.undo import Incident, plan_incident
-from kvshim.inspection.kubernetes.values import Decoder, Secrets
-from tests.inspection.kubernetes.stored import as_json, as_protobuf, field
+from tests.inspection.kubernetes.objects import CLAIM, VOLUME, crd, definition, shop, value
+from tests.inspection.kubernetes.stored import as_protobuf, field
 from tests.support.messages import says, wording
-
-CLAIM = Name("persistentvolumeclaims", "shop", "data")
-VOLUME = Name("persistentvolumes", "", "pv")
-
-
-def shop(resource, name="a"):
-    return Name(resource, "shop", name)
 
 
 def owned_by(kind, api_version="apps/v1"):
     return {
         "metadata": {"ownerReferences": [{"apiVersion": api_version, "kind": kind, "name": "o"}]}
     }
-
-
-def crd(resource):
-    return Name("customresourcedefinitions", "", resource)
-
-
-def definition(**spec):
-    versions = [{"name": "v1", "served": True, "storage": True}]
-    spec = {"versions": versions, "validation": {"openAPIV3Schema": {"type": "object"}}} | spec
-    return {"apiVersion": "apiextensions.k8s.io/v1beta1", "spec": spec}
-
-
-def value(content):
-    if isinstance(content, dict):
-        content = as_json({"apiVersion": "v1", "kind": "Any", "metadata": {}} | content)
-    return Decoder(secrets=Secrets.SHOW).decode(make_key(shop("any")), content)
 
 
 def plan(past, present=(), named=()):

@@ -17,11 +17,12 @@ from pglog import snapshots
 from pglog.database import Database
 from raft.interface import Index, Membership, SnapshotMeta, Term
 from tests.node.front_ends.conftest import FrontEnd, Start, is_written
+from tests.node.front_ends.support import last_words
 from tests.support.messages import says, wording
 from tests.support.postgres import Postgres
 from tests.support.process import StartError
 from tests.support.waiting import wait_until
-from tests.system.cluster.test_full_disk import SmallDisk
+from tests.system.cluster.small_disk import SmallDisk
 
 DISK_BYTES = 16 << 20
 ROOM_BYTES = 256 << 20
@@ -39,13 +40,6 @@ def small_disk(tmp_path: Path) -> Iterator[SmallDisk]:
         pytest.skip("needs root")
     yield disk
     disk.unmount()
-
-
-def last_words(end: FrontEnd) -> str:
-    """The one sentence with which it ended."""
-    lines = end.log.read_text(errors="replace").splitlines()
-    assert not [line for line in lines if "Traceback" in line or LogEvent.STOP_FORCED in line]
-    return next(line for line in reversed(lines) if line.startswith("kvshim: "))
 
 
 def test_front_end_on_a_full_disk_ends_until_there_is_room(

@@ -4,55 +4,13 @@ from __future__ import annotations
 
 import random
 import signal
-import threading
 import time
-from itertools import count
 
-import grpc
-
-from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.node.front_ends.conftest import FrontEnd, Start
-from tests.support.grpc_client import EtcdClient
+from tests.node.front_ends.conftest import Start
+from tests.node.front_ends.support import Writer
 from tests.support.postgres import Postgres
 
 SECONDS = 12.0
-
-
-class Writer(threading.Thread):
-    """Puts each key once, at any front end that answers."""
-
-    def __init__(self, ends: list[FrontEnd], number: int) -> None:
-        super().__init__(daemon=True)
-        self._ends = ends
-        self._number = number
-        self._over = threading.Event()
-        self.acknowledged: dict[bytes, int] = {}
-        self.longest_gap = 0.0
-
-    def run(self) -> None:
-        last = time.monotonic()
-        clients: dict[str, EtcdClient] = {}
-        for attempt in count():
-            if self._over.is_set():
-                break
-            end = self._ends[(self._number + attempt) % len(self._ends)]
-            client = clients.setdefault(end.target, EtcdClient(end.target))
-            key = b"%d/%d" % (self._number, attempt)
-            request = pb.PutRequest(key=key, value=b"once")
-            try:
-                answer = client.call("etcdserverpb.KV/Put", request, pb.PutResponse, timeout=8.0)
-            except grpc.RpcError:
-                time.sleep(0.01)
-                continue
-            self.acknowledged[key] = answer.header.revision
-            self.longest_gap = max(self.longest_gap, time.monotonic() - last)
-            last = time.monotonic()
-        for client in clients.values():
-            client.close()
-
-    def end(self) -> None:
-        self._over.set()
-        self.join()
 
 
 def test_nothing_acknowledged_is_lost(start: Start, postgres: Postgres, seed: int) -> None:

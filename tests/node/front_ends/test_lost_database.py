@@ -14,8 +14,7 @@ import pytest
 from kvshim.logs import LogEvent
 from kvshim.node.startup.set_aside import copies_in
 from tests.node.front_ends.conftest import FrontEnd, Start, is_written
-from tests.node.front_ends.test_full_disk import last_words
-from tests.node.front_ends.test_unreachable import status
+from tests.node.front_ends.support import last_words, status
 from tests.support.messages import pattern, says, wording
 from tests.support.postgres import Postgres, url_of
 from tests.support.process import StartError

@@ -5,10 +5,9 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-import psycopg
 import pytest
 
-from tests.node.front_ends.test_move import (
+from tests.node.front_ends.moving import (
     CHECKING,
     DECIDING,
     SENDING,
@@ -17,19 +16,13 @@ from tests.node.front_ends.test_move import (
     is_front_end,
     locked,
     move,
+    wait_until_held,
     writes,
 )
 from tests.support.grpc_client import EtcdClient
 from tests.support.postgres import Postgres
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster, NetworkKind
-
-
-def wait_until_held(postgres: Postgres, lock: psycopg.Connection, moving) -> None:
-    holder = lock.info.backend_pid
-    blocked = f"select count(*) from pg_stat_activity where {holder} = any(pg_blocking_pids(pid))"
-    wait_until(lambda: moving.poll() is not None or postgres.sql(blocked) != "0", 40)
-    assert moving.poll() is None, moving.communicate()[0]
 
 
 def change_leader(cluster: Cluster) -> None:

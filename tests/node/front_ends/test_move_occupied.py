@@ -5,8 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 from kvshim.node.startup.moved_log import recorded_move
-from tests.node.front_ends.test_move import DECIDING, finished, is_front_end, locked, move, writes
-from tests.node.front_ends.test_move_leader_change import wait_until_held
+from tests.node.front_ends.moving import (
+    DECIDING,
+    finished,
+    is_front_end,
+    locked,
+    move,
+    wait_until_held,
+    writes,
+)
 from tests.support.messages import says, wording
 from tests.support.postgres import Postgres
 from tests.support.waiting import wait_until

@@ -12,7 +12,7 @@ import pytest
 from kvshim.node.startup.moved_log import recorded_move
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.mvcc.store import REVISIONS_SKIPPED
-from tests.node.front_ends.test_move import (
+from tests.node.front_ends.moving import (
     DECIDING,
     END,
     PAUSE_SECONDS_MAX,
@@ -33,8 +33,8 @@ from tests.support.postgres import Postgres
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.joined_nodes import Node, run, wait_on_nodes
-from tests.system.cluster.test_recover import recover
-from tests.system.cluster.test_roles import get, put
+from tests.system.cluster.member_changes import recover
+from tests.system.cluster.roles import get, put
 
 ONE_OF_EACH = "--voters=1", "--standbys=1"
 OBJECTS, OBJECTS_AT_ONCE = 100_000, 100

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.node.front_ends.conftest import FrontEnd, is_written
-from tests.node.front_ends.test_move import finished, is_front_end, move
+from tests.node.front_ends.moving import finished, is_front_end, move
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording

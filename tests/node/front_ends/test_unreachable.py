@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,23 +13,17 @@ import pytest
 from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.node.front_ends.conftest import FrontEnd, Start, is_written
+from tests.node.front_ends.support import status
 from tests.pglog.relay import Relay
 from tests.support.messages import says, wording
 from tests.support.ports import free_ports
 from tests.support.postgres import Postgres
 from tests.support.process import http_get
-from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 
 
 def probe(end: FrontEnd, page: str = "/readyz") -> tuple[int, str]:
     return http_get(end.metrics_url + page, timeout_seconds=20)
-
-
-def status(end: FrontEnd) -> tuple[int, dict]:
-    command = [KVSHIM, "status", f"--data-dir={end.data_dir}", "-o", "json"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return done.returncode, json.loads(done.stdout)
 
 
 @contextmanager

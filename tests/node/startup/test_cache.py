@@ -8,46 +8,15 @@ from pathlib import Path
 import pytest
 
 from kvshim.base.errors import StartupError
-from kvshim.node.startup.cache import Cache
-from kvshim.node.startup.cache_check import check_cache
 from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.start_check import check_start
-from kvshim.store.backend.backend import Backend, BackendOptions
+from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
-from kvshim.store.backend.files import wal_of
-from kvshim.store.backend.member_file import CACHE, MemberNote, change_member, write_member
+from kvshim.store.backend.member_file import CACHE, MemberNote, write_member
 from kvshim.store.mvcc.store import Store
+from tests.node.startup.caches import CLUSTER, OPTIONS, close, damage, doubt, fill, lose_wal, opened
 from tests.node.startup.data_dirs import KINDS
-from tests.support.backup_senders import KeptLog
 from tests.support.messages import pattern, wording
-
-OPTIONS = BackendOptions()
-CLUSTER = 7
-
-
-def opened(path: Path, cluster_id: int = CLUSTER, *, begun: bool = True) -> tuple[Cache, DataDir]:
-    data_dir = DataDir.open(path)
-    try:
-        check_cache(data_dir, OPTIONS, cluster_id, begun=begun, must_exist=False)
-        return Cache.open(data_dir, OPTIONS, cluster_id, KeptLog(), begun=begun), data_dir
-    except StartupError:
-        data_dir.close()
-        raise
-
-
-def close(cache: Cache, data_dir: DataDir) -> None:
-    cache.store.close()
-    cache.record_stop()
-    data_dir.close()
-
-
-def fill(path: Path, *, begun: bool = False) -> None:
-    """Make a cache that has applied 9 entries."""
-    cache, data_dir = opened(path, begun=begun)
-    assert cache.store.applied_index == (0 if begun else 1)
-    with cache.store.write() as batch:
-        batch.set_applied(9, 3)
-    close(cache, data_dir)
 
 
 def test_empty_cache_is_filled_from_the_log(tmp_path: Path) -> None:
@@ -61,21 +30,6 @@ def test_cache_is_kept_over_a_restart(tmp_path: Path) -> None:
     cache, data_dir = opened(tmp_path)
     assert (cache.store.applied_index, cache.store.applied_term) == (9, 3)
     close(cache, data_dir)
-
-
-def lose_wal(path: Path) -> None:
-    change_member(path, lambda note: type(note)(7, generation=1, began="cache", running=True))
-    wal_of(path / "kv-1.db").unlink()
-
-
-def doubt(path: Path) -> None:
-    cache, data_dir = opened(path)
-    cache.invalidate()
-    close(cache, data_dir)
-
-
-def damage(path: Path) -> None:
-    (path / "kv-1.db").write_bytes(b"no database" * 1000)
 
 
 @pytest.mark.parametrize("harm", [lose_wal, doubt, damage])

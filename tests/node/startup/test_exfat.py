@@ -14,7 +14,7 @@ import pytest
 from kvshim.logs import LogEvent
 from tests.support.messages import says, wording
 from tests.system.cluster.joined_nodes import Node, command, error_of, join_all, wait_on_nodes
-from tests.system.cluster.test_roles import get, put
+from tests.system.cluster.roles import get, put
 
 pytestmark = [
     pytest.mark.long,

@@ -18,7 +18,7 @@ from kvshim.node.startup.moved_log import follow_moved_log, record_move
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.last_backup import remove_copies
-from tests.node.startup import test_cache
+from tests.node.startup import caches
 from tests.node.startup.data_dirs import ISSUED_AT, KEYS, Life, config_of, joined, plain
 from tests.support.foreign_files import ForeignFiles
 from tests.support.messages import pattern, wording
@@ -129,8 +129,8 @@ async def test_moved_log_and_its_cache_leave_foreign_files(tmp_path: Path) -> No
     record_move(data, "one", "postgresql://db/kv", moved=True)
     follow_moved_log(config_of(data), data)
     assert (data / "before-move" / "pki" / "node.pem").exists()
-    test_cache.fill(data, begun=True)
-    test_cache.close(*test_cache.opened(data, test_cache.CLUSTER + 1))  # which discards the store
+    caches.fill(data, begun=True)
+    caches.close(*caches.opened(data, caches.CLUSTER + 1))  # which discards the store
     planted.assert_untouched()
 
 

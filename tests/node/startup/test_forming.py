@@ -10,10 +10,8 @@ import pytest
 
 from kvshim.base.errors import KvshimError, StartupError
 from kvshim.cluster.membership.joined import Joined
-from kvshim.config import Config, LoadedConfig, load
-from kvshim.logs import open_logger
+from kvshim.config import LoadedConfig, load
 from kvshim.node.startup.data_dir_facts import gather
-from kvshim.node.startup.forming import Formation, form
 from kvshim.node.startup.import_staging import make_data
 from kvshim.node.startup.initial_members import initial_members
 from kvshim.node.startup.start_check import DataDirContents, check_start
@@ -24,37 +22,14 @@ from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.mvcc.store import Store
 from raft.core.types import HardState
-from raft.interface import Index, MemberId, Term
+from raft.interface import Term
 from raft.storage.log_storage import LogStorage
 from tests.config.helpers import config_of
+from tests.node.startup.starting import begin
 from tests.support.messages import pattern, wording
 
-FLAGS = ("--name=a", "--initial-advertise-peer-urls=http://10.0.0.1:2380")
 ALONE = "--initial-cluster=a=http://10.0.0.1:2380"
 THREE = f"{ALONE},b=http://10.0.0.2:2380,c=http://10.0.0.3:2380"
-
-
-RUN = HardState(Term(2), MemberId(0), Index(1))
-"""What a sole member writes first when it runs: it elects itself."""
-
-
-async def begin(path: Path, *flags: str, runs: bool = False) -> Formation:
-    loaded = load(("--data-dir", str(path), *FLAGS, *flags), {})
-    assert isinstance(loaded, LoadedConfig)
-    config: Config = loaded.config
-    directory = DataDir.open(path)
-    try:
-        storage = Storage.open(directory, config)
-        try:
-            formation = await form(storage, config, path, open_logger(config.log))
-            if runs:
-                storage.log.save_hard_state(RUN)
-            return formation
-        finally:
-            storage.store.close()
-            storage.log.close()
-    finally:
-        directory.close()
 
 
 async def test_added_member_finds_itself_under_another_spelling(tmp_path, monkeypatch) -> None:

@@ -12,16 +12,13 @@ from pathlib import Path
 import pytest
 
 from kvshim.backup.layout.predecessors import predecessors_of, restored_from
-from kvshim.cli.data import import_data, recover, restore
+from kvshim.cli.data import restore
 from kvshim.node.front_ends.postgres_log import lost_history_command
 from kvshim.pb.kvshim.command_pb2 import Command
-from kvshim.pb.kvshim.member_pb2 import Member
-from kvshim.store.apply.members import store_cluster, store_members
+from kvshim.store.apply.members import store_cluster
 from kvshim.store.backend.backend import Backend
-from kvshim.store.backend.datadir import DataDir
 from kvshim.store.mvcc.store import Store
-from raft.interface import Index, Term
-from raft.storage.log_storage import LogStorage
+from tests.node.startup.starting import import_store, recover_member
 from tests.store.exchange.support import change, export, open_store
 
 NOW = 1_800_000_000.0
@@ -35,26 +32,6 @@ def restore_snapshot(source: Path, target: Path) -> Path:
     snapshot.write_bytes(content + hashlib.sha256(content).digest())
     assert restore.run([f"--from={snapshot}", f"--data-dir={target}/data"]) == 0
     return target / "data" / "kv-1.db"
-
-
-def import_store(source: Path, target: Path) -> Path:
-    assert import_data.run([str(source), f"--data-dir={target}"]) == 0
-    return target / "kv-1.db"
-
-
-def recover_member(source: Path, target: Path) -> Path:
-    with closing(DataDir.open(target)) as directory:
-        with closing(LogStorage.open(directory.raft_path)) as log:
-            log.bootstrap(
-                0xC1, 0xA1, compacted_index=Index(1), compacted_term=Term(1), term=Term(1)
-            )
-        shutil.copy(source, directory.kv_path)
-        with closing(open_store(directory.kv_path)) as store, store.write() as batch:
-            batch.meta_clear()
-            store_members(batch, [Member(id=0xA1, name="a"), Member(id=0xA2, name="b")])
-            batch.set_applied(1, 1)
-    assert recover.run(["--from-this-node", "--yes", f"--data-dir={target}"]) == 0
-    return target / "kv-2.db"
 
 
 def lose_database(source: Path, target: Path) -> Path:

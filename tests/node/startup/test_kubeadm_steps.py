@@ -3,7 +3,7 @@
 import pytest
 
 from kvshim.cli import kubeadm
-from tests.node.startup.test_going_back import import_store, recover_member
+from tests.node.startup.starting import import_store, recover_member
 from tests.store.exchange.support import open_store
 from tests.support.messages import says, wording
 

@@ -17,7 +17,7 @@ from kvshim.store.backend.repairs import (
 from raft.core.types import UNKNOWN_TERM
 from raft.storage.summary import summarize
 from tests.node.startup.data_dirs import KEYS, Life, Made, formed, install, recover
-from tests.node.startup.test_stray_files import rollback_refusal, served
+from tests.node.startup.starting import rollback_refusal, served
 
 
 async def with_old_log(tmp_path: Path, newer: str = "store") -> Made:

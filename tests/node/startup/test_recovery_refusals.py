@@ -14,7 +14,7 @@ from kvshim.node.startup.offline_member import RecoverError
 from kvshim.node.startup.recovery_plan import PLAN_NAME
 from kvshim.store.apply.members import store_members
 from tests.node.startup.data_dirs import KEYS, Life, cut, formed
-from tests.node.startup.test_stray_files import others_are_down, refusal, served
+from tests.node.startup.starting import others_are_down, refusal, served
 from tests.support.messages import says, wording
 
 

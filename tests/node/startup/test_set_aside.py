@@ -18,7 +18,7 @@ from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.own_files import list_files
 from kvshim.store.mvcc.store import Store
-from tests.node.startup.test_cache import CLUSTER, OPTIONS, close, damage, doubt, lose_wal, opened
+from tests.node.startup.caches import CLUSTER, OPTIONS, close, damage, doubt, lose_wal, opened
 from tests.support.backup_senders import KeptLog
 from tests.support.messages import pattern, wording
 

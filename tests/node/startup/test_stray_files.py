@@ -10,7 +10,6 @@ import asyncio
 import shutil
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 
@@ -22,14 +21,9 @@ from kvshim.store.apply.members import store_members
 from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.member_file import read_member
-from raft.storage.summary import summarize
 from tests.node.startup.data_dirs import ISSUED_AT, KEYS, KINDS, Life, Made
+from tests.node.startup.starting import others_are_down, refusal, rollback_refusal, served
 from tests.support.messages import pattern, says, wording
-
-
-def others_are_down():
-    """Keep `kvshim recover` from dialling the made-up addresses of the other members."""
-    return patch("kvshim.cli.data.recover.is_listening", return_value=False)
 
 
 @pytest.fixture(scope="module")
@@ -38,41 +32,6 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Made]:
     kinds = ("plain", "formed", "recovered")
     with others_are_down():
         return {kind: asyncio.run(KINDS[kind](root / kind)) for kind in kinds}
-
-
-def contents(path: Path) -> dict[str, bytes]:
-    """The files that hold something, without SQLite's shared memory and the lock."""
-    files = (file for file in path.rglob("*") if file.is_file() and file.stat().st_size)
-    return {
-        str(file): file.read_bytes() for file in files if not file.name.endswith(("-shm", "lock"))
-    }
-
-
-async def refusal(path: Path, *flags: str) -> str:
-    before = contents(path)
-    with pytest.raises(StartupError) as refused:
-        await Life.begin(path, *flags)
-    assert contents(path) == before
-    return str(refused.value)
-
-
-async def rollback_refusal(path: Path, *flags: str) -> str:
-    """A refusal that only records that the member may not vote."""
-    file = path / "raft.db"
-    before, log = contents(path), summarize(file)
-    with pytest.raises(StartupError) as refused:
-        await Life.begin(path, *flags)
-    assert contents(path) == before | {str(file): file.read_bytes()}
-    assert summarize(file) == replace(log, awaits_refill=True)
-    return str(refused.value)
-
-
-async def served(path: Path, *flags: str) -> set[str]:
-    life = await Life.begin(path, *flags)
-    try:
-        return life.keys()
-    finally:
-        life.stop()
 
 
 @pytest.mark.parametrize("stray", ["another cluster's", "newer than the log", "unreadable"])

@@ -3,17 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+import datetime
+import ssl
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import NameOID
+
 from raft.core.messages import AppendRequest, Heartbeat, InstallSnapshot, Message
 from raft.pb import peer_pb2 as pb
 from raft.transport import (
     Announcement,
+    CallPeer,
+    Hello,
     Identity,
+    PeerCertificate,
     PeerTransport,
     Purpose,
     Timed,
@@ -288,3 +299,77 @@ class Wire:
                 await writer.drain()
         except OSError:
             pass
+
+
+async def echo(payload: bytes, peer: CallPeer) -> bytes:
+    return f"{peer.member_id} {peer.address} ".encode() + payload
+
+
+@dataclass
+class Ca:
+    """Signs certificates whose common name is a member's id."""
+
+    directory: Path
+
+    def __post_init__(self) -> None:
+        self.directory.mkdir(parents=True)
+        self._key = ec.generate_private_key(ec.SECP256R1())
+        self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "ca")])
+        self._certificate = self._sign(self._name, self._key.public_key(), ca=True)
+        self.file = self.directory / "ca.pem"
+        self.file.write_bytes(self._certificate.public_bytes(serialization.Encoding.PEM))
+
+    def contexts(self, member: int) -> dict[str, ssl.SSLContext]:
+        """A context for `TransportOptions`."""
+        key = ec.generate_private_key(ec.SECP256R1())
+        name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, str(member))])
+        file = self.directory / f"{member}.pem"
+        file.write_bytes(
+            key.private_bytes(
+                serialization.Encoding.PEM,
+                serialization.PrivateFormat.PKCS8,
+                serialization.NoEncryption(),
+            )
+            + self._sign(name, key.public_key(), ca=False).public_bytes(serialization.Encoding.PEM)
+        )
+        server, client = self.bare(ssl.PROTOCOL_TLS_SERVER), self.bare(ssl.PROTOCOL_TLS_CLIENT)
+        server.verify_mode = ssl.CERT_OPTIONAL
+        for context in (server, client):
+            context.load_cert_chain(file)
+        return {"server_tls": server, "client_tls": client}
+
+    def bare(self, protocol: int = ssl.PROTOCOL_TLS_CLIENT) -> ssl.SSLContext:
+        """A context that trusts this CA and shows no certificate."""
+        context = ssl.SSLContext(protocol)
+        if protocol == ssl.PROTOCOL_TLS_CLIENT:
+            context.check_hostname = False
+        context.load_verify_locations(self.file)
+        return context
+
+    def _sign(self, name: x509.Name, key: ec.EllipticCurvePublicKey, *, ca: bool):
+        now = datetime.datetime.now(datetime.UTC)
+        return (
+            x509.CertificateBuilder()
+            .subject_name(name)
+            .issuer_name(self._name)
+            .public_key(key)
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(now - datetime.timedelta(minutes=5))
+            .not_valid_after(now + datetime.timedelta(hours=1))
+            .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
+            .sign(self._key, hashes.SHA256())
+        )
+
+
+def named_as_it_says(certificate: PeerCertificate | None, hello: Hello) -> str | None:
+    if certificate is None:
+        return "a member shows a certificate"
+    subject = x509.load_der_x509_certificate(certificate.der).subject
+    if subject.rfc4514_string() != f"CN={hello.member_id}":
+        return f"the certificate is not that of member {hello.member_id}"
+    return None
+
+
+@pytest.fixture
+def ca(tmp_path: Path) -> Ca:
+    return Ca(tmp_path / "ca")

@@ -10,14 +10,10 @@ import pytest
 
 from raft.transport import CallPeer, CallRefused, Identity, PeerTransport, TransportOptions
 from raft.types import MemberId
-from tests.raft.transport.members import Host, Inbox, Wire, host, hosts
+from tests.raft.transport.members import Host, Inbox, Wire, echo, host, hosts
 from tests.support.messages import pattern, wording
 
 TWO = MemberId(2)
-
-
-async def echo(payload: bytes, peer: CallPeer) -> bytes:
-    return f"{peer.member_id} {peer.address} ".encode() + payload
 
 
 async def refuse(payload: bytes, peer: CallPeer) -> bytes:

@@ -10,8 +10,7 @@ import pytest
 from raft.pb import peer_pb2 as pb
 from raft.transport import CallRefused
 from raft.types import MemberId
-from tests.raft.transport.members import CLUSTER, answering, host, hosts
-from tests.raft.transport.test_calls import echo
+from tests.raft.transport.members import CLUSTER, answering, echo, host, hosts
 from tests.support.messages import pattern, wording
 
 ONE, TWO = MemberId(1), MemberId(2)

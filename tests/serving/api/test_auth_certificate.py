@@ -4,64 +4,25 @@ import http.client
 import json
 import ssl
 from contextlib import closing
-from dataclasses import dataclass, field
 
-import grpc
 import pytest
 
 from kvshim.pb.etcd import auth_pb2
 from tests.serving.api.errors import refused
+from tests.serving.api.tls import TlsClient, TlsDatastore
 from tests.serving.api.users import (
     INVALID_TOKEN,
     PERMISSION_DENIED,
     READWRITE,
     USER_NOT_FOUND,
-    UserClient,
     add_root,
     auth,
     grant,
     login,
 )
 from tests.serving.transport.certs import Authority
-from tests.support.datastore import Datastore
-from tests.support.grpc_client import OPTIONS, EtcdClient
+from tests.support.grpc_client import EtcdClient
 from tests.support.ports import free_ports
-
-
-@dataclass(slots=True)
-class TlsDatastore(Datastore):
-    """A server reached without TLS, and by TLS with a certificate."""
-
-    authority: Authority = field(kw_only=True)
-    secure_port: int = 0
-
-    @property
-    def secure_target(self) -> str:
-        return f"127.0.0.1:{self.secure_port}"
-
-    def command(self) -> list[str]:
-        mine = self.authority.issue("server")
-        return [
-            *Datastore.command(self),
-            f"--listen-client-urls={self.client_url},https://{self.secure_target}",
-            f"--cert-file={mine.cert_file}",
-            f"--key-file={mine.key_file}",
-            f"--trusted-ca-file={self.authority.ca_file}",
-            "--client-cert-auth",
-            "--bcrypt-cost=4",
-        ]
-
-
-class TlsClient(UserClient):
-    """A client with a certificate, and perhaps a token."""
-
-    def __init__(self, store, name, *metadata):
-        issued = store.authority.issue(name)
-        credentials = grpc.ssl_channel_credentials(
-            store.authority.ca_file.read_bytes(), issued.key_pem, issued.cert_pem
-        )
-        channel = grpc.secure_channel(store.secure_target, credentials, options=OPTIONS)
-        super().__init__(store.secure_target, *metadata, channel=channel)
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,7 @@ import pytest
 
 from kvshim.pb.etcd import election_pb2, lock_pb2
 from tests.serving.api.errors import ApiError, Code, refused
-from tests.serving.api.test_lock import lock, lock_later, wait_for_queue
+from tests.serving.api.locks import lock, lock_later, wait_for_queue
 from tests.serving.api.users import (
     READWRITE,
     ROOT_PASSWORD,

@@ -1,48 +1,23 @@
 """Lock: a queue of keys under a name, shared by etcd's Go client and the service."""
 
-from functools import partial
-
 import grpc
 import pytest
 
 from kvshim.pb.etcd import lock_pb2
 from tests.serving.api import ops
 from tests.serving.api.errors import ApiError, Code, refused
+from tests.serving.api.locks import LOCK, UNLOCK, lock, lock_later, request, wait_for_queue
 from tests.support.datastore import Kind
-from tests.support.grpc_client import CALL_SECONDS_MAX, prefix_end
-from tests.support.waiting import wait_until
+from tests.support.grpc_client import prefix_end
 
-LOCK, UNLOCK = "v3lockpb.Lock/Lock", "v3lockpb.Lock/Unlock"
 NO_LEASE = ApiError(Code.UNKNOWN, "etcdserver: requested lease not found")
 NO_KEY = ApiError(Code.UNKNOWN, "etcdserver: key is not provided")
 COMPACTED = ApiError(Code.UNKNOWN, "etcdserver: mvcc: required revision has been compacted")
 EXPIRED = ApiError(Code.UNKNOWN, "mutex: session is expired")
 
 
-def request(name, lease=0):
-    return lock_pb2.LockRequest(name=name, lease=lease)
-
-
-def lock(client, name, lease=0):
-    return client.call(LOCK, request(name, lease), lock_pb2.LockResponse)
-
-
-def lock_later(client, name, lease=0):
-    return client.call_later(LOCK, request(name, lease), lock_pb2.LockResponse)
-
-
 def unlock(client, key):
     return client.call(UNLOCK, lock_pb2.UnlockRequest(key=key), lock_pb2.UnlockResponse)
-
-
-def queue(client, name):
-    return [kv.key for kv in client.list_prefix(name + b"/").kvs]
-
-
-def wait_for_queue(client, name, count):
-    keys = partial(queue, client, name)
-    wait_until(lambda: len(keys()) == count, CALL_SECONDS_MAX, keys)
-    return keys()
 
 
 @pytest.fixture

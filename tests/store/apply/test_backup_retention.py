@@ -13,7 +13,7 @@ from kvshim.store.apply.backup_retention import ClusterRetention, retention_of
 from kvshim.store.apply.members import apply_attributes, apply_spare, keep_only, store_members
 from kvshim.store.apply.versions import RETENTION_VERSION
 from raft.types import ChangeKind
-from tests.store.apply.test_members import Meta, change, url
+from tests.store.apply.member_changes import Meta, change, url
 
 KEEP = Settings().seconds("backup-keep") * 1000
 DAILY = Settings().seconds("backup-keep-daily") * 1000

@@ -18,8 +18,8 @@ import pytest
 from raft.core.progress import Flow
 from raft.interface import LogError, MemberId, ProposalDropped
 from raft.member import CATCH_UP_BYTES_FACTOR, RetentionOptions
-from tests.raft.test_cluster import QUICK
-from tests.store.apply.test_store_replacement import IDS, One, World, _at_once
+from tests.raft.members import QUICK
+from tests.store.apply.world import IDS, One, World, at_once
 from tests.support.waiting import async_wait_until
 
 KEPT = 20
@@ -124,7 +124,7 @@ async def test_log_keeps_what_was_written_during_a_long_transfer(tmp_path: Path)
         leader = await world.leader()
 
         async def write_much() -> None:
-            world.on_sending = _at_once
+            world.on_sending = at_once
             await write(world, leader, 20 * KEPT)
             assert leader.log_file.entries_bytes > CATCH_UP_BYTES_FACTOR * kept.bytes_kept
             world.net.cut.add(one.number)

@@ -12,13 +12,11 @@ from kvshim.base.errors import (
 from kvshim.pb.kvshim.member_pb2 import (
     Member,
     MemberAttributesRequest,
-    MemberChange,
     MemberUpdateRequest,
     SpareRequest,
 )
 from kvshim.store.apply.members import (
     apply_attributes,
-    apply_change,
     apply_spare,
     apply_update,
     members_of,
@@ -27,26 +25,8 @@ from kvshim.store.apply.members import (
     store_members,
 )
 from kvshim.store.apply.outcome import MembersChanged
-from raft.types import ChangeKind, ConfChange, MemberId, Membership
-
-COMMAND = 77
-
-
-class Meta:
-    format_version = 1
-
-    def __init__(self):
-        self.values = {}
-
-    def meta(self, name):
-        return self.values.get(name)
-
-    def meta_put(self, name, value):
-        self.values[name] = value
-
-
-def url(number):
-    return f"http://10.0.0.{number}:2380"
+from raft.types import ChangeKind, Membership
+from tests.store.apply.member_changes import Meta, change, url
 
 
 @pytest.fixture
@@ -54,14 +34,6 @@ def batch():
     meta = Meta()
     store_members(meta, [Member(id=1, name="a", peer_urls=[url(1)])])
     return meta
-
-
-def change(batch, kind, member_id, **fields):
-    member = Member(id=member_id, **fields)
-    context = MemberChange(id=COMMAND, member=member).SerializeToString()
-    command_id, applied = apply_change(batch, ConfChange(kind, MemberId(member_id), context))
-    assert command_id == COMMAND
-    return applied
 
 
 def test_learner_is_added_promoted_and_removed(batch):

@@ -5,7 +5,7 @@ import pytest
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.pb.kvshim import member_pb2 as pb
 from kvshim.store.apply.role_numbers import apply_role_numbers, role_numbers_of
-from tests.store.apply.test_members import Meta
+from tests.store.apply.member_changes import Meta
 
 
 def say(batch, voters, standbys, *, first=False):

@@ -25,7 +25,7 @@ from kvshim.store.exchange import kine_table, load
 from kvshim.store.exchange.kine_table import KineTable
 from pglog.schema import TABLES
 from pglog.session import PostgresSession
-from tests.pglog.test_pooler import PROGRAM as PGBOUNCER
+from tests.pglog.support import PROGRAM as PGBOUNCER
 from tests.support.databases import NO_POSTGRES, new_database, shared
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient

@@ -14,22 +14,15 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.messages import pattern, says, wording
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
+from tests.system.cluster.addresses import FIND_SECONDS_MAX, change_addresses, put
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.joined_nodes import command, join_all, wait_on_nodes
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_membership import retry_while_too_early
-from tests.system.cluster.test_roles import NodeMaker, first, get, node  # noqa: F401 - a fixture
-from tests.system.cluster.test_roles import put as put_there
-
-FIND_SECONDS_MAX = 30.0
-
-
-def change_addresses(member: Member) -> None:
-    """Give a member new addresses for its next start, in its flags too."""
-    (member.peer_port,) = free_ports(1)
-    member.announced_port = member.peer_port
+from tests.system.cluster.member_changes import retry_while_too_early
+from tests.system.cluster.roles import NodeMaker, first, get, node  # noqa: F401 - a fixture
+from tests.system.cluster.roles import put as put_there
 
 
 def listed_urls(member: Member) -> dict[str, list[str]]:
@@ -48,18 +41,6 @@ def wait_listed(cluster: Cluster) -> None:
         return None
 
     wait_until(look, FIND_SECONDS_MAX, cluster.log_tails)
-
-
-def put(member: Member) -> None:
-    """Write at a member as soon as it serves."""
-
-    def write() -> bool | None:
-        with suppress(grpc.RpcError), client(member.target) as etcd:
-            etcd.put(b"key", b"value")
-            return True
-        return None
-
-    wait_until(write, FIND_SECONDS_MAX, member.tail)
 
 
 def test_moved_member_is_found_and_votes(form: FormCluster) -> None:

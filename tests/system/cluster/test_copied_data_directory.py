@@ -11,11 +11,11 @@ from kvshim.logs import LogEvent
 from tests.support.messages import says, wording
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
+from tests.system.cluster.addresses import change_addresses, put
+from tests.system.cluster.checks import exit_code_of
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_changed_addresses import change_addresses, put
-from tests.system.cluster.test_removed_member import exit_code_of
 
 SECONDS_MAX = 30.0
 RUNS_TWICE = LogEvent.RUNS_TWICE

@@ -5,49 +5,29 @@ from __future__ import annotations
 import json
 import subprocess
 import time
-from contextlib import closing
 
 from kvshim.logs import LogEvent
 from raft.interface import Entry, Index
 from raft.storage.entry_layout import SECTOR_BYTES
-from raft.storage.format import SECTORS_VERSION
 from raft.storage.log_storage import LogStorage
-from raft.storage.summary import summarize
 from tests.support.advice import commands_in, paste
 from tests.support.datastore import Kind
-from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.previous_versions import made_up_program
 from tests.support.waiting import wait_until
-from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
+from tests.system.cluster.damage import (
+    KEYS,
+    MANY_ELECTIONS_SECONDS,
+    formed,
+    keys_at,
+    put_all,
+    refusal_of,
+    wait_logged,
+)
 from tests.system.cluster.member import Member
 
-KEYS = [b"key-%02d" % number for number in range(20)]
-MANY_ELECTIONS_SECONDS = 3
 REVISIONS_SKIPPED = 1_000_000_000
-
-
-def formed(form: FormCluster, count: int, log_format: int = SECTORS_VERSION, **more) -> Cluster:
-    cluster = form(count, **more)
-
-    def is_upgraded() -> bool:
-        logs = [summarize(member.data_dir / "raft.db") for member in cluster.members]
-        return all(log is not None and log.format_version == log_format for log in logs)
-
-    wait_until(is_upgraded, 30, cluster.log_tails)
-    return cluster
-
-
-def put_all(member: Member) -> None:
-    with closing(EtcdClient(member.target)) as client:
-        for key in KEYS:
-            client.put(key, b"value of " + key)
-
-
-def keys_at(member: Member) -> list[bytes]:
-    with closing(EtcdClient(member.target)) as client:
-        return [pair.key for pair in client.range(b"key-", range_end=b"key.").kvs]
 
 
 def flip_a_bit_of_the_last_write(member: Member) -> None:
@@ -69,17 +49,6 @@ def tear_a_write(member: Member) -> None:
     at = content.index(b"torn") // SECTOR_BYTES * SECTOR_BYTES
     content[at : at + SECTOR_BYTES] = before[at : at + SECTOR_BYTES]
     file.write_bytes(content)
-
-
-def wait_logged(member: Member, event: LogEvent) -> None:
-    wait_until(lambda: event in member.log.read_text(), 30, member.tail)
-
-
-def refusal_of(cluster: Cluster, member: Member) -> str:
-    command = member.command(cluster.initial_cluster(), "existing")
-    ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert ended.returncode == 1, ended.stderr
-    return ended.stderr.splitlines()[-1]
 
 
 def test_members_that_are_all_torn_start_and_vote(form: FormCluster) -> None:

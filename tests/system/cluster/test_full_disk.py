@@ -3,44 +3,22 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
+from tests.system.cluster.checks import check_when_whole
 from tests.system.cluster.clients import Traffic
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_kills import check_when_whole
+from tests.system.cluster.small_disk import SmallDisk
 
 DISK_BYTES = 16 << 20
 ROOM_BYTES = 512 << 20
 VALUE_BYTES = 8_000
 FILL_SECONDS_MAX = 90.0
-
-
-class SmallDisk:
-    """A small file system for one member's data. Only root can create it."""
-
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
-
-    def mount(self, size: int) -> bool:
-        """Mount the file system, or change its size. False if that is not permitted."""
-        self._directory.mkdir(parents=True, exist_ok=True)
-        how = "remount," if self._directory.is_mount() else ""
-        mount = ["mount", "-t", "tmpfs", "-o", f"{how}size={size},mode=0700"]
-        done = subprocess.run(
-            [*mount, "tmpfs", str(self._directory)], capture_output=True, check=False
-        )
-        return done.returncode == 0
-
-    def unmount(self) -> None:
-        if self._directory.is_mount():
-            subprocess.run(["umount", "--lazy", str(self._directory)], check=True)
 
 
 @pytest.fixture

@@ -6,23 +6,12 @@ import time
 import pytest
 
 from tests.support.waiting import wait_until
+from tests.system.cluster.checks import check_when_whole
 from tests.system.cluster.clients import Traffic
-from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 
 ROLLING_GAP_SECONDS_MAX = 2.0
 """A limit that a busy shared machine does not exceed. `make bench-ha` measures the real gap."""
-
-
-def check_when_whole(cluster: Cluster, traffic: Traffic) -> None:
-    """Wait until all members serve and more writes pass. Then check clients and stores."""
-    cluster.start_all()
-    cluster.wait_leader(everyone=True)
-    traffic.wait_writes(20, 30)
-    traffic.stop_clients()
-    revision = cluster.wait_same_revision()
-    assert len(set(cluster.hashes(revision))) == 1
-    traffic.check(cluster.wait_leader().target)
 
 
 @pytest.mark.nightly(part="clusters")

@@ -13,7 +13,7 @@ from tests.system.cluster.cluster import NetworkKind
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.links import Rule
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_rolling import set_version
+from tests.system.cluster.versions import set_version
 
 ROUND_TRIP_SECONDS = 0.050
 UNKNOWN = 1

@@ -16,8 +16,8 @@ from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster, NetworkKind
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_membership import remove, retry_while_too_early
-from tests.system.cluster.test_rolling import set_version
+from tests.system.cluster.member_changes import remove, retry_while_too_early
+from tests.system.cluster.versions import set_version
 
 KEYS = 50
 SECONDS_MAX = 40.0

@@ -18,8 +18,8 @@ from tests.support.previous_versions import RELEASES, Previous
 from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 from tests.system.cluster.joined_nodes import Node, command, error_of, join_all, wait_on_nodes
-from tests.system.cluster.test_roles import NodeMaker, first, get, node, own_id, put, served_by  # noqa: F401 - a fixture
-from tests.system.cluster.test_rolling import previous  # noqa: F401 - a fixture
+from tests.system.cluster.roles import NodeMaker, first, get, node, own_id, put, served_by  # noqa: F401 - a fixture
+from tests.system.cluster.versions import previous  # noqa: F401 - a fixture
 
 
 def replace_line(voter: Node, name: str) -> list[str]:

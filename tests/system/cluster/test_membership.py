@@ -2,78 +2,30 @@
 
 import json
 import subprocess
-from collections.abc import Callable
 from contextlib import closing
-from typing import Any, TypeVar
+from typing import Any
 
-import grpc
 import pytest
 
 from kvshim.logs import LogEvent
-from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.backend.datadir import DataDir
 from raft.storage.log_storage import LogStorage
-from tests.support.datastore import REPOSITORY
-from tests.support.grpc_client import EtcdClient
 from tests.support.waiting import wait_until
+from tests.system.cluster.checks import check_when_whole
 from tests.system.cluster.clients import Traffic, client
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_kills import check_when_whole
+from tests.system.cluster.member_changes import (
+    ETCDCTL,
+    PROMOTE_SECONDS_MAX,
+    add_learner,
+    member_id_of,
+    promote,
+    remove,
+    retry_while_too_early,
+)
 from tests.system.real_cuts.load import overflow_log
-
-ETCDCTL = REPOSITORY / "build" / "etcdctl"
-PROMOTE_SECONDS_MAX = 30.0
-T = TypeVar("T")
-
-
-NOT_YET = {
-    "etcdserver: can only promote a learner member which is in sync with leader",
-    "etcdserver: unhealthy cluster",
-    "etcdserver: rpc not supported for learner",
-}
-"""Time for a learner to catch up. etcd also waits 5 s until it trusts a connection."""
-
-
-def retry_while_too_early(call: Callable[[], T]) -> T:
-    """Repeat a call until the cluster no longer finds it too early. Returns its result."""
-
-    def attempt() -> T | None:
-        try:
-            return call()
-        except grpc.RpcError as error:
-            if error.details() not in NOT_YET:
-                raise
-            return None
-
-    return wait_until(attempt, PROMOTE_SECONDS_MAX, "the cluster still refuses", every=0.1)
-
-
-def member_id_of(member: Member) -> int:
-    """The member's id, as soon as it answers."""
-    return int(wait_until(member.status, PROMOTE_SECONDS_MAX, member.tail).header.member_id)
-
-
-def add_learner(etcd: EtcdClient, member: Member) -> int:
-    request = pb.MemberAddRequest(peerURLs=[member.peer_url], isLearner=True)
-    method = "etcdserverpb.Cluster/MemberAdd"
-    answer = retry_while_too_early(lambda: etcd.call(method, request, pb.MemberAddResponse))
-    assert answer.member.isLearner
-    return int(answer.member.ID)
-
-
-def promote(etcd: EtcdClient, member_id: int) -> None:
-    """Promote a learner as soon as the cluster finds it ready."""
-    request = pb.MemberPromoteRequest(ID=member_id)
-    method = "etcdserverpb.Cluster/MemberPromote"
-    retry_while_too_early(lambda: etcd.call(method, request, pb.MemberPromoteResponse))
-
-
-def remove(etcd: EtcdClient, member_id: int) -> None:
-    request = pb.MemberRemoveRequest(ID=member_id)
-    method = "etcdserverpb.Cluster/MemberRemove"
-    retry_while_too_early(lambda: etcd.call(method, request, pb.MemberRemoveResponse))
 
 
 def join(cluster: Cluster, target: str) -> tuple[Member, int]:

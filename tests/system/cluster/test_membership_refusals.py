@@ -16,16 +16,14 @@ from tests.support.datastore import Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
-from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
-from tests.system.cluster.member import Member
-from tests.system.cluster.test_membership import (
+from tests.system.cluster.member_changes import (
     ETCDCTL,
     PROMOTE_SECONDS_MAX,
-    add_learner,
     member_id_of,
     remove,
     retry_while_too_early,
+    with_learner,
 )
 
 REFUSED_BY_LEARNER = (
@@ -47,17 +45,6 @@ def refusal(etcd: EtcdClient, method: str, request: object) -> tuple[grpc.Status
     with pytest.raises(grpc.RpcError) as caught:
         etcd.call(method, request, pb.MemberListResponse)
     return caught.value.code(), caught.value.details()
-
-
-def with_learner(cluster: Cluster) -> tuple[Member, Member, int]:
-    """A cluster of one: its voter, a running learner, and the learner's id."""
-    (voter,) = cluster.members
-    learner = cluster.add_member()
-    with client(voter.target) as etcd:
-        member_id = add_learner(etcd, learner)
-    learner.start(cluster.initial_cluster(), "existing")
-    wait_until(learner.status, PROMOTE_SECONDS_MAX, cluster.log_tails)
-    return voter, learner, member_id
 
 
 @pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl")

@@ -7,11 +7,11 @@ import pytest
 
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
+from tests.system.cluster.checks import check_when_whole
 from tests.system.cluster.clients import Traffic
 from tests.system.cluster.cluster import NetworkKind
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.links import Rule
-from tests.system.cluster.test_kills import check_when_whole
 
 
 def test_isolated_leader_is_replaced_and_serves_no_stale_reads(

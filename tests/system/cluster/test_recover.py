@@ -7,7 +7,6 @@ tests/node/startup/test_recovery.py covers recoveries that are interrupted.
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -19,30 +18,17 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.mvcc.store import REVISIONS_SKIPPED
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
-from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
-from tests.system.cluster.joined_nodes import run, wait_on_nodes
+from tests.system.cluster.joined_nodes import Node, command, run, wait_on_nodes
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_join import Node, command
-from tests.system.cluster.test_membership import add_learner, promote
+from tests.system.cluster.member_changes import add_learner, promote, recover
 
 PREFIX = b"/registry/"
 WRITES = 150
 SECONDS_MAX = 40.0
-
-
-def recover(data_dir: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [str(KVSHIM), "recover", "--from-this-node", "--data-dir", str(data_dir), *arguments],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
 
 
 def write(etcd: EtcdClient) -> dict[bytes, int]:

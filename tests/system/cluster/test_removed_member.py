@@ -6,17 +6,17 @@ import re
 
 from kvshim.logs import LogEvent
 from tests.support.messages import pattern, wording
+from tests.system.cluster.checks import END_SECONDS_MAX, exit_code_of
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster, NetworkKind
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.joined_nodes import command, wait_on_nodes
 from tests.system.cluster.links import Rule
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_membership import remove, retry_while_too_early
-from tests.system.cluster.test_roles import NodeMaker, first, node  # noqa: F401 - a fixture
+from tests.system.cluster.member_changes import remove, retry_while_too_early
+from tests.system.cluster.roles import NodeMaker, first, node  # noqa: F401 - a fixture
 from tests.system.cluster.thin_links import wait_writes
 
-END_SECONDS_MAX = 30.0
 REMOVED = LogEvent.MEMBER_REMOVED
 
 
@@ -24,12 +24,6 @@ def own_id(member: Member) -> int:
     status = member.status()
     assert status is not None, member.tail()
     return int(status.header.member_id)
-
-
-def exit_code_of(member: Member) -> int:
-    """Wait for the end of the process. Returns the exit code."""
-    assert member.process is not None
-    return member.process.wait(END_SECONDS_MAX)
 
 
 def require_gone(cluster: Cluster, gone: Member) -> None:

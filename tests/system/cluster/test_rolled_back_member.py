@@ -22,8 +22,7 @@ from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
-from tests.system.cluster.member import Member
-from tests.system.cluster.test_damaged_log import (
+from tests.system.cluster.damage import (
     KEYS,
     MANY_ELECTIONS_SECONDS,
     formed,
@@ -32,7 +31,8 @@ from tests.system.cluster.test_damaged_log import (
     refusal_of,
     wait_logged,
 )
-from tests.system.cluster.test_rolling import set_version
+from tests.system.cluster.member import Member
+from tests.system.cluster.versions import set_version
 
 
 def steady(member: Member) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from pathlib import Path
 
 import pytest
 
@@ -12,33 +11,20 @@ from kvshim.base.version import FORMAT_VERSION
 from tests.support.previous_versions import (
     LAST_COMMIT,
     RELEASES,
-    NoHistory,
     Previous,
-    previous_version,
 )
+from tests.system.cluster.checks import check_when_whole
 from tests.system.cluster.clients import Traffic
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_kills import check_when_whole
+from tests.system.cluster.versions import previous, set_version
+
+__all__ = ["previous"]
 
 NOBODY_THERE = "UNAVAILABLE: failed to connect to all addresses"
 FROZEN_VERSION = 9
 """From this cluster version on, an upgrade alone changes no format."""
-
-
-@pytest.fixture(params=RELEASES.values(), ids=RELEASES)
-def previous(tmp_path: Path, request: pytest.FixtureRequest) -> Previous:
-    try:
-        return previous_version(tmp_path, request.param)
-    except NoHistory as reason:
-        pytest.skip(str(reason))
-
-
-def set_version(member: Member, version: Previous | None) -> None:
-    """Set the version of the member's next start; None is the present version."""
-    member.program = version.program if version else ()
-    member.environment = version.environment if version else {}
 
 
 def restart_each(

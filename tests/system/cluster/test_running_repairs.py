@@ -19,11 +19,13 @@ from raft.interface import Entry, Index
 from raft.storage.log_storage import LogStorage
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
+from tests.system.cluster.checks import check_when_whole
 from tests.system.cluster.clients import Traffic, client
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_divergence import (
+from tests.system.cluster.member_changes import remove, with_learner
+from tests.system.cluster.repairs import (
     CHANGE,
     SECONDS_MAX,
     alarms,
@@ -36,9 +38,6 @@ from tests.system.cluster.test_divergence import (
     wait_repaired,
     writable,
 )
-from tests.system.cluster.test_kills import check_when_whole
-from tests.system.cluster.test_membership import remove
-from tests.system.cluster.test_membership_refusals import with_learner
 
 KEYS = {b"page%02d" % number: b"content %02d " % number * 100 for number in range(60)}
 

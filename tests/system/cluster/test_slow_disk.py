@@ -13,12 +13,12 @@ from kvshim.logs import LogEvent
 from tests.support.messages import pattern, wording
 from tests.support.slow_disk import FILE, PROGRAM, Pace
 from tests.support.waiting import wait_until
+from tests.system.cluster.checks import STEADY_SECONDS_MIN, check_steady_leader, terms
 from tests.system.cluster.clients import Traffic, client
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.joined_nodes import run
 from tests.system.cluster.leases import Leases
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_steady_leader import STEADY_SECONDS_MIN, check_steady_leader, terms
 
 SD_CARD = Pace(20, 50)
 HICCUPS = Pace(20, 50, spike_ms=300, spike_every=40)

@@ -2,34 +2,11 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
+from tests.system.cluster.checks import STEADY_SECONDS_MIN, check_steady_leader
 from tests.system.cluster.clients import Traffic
-from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
-
-STEADY_SECONDS_MIN = 20.0
-LOOK_SECONDS = 1.0
-
-
-def terms(cluster: Cluster) -> set[int]:
-    """The terms of all members that answer."""
-    return {status.raftTerm for member in cluster.members if (status := member.status())}
-
-
-def check_steady_leader(cluster: Cluster, traffic: Traffic, seconds: float) -> None:
-    """Check under load that no member sees another term, and that writes go on."""
-    before = terms(cluster)
-    assert len(before) == 1
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        traffic.wait_writes(1, 40)
-        assert terms(cluster) <= before, f"an election under load:\n{cluster.log_tails()}"
-        time.sleep(LOOK_SECONDS)
-    cluster.wait_leader(everyone=True)
-    assert terms(cluster) == before, f"an election under load:\n{cluster.log_tails()}"
 
 
 @pytest.mark.nightly(part="clusters")

@@ -19,10 +19,9 @@ from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import Traffic
 from tests.system.cluster.conftest import FormCluster
-from tests.system.cluster.joined_nodes import wait_on_nodes
+from tests.system.cluster.joined_nodes import Node, wait_on_nodes
 from tests.system.cluster.member import Member
-from tests.system.cluster.test_join import Node
-from tests.system.cluster.test_membership import add_learner
+from tests.system.cluster.member_changes import add_learner
 
 NEXT = FORMAT_VERSION + 1
 NEWER = made_up_program(NEXT, compaction=NEXT)

@@ -18,7 +18,7 @@ from tests.support.grpc_client import ALL, EtcdClient
 from tests.support.messages import says, wording
 from tests.system.crash.ledger import Ledger
 from tests.system.crash.support import ProcessResult, contents
-from tests.system.crash.test_sigkill import Writer
+from tests.system.crash.writer import Writer
 
 pytestmark = pytest.mark.long
 

@@ -1,6 +1,5 @@
 """Alerts and dashboard use existing metrics. A real Prometheus checks them too, if installed."""
 
-import json
 import re
 import shutil
 import subprocess
@@ -9,10 +8,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-ROOT = Path(__file__).parents[3]
-MONITORING = ROOT / "deploy" / "monitoring"
-ALERTS = MONITORING / "kvshim-alerts.yml"
-DASHBOARD = json.loads((MONITORING / "kvshim-dashboard.json").read_text())
+from tests.system.deploy.monitoring import ALERTS, DASHBOARD, ROOT
+
 KNOWN = re.findall(r"^\| `([a-z_]+)`", (ROOT / "docs/metrics.md").read_text(), re.MULTILINE)
 NAMES = re.compile(r"\b(?:kvshim|etcd|grpc_server|process)_[a-z_]+")
 

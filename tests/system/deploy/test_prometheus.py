@@ -21,7 +21,7 @@ from tests.support.process import Server, accepts
 from tests.support.tls_clients import call_once
 from tests.support.waiting import wait_until
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
-from tests.system.deploy.test_monitoring import ALERTS, DASHBOARD
+from tests.system.deploy.monitoring import ALERTS, DASHBOARD
 
 SECONDS_MAX = 90.0
 SOONER = {"[5m]": "[20s]", "> 60": "> 5", "> 3 * 3600": "> 40", "> 300": "> 2"}

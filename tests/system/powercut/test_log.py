@@ -24,8 +24,7 @@ from raft.interface import (
 from raft.storage.extents import EntriesDamaged
 from raft.storage.log_storage import LogStorage
 from raft.storage.salvage import find_salvage, restart_with
-from tests.raft.test_damage import damaged_at
-from tests.raft.test_storage import entries, ready
+from tests.raft.logs import damaged_at, entries, ready
 from tests.support.messages import pattern, wording
 from tests.system.powercut.vfs import Disk, DiskEntryFile, Fate, PowerCut
 

@@ -131,3 +131,9 @@ class Observer:
         part = self.samples[int(first * len(self.samples)) :]
         fit = statistics.linear_regression([s.at for s in part], [float(what(s)) for s in part])
         return fit.slope * 60
+
+
+WAL_SLACK_BYTES = 16 * MIB
+"""Allowance beyond `--wal-bytes-max`: commits during a passive checkpoint on a slow disk, and until
+writes pause. A WAL that is never restarted exceeds it within the short form."""
+WRITE_P99_SECONDS_MAX = 2.0

@@ -19,8 +19,7 @@ from kvshim.logs import LogEvent
 from tests.support.grpc_client import EtcdClient
 from tests.support.waiting import wait_until
 from tests.system.soak.load import Load, load_objects
-from tests.system.soak.node import WAL_BYTES_MAX, SoakNode
-from tests.system.soak.test_wal import WRITE_P99_SECONDS_MAX
+from tests.system.soak.node import WAL_BYTES_MAX, WRITE_P99_SECONDS_MAX, SoakNode
 
 OBJECTS = 1_000
 PINNED_SECONDS_MAX = 10.0

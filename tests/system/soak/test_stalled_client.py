@@ -18,9 +18,15 @@ from tests.support.grpc_client import EtcdClient, prefix_end
 from tests.support.waiting import wait_until
 from tests.system.soak.load import OBJECTS as PREFIX
 from tests.system.soak.load import Load, load_objects
-from tests.system.soak.node import MIB, WAL_BYTES_MAX, Observer, SoakNode
+from tests.system.soak.node import (
+    MIB,
+    WAL_BYTES_MAX,
+    WAL_SLACK_BYTES,
+    WRITE_P99_SECONDS_MAX,
+    Observer,
+    SoakNode,
+)
 from tests.system.soak.stalled_client import WINDOW_BYTES, Stall, StalledCall
-from tests.system.soak.test_wal import WAL_SLACK_BYTES, WRITE_P99_SECONDS_MAX
 
 OBJECTS = 8_500
 STALL_SECONDS = 10.0

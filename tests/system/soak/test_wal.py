@@ -17,13 +17,17 @@ from kvshim.logs import LogEvent
 from tests.support.grpc_client import EtcdClient
 from tests.support.waiting import wait_until
 from tests.system.soak.load import COMPACT_EVERY_SECONDS, VALUE_BYTES, Load, load_objects
-from tests.system.soak.node import MIB, WAL_BYTES_MAX, Observer, SoakNode
+from tests.system.soak.node import (
+    MIB,
+    WAL_BYTES_MAX,
+    WAL_SLACK_BYTES,
+    WRITE_P99_SECONDS_MAX,
+    Observer,
+    SoakNode,
+)
 
 OBJECTS = 3_000
 
-WAL_SLACK_BYTES = 16 * MIB
-"""Allowance beyond `--wal-bytes-max`: commits during a passive checkpoint on a slow disk, and until
-writes pause. A WAL that is never restarted exceeds it within the short form."""
 
 RAFT_WAL_BYTES_MAX = 8 * MIB
 """raft.db's WAL is copied at 4 MiB, and its file is truncated to 8 MiB."""
@@ -44,7 +48,6 @@ it. A
 slope is less exact, since concurrent lists and malloc's reserves move it by as much."""
 
 LONG_SECONDS = 240.0
-WRITE_P99_SECONDS_MAX = 2.0
 
 
 def report(load: Load, seen: Observer, seconds: float, node: SoakNode) -> str:

@@ -1,7 +1,7 @@
 """Calls as clients and handlers see them, by the same tests as for the grpcio transport."""
 
 from kvshim.serving.transport.http2.server import Http2Server
-from tests.serving.transport import test_grpcio_calls as calls
+from tests.serving.transport import call_cases as calls
 from tests.serving.transport.serving import serving
 
 SAME = {

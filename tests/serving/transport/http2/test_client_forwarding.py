@@ -18,15 +18,14 @@ from kvshim.serving.transport.options import ServerOptions
 from kvshim.serving.transport.tcp_proxy import ForwardingFront
 from raft.transport import ForwardedClient
 from raft.types import MemberId
-from tests.raft.transport.members import Host, host, hosts
-from tests.raft.transport.test_tls import Ca, ca, named_as_it_says
+from tests.raft.transport.members import Ca, Host, ca, host, hosts, named_as_it_says
+from tests.serving.transport import call_cases as calls
+from tests.serving.transport import server_cases as server
 from tests.serving.transport import serving as served_by
-from tests.serving.transport import test_grpcio_calls as calls
-from tests.serving.transport import test_grpcio_server as server
-from tests.serving.transport import test_grpcio_tls as tls
+from tests.serving.transport import tls_cases as tls
 from tests.serving.transport.certs import Authority
 from tests.serving.transport.serving import LogBook, serving, unary
-from tests.serving.transport.test_grpcio_tls import authority
+from tests.serving.transport.tls_cases import authority
 from tests.support.messages import pattern, wording
 
 ONE, TWO = MemberId(1), MemberId(2)

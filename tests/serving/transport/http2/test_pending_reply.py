@@ -14,7 +14,7 @@ from kvshim.base.errors import EmptyKey
 from kvshim.base.rpc import PendingReply
 from kvshim.pb.etcd import rpc_pb2
 from tests.serving.transport.http2 import peer as p
-from tests.serving.transport.http2.test_protocol import GREETING, UNARY, ask, channel_to, connected
+from tests.serving.transport.http2.connections import GREETING, UNARY, ask, channel_to, connected
 from tests.serving.transport.http2.unary import Served, handled, served
 from tests.serving.transport.serving import RANGE
 

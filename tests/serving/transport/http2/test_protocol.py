@@ -24,13 +24,18 @@ from kvshim.serving.transport.http2.sender import GO_PROBE, PROBE_BYTES
 from kvshim.serving.transport.http2.server import Http2Server
 from kvshim.serving.transport.options import ServerOptions
 from tests.serving.transport.http2 import peer as p
+from tests.serving.transport.http2.connections import (
+    GREETING,
+    UNARY,
+    ask,
+    channel_to,
+    connected,
+)
 from tests.serving.transport.http2.peer import Peer, message, raw_frame
 from tests.serving.transport.serving import LOCAL, RANGE, SERVICE, Handlers, LogBook
 from tests.support.messages import says, wording
 from tests.support.waiting import async_wait_until
 
-UNARY = SERVICE + "Unary"
-GREETING = p.PREFACE + raw_frame(p.SETTINGS, 0, 0)
 SLICE = bytes(range(256)) * 256
 
 
@@ -96,15 +101,6 @@ async def served(
         await server.stop(0)
 
 
-@asynccontextmanager
-async def connected(port: int) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
-    reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1 << 20)
-    try:
-        yield reader, writer
-    finally:
-        writer.close()
-
-
 async def ends(reader: asyncio.StreamReader, seconds: float = 5) -> bytes:
     """The rest of the data; fails if the server does not close the connection in time."""
     output = b""
@@ -122,21 +118,6 @@ def reasons(log: LogBook) -> list[str]:
     return [
         fields[key] for _, _, fields in log.lines for key in ("reason", "limit") if key in fields
     ]
-
-
-def ask(
-    key: bytes,
-    path: str = UNARY,
-    stream_id: int = 1,
-    flags: int = p.END_STREAM,
-    limit: int = 0,
-    **headers: str,
-) -> bytes:
-    block = Peer().encoder.encode(p.request_headers(path, **headers))
-    body = message(RANGE(key=key, limit=limit).SerializeToString())
-    return raw_frame(p.HEADERS, p.END_HEADERS, stream_id, block) + raw_frame(
-        p.DATA, flags, stream_id, body
-    )
 
 
 @pytest.mark.parametrize(
@@ -406,13 +387,6 @@ class Recorder:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transport, name)
-
-
-UNLIMITED = [("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1)]
-
-
-def channel_to(port: int) -> Any:
-    return grpc.aio.insecure_channel(f"127.0.0.1:{port}", options=UNLIMITED)
 
 
 def raw_unary(channel: Any) -> Any:

@@ -11,11 +11,11 @@ from kvshim.config import TlsVersion
 from kvshim.metrics.registry import Metrics
 from kvshim.serving.transport.http2.limits import Http2Limits
 from kvshim.serving.transport.http2.server import Http2Server
-from tests.serving.transport import test_grpcio_server as server
-from tests.serving.transport import test_grpcio_tls as tls
+from tests.serving.transport import server_cases as server
+from tests.serving.transport import tls_cases as tls
 from tests.serving.transport.certs import Authority
 from tests.serving.transport.serving import RANGE, SERVICE, LogBook, Served, serving, unary
-from tests.serving.transport.test_grpcio_tls import authority
+from tests.serving.transport.tls_cases import authority
 from tests.support.messages import wording
 from tests.support.waiting import async_wait_until
 

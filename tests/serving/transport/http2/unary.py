@@ -11,7 +11,7 @@ from kvshim.config import MetricsLevel
 from kvshim.metrics.registry import Metrics
 from kvshim.serving.transport.http2.server import Http2Server
 from kvshim.serving.transport.options import ServerOptions
-from tests.serving.transport.http2.test_protocol import UNARY
+from tests.serving.transport.http2.connections import UNARY
 from tests.serving.transport.serving import LOCAL, RANGE, LogBook
 
 

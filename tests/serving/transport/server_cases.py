@@ -1,4 +1,4 @@
-"""The grpcio transport: addresses, pings, limits and stopping."""
+"""A transport: addresses, pings, limits and stopping."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""TLS of the grpcio transport, with real certificates and a grpc client."""
+"""TLS of a transport, with real certificates and a grpc client."""
 
 import os
 import socket

@@ -1,4 +1,4 @@
-"""The grpcio transport as clients see it (replies, statuses, texts), and as handlers see it."""
+"""A transport as clients see it (replies, statuses, texts), and as handlers see it."""
 
 import asyncio
 from typing import Any

@@ -1,0 +1,33 @@
+"""The tests mirror the source, share code through support modules, and use the present paths."""
+
+from functools import cache
+
+from kvshim.former_paths import present_path
+from tests.project.sources import ROOT, imports, modules
+
+NOT_MIRRORED = ("project", "store.model", "support", "system")
+
+
+@cache
+def all_imports() -> list[tuple[str, str]]:
+    everything = modules(("kvshim", "tests", "conformance", "bench", "scripts"))
+    return [(name, imported) for name, path in everything for imported in imports(path)]
+
+
+def test_nothing_imports_a_test_file():
+    planted = ("tests.raft.test_a", "tests.raft.test_b.helper")
+    assert [pair for pair in [*all_imports(), planted] if ".test_" in pair[1]] == [planted]
+
+
+def test_nothing_imports_a_former_path():
+    planted = ("kvshim.node.a", "kvshim.apply.machine")
+    pairs = [*all_imports(), planted]
+    assert [pair for pair in pairs if present_path(pair[1]) != pair[1]] == [planted]
+
+
+def test_each_folder_of_tests_mirrors_a_package():
+    tests = ROOT / "tests"
+    folders = {".".join(path.parent.relative_to(tests).parts) for path in tests.rglob("test_*.py")}
+    packages = {name.removeprefix("kvshim.") for name, _ in modules()}
+    others = {*folders, "planted"} - packages
+    assert [name for name in others if not name.startswith(NOT_MIRRORED)] == ["planted"]

@@ -1,0 +1,27 @@
+"""A file system that a test can fill."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+
+class SmallDisk:
+    """A small file system for one member's data. Only root can create it."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    def mount(self, size: int) -> bool:
+        """Mount the file system, or change its size. False if that is not permitted."""
+        self._directory.mkdir(parents=True, exist_ok=True)
+        how = "remount," if self._directory.is_mount() else ""
+        mount = ["mount", "-t", "tmpfs", "-o", f"{how}size={size},mode=0700"]
+        done = subprocess.run(
+            [*mount, "tmpfs", str(self._directory)], capture_output=True, check=False
+        )
+        return done.returncode == 0
+
+    def unmount(self) -> None:
+        if self._directory.is_mount():
+            subprocess.run(["umount", "--lazy", str(self._directory)], check=True)

@@ -1,0 +1,24 @@
+"""Runs members on earlier versions."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.previous_versions import RELEASES, NoHistory, Previous, previous_version
+from tests.system.cluster.member import Member
+
+
+@pytest.fixture(params=RELEASES.values(), ids=RELEASES)
+def previous(tmp_path: Path, request: pytest.FixtureRequest) -> Previous:
+    try:
+        return previous_version(tmp_path, request.param)
+    except NoHistory as reason:
+        pytest.skip(str(reason))
+
+
+def set_version(member: Member, version: Previous | None) -> None:
+    """Set the version of the member's next start; None is the present version."""
+    member.program = version.program if version else ()
+    member.environment = version.environment if version else {}

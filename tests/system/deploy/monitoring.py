@@ -1,0 +1,11 @@
+"""The shipped alerts and dashboard."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+ROOT = Path(__file__).parents[3]
+MONITORING = ROOT / "deploy" / "monitoring"
+ALERTS = MONITORING / "kvshim-alerts.yml"
+DASHBOARD = json.loads((MONITORING / "kvshim-dashboard.json").read_text())
