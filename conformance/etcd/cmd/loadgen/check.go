@@ -121,13 +121,15 @@ func (w *worker) read(revision int64) error {
 }
 
 // checkDense fails unless the store has moved by one revision for each write.
+// kine, which tells no versions, may also skip revisions: on PostgreSQL it does so under load.
 func (l *load) checkDense(ctx context.Context) error {
 	answer, err := l.clients[0].KV.Get(ctx, l.opts.prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return err
 	}
-	if want := l.start + l.writes.Load(); answer.Header.Revision != want {
-		return fmt.Errorf("store at revision %d, want %d", answer.Header.Revision, want)
+	got, want := answer.Header.Revision, l.start+l.writes.Load()
+	if got < want || got > want && !l.opts.noVersions {
+		return fmt.Errorf("store at revision %d, want %d", got, want)
 	}
 	return nil
 }
