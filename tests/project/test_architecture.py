@@ -76,6 +76,7 @@ ONLY_IN = {
         "kvshim.inspection.kubernetes",
     ),
     "jwt": ("kvshim.auth",),
+    "lz4": ("kvshim.store.exchange",),
     "obstore": ("kvshim.backup",),
     "psycopg": ("pglog",),
     "pyrage": ("kvshim.backup",),

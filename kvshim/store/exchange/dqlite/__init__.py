@@ -1,0 +1,1 @@
+"""Turns Dqlite's directory or a `microk8s dbctl` backup into kine's SQLite file (ADR 0049)."""
