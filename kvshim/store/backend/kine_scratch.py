@@ -34,6 +34,11 @@ _ADD_VALUE: Final = """INSERT INTO kine (id, value) VALUES (?1, ?2)
 # typeof() does not read the value.
 _COMPLETE: Final = "SELECT id, name IS NOT NULL AND typeof(value) = 'blob' FROM kine ORDER BY id"
 
+_NEWEST_IF_INTACT: Final = f"""SELECT ({NEWEST}) FROM pragma_integrity_check
+    WHERE integrity_check = 'ok'"""
+
+_COUNTER: Final = "SELECT seq FROM sqlite_sequence WHERE name = 'kine'"
+
 
 class KineWriter:
     """Pairs keys and values by their numbers, which count from 0 and may come in any order."""
@@ -78,13 +83,20 @@ def intact_revision(path: Path) -> int | None:
 
     Raises `StorageError`, `OSError`.
     """
+    return _number(path, _NEWEST_IF_INTACT)
+
+
+def last_assigned_revision(path: Path) -> int:
+    """SQLite's counter for the ids, or 0 if it is unreadable. Raises `StorageError`, `OSError`."""
+    return _number(path, _COUNTER) or 0
+
+
+def _number(path: Path, statement: str) -> int | None:
     try:
         with opened_saved(path) as db:
-            if db.execute(KINE_APPLICATION).fetchall() and db.pragma("integrity_check", 1) == "ok":
-                revision = db.execute(NEWEST).get
-                return revision if isinstance(revision, int) else None
+            found = db.execute(KINE_APPLICATION).get and db.execute(statement).get
     except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError, UnicodeDecodeError):
         return None
     except apsw.Error as error:
         raise StorageError(f"cannot read {path}: {error}") from error
-    return None
+    return found if isinstance(found, int) else None

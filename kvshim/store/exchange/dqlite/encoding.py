@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import struct
 import zlib
+from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 DATABASE: Final = b"k8s\0"
@@ -17,6 +19,7 @@ PAGE_SIZES: Final = frozenset(1 << power for power in range(9, 17))
 
 _MIRRORED: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
 _ALL_BITS: Final = 0xFFFFFFFF
+_TABLE_LEAF: Final = 13
 _VOTER: Final = 1
 _FRAMES: Final = 2
 _WITHOUT_EFFECT: Final = (1, 3, 4)
@@ -60,7 +63,7 @@ def parse_pages(command: memoryview) -> dict[int, memoryview]:
     """The pages that a command writes to Kubernetes' database, by number. Raises `DqliteDamage`."""
     if len(command) < 16 or command[0] != FORMAT or command[1] not in (_FRAMES, *_WITHOUT_EFFECT):
         raise DqliteDamage("unknown command")
-    if command[1] != _FRAMES or command[8:12] != DATABASE:
+    if command[1] != _FRAMES or bytes(command[8:12]) != DATABASE:
         return {}
     if len(command) < _FRAMES_HEADER.size:
         raise DqliteDamage("incomplete transaction")
@@ -70,3 +73,28 @@ def parse_pages(command: memoryview) -> dict[int, memoryview]:
         raise DqliteDamage("incomplete transaction")
     numbers = struct.unpack_from(f"<{count}Q", command, _FRAMES_HEADER.size)
     return {number: command[first + i * size :][:size] for i, number in enumerate(numbers)}
+
+
+def rows_within(pages: Mapping[int, memoryview]) -> set[int]:
+    """The ids of the rows that are in these pages with their overflow (SQLite's format, 1.6)."""
+    rows = set()
+    for page in (page for page in pages.values() if page[0] == _TABLE_LEAF):
+        local_max, local_min = len(page) - 35, (len(page) - 12) * 32 // 255 - 23
+        with suppress(struct.error, IndexError):  # a free page may hold anything
+            for cell in struct.unpack_from(f">{int.from_bytes(page[3:5])}H", page, 8):
+                size, at = _varint(page, cell)
+                row, at = _varint(page, at)
+                local = local_min + (size - local_min) % (len(page) - 4)
+                at += local if local <= local_max else local_min
+                if size <= local_max or int.from_bytes(page[at : at + 4]) in pages:
+                    rows.add(row)
+    return rows
+
+
+def _varint(page: memoryview, begin: int) -> tuple[int, int]:
+    value = 0
+    for at in range(begin, begin + 8):
+        value = value << 7 | page[at] & 0x7F
+        if page[at] < 0x80:
+            return value, at + 1
+    return value << 8 | page[begin + 8], begin + 9

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import create_private
-from kvshim.store.backend.kine_scratch import intact_revision
+from kvshim.store.backend.kine_scratch import intact_revision, last_assigned_revision
 from kvshim.store.exchange.dqlite.directory import (
     DqliteFiles,
     DqliteSnapshot,
@@ -24,7 +24,7 @@ from kvshim.store.exchange.dqlite.directory import (
     refuse_running,
     unreadable,
 )
-from kvshim.store.exchange.dqlite.encoding import DqliteDamage, parse_pages
+from kvshim.store.exchange.dqlite.encoding import DqliteDamage, parse_pages, rows_within
 from kvshim.store.exchange.dqlite.log import DqliteLog
 from kvshim.store.exchange.dqlite.segment import COMMAND
 from kvshim.store.exchange.dqlite.snapshot import (
@@ -117,7 +117,6 @@ class _Rebuilder:
         for snapshot in (*reversed(self._files.snapshots), None):
             base, term = (snapshot.last, snapshot.term) if snapshot else (0, 0)
             reach = self._log.reach(base, term)
-            # Open segments have no indexes: only the integrity check shows a gap before them.
             ends = {reach, min(reach, self._files.last_named), base}
             attempts += [_Attempt(snapshot, range(base + 1, end + 1)) for end in ends if end]
         return sorted(attempts, key=lambda attempt: -attempt.last)
@@ -145,10 +144,34 @@ class _Rebuilder:
                 except DqliteDamage as damage:
                     self._damaged[snapshot] = f"{snapshot.path.name} is damaged ({damage})"
                     raise
-            for index in indexes:
-                if self._log.entries[index].kind == COMMAND:
-                    pages = parse_pages(self._log.payload(index))
-                    write_pages(database, pages, len(pages))
+            first_open = min(indexes.stop, self._files.last_named + 1)
+            for index in range(indexes.start, first_open):
+                self._apply(index, database)
+            self._apply_open(iter(range(first_open, indexes.stop)), database)
+
+    def _apply_open(self, indexes: Iterator[int], database: BinaryIO) -> None:
+        """Open segments have no indexes, and SQLite's check can miss a gap before them.
+
+        So the first entry that raises the revision must itself hold the rows of the new revisions.
+        """
+        database.flush()
+        before = last_assigned_revision(self._target)
+        for index in indexes:
+            rows = rows_within(self._apply(index, database))
+            database.flush()
+            if new := range(before + 1, last_assigned_revision(self._target) + 1):
+                if not all(revision in rows for revision in new):
+                    raise DqliteDamage("revisions are missing")
+                break
+        for index in indexes:
+            self._apply(index, database)
+
+    def _apply(self, index: int, database: BinaryIO) -> dict[int, memoryview]:
+        if self._log.entries[index].kind != COMMAND:
+            return {}
+        pages = parse_pages(self._log.payload(index))
+        write_pages(database, pages, len(pages))
+        return pages
 
     def _describe(self, attempt: _Attempt, revision: int) -> DqliteMember:
         snapshot, last = attempt.snapshot, attempt.last

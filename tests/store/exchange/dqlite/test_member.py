@@ -152,6 +152,22 @@ def test_deleted_segment_is_a_loss(directory: Path, first: int, last: int, saved
     assert outcome(directory) == (saved, True)
 
 
+def test_one_deleted_entry_before_the_open_segment_is_never_lost_in_silence(tmp_path: Path):
+    """Some of these databases pass SQLite's integrity check."""
+    log, target = dqlite.history(80), tmp_path / "kine.db"
+    for gap in range(55, 78):
+        directory = write_member(tmp_path / str(gap), log[: gap + 2], closed=(gap - 1, gap))
+        (directory / closed_name(gap, gap)).unlink()
+        member = read_member(directory, target)
+        assert target.read_bytes() == log[gap - 2 if member.loss else gap + 1].database
+
+
+def test_several_writes_in_the_first_open_entry_are_no_gap(tmp_path: Path):
+    together = dqlite.frames(dqlite.changed(LOG[9].database, LOG[-1].database))
+    log = [*LOG[:10], replace(LOG[-1], payload=together)]
+    assert read(write_member(tmp_path / "m", log, closed=[10]), log).last_index == 11
+
+
 def test_open_segment_continues_only_the_newest_snapshot(tmp_path: Path):
     directory = write_member(tmp_path / "m", LOG, closed=[18], snapshots=(8, 18))
     (directory / closed_name(1, 18)).unlink()
