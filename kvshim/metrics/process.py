@@ -1,80 +1,76 @@
-"""The `process_*` and `python_*` metrics of Prometheus' client for Python. Read at each scrape."""
+"""Puts a node's instruments into prometheus-client's registry, beside its collectors (ADR 0004).
+
+The library takes 3 MiB, so the first scrape loads it. That can fail, as during a shortage of
+descriptors or an upgrade, and must leave nothing behind. Any thread but the event loop.
+"""
 
 from __future__ import annotations
 
-import gc
-import os
-import sys
-from collections.abc import Callable
-from functools import cache, partial
-from pathlib import Path
-from typing import Final
+import importlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from kvshim.metrics.instruments import Callbacks, Values
+from kvshim.base.lazy import LazyModule
+from kvshim.metrics.families import Family, Registry, Sample
 
-_USER_TICKS: Final = 14  # the fields of /proc/self/stat, as numbered in proc(5)
-_SYSTEM_TICKS: Final = 15
-_START_TICKS: Final = 22
-_VIRTUAL_BYTES: Final = 23
-_RESIDENT_PAGES: Final = 24
-
-_GC_COUNTERS: Final = {
-    "collected": ("python_gc_objects_collected_total", "Objects collected during gc"),
-    "uncollectable": (
-        "python_gc_objects_uncollectable_total",
-        "Uncollectable objects found during GC",
-    ),
-    "collections": ("python_gc_collections_total", "Number of times this generation was collected"),
-}
+if TYPE_CHECKING:
+    import prometheus_client
+else:
+    prometheus_client = LazyModule("prometheus_client")
 
 
-def register_process(lazy: Callbacks) -> None:
-    """Memory, CPU time and start of the process. A system without /proc does not show them."""
-    tick, page = os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGESIZE")
-    lazy.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.").read_all_from(
-        _from_stat(lambda stat: stat[_VIRTUAL_BYTES])
-    )
-    lazy.gauge("process_resident_memory_bytes", "Resident memory size in bytes.").read_all_from(
-        _from_stat(lambda stat: stat[_RESIDENT_PAGES] * page)
-    )
-    lazy.gauge(
-        "process_start_time_seconds", "Start time of the process since unix epoch in seconds."
-    ).read_all_from(_from_stat(lambda stat: stat[_START_TICKS] / tick + _boot_time()))
-    lazy.counter(
-        "process_cpu_seconds_total", "Total user and system CPU time spent in seconds."
-    ).read_all_from(_from_stat(lambda stat: (stat[_USER_TICKS] + stat[_SYSTEM_TICKS]) / tick))
+class LibraryNotLoaded(Exception):
+    """prometheus-client cannot be loaded now. The message is one line, without paths."""
 
 
-def register_python(lazy: Callbacks) -> None:
-    """The interpreter's version, and the counters of its garbage collector."""
-    version = sys.version.partition(" ")[0]
-    major, minor, patchlevel = version.split(".")
-    info = (version, "CPython", major, minor, patchlevel)
-    labels = ("version", "implementation", "major", "minor", "patchlevel")
-    lazy.gauges("python_info", "Python platform information", labels).read_all_from(
-        lambda: {info: 1}
-    )
-    for key, (name, text) in _GC_COUNTERS.items():
-        lazy.counters(name, text, ["generation"]).read_all_from(partial(_by_generation, key))
+@dataclass(eq=False, slots=True)
+class _InstrumentCollector:
+    instruments: Registry
+
+    def collect(self) -> Iterator[prometheus_client.Metric]:
+        for family in self.instruments.collect():
+            metric = prometheus_client.Metric(family.name, family.documentation, family.type)
+            for name, labels, value in family.samples:
+                metric.add_sample(name, dict(labels), value)
+            yield metric
 
 
-def _by_generation(key: str) -> Values:
-    return {(str(generation),): stats[key] for generation, stats in enumerate(gc.get_stats())}
+class LibraryRegistry:
+    """All that a scrape shows: the node's instruments, and the metrics of its process."""
 
+    def __init__(self, instruments: Registry) -> None:
+        self._instruments = instruments
+        self._registry: prometheus_client.CollectorRegistry | None = None
+        self._has_failed = False
 
-def _from_stat(value: Callable[[dict[int, int]], float]) -> Callable[[], Values]:
-    def read() -> Values:
+    def collect(self) -> list[Family]:
+        """An instrument replaces the library's metric of its name. Raises `LibraryNotLoaded`."""
+        registry = self._registry or self._load()
+        return [*{family.name: family for family in map(_family, registry.collect())}.values()]
+
+    def _load(self) -> prometheus_client.CollectorRegistry:
         try:
-            # The second field is the program's name, which may contain anything.
-            after_name = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()
-            return {(): value(dict(enumerate(map(int, after_name[1:]), start=4)))}
-        except (OSError, ValueError):
-            return {}
+            if self._has_failed:
+                importlib.invalidate_caches()  # Python remembers a folder that it could not read
+            registry = prometheus_client.CollectorRegistry()
+        except Exception as error:  # a half-written module can raise anything
+            self._has_failed = True
+            cause = type(error).__name__
+            raise LibraryNotLoaded(f"prometheus-client cannot be loaded ({cause})") from error
+        process = prometheus_client.ProcessCollector(registry=registry)
+        prometheus_client.PlatformCollector(registry=registry)
+        prometheus_client.GCCollector(registry=registry)
+        registry.register(_InstrumentCollector(self._instruments))
+        # This collector reads the boot time once, and stays empty if it could not. One that works
+        # is kept: the boot time moves when the clock is set, which would look like a restart.
+        if list(process.collect()):
+            self._registry = registry
+        return registry
 
-    return read
 
-
-@cache
-def _boot_time() -> float:
-    """Read once: it moves when the clock is set, which would look like a restart."""
-    return float(Path("/proc/stat").read_bytes().partition(b"\nbtime ")[2].partition(b"\n")[0])
+def _family(metric: prometheus_client.Metric) -> Family:
+    """The library names its counters without `_total`; the page names them like their samples."""
+    samples = [Sample(each.name, each.labels, each.value) for each in metric.samples]
+    name = samples[0].name if samples and metric.type == "counter" else metric.name
+    return Family(name, metric.documentation, metric.type, samples)

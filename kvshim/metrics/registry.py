@@ -12,6 +12,7 @@ from kvshim.metrics.exposition import render
 from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import CallbackFamily
 from kvshim.metrics.peers import PeerMetrics, PeerSnapshotMetrics
+from kvshim.metrics.process import LibraryNotLoaded, LibraryRegistry
 from kvshim.metrics.runtime import RuntimeMetrics, ScrapeMetrics
 from kvshim.metrics.server import ApplyMetrics, HealthMetrics, ServerMetrics
 from kvshim.metrics.storage import (
@@ -31,6 +32,7 @@ class Metrics:
 
     def __init__(self, level: MetricsLevel = MetricsLevel.BASIC) -> None:
         self.registry = Registry()
+        self.library = LibraryRegistry(self.registry)
         self.server = ServerMetrics(self.registry)
         self.apply = ApplyMetrics(self.registry)
         self.disk = DiskMetrics(self.registry)
@@ -49,7 +51,11 @@ class Metrics:
     def render(self) -> bytes:
         """The page in Prometheus' text format. Takes milliseconds, too long for the event loop."""
         with self.scrapes.one():
-            return render(self.registry.collect())
+            try:
+                return render(self.library.collect())
+            except LibraryNotLoaded as error:
+                comment = f"# Some process and Python metrics are missing: {error}\n"
+                return comment.encode() + render(self.registry.collect())
 
     def unwired(self) -> list[str]:
         """Return the names of metrics that have no source. A fully built node has none."""

@@ -18,7 +18,6 @@ from pathlib import Path
 
 from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import PAUSE_SECONDS, Callbacks
-from kvshim.metrics.process import register_process, register_python
 from kvshim.metrics.tally import TallyFamily, TallyHistogram
 
 SAMPLE_INTERVAL_SECONDS = 1.0
@@ -30,12 +29,11 @@ SAMPLES_MISSED_MAX = 100
 
 
 class RuntimeMetrics:
-    """Values that the operating system and the interpreter report about this process."""
+    """Values of this process, beyond those of prometheus-client's collectors."""
 
     def __init__(self, registry: Registry) -> None:
         lazy = Callbacks(registry)
-        register_process(lazy)
-        register_python(lazy)
+        # prometheus-client has these two, but omits them just when no descriptor is left.
         lazy.gauge("process_open_fds", "Number of open file descriptors.").read_from(
             _descriptors_used
         )

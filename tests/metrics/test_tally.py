@@ -42,9 +42,10 @@ def test_process_metrics_are_those_of_the_library():
     page = ours.render().decode()
     for line in generate_latest(theirs).decode().splitlines():
         assert not line.startswith("#") or f"{line}\n" in page
+    shown = [sample for family in ours.library.collect() for sample in family.samples]
     for family in theirs.collect():
         for name, labels, value, *_ in family.samples:
-            found = ours.registry.get_sample_value(name, labels)
+            (found,) = (each.value for each in shown if (each.name, each.labels) == (name, labels))
             is_steady = name in ("python_info", "process_start_time_seconds", "process_max_fds")
             assert found == pytest.approx(value, abs=1 if is_steady else 1000 + value / 2), name
 

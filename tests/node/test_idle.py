@@ -32,7 +32,7 @@ NEEDLESS = {
     "kvshim.inspection.kubernetes": "the commands that look inside the store",
     "kvshim.notifications.notifier": "--notify-file and --heartbeat-url-file",
     "kvshim.node.startup.recovery": "kvshim recover",
-    "prometheus_client": "tests",
+    "prometheus_client": "the metrics page",
     "rich": "help and progress bars",
     "shutil": "the other commands; it loads three compression libraries",
     "structlog": "tests",
@@ -41,6 +41,9 @@ NEEDLESS = {
     "zstandard": "snapshots between members",
 }
 """By module, its purpose."""
+
+OF_A_SCRAPE = {"prometheus_client", "email", "shutil"}
+"""The library and its imports, which only the first scrape may load."""
 
 RECORDER = """
 import os, sys
@@ -74,13 +77,16 @@ def needless(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Needless:
     (folder / "sitecustomize.py").write_text(RECORDER)
     monkeypatch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
 
+    def loaded(node: Node) -> set[str]:
+        return set((folder / str(node.pid)).read_text().split())
+
     def of(node: Node) -> set[str]:
+        assert node.status()
+        before = loaded(node)
+        assert "kvshim.node.run" in before
         with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics}/metrics", timeout=30) as page:
             assert b"etcd_server_has_leader" in page.read()
-        assert node.status()
-        loaded = set((folder / str(node.pid)).read_text().split())
-        assert "kvshim.node.run" in loaded
-        return loaded & NEEDLESS.keys()
+        return (before | (loaded(node) - OF_A_SCRAPE)) & NEEDLESS.keys()
 
     return of
 

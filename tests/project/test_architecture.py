@@ -65,7 +65,7 @@ ONLY_IN = {
     "grpc": ("kvshim.serving.transport",),
     "h11": ("kvshim.serving.http",),
     "hpack": ("kvshim.serving.transport",),
-    "prometheus_client": (),
+    "prometheus_client": ("kvshim.metrics",),
     "pytest": ("kvshim.pytest_plugin",),
     "structlog": (),
     "yaml": ("kvshim.config", "kvshim.inspection.kubernetes"),

@@ -79,7 +79,7 @@ def test_all_work_succeeds_after_a_shortage(node: LimitedNode, shortage: Shortag
     # Then backups resume by themselves, everything succeeds, and no problem is remembered
     wait_until(lambda: node.has_logged(LogEvent.BACKUP_WELL), SECONDS_MAX)
     with closing(Work(node, "after")) as work:
-        for job in (work.metrics, *work.refusable(), *work.essential()):
+        for job in (work.metrics, work.process_metrics, *work.refusable(), *work.essential()):
             job()
     assert not node.ask("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse).alarms
     run("backup", "verify", f"--data-dir={node.data}")

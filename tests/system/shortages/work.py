@@ -87,6 +87,9 @@ class Work:
     def metrics(self) -> None:
         assert b"\netcd_server_has_leader 1" in self._page("/metrics")
 
+    def process_metrics(self) -> None:
+        assert b"\nprocess_resident_memory_bytes " in self._page("/metrics")
+
     def gateway(self) -> None:
         assert b"revision" in self._page("/v3/kv/range", '{"key": "YQ=="}')
 

@@ -1,6 +1,6 @@
 """The rows of docs/metrics.md, made from the metrics themselves.
 
-`python -m tests.serving.http.metrics_page` rewrites them; `test_metrics` fails when they are out of
+`python -m tests.metrics.metrics_page` rewrites them; `test_metrics` fails when they are out of
 date. A new metric needs a row that begins with its name, in the section where it belongs.
 """
 
@@ -15,18 +15,14 @@ from kvshim.metrics.calls import CallKind, MethodMetrics
 from kvshim.metrics.instruments import CallbackFamily
 from kvshim.metrics.registry import Metrics
 
-PAGE = Path(__file__).parents[3] / "docs" / "metrics.md"
-LIBRARY = ("process_", "python_")
-"""These rows are written by hand."""
+PAGE = Path(__file__).parents[2] / "docs" / "metrics.md"
 _ROW = re.compile(r"^\| `(\w+)` \|.*$", re.MULTILINE)
 
 
 def rendered(page: str) -> str:
-    """The page with every row made anew."""
+    """The page with every row generated again."""
     rows = {}
-    for family in full_metrics().registry.collect():
-        if family.name.startswith(LIBRARY):
-            continue
+    for family in full_metrics().library.collect():
         found = dict.fromkeys(label for sample in family.samples for label in sample.labels)
         labels = ", ".join(label for label in found if label != "le")
         cells = (f"`{family.name}`", family.type, labels, family.documentation)

@@ -16,8 +16,8 @@ from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import Callback, CallbackKind
 from kvshim.metrics.registry import Metrics
 from kvshim.metrics.runtime import BUSY_INTERVAL_SECONDS, SAMPLE_INTERVAL_SECONDS, Sampler
-from tests.serving.http.metrics_page import PAGE as DOCUMENT
-from tests.serving.http.metrics_page import full_metrics, method, rendered
+from tests.metrics.metrics_page import PAGE as DOCUMENT
+from tests.metrics.metrics_page import full_metrics, method, rendered
 
 ROW = re.compile(r"^\| `(?P<name>\w+)` \| (?P<type>\w+) \| (?P<labels>[\w, ]*)\|", re.MULTILINE)
 SUFFIXES = {"histogram": ("_bucket", "_count", "_sum"), "counter": ("",), "gauge": ("",)}
@@ -33,7 +33,7 @@ def documented() -> dict[str, tuple[str, frozenset[str]]]:
 
 def test_the_document_lists_every_metric_with_type_and_labels():
     shown: dict[str, tuple[str, frozenset[str]]] = {}
-    for family in full_metrics().registry.collect():
+    for family in full_metrics().library.collect():
         name = family.name
         labels = {label for sample in family.samples for label in sample.labels}
         shown[name] = (family.type, frozenset(labels - {"le"}))
@@ -42,7 +42,7 @@ def test_the_document_lists_every_metric_with_type_and_labels():
 
 def test_the_rows_of_the_document_are_up_to_date():
     page = DOCUMENT.read_text()
-    assert rendered(page) == page, "run: python -m tests.serving.http.metrics_page"
+    assert rendered(page) == page, "run: python -m tests.metrics.metrics_page"
 
 
 def test_names_in_the_document_are_those_on_the_page():
@@ -219,6 +219,7 @@ async def test_the_sampler_samples_a_busy_process_often_and_weighs_long_stalls(
 
 
 def test_process_metrics_are_those_of_this_process():
-    get = Metrics().registry.get_sample_value
+    families = Metrics().library.collect()
+    get = {sample.name: sample.value for family in families for sample in family.samples}.get
     assert (get("process_resident_memory_bytes") or 0) > 1_000_000
     assert 0 < (get("os_fd_used") or 0) <= (get("os_fd_limit") or 0)
