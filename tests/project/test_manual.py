@@ -38,10 +38,18 @@ def test_links_of_the_manual_lead_somewhere() -> None:
     assert not broken, "\n".join(broken)
 
 
-def test_files_that_contributors_are_told_to_edit_exist() -> None:
-    text = (ROOT / "CONTRIBUTING.md").read_text()
-    named = re.findall(r"`((?:deploy|docs|kvshim|protos|tests)/[\w./-]+)`", text)
-    assert [name for name in named if not (ROOT / name).exists()] == []
+def test_files_that_the_manual_names_exist() -> None:
+    named = re.compile(r"`((?:deploy|docs|kvshim|pglog|protos|raft|tests)/[\w./-]+)`")
+    pages = [page for page in PAGES if page.name != "CHANGELOG.md"]
+    names = {name for page in pages for name in named.findall(page.read_text())}
+    names -= {"kvshim/etcd", "deploy/grafana"}  # an image, and a Deployment
+    assert [name for name in names if not (ROOT / name).exists()] == []
+
+
+def test_emergency_pages_begin_with_a_command() -> None:
+    names = ("recovery", "restoring", "self-repair", "status", "undo")
+    for name in (*names, "database-recovery", "kubeadm-recovery"):
+        assert re.match(r"# .*\n\n```\w+\n.*kvshim ", (DOCS / f"{name}.md").read_text()), name
 
 
 def test_the_index_of_the_manual_has_every_page() -> None:
