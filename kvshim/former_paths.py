@@ -40,7 +40,7 @@ _MOVED_INTO: Final = {
         " status_endpoints"
     ),
     "kvshim.cli.data": (
-        "backup backup_list backup_prune backup_verify export_data import_data import_endpoint"
+        "backup backup_list backup_prune backup_verify export_data import_data"
         " import_url recover restore restore_choice restore_flags restore_steps"
     ),
     "kvshim.cli.inspecting": "du history reach_text show source_options sql ui undo",
@@ -54,6 +54,7 @@ _MOVED_INTO: Final = {
 
 MOVED: Final = {
     "kvshim.cli.service_variables": "kvshim.config.service_variables",
+    "kvshim.cli.import_endpoint": "kvshim.node.importing.endpoint",
     "kvshim.log_console": "kvshim.logs.console",
     "kvshim.log_output": "kvshim.logs.output",
     "kvshim.logrotate": "kvshim.logs.rotation",

@@ -60,7 +60,7 @@ def test_apiserver_moves_from_etcd_to_kvshim_and_back(tmp_path: Path) -> None:
     kvshim = Datastore(Kind.KVSHIM, tmp_path / "2-kvshim")
     with etcd:
         snapshot = save(etcd, tmp_path / "etcd.db")
-    run_import(snapshot, f"--data-dir={kvshim.data_dir}")
+    run_import("--strict", snapshot, f"--data-dir={kvshim.data_dir}")
     with kvshim, running_apiserver(kvshim) as api:
         has = wait_for_objects(api, had)
         assert has == had
@@ -87,16 +87,18 @@ def test_apiserver_moves_from_etcd_to_kvshim_and_back(tmp_path: Path) -> None:
 def test_apiserver_moves_from_kine_to_kvshim(tmp_path: Path, *, running: bool) -> None:
     kine = Datastore(Kind.KINE, tmp_path / "1-kine")
     kvshim = Datastore(Kind.KVSHIM, tmp_path / "2-kvshim")
-    target = f"--data-dir={kvshim.data_dir}"
+    source = f"--from-endpoint={kine.client_url}" if running else kine.data_dir / "kine.db"
+    arguments = ("--strict", source, f"--data-dir={kvshim.data_dir}")
     with kine:
         with running_apiserver(kine) as api:
             make_objects(api)
+            assert says(run_import(*arguments, code=1), wording("import.source_changed"))
             had = all_objects(api)
             old = revision(api)
         if running:
-            run_import(f"--from-endpoint={kine.client_url}", target)
+            run_import(*arguments)
     if not running:
-        run_import(kine.data_dir / "kine.db", target)
+        run_import(*arguments)
     with kvshim, running_apiserver(kvshim) as api:
         assert wait_for_objects(api, had) == had
         assert revision(api) > old + SKIPPED

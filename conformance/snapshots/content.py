@@ -12,6 +12,7 @@ import grpc
 
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.grpc_client import ALL, EtcdClient
+from tests.support.waiting import wait_until
 
 FIRST = b"\x00"
 
@@ -134,3 +135,37 @@ def _lease(etcd: EtcdClient, lease: int) -> tuple[int, tuple[bytes, ...]]:
 def _hash(etcd: EtcdClient, revision: int) -> tuple[int, int, int]:
     found = etcd.hash_kv(revision)
     return found.hash, found.compact_revision, found.hash_revision
+
+
+def create(etcd: EtcdClient, key: bytes, value: bytes, lease: int = 0) -> None:
+    put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))
+    assert etcd.txn([put], compare=[unchanged(key, 0)]).succeeded
+
+
+def update(etcd: EtcdClient, key: bytes, value: bytes) -> None:
+    put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
+    _change_if_unchanged(etcd, key, put)
+
+
+def delete(etcd: EtcdClient, key: bytes) -> None:
+    _change_if_unchanged(
+        etcd, key, pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
+    )
+
+
+def _change_if_unchanged(etcd: EtcdClient, key: bytes, change: pb.RequestOp) -> None:
+    """Change a key as the API server does. kine may show it with a delay."""
+    get = pb.RequestOp(request_range=pb.RangeRequest(key=key))
+
+    def changed() -> bool:
+        (found,) = etcd.range(key).kvs
+        compare = [unchanged(key, found.mod_revision)]
+        return etcd.txn([change], compare=compare, failure=[get]).succeeded
+
+    wait_until(changed, why=f"{key!r} cannot be changed")
+
+
+def unchanged(key: bytes, revision: int) -> pb.Compare:
+    return pb.Compare(
+        key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=revision
+    )

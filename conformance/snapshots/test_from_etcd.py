@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 import grpc
@@ -10,8 +11,11 @@ import pytest
 from conformance.snapshots.content import content, fill
 from conformance.snapshots.files import client, restored, save, status
 from conformance.snapshots.importing import KEEP, SKIPPED, imported, run_import
+from kvshim.store.exchange.load import IMPORTED_REVISION
+from tests.store.exchange.support import open_store
 from tests.support.certs import write_certs
 from tests.support.datastore import Datastore, Kind
+from tests.support.importing import try_import
 from tests.support.messages import says, wording
 
 
@@ -55,6 +59,7 @@ def test_import_raises_the_revision_and_compacts_by_default(
         raised = target.revision()
         assert raised > revision + SKIPPED
         assert says(told, wording("import.revision_raised", revision=f"{raised}…"))
+        assert says(told, wording("import.revision_can_be_kept"))
         assert list(target.range(b"\x00", b"\x00").kvs) == list(had.kvs)
         with pytest.raises(grpc.RpcError, match="compacted"):
             target.range(b"k", revision=revision)
@@ -107,13 +112,20 @@ def test_import_refuses_a_data_directory_without_its_latest_writes(etcd: Datasto
     """etcd writes its store at intervals, so after a crash the log knows more."""
     etcd.flags = ["--backend-batch-interval=1h"]
     with etcd, client(etcd) as source:
+        source.hash()  # commits the store
         for number in range(200):
             source.put(b"%d" % number)
         etcd.kill()
         crashed = tmp_path / "crashed"
         shutil.copytree(etcd.data_dir, crashed)
         said = run_import(crashed, f"--data-dir={tmp_path / 'kvshim'}", code=1)
-        assert says(said, wording("import.etcd_unclean_stop"))
+        assert says(said, wording("import.etcd_unapplied", listed="…put 0, …, and … more"))
+        assert says(
+            said, wording("import.entries_refused", remedy="start etcd and stop it cleanly")
+        )
+        assert (
+            try_import(tmp_path / "lossy", crashed, "--strict", "--accept-lost-entries").keys == {}
+        )
         etcd.start()
     with imported(tmp_path / "kvshim", etcd.data_dir) as store, client(store) as target:
         assert target.range(b"0", b":", count_only=True).count == 200
@@ -131,8 +143,10 @@ def test_import_of_a_file_without_a_checksum_needs_a_flag(etcd: Datastore, tmp_p
         log.unlink()
     said = run_import(etcd.data_dir, f"--data-dir={target}", code=1)
     assert says(said, wording("import.etcd_log_missing"))
-    told = run_import(bare, "--skip-hash-check", f"--data-dir={target}")
-    assert says(told, wording("import.keys", keys=1, versions=1))
+    assert try_import(target, bare, "--skip-hash-check", "--strict").keys is None
+    done = try_import(target, bare, "--skip-hash-check")
+    assert says(done.stdout, wording("import.keys", keys=1, versions=1))
+    assert says(done.stderr, wording("import.bare_store"))
 
 
 def test_import_keeps_users(etcd: Datastore, tmp_path: Path):
@@ -218,6 +232,9 @@ def test_import_gives_a_member_that_others_can_join(etcd: Datastore, tmp_path: P
         with second:
             got = second.etcdctl("get", "a", "--consistency=s", check=False)
             assert got.stdout == "a\n1\n"
+    for member in (store, second):
+        with closing(open_store(max(member.data_dir.glob("kv-*.db")))) as data, data.read() as view:
+            assert view.meta(IMPORTED_REVISION) == b"2"
 
 
 def test_interrupted_import_starts_no_node(etcd: Datastore, tmp_path: Path):

@@ -11,14 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from conformance.snapshots.content import create, delete, update
 from conformance.snapshots.files import client
 from conformance.snapshots.importing import KEEP, SKIPPED, imported, run_import
-from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.process import serving
-from tests.support.waiting import wait_until
 
 BUMP = f"--bump-revision={SKIPPED}"
 KEYS = 1300
@@ -112,37 +111,3 @@ def _check(store: Datastore, had: dict[bytes, tuple[bytes, int, int]], revision:
         assert len(stored_pairs(etcd)) == len(had) - 1
     store.start()
     store.stop()
-
-
-def create(etcd: EtcdClient, key: bytes, value: bytes, lease: int = 0) -> None:
-    put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))
-    assert etcd.txn([put], compare=[unchanged(key, 0)]).succeeded
-
-
-def update(etcd: EtcdClient, key: bytes, value: bytes) -> None:
-    put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
-    _change_if_unchanged(etcd, key, put)
-
-
-def delete(etcd: EtcdClient, key: bytes) -> None:
-    _change_if_unchanged(
-        etcd, key, pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
-    )
-
-
-def _change_if_unchanged(etcd: EtcdClient, key: bytes, change: pb.RequestOp) -> None:
-    """Change a key as the API server does. kine may show it with a delay."""
-    get = pb.RequestOp(request_range=pb.RangeRequest(key=key))
-
-    def changed() -> bool:
-        (found,) = etcd.range(key).kvs
-        compare = [unchanged(key, found.mod_revision)]
-        return etcd.txn([change], compare=compare, failure=[get]).succeeded
-
-    wait_until(changed, why=f"{key!r} cannot be changed")
-
-
-def unchanged(key: bytes, revision: int) -> pb.Compare:
-    return pb.Compare(
-        key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=revision
-    )

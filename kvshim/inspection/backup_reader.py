@@ -23,8 +23,9 @@ from kvshim.backup.restore.change_recorder import ChangeRecorder
 from kvshim.backup.restore.rebuild import ReplayResult, fetch_full_backup, replay_changes
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.work.copier import SPARE_BYTES
+from kvshim.base.progress import Progress
 from kvshim.inspection.backup_segments import Segment
-from kvshim.inspection.source import NotKept, Progress
+from kvshim.inspection.source import NotKept
 from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database

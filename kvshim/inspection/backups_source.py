@@ -28,6 +28,7 @@ from kvshim.backup.restore.restore_target import (
 )
 from kvshim.base.errors import StorageError
 from kvshim.base.files import rename_unsynced
+from kvshim.base.progress import Progress, no_progress
 from kvshim.inspection.backup_reader import BackupReader
 from kvshim.inspection.backup_segments import Segment, Segments, read_segments
 from kvshim.inspection.scratch import scratch_dir
@@ -38,11 +39,9 @@ from kvshim.inspection.source import (
     Moment,
     NotKept,
     Outdated,
-    Progress,
     Reach,
     Selection,
     State,
-    no_progress,
 )
 from kvshim.inspection.store_source import StoreSource
 from kvshim.store.backend.files import remove_database

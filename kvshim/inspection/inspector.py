@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from kvshim.base.errors import KvshimError
+from kvshim.base.progress import Progress, no_progress
 from kvshim.inspection.kubernetes.encryption import EncryptionConfig
 from kvshim.inspection.kubernetes.keys import (
     DEFAULT_PREFIX,
@@ -24,13 +25,11 @@ from kvshim.inspection.source import (
     Moment,
     NotKept,
     Outdated,
-    Progress,
     Reach,
     Selection,
     Source,
     State,
     consistently,
-    no_progress,
 )
 from kvshim.inspection.store_source import StoreSource
 

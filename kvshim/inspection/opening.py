@@ -12,12 +12,13 @@ from typing import Final
 from kvshim.admin.calls import BACKUP_SETTINGS, BackupSettings, Empty
 from kvshim.backup.layout.encryption import Keyring, read_secrets
 from kvshim.base.errors import KvshimError, Outdated
+from kvshim.base.progress import Progress, no_progress
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
 from kvshim.inspection.backups_source import BackupsSource, OwnCluster
 from kvshim.inspection.joined_source import JoinedSource
 from kvshim.inspection.node_notes import NodeNotes
 from kvshim.inspection.noted_times import NotedTimes
-from kvshim.inspection.source import Progress, Source, no_progress
+from kvshim.inspection.source import Source
 from kvshim.inspection.store_source import StoreSource
 from kvshim.store.apply.members import cluster_of, founding_of
 from kvshim.store.backend.member_file import CACHE, MemberNote, read_member

@@ -8,7 +8,6 @@ compaction can remove what is being read: see `consistently`. Times are Unix tim
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final, NamedTuple, Protocol, TypeVar
@@ -22,14 +21,6 @@ _T = TypeVar("_T")
 
 ALL_KEYS: Final = KeyRange(b"", None)
 _ATTEMPTS: Final = 3
-
-Progress = Callable[[str], AbstractContextManager[Callable[[float, float], None]]]
-"""Opens a progress bar with this title. The bar is called with the amount done, and the total."""
-
-
-def no_progress(_title: str) -> AbstractContextManager[Callable[[float, float], None]]:
-    """The `Progress` that shows nothing."""
-    return nullcontext(lambda _done, _total: None)
 
 
 class NotKept(KvshimError):

@@ -16,6 +16,7 @@ import click
 
 from kvshim.backup.layout.times import format_time
 from kvshim.base.errors import KvshimError
+from kvshim.base.progress import Progress, no_progress
 from kvshim.cli.admin_options import (
     CommandUsageError,
     FilePath,
@@ -36,7 +37,7 @@ from kvshim.inspection.opening import (
 )
 from kvshim.inspection.periods import When
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
-from kvshim.inspection.source import Moment, Progress, no_progress
+from kvshim.inspection.source import Moment
 from kvshim.inspection.store_source import StoreSource
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import is_store
@@ -351,12 +352,18 @@ def _open_file(path: Path, stack: ExitStack) -> StoreSource:
     """A store's file is read in place. Anything else is imported into a temporary directory."""
     if is_store(path):
         return StoreSource(path, origin="the file")
-    from kvshim.cli.data.import_data import load_file
+    from kvshim.node.importing.files import import_files
+    from kvshim.node.importing.options import ImportChecks, ImportOptions
 
+    refuse_unreadable(path)
     data_dir = stack.enter_context(scratch_dir()) / "data"
-    is_etcd_store = path.parts[-2:] == ("snap", "db")  # unlike a snapshot, it has no checksum
-    imported = load_file(path, data_dir, 0, skip_hash_check=is_etcd_store)
-    notes = [imported.lost] if imported.lost else []
-    if is_etcd_store:
-        notes.append("If etcd did not stop cleanly, its last writes are missing from this file.")
+    options = ImportOptions(
+        ImportChecks.NONE,
+        bump_revision=0,
+        skip_hash_check=path.parts[-2:] == ("snap", "db"),  # only a snapshot has a checksum
+        accept_lost_entries=True,
+        progress=_progress(stack),
+    )
+    report = import_files([path], data_dir, options)
+    notes = [*report.notes, *(f"Warning: {warning}." for warning in report.warnings)]
     return StoreSource(data_dir / "kv-1.db", origin="the snapshot", notes=lambda: notes)

@@ -24,6 +24,8 @@ from raft.storage.database import has_content
 _APPLICATION_ID_AT: Final = 68
 """Offset of the application id in SQLite's header; it has four bytes."""
 
+_REVISION: Final = "SELECT revision FROM state"
+
 
 def is_store(path: Path) -> bool:
     """True if the file's header names a kv.db."""
@@ -49,6 +51,15 @@ def copy_store(source: Path, target: Path) -> None:
         raise StorageError(f"cannot read {source}: {storage_error(error)}") from error
     except OSError as error:
         raise StorageError(f"cannot copy {source}: {error.strerror or error}") from error
+
+
+def saved_revision(path: Path) -> int:
+    """The revision of a kv.db that a node may be writing to. Raises `StorageError`."""
+    try:
+        with opened_saved(path) as db:
+            return int(db.execute(_REVISION).get)
+    except (apsw.Error, OSError) as error:
+        raise StorageError(f"cannot read {path}: {error}") from error
 
 
 @contextmanager

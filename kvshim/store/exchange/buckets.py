@@ -32,6 +32,7 @@ META: Final = b"meta"
 
 AUTH_ENABLED: Final = b"authEnabled"
 AUTH_REVISION: Final = b"authRevision"
+CONF_STATE: Final = b"confState"
 CONSISTENT_INDEX: Final = b"consistent_index"
 FINISHED_COMPACTION: Final = b"finishedCompactRev"
 SCHEDULED_COMPACTION: Final = b"scheduledCompactRev"
@@ -145,7 +146,7 @@ def meta_pairs(
     if membership.learners:
         voters["learners"] = sorted(membership.learners)
     pairs = [
-        (b"confState", _json({**voters, "auto_leave": False})),
+        (CONF_STATE, _json({**voters, "auto_leave": False})),
         (CONSISTENT_INDEX, number(index)),
     ]
     if compact_revision >= 0:

@@ -1,61 +1,77 @@
-"""Opens etcd's database file, in a snapshot or a data directory, and checks that it is complete.
+"""Opens etcd's database file, in a snapshot or a data directory.
 
-A snapshot ends with its own SHA-256. In a data directory the store may lag behind the log, and then
-lacks acknowledged writes: it is complete only after a clean shutdown. Nothing is modified. The file
-is locked, so that etcd cannot start during the import.
+A snapshot ends with its own SHA-256. In a data directory the store may lag behind the log, and both
+behind other members. Nothing is modified. The file is locked, so that etcd cannot start meanwhile.
 """
 
 from __future__ import annotations
 
 import fcntl
 import hashlib
+import json
 import os
-import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
-from kvshim.pb.kvshim.etcd_wal_pb2 import WalEntry, WalRecord
+from kvshim.base.errors import os_errors_as
 from kvshim.store.bbolt.reader import BboltFile
-from kvshim.store.exchange.buckets import CONSISTENT_INDEX, META, InvalidEtcdFile, parse_number
+from kvshim.store.exchange.buckets import (
+    CONF_STATE,
+    CONSISTENT_INDEX,
+    MEMBERS,
+    META,
+    TERM,
+    InvalidEtcdFile,
+    parse_number,
+)
+from kvshim.store.exchange.etcd_wal import EtcdWal
+from kvshim.store.exchange.replicas import EntryPosition, MemberReplica
 
 _DIGEST_BYTES: Final = 32
 _SECTOR_BYTES: Final = 512
 """Pages are multiples of this. The remainder is the digest."""
 
 _CHUNK_BYTES: Final = 1 << 20
-_FRAME: Final = struct.Struct("<Q")
-_ENTRY: Final = 2
+_LISTED_MAX: Final = 20
 
 
 @contextmanager
 def open_etcd_file(path: Path, *, skip_hash_check: bool = False) -> Iterator[BboltFile]:
-    """Open a snapshot or a data directory, or with `skip_hash_check` any etcd database file.
+    """Open a snapshot, or with `skip_hash_check` any etcd database file.
 
     Raises `InvalidEtcdFile`, `BadBboltFile`.
     """
-    log: Path | None = None
     try:
-        if path.is_dir():
-            member = path if (path / "snap").is_dir() else path / "member"
-            path, log = member / "snap" / "db", member / "wal"
-            if not path.exists():
-                raise InvalidEtcdFile(
-                    f"{member.parent} is not an etcd data directory: {path} does not exist"
-                )
         with path.open("rb") as file:
             _lock(file.fileno(), path)
-            if log is None and not skip_hash_check:
+            if not skip_hash_check:
                 _check_digest(file.fileno(), path)
             with BboltFile.open(path) as opened_file:
-                if log is not None:
-                    _check_log(opened_file, log)
                 yield opened_file
     except OSError as error:
         raise InvalidEtcdFile(f"cannot read {path}: {error.strerror or error}") from error
+
+
+@contextmanager
+def open_etcd_member(path: Path) -> Iterator[tuple[MemberReplica, BboltFile]]:
+    """Open the store of a data directory. Raises `InvalidEtcdFile`, `BadBboltFile`."""
+    member = path if os.path.lexists(path / "snap") else path / "member"
+    store = member / "snap" / "db"
+    with os_errors_as(InvalidEtcdFile, f"cannot read {store}"):
+        if not store.exists():
+            raise InvalidEtcdFile(
+                f"{path} is not a data directory of etcd or Dqlite: {store} does not exist, and"
+                " there are no Dqlite segments"
+            )
+    with open_etcd_file(store, skip_hash_check=True) as file:
+        yield _replica(path, file, member / "wal"), file
+
+
+def has_digest(path: Path) -> bool:
+    """True for a snapshot, false for the store of a data directory."""
+    return path.stat().st_size % _SECTOR_BYTES == _DIGEST_BYTES
 
 
 def _lock(fd: int, path: Path) -> None:
@@ -93,45 +109,49 @@ def _check_digest(fd: int, path: Path) -> None:
         raise InvalidEtcdFile(f"{path} is damaged: its SHA-256 checksum does not match")
 
 
-def _check_log(file: BboltFile, log: Path) -> None:
+def _replica(path: Path, file: BboltFile, log: Path) -> MemberReplica:
     if not any(log.glob("*.wal")):
         raise InvalidEtcdFile(
             f"no WAL files found in {log}, so the store may lack the latest writes (did etcd run "
             "with --wal-dir?): run `etcdctl snapshot save` while etcd is running, and import the "
             "snapshot"
         )
-    stored = parse_number(dict(file.bucket(META)).get(CONSISTENT_INDEX))
-    last = _last_index(log)
-    if last > stored:
-        raise InvalidEtcdFile(
-            f"etcd did not shut down cleanly: its WAL ends at entry {last}, but its store at entry "
-            f"{stored}. Start etcd and stop it cleanly, or run `etcdctl snapshot save` while it is "
-            "running"
-        )
+    meta = dict(file.bucket(META))
+    term, index = parse_number(meta.get(TERM)), parse_number(meta.get(CONSISTENT_INDEX))
+    wal = EtcdWal(EntryPosition(term, index))
+    with os_errors_as(InvalidEtcdFile, f"cannot read {log}"):
+        wal.read(log)
+    return MemberReplica(
+        path,
+        f"{wal.owner.cluster:x}",
+        wal.owner.member or None,
+        _voters(file, meta),
+        saved=wal.stored if wal.unapplied or wal.damaged else wal.end,
+        log_end=None if wal.damaged else wal.end,
+        loss=_loss(path, wal) if wal.unapplied else "",
+    )
 
 
-def _last_index(log: Path) -> int:
-    """The last entry of the newest log file that has one.
+def _voters(file: BboltFile, meta: dict[bytes, bytes]) -> frozenset[int]:
+    """The members without the learners; empty if unknown.
 
-    An incomplete entry at the end was never acknowledged. A frame is an 8-byte length, whose upper
-    bits hold the padding, followed by a record.
+    Neither record suffices: before 3.5.20 a promoted member stays marked as a learner, and after
+    `etcdutl snapshot restore` Raft's configuration is still that of the old cluster.
     """
-    for path in sorted(log.glob("*.wal"), reverse=True):
-        data = path.read_bytes()  # etcd begins a new file at 64 MiB
-        at, last = 0, 0
-        while at + _FRAME.size <= len(data):
-            (frame,) = _FRAME.unpack_from(data, at)
-            length, padding = frame & ((1 << 56) - 1), (frame >> 56) & 7 if frame >> 63 else 0
-            body = data[at + _FRAME.size : at + _FRAME.size + length]
-            if length == 0 or len(body) < length:
-                break
-            try:
-                record = WalRecord.FromString(body)
-                if record.type == _ENTRY:
-                    last = WalEntry.FromString(record.data).index
-            except DecodeError:
-                break
-            at += _FRAME.size + length + padding
-        if last:
-            return last
-    return 0
+    try:
+        members = frozenset(int(member, 16) for member, _ in file.bucket(MEMBERS))
+        state = json.loads(meta.get(CONF_STATE, b"{}"))
+        voters = frozenset(state.get("voters", ()))
+        return voters if voters.union(state.get("learners", ())) == members else members
+    except (ValueError, AttributeError, TypeError):
+        return frozenset()
+
+
+def _loss(path: Path, wal: EtcdWal) -> str:
+    listed = [f"{index}: {what}" for index, what in wal.unapplied[:_LISTED_MAX]]
+    if more := len(wal.unapplied) - len(listed):
+        listed.append(f"and {more} more")
+    return (
+        f"the WAL of {path} ends at entry {wal.end.entry}, but its store at entry"
+        f" {wal.stored.entry} (not in the store: {', '.join(listed)})"
+    )

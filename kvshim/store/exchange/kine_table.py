@@ -103,7 +103,7 @@ class KineTable:
             yield cls(url, session)
 
     def rows(self) -> Iterator[KineRow]:
-        """The current keys, by revision. Call it once, inside the block of `open`."""
+        """The current keys, by revision. Call it inside the block of `open`."""
         for batch in batches(self._sizes(), lambda entry: entry[1]):
             ids = ",".join(str(row_id) for row_id, _ in batch)
             yield from map(KineRow._make, self._session.run(ROWS, f"{{{ids}}}"))
@@ -126,6 +126,7 @@ class KineTable:
         self._session.run(DECLARE)
         while found := self._session.run(FETCH, seconds=SCAN_SECONDS):
             yield from cast("list[tuple[int, int]]", found)
+        self._session.run("close present")
 
 
 @contextmanager

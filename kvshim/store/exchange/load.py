@@ -32,6 +32,9 @@ _M = TypeVar("_M", bound=Message)
 
 OnProgress = Callable[[int], None]
 
+IMPORTED_REVISION: Final = "imported_revision"
+"""The name in the store's metadata of the source's revision, in decimal digits."""
+
 BATCH_ROWS: Final = 2000
 BATCH_BYTES: Final = 8 << 20
 """Limits of one transaction, which is held in memory and in the WAL."""

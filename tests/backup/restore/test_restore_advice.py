@@ -70,6 +70,8 @@ def test_import_of_backups_names_the_restore(nas, tmp_path):
 
 def test_import_of_a_stale_store_names_the_newer_backups(nas, tmp_path, capsys):
     NodeSetup(backup_to=str(nas)).record(tmp_path / "stale")
+    with pytest.raises(KvshimError, match="--strict"):
+        import_data.run(["--strict", f"{tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
     import_data.run([f"{tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
     (command,) = commands_in(capsys.readouterr().err)
     assert command.startswith(f"kvshim restore --from {nas} ")

@@ -20,6 +20,8 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli.data import import_data
+from kvshim.node.importing.options import ImportChecks, ImportOptions
+from kvshim.node.importing.postgres import import_postgres
 from kvshim.store.backend.kine import KineRow
 from kvshim.store.exchange import kine_table, load
 from kvshim.store.exchange.kine_table import KineTable
@@ -117,6 +119,7 @@ def between_rows(monkeypatch: pytest.MonkeyPatch, action: Callable[[], object]) 
     rows = KineTable.rows
 
     def interrupted(self: KineTable) -> Iterator[KineRow]:
+        monkeypatch.setattr(KineTable, "rows", rows)  # for the second read
         found = rows(self)
         yield next(found)
         action()
@@ -187,6 +190,15 @@ def test_write_during_the_import_is_refused(
 ) -> None:
     between_rows(monkeypatch, lambda: kine.sql(WRITE.format(row_id)))
     assert says(refusal(kine.url, tmp_path), wording("import.kine_writes"))
+
+
+def test_trial_import_compares_one_snapshot_of_a_table_in_use(
+    kine: Database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    between_rows(monkeypatch, lambda: kine.sql(WRITE.format(REVISION + 1)))
+    report = import_postgres(kine.url, tmp_path / "new", ImportOptions(ImportChecks.TRIAL))
+    assert report.found.revision == REVISION
+    assert wording("import.second_read_matches") in report.notes
 
 
 def test_write_in_the_quiet_time_after_a_short_import_is_refused(

@@ -105,6 +105,21 @@ def test_export_takes_every_key_back_to_0_2_0(tmp_path: Path):
         assert_restored(old.start_alone("old"), {key: store.facts["state"][key] for key in CONTENT})
 
 
+@pytest.mark.long
+def test_0_3_0_serves_and_backs_up_an_import_of_this_version(tmp_path: Path):
+    """It ignores the source's revision in the store's metadata."""
+    store, backups = STORES["af1a34d-one"], tmp_path / "backups"
+    store.unpack(tmp_path)
+    backups.mkdir()
+    with Version(tmp_path) as today, Version.of(RELEASES["0.3.0"], tmp_path) as old:
+        today.start_alone("one").stop()
+        today.output("import", "--strict", "one/kv-1.db", "--data-dir=new")
+        node = old.start_alone("new", f"--backup-to={backups}")
+        old.output("backup", "now", "--data-dir=new")
+        assert list(backups.rglob("*.proved"))
+        assert_restored(node, {key: store.facts["state"][key] for key in CONTENT})
+
+
 @pytest.mark.nightly(part="packages")
 @pytest.mark.timeout(400)
 @needs_postgres

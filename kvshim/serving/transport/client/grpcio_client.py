@@ -7,7 +7,7 @@ one revision. All these keys begin with `/`: older versions list no others.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
@@ -28,7 +28,8 @@ PAGE_KEYS: Final = 500
 MESSAGE_BYTES_MAX: Final = 512 << 20
 """Ten times a page of Kubernetes' largest objects."""
 
-_FIRST, _END = b"/", b"0"
+KINE_KEYS: Final = b"/", b"0"
+ETCD_KEYS: Final = b"\x00", b"\x00"
 
 
 class SourceError(KvshimError):
@@ -108,23 +109,30 @@ class EtcdSource:
                 yield received, received + piece.remaining_bytes
                 piece = next(pieces, None)
 
-    def present_keys(self) -> tuple[Revision, int, Iterator[KeyValue]]:
-        """The revision, the number of keys at it, and the keys in order."""
-        page = self._page(_FIRST, 0)
-        revision = page.header.revision
-        return Revision(revision), page.count, self._pages(page, revision)
+    def catch_up(self) -> None:
+        """Wait until the member has all acknowledged writes, if it can reach a majority."""
+        with suppress(grpc.RpcError):
+            self.present_keys(page_keys=1)
 
-    def _pages(self, page: rpc_pb2.RangeResponse, revision: int) -> Iterator[KeyValue]:
+    def present_keys(
+        self, keys: tuple[bytes, bytes] = KINE_KEYS, revision: int = 0, page_keys: int = PAGE_KEYS
+    ) -> tuple[Revision, int, Iterator[KeyValue]]:
+        """The revision (for 0, the newest), the number of keys at it, and the keys in order."""
+        first, end = keys
+        request = rpc_pb2.RangeRequest(key=first, range_end=end, limit=page_keys, revision=revision)
+        page = self._call("KV/Range", request, rpc_pb2.RangeResponse)
+        request.revision = revision or page.header.revision
+        return Revision(request.revision), page.count, self._pages(request, page)
+
+    def _pages(
+        self, request: rpc_pb2.RangeRequest, page: rpc_pb2.RangeResponse
+    ) -> Iterator[KeyValue]:
         while True:
-            for pair in page.kvs:
-                yield _key_value(pair)
+            yield from map(_key_value, page.kvs)
             if not page.kvs or not (page.more or page.count > len(page.kvs)):
                 return
-            page = self._page(page.kvs[-1].key + b"\x00", revision)
-
-    def _page(self, key: bytes, revision: int) -> rpc_pb2.RangeResponse:
-        request = rpc_pb2.RangeRequest(key=key, range_end=_END, limit=PAGE_KEYS, revision=revision)
-        return self._call("KV/Range", request, rpc_pb2.RangeResponse)
+            request.key = page.kvs[-1].key + b"\x00"
+            page = self._call("KV/Range", request, rpc_pb2.RangeResponse)
 
     def _log_in(self, user: str, password: str) -> None:
         request = rpc_pb2.AuthenticateRequest(name=user, password=password)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from kvshim.cli.data import import_endpoint
 from kvshim.cli.main import main
+from kvshim.node.importing import endpoint
 from tests.support.messages import says, wording
 
 
@@ -15,9 +15,9 @@ def test_import_advises_a_user_if_the_server_requires_one(
     answer, advises, tmp_path, monkeypatch, capsys
 ):
     def refuse(url, _credentials):
-        raise import_endpoint.SourceError(f"{url} answered: etcdserver: {answer}")
+        raise endpoint.SourceError(f"{url} answered: etcdserver: {answer}")
 
-    monkeypatch.setattr(import_endpoint.EtcdSource, "connected", refuse)
+    monkeypatch.setattr(endpoint.EtcdSource, "connected", refuse)
     assert main(["import", "--from-endpoint=unix://absent", f"--data-dir={tmp_path / 'd'}"]) == 1
     error = capsys.readouterr().err
     assert answer in error

@@ -1,0 +1,126 @@
+"""Import from files and directories, whose kind is detected."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+from kvshim.base.errors import KvshimError
+from kvshim.node.importing.importer import KINE_LIMITS, WATCH_SECONDS, Importer, kine_versions
+from kvshim.node.importing.members import load_dqlite_members, load_etcd_members
+from kvshim.node.importing.options import ImportOptions, ImportReport
+from kvshim.node.importing.own_store import load_own_store
+from kvshim.node.startup.import_staging import make_data
+from kvshim.store.backend.kine import KineDatabase, is_sqlite
+from kvshim.store.backend.saved_store import is_store
+from kvshim.store.exchange.archives import is_archive, unpack
+from kvshim.store.exchange.buckets import InvalidEtcdFile
+from kvshim.store.exchange.dqlite.dbctl import NO_REVISIONS, convert_backup, is_dbctl_backup
+from kvshim.store.exchange.dqlite.directory import is_dqlite_directory
+from kvshim.store.exchange.etcd_dir import has_digest, open_etcd_file
+from kvshim.store.exchange.second_read import find_write
+from kvshim.store.mvcc.store import Store
+
+_SAFE_BUMP: Final = 1_000_000_000
+"""Three years of ten writes a second."""
+
+
+def import_files(
+    sources: Sequence[Path],
+    data_dir: Path,
+    options: ImportOptions,
+    finish: Callable[[Store], None] = lambda _store: None,
+) -> ImportReport:
+    """Make a new data directory from one file, or from directories of one cluster's members.
+
+    `finish` may change the store before a node can start on it. Raises `KvshimError`.
+    """
+    _require_members(sources)
+    given = source = sources[0]
+    if source.is_symlink() and is_sqlite(source):
+        given = source = source.resolve()  # its WAL is next to the target
+
+    def find_store(scratch: Path) -> Path | None:
+        nonlocal source
+        if not is_dbctl_backup(source) and is_archive(source):
+            with options.progress("Unpacking"):
+                unpack(source, scratch)
+            source = scratch
+        return source if is_store(source) else None
+
+    def fill(store: Store, scratch: Path) -> ImportReport:
+        importer = Importer(store, options)
+        if is_dbctl_backup(given):
+            _load_dbctl_backup(source, importer, scratch)
+        elif is_dqlite_directory(source):
+            load_dqlite_members(sources, importer, scratch)
+        elif source.is_dir():
+            load_etcd_members(sources, importer)
+        elif is_store(source):
+            load_own_store(source, importer)
+        elif is_sqlite(source):
+            importer.load_kine(source, KINE_LIMITS)
+            if source is given:
+                importer.watch(source, lambda: _write_to_kine(source, store))
+        else:
+            _load_snapshot(source, given, importer)
+        finish(store)
+        return importer.finish()
+
+    try:
+        return make_data(data_dir, fill, find_store=find_store)
+    except KvshimError as error:
+        if source is given:
+            raise
+        raise InvalidEtcdFile(str(error).replace(str(source), f"{given}, unpacked,")) from error
+
+
+def _require_members(sources: Sequence[Path]) -> None:
+    if len(sources) == 1:
+        return
+    for source in sources:
+        if not source.is_dir() or is_dbctl_backup(source):
+            raise KvshimError(
+                f"{source} is not a member's directory: pass one file, or the directories of one"
+                " cluster's members"
+            )
+        if is_dqlite_directory(source) != is_dqlite_directory(sources[0]):
+            raise KvshimError(
+                f"only one of {sources[0]} and {source} contains Dqlite's files: pass only the"
+                " directories of one cluster"
+            )
+
+
+def _load_dbctl_backup(path: Path, importer: Importer, scratch: Path) -> None:
+    bump = importer.options.bump_revision
+    will_serve = importer.options.checks in WATCH_SECONDS
+    if will_serve and bump is not None and bump < _SAFE_BUMP:
+        problem = (
+            f"{path} has no revisions, so with --bump-revision={bump} clients could see the"
+            " revision go backwards and miss changes: omit --bump-revision"
+        )
+        if bump == 0:
+            raise KvshimError(problem)
+        importer.warn(problem)
+    with importer.options.progress("Unpacking") as advance:
+        convert_backup(path, scratch, advance)
+    importer.load_kine(scratch, NO_REVISIONS)
+    importer.has_source_revisions = False
+
+
+def _load_snapshot(path: Path, name: Path, importer: Importer) -> None:
+    with open_etcd_file(path, skip_hash_check=importer.options.skip_hash_check) as file:
+        importer.load_etcd(file)
+    if not has_digest(path):
+        importer.warn(
+            f"{name} is the store of one etcd member without its WAL, so it may lack the latest"
+            " writes: import a snapshot, or the data directories of all members"
+        )
+
+
+def _write_to_kine(path: Path, store: Store) -> str:
+    with KineDatabase.open(path) as kine:
+        if kine.revision == store.revision:
+            return ""
+        return find_write(kine_versions(kine.rows()), store)

@@ -1,0 +1,111 @@
+"""The steps that all sources share: load, compare, watch for writers, and raise the revision.
+
+Blocking; the calling thread is the store's only user.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from kvshim.base.types import KeyValue, LeaseID, Revision
+from kvshim.node.importing.options import ImportChecks, ImportOptions, ImportReport
+from kvshim.store.backend.kine import KineDatabase, KineRow
+from kvshim.store.bbolt.reader import BboltFile
+from kvshim.store.exchange.load import IMPORTED_REVISION, load_etcd_file, load_present, summary
+from kvshim.store.exchange.second_read import compare_etcd_file, compare_present
+from kvshim.store.mvcc.revision_jump import first_revision
+from kvshim.store.mvcc.store import Store
+
+WATCH_SECONDS: Final = {ImportChecks.WARN: 1.0, ImportChecks.STRICT: 12.0}
+"""Even an idle API server renews a lease every 10 s."""
+
+KINE_LIMITS: Final = (
+    "kine stores no users or key versions. History was not imported, modified keys have version 2,"
+    " and leases restart with their full TTL."
+)
+_COMPARED: Final = "Keys, values and leases match a second read of the source."
+
+
+class Importer:
+    """Fills one draft store, and collects the report."""
+
+    def __init__(self, store: Store, options: ImportOptions) -> None:
+        self.store = store
+        self.options = options
+        self.notes: list[str] = []
+        self.warnings: list[str] = []
+        self.has_source_revisions = True
+        self._read_at = time.monotonic()
+
+    def warn(self, warning: str) -> None:
+        """Raises `KvshimError` if the import is strict."""
+        self.warnings.append(self.options.tolerate(warning))
+
+    def load_etcd(self, file: BboltFile) -> None:
+        self._read_at = time.monotonic()
+        with self.options.progress("Importing") as advance:
+            load_etcd_file(file, self.store, lambda _: advance(file.pages_read, file.pages))
+        if self.options.checks is not ImportChecks.NONE:
+            file.pages_read = 0
+            with self.options.progress("Comparing") as advance:
+                compare_etcd_file(file, self.store, lambda _: advance(file.pages_read, file.pages))
+            self.notes.append(_COMPARED)
+
+    def load_kine(self, path: Path, note: str) -> None:
+        self.notes.append(note)
+        with KineDatabase.open(path) as kine:
+            self.load_keys(kine_versions(kine.rows()), kine.revision, kine.keys)
+            self.compare_keys(kine_versions(kine.rows()), kine.keys)
+
+    def load_keys(self, versions: Iterable[KeyValue], revision: int, total: int) -> None:
+        self._read_at = time.monotonic()
+        with self.options.progress("Importing keys") as advance:
+            load_present(
+                versions, Revision(revision), self.store, lambda done: advance(done, total)
+            )
+
+    def compare_keys(self, versions: Iterable[KeyValue], total: int) -> None:
+        if self.options.checks is not ImportChecks.NONE:
+            with self.options.progress("Comparing keys") as advance:
+                compare_present(versions, self.store, lambda done: advance(done, total))
+            self.notes.append(_COMPARED)
+
+    def watch(self, source: object, find_write: Callable[[], str]) -> None:
+        """Wait, and warn if `find_write` then describes a write. The time of loading counts."""
+        seconds = WATCH_SECONDS.get(self.options.checks)
+        if seconds is None:
+            return
+        with self.options.progress(f"Watching for writers for {seconds:g} s"):
+            time.sleep(max(0.0, self._read_at + seconds - time.monotonic()))
+            write = find_write()
+        if write:
+            self.warn(
+                f"{source} changed during the import ({write}), and the copy lacks such writes:"
+                " stop every API server and other client, and import again"
+            )
+        else:
+            self.notes.append(f"No client wrote to the source for {seconds:g} s.")
+
+    def finish(self) -> ImportReport:
+        """Summarize the store, then raise its revision."""
+        found, bump = summary(self.store), self.options.bump_revision
+        if bump is None:
+            bump = first_revision(found.revision, int(time.time() * 1000)) - found.revision
+        with self.store.write() as batch:
+            if self.has_source_revisions:
+                batch.meta_put(IMPORTED_REVISION, b"%d" % found.revision)
+            if bump:
+                batch.skip(bump)
+        notes = tuple(dict.fromkeys(self.notes))
+        return ImportReport(found, bump, notes, tuple(self.warnings), self.has_source_revisions)
+
+
+def kine_versions(rows: Iterable[KineRow]) -> Iterator[KeyValue]:
+    """kine counts no versions, so a modified key gets version 2."""
+    for row in rows:
+        created, modified = Revision(row.create_revision), Revision(row.mod_revision)
+        number = 1 if created == modified else 2
+        yield KeyValue(row.key, row.value, created, modified, number, LeaseID(row.lease))

@@ -1,0 +1,52 @@
+"""What a caller asks of an import, and what it learns."""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+
+from kvshim.base.errors import KvshimError
+from kvshim.base.progress import Progress, no_progress
+from kvshim.store.exchange.load import LoadedStore
+
+
+class ImportChecks(enum.Enum):
+    """Each level adds to the previous one."""
+
+    NONE = enum.auto()
+    """For a copy that is only inspected."""
+    TRIAL = enum.auto()
+    """Compare with a second read. The source may be in use."""
+    WARN = enum.auto()
+    """Watch a live source for writers."""
+    STRICT = enum.auto()
+    """Watch for longer, and fail on any warning."""
+
+
+@dataclass(frozen=True, slots=True)
+class ImportOptions:
+    checks: ImportChecks = ImportChecks.WARN
+    bump_revision: int | None = None
+    """None derives the amount from the clock."""
+    skip_hash_check: bool = False
+    accept_lost_entries: bool = False
+    progress: Progress = no_progress
+
+    def tolerate(self, warning: str) -> str:
+        """Return the warning, or raise it as a `KvshimError` if the import is strict."""
+        if self.checks is ImportChecks.STRICT:
+            raise KvshimError(f"{warning}. Nothing was imported, because of --strict")
+        return warning
+
+
+@dataclass(frozen=True, slots=True)
+class ImportReport:
+    found: LoadedStore
+    """The store before its revision was raised by `bumped`."""
+    bumped: int
+    notes: tuple[str, ...]
+    """Sentences on what was checked, and on what this kind of source cannot provide."""
+    warnings: tuple[str, ...]
+    """Why writes may be missing, each without a final period."""
+    has_source_revisions: bool
+    """False if the source has no revisions, so that the keys were numbered from 1."""

@@ -1,0 +1,73 @@
+"""Import from a kv-N.db. It is copied page by page, so its checksums replace the second read."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing, suppress
+from pathlib import Path
+
+from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.operator.newest_data import Origin
+from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.node.importing.importer import Importer
+from kvshim.node.startup.data_dir_facts import gather
+from kvshim.node.startup.data_survey import compare_now
+from kvshim.node.startup.local_data import read_local
+from kvshim.node.startup.offline_member import check_log_beside
+from kvshim.store.apply import backup_retention
+from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import CACHE, read_member
+from kvshim.store.backend.own_files import STORE
+from kvshim.store.backend.saved_store import saved_revision
+from kvshim.store.exchange.load import summary
+from kvshim.store.exchange.saved_store import load_saved_store
+
+
+def load_own_store(source: Path, importer: Importer) -> None:
+    """Convert the importer's store, which is a copy of `source`."""
+    store = importer.store
+
+    def later_write() -> str:
+        revision = saved_revision(source)
+        return "" if revision == store.revision else f"it is now at revision {revision}"
+
+    try:
+        check_log_beside(source, store)
+    except KvshimError:
+        if not importer.options.accept_lost_entries:
+            raise
+        importer.warnings.append(
+            f"left out the entries after {store.applied_index}: only the log next to"
+            f" {source} had them"
+        )
+    versions = summary(store).versions
+    with store.read() as view:
+        predecessors = predecessors_after(view, int(time.time() * 1000))
+        retention = view.meta(backup_retention.META_NAME)
+    with importer.options.progress("Checking") as advance:
+        load_saved_store(store, lambda done: advance(done, versions))
+    with store.write() as batch:
+        store_predecessors(batch, predecessors)
+        if retention is not None:
+            batch.meta_put(backup_retention.META_NAME, retention)
+    if wal_of(source).exists():  # as long as a node has the store open
+        importer.watch(source, later_write)
+
+
+def newer_data_warnings(source: Path) -> list[str]:
+    """Compare the store of a stopped member with the other members and the backups."""
+    if not STORE.fullmatch(source.name):
+        return []
+    with suppress(KvshimError):  # the import reports what is wrong with its source
+        if (note := read_member(source.parent)) is None or note.began == CACHE:
+            return []
+        with closing(DataDir.open(source.parent)) as directory:
+            found = compare_now(read_local(gather(directory)), NodeSetup.recorded(source.parent))
+        own = [each for each in found.candidates if each.origin in (Origin.THIS_NODE, Origin.STORE)]
+        if any(map(found.ahead_of, own)):
+            advice = found.advice()
+            return [f"{source} is not the newest data. Instead of using this import, {advice}"]
+        return list(found.unchecked)
+    return []
