@@ -27,6 +27,7 @@ from pglog.observer import EngineObserver
 from pglog.options import PostgresHooks, PostgresOptions
 from pglog.proposals import ProposalQueue
 from pglog.replay import EntryReplay, is_ahead
+from pglog.role import EngineRole, RoleEvent, RoleState
 from pglog.session import ConnectionLost, DatabaseError, PostgresSession, is_read_only
 from pglog.wire import CommittedEntries
 from raft.backoff import PAUSE_SECONDS, Backoff
@@ -76,18 +77,14 @@ class PostgresEngine:
         """The newest epoch whose log has all entries applied here, or has announced their loss."""
         self.commit_index = Index(0)
         self.first_index = Index(0)
-        self.writes = False
-        """Does this front end lead, and does the database accept its writes?"""
         self._replay: EntryReplay
         self.connection = ThreadConnection(database, "log", options.statement_seconds)
-        self._own_record: LeaderRecord | None = None
+        self._role = EngineRole()
         self._must_read_leader = True
-        """Another front end may lead, or this one leads and does not know its last commit."""
-        self._handing_over = False
+        """A request, in any role: another front end may lead, or this one needs a new epoch."""
         self._take_over_order: tuple[LeaderRecord, Callable[[bool], None]] | None = None
         self._stamp = self._waited_on = Stamp()
         self._loss = LossTracker(member_id)
-        self._was_refused = False
         self._reads: list[ReadDone] = []
         self._target_index = Index(0)
         self._must_verify = False
@@ -123,6 +120,11 @@ class PostgresEngine:
             over()
 
     @property
+    def writes(self) -> bool:
+        """Does this front end lead, and does the database accept its writes?"""
+        return self._role.state is RoleState.WRITING
+
+    @property
     def lags(self) -> bool:
         """Are there so many unapplied entries that the log accepts nothing more?"""
         return self._replay.lags
@@ -150,7 +152,7 @@ class PostgresEngine:
         seen.see(committed.timeline)
         if seen.is_superseded(committed.timeline):
             return
-        if committed.epoch < self.leadership[1] or self._own_record is not None:
+        if committed.epoch < self.leadership[1] or self._role.leads:
             return
         if committed.epoch > self.leadership[1]:
             self._follow_epoch(committed.writer, committed.epoch)
@@ -166,47 +168,46 @@ class PostgresEngine:
     def observe_leader(self, record: LeaderRecord, commit_index: int) -> None:
         """Follow another writer, of which the database has `record` and a confirmed index."""
         if record.epoch > self.leadership[1] and record.writer != self._member_id:
-            self._must_read_leader = self._must_read_leader or self._own_record is not None
-            if self._own_record is None:
+            self._must_read_leader = self._must_read_leader or self._role.leads
+            if not self._role.leads:
                 self._follow_epoch(record.writer, record.epoch)
-        if record.epoch == self.leadership[1] and self._own_record is None:
+        if record.epoch == self.leadership[1] and not self._role.leads:
             self._target_index = max(self._target_index, Index(commit_index))
 
     def confirmed(self, position: EntryPosition) -> None:
         """Read the entries up to a confirmed position that the writer has not sent."""
-        if self._own_record is None and position.term == self.leadership[1]:
+        if not self._role.leads and position.term == self.leadership[1]:
             self._target_index = max(self._target_index, position.index)
 
     def verify_again(self) -> None:
         """Recheck that the log has the last entry applied here, since it seems to end earlier."""
-        if self._own_record is None:
+        if not self._role.leads:
             self._must_verify, self.verified_epoch = True, 0
 
     def order_take_over(self, seen: LeaderRecord, done: Callable[[bool], None]) -> None:
         """Take over from `seen`, unless it has changed; `done` gets whether this one leads."""
         if self._take_over_order is not None:
-            self._take_over_order[1](self._own_record is not None)
+            self._take_over_order[1](self._role.leads)
         self._take_over_order = seen, done
 
     def begin_hand_over(self, done: Callable[[LeaderRecord | None], None]) -> None:
         """Stop writing; `done` gets the leader record that another front end may take over from."""
-        self._handing_over = self._own_record is not None
-        self.writes = False
-        done(self._own_record)
+        self._role.note(RoleEvent.HAND_OVER_BEGAN)
+        done(self._role.record)
 
     def end_hand_over(self) -> None:
         """The transfer has ended; the leader record in the database shows who leads."""
-        self._handing_over = False
+        self._role.note(RoleEvent.HAND_OVER_ENDED)
         self._must_read_leader = True
 
     def note_missing_entry(self, term: int) -> None:
         """A front end has applied an entry of this term that the log lacks."""
-        if self._own_record is not None and self._loss.report(term):
+        if self._role.leads and self._loss.report(term):
             self._must_read_leader = True
 
     def require_new_epoch(self) -> None:
         """Begin a new epoch if this front end leads, since the database was unavailable."""
-        self._must_read_leader = self._must_read_leader or self._own_record is not None
+        self._must_read_leader = self._must_read_leader or self._role.leads
 
     def snapshot_made(self, first_index: Index, file_bytes: int) -> None:
         """A snapshot with a file of `file_bytes` is complete; the log begins at `first_index`."""
@@ -231,12 +232,14 @@ class PostgresEngine:
             begun("")
             self._serve()
         except Exception as error:
-            self.running = self.writes = False
+            self.running = False
+            self._role.step_down()
             fatal = UnexpectedLogError.of("the log stopped unexpectedly", error)
             self._node_hooks.on_fatal(fatal)
             begun(str(fatal))  # matters only to a start that still waits
         finally:
-            self.running = self.writes = False
+            self.running = False
+            self._role.step_down()
             self._fail_reads()
             self.connection.close()
             over()
@@ -285,7 +288,7 @@ class PostgresEngine:
                 self._try_cycle()
             self._cycle_began = 0.0
             if closing and (
-                not self._proposals or self._own_record is None or self._backoff.failing_since
+                not self._proposals or not self._role.leads or self._backoff.failing_since
             ):
                 return
 
@@ -294,8 +297,10 @@ class PostgresEngine:
             return rest_seconds
         if self._must_read_leader or self._take_over_order is not None:
             return 0.0
-        if self._own_record is not None:
-            waits = (self._proposals or self._reads or self._was_refused) and not self._handing_over
+        if self._role.state is RoleState.HANDING_OVER:
+            return SLEEP_SECONDS_MAX
+        if self._role.leads:
+            waits = self._proposals or self._reads or self._role.state is RoleState.REFUSED
             return 0.0 if waits else SLEEP_SECONDS_MAX
         behind = self._must_verify or self._replay.position.index < self._target_index
         return SLEEP_SECONDS_MAX if not behind else LAG_SECONDS if self._replay.lags else 0.0
@@ -330,38 +335,38 @@ class PostgresEngine:
     def _pause(self, failure: str) -> None:
         now = time.monotonic()
         self._backoff.fail(now)
-        self.writes = False
+        self._role.note(RoleEvent.DATABASE_FAILED)
         self._observer.database(failure)
         if now - self._backoff.failing_since > self._options.hold_seconds:
             self._proposals.take_all()  # their clients have timed out
 
     def _cycle(self, session: PostgresSession) -> None:
         if self._must_read_leader:
-            renews = self._own_record is not None
+            renews = self._role.leads
             self._read_leader(session)
-            if renews and self._own_record is not None:
+            if renews and self._role.leads:
                 time.sleep(RESEND_SECONDS)
                 return
         if self._take_over_order is not None:
             (seen, done), self._take_over_order = self._take_over_order, None
             try:
-                if self._own_record is None:
+                if not self._role.leads:
                     self._take_over(session, seen)
             finally:
-                done(self._own_record is not None)
-        if self._own_record is None:
+                done(self._role.leads)
+        if self._role.record is None:
             self._follow(session)
-        elif not self._handing_over:
-            self._write(session, self._own_record)
+        elif self._role.state is not RoleState.HANDING_OVER:
+            self._write(session, self._role.record)
 
     # -- writing
 
     def _write(self, session: PostgresSession, record: LeaderRecord) -> None:
         """Commit the waiting commands with one statement, and answer the waiting reads."""
-        self.writes = not self._was_refused
+        self._role.note(RoleEvent.READY_TO_WRITE)
         before, began, done = self._replay.position, time.monotonic(), False
         batch = self._proposals.next_batch(before.index + 1, record.epoch)
-        if batch is None and self._was_refused:  # only an append shows that appends work again
+        if batch is None and self._role.state is RoleState.REFUSED:
             batch = EntryBatch.of(before.index + 1, record.epoch, [b""])
         reads, self._reads = self._reads, []
         if batch is None and not reads:
@@ -375,7 +380,7 @@ class PostgresEngine:
             self._reads = reads
             if not isinstance(error, ConnectionLost):
                 self._proposals.discard_batch()
-                self._was_refused = True
+                self._role.note(RoleEvent.WRITE_REFUSED)
             raise
         if not done or session.warning:
             self._reads = reads
@@ -384,7 +389,7 @@ class PostgresEngine:
             self._step_down()
             return
         seconds = time.monotonic() - began
-        self.writes, self._was_refused = True, False
+        self._role.note(RoleEvent.WRITE_COMMITTED)
         if batch is not None:
             self._proposals.written()
             self._committed(record, batch)
@@ -429,8 +434,7 @@ class PostgresEngine:
             self._target_index = max(self._target_index, self._replay.position.index)
 
     def _step_down(self) -> None:
-        self._own_record = None
-        self.writes = self._handing_over = self._was_refused = False
+        self._role.step_down()
         self._must_read_leader = True
 
     def _take_over(self, session: PostgresSession, seen: LeaderRecord) -> None:
@@ -462,7 +466,8 @@ class PostgresEngine:
             )
         if (record := restamp(session, record)) is None:
             return
-        self._own_record, self._must_read_leader, self.writes = record, False, True
+        self._must_read_leader = False
+        self._role.lead(record)
         self._set_leadership(self._member_id, record.epoch)
         self._committed(record, batch)
         self._verified()  # waiting reads take `commit_index`, which must cover an announcement
