@@ -227,7 +227,7 @@ class Backend:
     @property
     def may_write_now(self) -> bool:
         """True while no checkpoint needs the writer to wait."""
-        return self.checkpointer.wal_has_space() and not self.gate.closed
+        return self.checkpointer.wal_has_space() and not self.gate.blocks_writes
 
     @property
     def may_sync(self) -> bool:

@@ -12,6 +12,17 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from enum import Enum
+
+
+class GateState(Enum):
+    """Which transactions may begin. `Gate.paused` goes through the states in order, in a cycle."""
+
+    OPEN = "open"
+    DRAINING = "draining"
+    """A checkpoint waits for the writer. New writes wait; reads continue."""
+    CLOSED = "closed"
+    """The checkpoint waits for readers, and then runs. New reads wait too."""
 
 
 class Gate:
@@ -22,30 +33,34 @@ class Gate:
         self._lock = threading.RLock()
         self._changed = threading.Condition(self._lock)
         self._waiting = 0
-        self._closed = False
-        self._draining = False
-        """A checkpoint waits for the writer. Reads continue meanwhile."""
+        self._state: GateState = GateState.OPEN
         self._writing = False
+        """The write claim: one thread uses the writing connection. Possible in every state."""
         self._reads: dict[int, float] = {}
         self._next_read = 0
         self._copies: dict[int, float] = {}
 
     @property
-    def closed(self) -> bool:
+    def blocks_writes(self) -> bool:
         """True while a checkpoint keeps the writer's next transaction waiting."""
-        return self._draining
+        return self._state is not GateState.OPEN
+
+    @property
+    def blocks_reads(self) -> bool:
+        """True while a checkpoint keeps new read transactions waiting."""
+        return self._state is GateState.CLOSED
 
     def enter_write(self) -> None:
         """Wait until the writer may begin a transaction."""
         with self._lock:
-            while self._draining or self._writing:
+            while self.blocks_writes or self._writing:
                 self._wait()
             self._writing = True
 
     def try_enter_write(self) -> bool:
         """Claim the writer if that takes no waiting; True if claimed."""
         with self._lock:
-            if self._draining or self._writing:
+            if self.blocks_writes or self._writing:
                 return False
             self._writing = True
             return True
@@ -78,7 +93,7 @@ class Gate:
     def enter_read(self) -> int:
         """Wait until a read transaction may begin; returns its ticket."""
         with self._lock:
-            while self._closed:
+            while self.blocks_reads:
                 self._wait()
             self._next_read += 1
             self._reads[self._next_read] = time.monotonic()
@@ -88,7 +103,7 @@ class Gate:
         """The read transaction has ended."""
         with self._lock:
             del self._reads[ticket]
-            if self._closed:
+            if self.blocks_reads:
                 self._notify()
 
     def enter_copy(self) -> int:
@@ -97,7 +112,7 @@ class Gate:
         While it lasts, nobody waits for it, and no checkpoint asks for a moment without readers.
         """
         with self._lock:
-            while self._closed:
+            while self.blocks_reads:
                 self._wait()
             self._next_read += 1
             self._copies[self._next_read] = time.monotonic()
@@ -129,13 +144,13 @@ class Gate:
         """Keep new transactions waiting. Yields True if all earlier ones have ended.
 
         Waits for the writer for as long as its transaction takes, and for readers up to
-        `readers_seconds`.
+        `readers_seconds`. One caller at a time.
         """
         with self._lock:
-            self._draining = True
+            self._state = GateState.DRAINING
             while self._writing:
                 self._wait()
-            self._closed = True
+            self._state = GateState.CLOSED
             deadline = time.monotonic() + readers_seconds
             while self._reads and (left := deadline - time.monotonic()) > 0:
                 self._wait(left)
@@ -144,7 +159,7 @@ class Gate:
             yield alone
         finally:
             with self._lock:
-                self._closed = self._draining = False
+                self._state = GateState.OPEN
                 self._notify()
 
     def _wait(self, seconds: float | None = None) -> None:

@@ -98,7 +98,7 @@ def test_gate_pause_lets_reads_begin_while_it_waits_for_the_writer() -> None:
             pass
 
     attempt = Attempt(pause)
-    wait_until(lambda: gate.closed)
+    wait_until(lambda: gate.blocks_writes)
     ticket = gate.enter_read()
     gate.leave_read(ticket)
     gate.leave_write()
