@@ -8,8 +8,7 @@ between two batches.
 
 While the apply thread is idle, the log's caller applies short batches, be it the log's own thread
 or the event loop: waking another thread costs a tenth of a write's CPU (ADR 0009). Where syncing
-takes longer than applying, both run side by side on their two threads. Other modules say "apply
-thread" for whichever thread applies.
+takes longer than applying, both run side by side on two threads. `ApplyState` says who writes.
 
 A store that is damaged, or differs from the others', is replaced too. Applying is held, new entries
 wait, and the leader's store replaces this one (`kvshim.cluster.integrity.resync`).
@@ -45,6 +44,7 @@ from kvshim.store.apply.outcome import BatchOutcome, Effect, StoreReplaced
 from kvshim.store.apply.response_budget import RESPONSE_BYTES_MAX
 from kvshim.store.apply.rolling_hash import RollingHash
 from kvshim.store.apply.short_commands import LONE_OPERATIONS_MAX, keys_of, short_commands
+from kvshim.store.apply.states import ApplyState
 from kvshim.store.backend.copying import keep_compaction_cursor
 from kvshim.store.mvcc.events import Event
 from kvshim.store.mvcc.scrub import first_damage
@@ -87,7 +87,7 @@ only if syncs take this many times as long: on such a disk, any write may block.
 """
 
 SHORT_SECONDS: Final = 0.02
-"""If batches take longer, the log's thread does not apply them: its heartbeats would be late."""
+"""If batches take longer, the caller does not apply them: the log's heartbeats would be late."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,18 +115,16 @@ class ApplyMachine:
         self._queue: deque[Entry] = deque()
         self._pending_bytes = 0
         self._installation: _Installation | None = None
+        """The newest snapshot given to `install`, until it is in use."""
         self._lock = threading.RLock()  # entered directly, since a condition's methods are slow
         self._changed = threading.Condition(self._lock)
+        self._state: ApplyState = ApplyState.WORKER
+        # Requests to the apply thread:
         self._stopping = False
         self._stop_at = 0.0
         self._woken = False
         self._held = False
-        self._paused = False
-        self._idle = False
-        self._lent_to_log_thread = False
-        self._failed = False
         self._batch_seconds = 0.0
-        self._installing = False
         self.rolling = RollingHash(store.applied_index)
         self.puts_total = 0
         self.put_bytes_total = 0
@@ -165,7 +163,8 @@ class ApplyMachine:
             self._held = True
             self._changed.notify_all()
             if not self._changed.wait_for(
-                lambda: self._paused or not self._worker.is_alive(), HOLD_SECONDS_MAX
+                lambda: self._state is ApplyState.PAUSED or not self._worker.is_alive(),
+                HOLD_SECONDS_MAX,
             ):
                 self._held = False
                 raise StorageError("the store is busy: try again")
@@ -185,13 +184,13 @@ class ApplyMachine:
     def wait_installed(self) -> None:
         """Block until no `install` is pending, or applying has ended."""
         with self._lock:
-            while self._installing and self._worker.is_alive():
+            while self.is_installing and self._worker.is_alive():
                 self._changed.wait(INSTALLED_POLL_SECONDS)
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Apply committed entries or queue them. The log bounds their number."""
         if (commands := self._claim_short_batch(entries)) is not None:
-            self._apply_on_log_thread(entries, commands)
+            self._apply_inline(entries, commands)
             return
         with self._lock:
             self._queue.extend(entries)
@@ -208,20 +207,23 @@ class ApplyMachine:
         if len(entries) <= FEW_ENTRIES and self.is_quick():
             sync_max *= FEW_SYNC_FACTOR
         fast = self._hooks.sync_seconds() < sync_max and self._batch_seconds < SHORT_SECONDS
-        if not self._idle or not fast or not self._store.may_write_now:
+        if self._state is not ApplyState.IDLE or not fast or not self._store.may_write_now:
             return None
         commands = short_commands(entries)
-        if commands is None:
-            return None
-        with self._lock:
-            if not self._idle or self._has_work:
-                return None
-            self._lent_to_log_thread = True
-        return commands
+        return commands if commands is not None and self._claim() else None
 
-    def _apply_on_log_thread(
-        self, entries: Sequence[Entry], commands: list[Command | None]
-    ) -> None:
+    def _claim(self) -> bool:
+        with self._lock:
+            if self._state is not ApplyState.IDLE or self._has_work:
+                return False
+            self._become(ApplyState.CALLER)
+        return True
+
+    def _become(self, state: ApplyState) -> None:
+        """Make one of `states.TRANSITIONS`. Under `_lock`."""
+        self._state = state
+
+    def _apply_inline(self, entries: Sequence[Entry], commands: list[Command | None]) -> None:
         failed = False
         try:
             self._try_batch(entries, commands)
@@ -229,21 +231,20 @@ class ApplyMachine:
             failed = True
             self._hooks.on_fatal(error)
         with self._lock:
-            self._lent_to_log_thread = False
-            self._failed = failed
-            if self._has_work:  # The apply thread, woken meanwhile, waits for this.
+            self._become(ApplyState.FAILED if failed else ApplyState.IDLE)
+            if failed or self._has_work:  # The apply thread, woken meanwhile, waits for this.
                 self._changed.notify_all()
 
     @property
     def is_installing(self) -> bool:
         """True while a snapshot replaces the store. Any thread."""
-        return self._installing
+        return self._installation is not None
 
     @property
     def _has_work(self) -> bool:
         """True if the apply thread should not sleep. Under `_lock`."""
         waits = bool(self._queue) or self._woken or self._installation is not None
-        return waits or self._held or self._stopping or self._failed
+        return waits or self._held or self._stopping
 
     @property
     def log_move(self) -> LogMoveRequest | None:
@@ -273,6 +274,8 @@ class ApplyMachine:
             while (work := self._next_work(more_upkeep)) is not None:
                 more_upkeep = self._run_work(work)
         except BaseException as error:
+            with self._lock:
+                self._become(ApplyState.FAILED)
             self._hooks.on_fatal(error)
 
     def run_once(self, entries_max: int = BATCH_ENTRIES_MAX) -> bool:
@@ -357,7 +360,6 @@ class ApplyMachine:
             while self._queue and self._queue[0].index <= snapshot.index:
                 self._pending_bytes -= len(self._queue.popleft().data)
             self._installation = _Installation(generation, snapshot)
-            self._installing = True
             self._changed.notify_all()
 
     @property
@@ -374,20 +376,15 @@ class ApplyMachine:
         """The next work: entries, none of them to continue upkeep, or None to end."""
         with self._lock:
             if not more_upkeep and not self._has_work:
-                self._idle = True
-                self._changed.wait()
-                while self._lent_to_log_thread:
-                    self._changed.wait()
-                self._idle = False
-            if self._failed:  # Queued entries must not be applied without the failed one.
+                self._sleep()
+            if self._state is ApplyState.FAILED:
                 return None
             if self._held:
                 self._pause()
             self._woken = False
             if self._installation is not None:  # It is older than the queued entries.
-                installation, self._installation = self._installation, None
                 self._held = False
-                return installation
+                return self._installation
             if self._stopping and (
                 self._held or not self._queue or time.monotonic() > self._stop_at
             ):
@@ -397,12 +394,20 @@ class ApplyMachine:
             self._pending_bytes -= data_bytes(batch)
             return batch
 
+    def _sleep(self) -> None:
+        self._become(ApplyState.IDLE)
+        self._changed.wait()
+        while self._state is ApplyState.CALLER:
+            self._changed.wait()
+        if self._state is ApplyState.IDLE:
+            self._become(ApplyState.WORKER)
+
     def _pause(self) -> None:
-        self._paused = True
+        self._become(ApplyState.PAUSED)
         self._changed.notify_all()
         while self._held and self._installation is None and not self._stopping:
             self._changed.wait()
-        self._paused = False
+        self._become(ApplyState.WORKER)
 
     def _install_generation(self, installation: _Installation) -> None:
         store, snapshot = self._store, installation.snapshot
@@ -425,7 +430,8 @@ class ApplyMachine:
         self.rolling.begin(snapshot.index)
         self._hooks.on_applied(snapshot.index)
         with self._lock:
-            self._installing = self._installation is not None
+            if self._installation is installation:  # else a newer one has arrived
+                self._installation = None
             self._changed.notify_all()
         compacted = store.physically_compacted
         self._hooks.deliver(

@@ -13,6 +13,7 @@ from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply import commands
 from kvshim.store.apply.entries import UnreadableCommand, read_command
 from kvshim.store.apply.outcome import BatchOutcome
+from kvshim.store.apply.states import ApplyState
 from kvshim.store.mvcc.txn import WriteTxn
 from raft.interface import Entry, Index
 from tests.store.apply.support import TERM, Member, put, set_hooks
@@ -87,7 +88,7 @@ def test_all_members_refuse_unreadable_entry_and_continue(
     together, one_by_one = members
     hand(together, *entries)
     for entry in entries:  # the log's thread applies those that it may
-        wait_until(lambda: one_by_one.machine._idle)
+        wait_until(lambda: one_by_one.machine._state is ApplyState.IDLE)
         hand(one_by_one, entry)
     for member in members:
         reported_id, refusal = answers(member)[1]

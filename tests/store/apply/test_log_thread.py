@@ -15,6 +15,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply import machine
 from kvshim.store.apply.outcome import BatchOutcome, Outcome
+from kvshim.store.apply.states import ApplyState
 from tests.store.apply.support import Member, put, set_hooks
 from tests.support.messages import wording
 from tests.support.waiting import wait_until
@@ -68,7 +69,7 @@ def member(tmp_path: Path, reported: Reported, monkeypatch: pytest.MonkeyPatch) 
 
 def rest(member: Member) -> None:
     """Wait until the apply thread is idle."""
-    wait_until(lambda: member.machine._idle)
+    wait_until(lambda: member.machine._state is ApplyState.IDLE)
 
 
 def apply_on_a_log_that_is_held_up(member: Member, reported: Reported) -> threading.Thread:

@@ -13,6 +13,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply import machine
 from kvshim.store.apply.dispatch import Applier
+from kvshim.store.apply.states import ApplyState
 from kvshim.store.backend import writer
 from tests.store.apply.support import Member, put, set_hooks
 from tests.support.waiting import wait_until
@@ -90,7 +91,7 @@ def test_damage_found_in_batch_keeps_earlier_batches(
 
     monkeypatch.setattr(Applier, "apply", find)
     member.apply(put(5))
-    wait_until(lambda: member.machine._paused)
+    wait_until(lambda: member.machine._state is ApplyState.PAUSED)
     assert (member.store.applied_index, count(member)) == (4, 3)
     member.machine.release()
     member.wait_applied()
