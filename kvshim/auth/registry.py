@@ -7,7 +7,7 @@ from kvshim.auth.state import AuthState
 
 
 class AuthRegistry:
-    """The apply thread sets a new `state` before it reports the entry as applied, so that a thread
+    """A batch sets a new `state` before it reports the entry as applied, so that a thread
     which has waited for an entry sees its changes. Reading `state` takes no lock.
     """
 

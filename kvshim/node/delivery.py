@@ -1,4 +1,4 @@
-"""Passes each applied batch from the apply thread to the event loop, and to all who wait for it.
+"""Passes each applied batch to the event loop, and to all who wait for it.
 
 The order matters: watchers get a batch's events before its writers get their answers. Waiting reads
 go last, since they may observe all of it.
@@ -30,7 +30,7 @@ from kvshim.store.watch.hub import Hub
 
 @dataclass(slots=True)
 class OutcomeDispatcher:
-    """Distributes outcomes on the event loop; the apply thread calls `post`."""
+    """Distributes outcomes on the event loop; the thread that applies calls `post`."""
 
     loop: asyncio.AbstractEventLoop
     hub: Hub

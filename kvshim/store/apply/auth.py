@@ -2,7 +2,8 @@
 
 `AuthApplier` holds the state as of the current batch. `publish` exposes it, and the outcome of
 logins, to the rest of the node. Checks, their order and their errors are etcd's
-(`server/auth/store.go`, `server/etcdserver/apply/auth.go`). Apply thread.
+(`server/auth/store.go`, `server/etcdserver/apply/auth.go`). Commands run on the apply thread.
+Every batch publishes the state, possibly on the event loop: that must not block.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ class BatchTiming(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ApplyHooks:
-    """The thread that applies calls them: the apply thread, or the log's. They must be quick."""
+    """Called by the thread that applies, possibly the event loop: they must not block."""
 
     deliver: Callable[[Outcome], None]
     """Gets the outcome of each batch, and of each installed snapshot."""
@@ -40,7 +40,7 @@ class ApplyHooks:
     on_shortage: Callable[[BaseException], None]
     """Called each time that a shortage postpones the installation of a snapshot."""
     sync_seconds: Callable[[], float]
-    """Returns the duration of the log's last write. Called on the log's thread."""
+    """Returns the duration of the log's last write. Called by the caller of `apply`."""
     is_awaited: Callable[[int], bool]
     """Returns whether a client of this member waits for the response to the command of this id."""
 

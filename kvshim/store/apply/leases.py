@@ -2,7 +2,8 @@
 
 Time plays no role here. Only the leader's lessor tracks it, and proposes a revoke when a lease has
 expired. A revoke deletes the lease's keys in byte order in one revision; without keys it makes no
-revision (etcd `server/lease/lessor.go`). Apply thread.
+revision (etcd `server/lease/lessor.go`).
+Runs in a batch, possibly on the event loop: must not block.
 """
 
 from __future__ import annotations

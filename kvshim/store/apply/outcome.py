@@ -1,6 +1,6 @@
 """Results of applied commands: answers for waiting clients, and effects for the event loop.
 
-Plain values, created on the apply thread and handed to the loop only at the end of the batch.
+Plain values, created in a batch and handed to the event loop only at its end.
 """
 
 from __future__ import annotations

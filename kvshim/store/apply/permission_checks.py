@@ -1,6 +1,6 @@
 """Checks which keys a request touches against the permissions of its user.
 
-The apply thread checks every command while authentication is on, and the API checks what does not
+Each batch checks every command while authentication is on, and the API checks what does not
 go through the log (etcd `server/etcdserver/apply/auth.go`). Pure reads of a view; any thread.
 """
 

@@ -1,7 +1,8 @@
 """Put and DeleteRange as etcd applies them, alone or as an operation inside a transaction.
 
 Each check runs on the state before its command. After the checks nothing can fail, so a command is
-never half done (etcd `server/etcdserver/txn/{put,delete}.go`). Apply thread.
+never half done (etcd `server/etcdserver/txn/{put,delete}.go`).
+Runs in a batch, possibly on the event loop: must not block.
 """
 
 from __future__ import annotations

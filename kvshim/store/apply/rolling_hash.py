@@ -4,7 +4,7 @@ A segment is 64 entries, starting at a multiple of 64. Its hash covers the check
 that these entries wrote (and so key, value, lease and revisions), the leases and alarms that they
 changed, and the revision at their end. Only segments that were applied completely have a hash.
 Members compare the segments that both have, so nothing is stored and a member may start anywhere.
-The apply thread feeds the hash; any thread may read `segments`.
+Each batch feeds the hash, possibly on the event loop; any thread may read `segments`.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Every check runs before the first write, on the state before the transaction. Only the selected
 branches are checked (etcd `server/etcdserver/txn/txn.go`). A read-only transaction runs on any
-view; one that writes runs on the apply thread.
+view; one that writes runs in a batch, possibly on the event loop: it must not block.
 """
 
 from __future__ import annotations

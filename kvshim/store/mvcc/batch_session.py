@@ -3,7 +3,8 @@
 Each statement releases the interpreter's lock, and a busy event loop returns it late, which costs
 more than the row. A batch therefore fetches the keys that its commands name by one statement, and
 writes their rows by one statement for each table. Every other statement on the connection first
-writes the buffered rows, and so sees them. Apply thread.
+writes the buffered rows, and so sees them.
+Runs in a batch, possibly on the event loop: must not block.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Watch events: one change of one key, encoded once for all watchers.
 
-The apply thread creates an `Event`, which does not change afterwards. Its wire form is encoded on
+A batch creates an `Event`, which does not change afterwards. Its wire form is encoded on
 first use and cached. Two threads that encode it at once get the same bytes, but only a thread that
 has the event to itself may drop them. A read of the history creates a `PastEvent`.
 """

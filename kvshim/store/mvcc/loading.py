@@ -2,8 +2,8 @@
 
 They come in the order of their creation, or as the present versions alone, in any order. The id of
 its first version names a life. Where compaction has removed that version, only its revision is
-known, and the life gets a synthetic id in that revision, which no version has. Apply thread, or the
-only user of a store.
+known, and the life gets a synthetic id in that revision, which no version has. For the only user of
+a store.
 """
 
 from __future__ import annotations

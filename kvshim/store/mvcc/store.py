@@ -1,11 +1,12 @@
-"""The store: snapshots for readers, one batch at a time for the apply thread.
+"""The store: snapshots for readers, and one batch of writes at a time.
 
 A snapshot of another member may replace the database while the server runs. New reads then use the
 new one, reads under way end on the old one, and the last of them releases it.
 
 `revision`, `compact_revision` and `applied_index` change only at the end of the batch that made
-them, and any thread may read them: a read that begins afterwards sees at least that state. `write`,
-`run_upkeep` and `replace` are for the apply thread.
+them, and any thread may read them: a read that begins afterwards sees at least that state. In a
+running node only `ApplyMachine` calls `write`, possibly on the event loop; it calls `run_upkeep`
+and `replace` on the apply thread.
 """
 
 from __future__ import annotations
@@ -180,7 +181,7 @@ class Store:
         return SingleRead(self)
 
     def write(self, *, stays_open: bool = False) -> WriteBatch:
-        """A context manager for a batch. At its end all reads see the changes. Apply thread.
+        """A context manager for a batch. At its end all reads see the changes. One at a time.
 
         With `stays_open` the batch is short, and may share its transaction with other short ones.
         """
@@ -207,7 +208,7 @@ class Store:
             generation.leave()
 
     def commit_seconds(self) -> list[float]:
-        """The duration of each COMMIT since the previous call. Apply thread."""
+        """The duration of each COMMIT since the previous call. For the thread that applies."""
         return self.backend.commit_seconds()
 
     @property

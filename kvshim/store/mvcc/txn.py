@@ -1,7 +1,8 @@
 """One command's changes: puts and deletes keys at the next revision, and collects the events.
 
 A transaction reads what it has written. Its revision is the batch's until it changes something,
-then one more. Apply thread.
+then one more.
+Runs in a batch, possibly on the event loop: must not block.
 
 Its memory is bounded, however much one command changes. A range is deleted in parts. Events that
 become too many are dropped, and watchers read them from the history. A command that changes more
