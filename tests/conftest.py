@@ -1,6 +1,7 @@
 """Options that every suite below shares: which datastore the black-box stories talk to."""
 
 import os
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -43,3 +44,14 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ["KVSHIM_TRANSPORT"] = config.getoption("--transport")
     config.addinivalue_line("markers", "kvshim_only: what etcd answers otherwise, or not at all")
     config.addinivalue_line("markers", "own_members: of a cluster whose members have a log")
+
+
+@pytest.fixture
+def thread_rules() -> Iterator[None]:
+    """Fails a test that violates docs/threads.md. It checks the objects created after it."""
+    from tests.support.thread_rules import ThreadRules
+
+    violations: dict[object, str] = {}
+    with ThreadRules(violations.setdefault):
+        yield
+    assert not violations, "\n".join(violations.values())

@@ -43,7 +43,7 @@ def url(postgres: Postgres) -> str:
 
 
 @pytest.fixture
-async def start(tmp_path: Path) -> AsyncIterator[Start]:
+async def start(tmp_path: Path, thread_rules: None) -> AsyncIterator[Start]:
     """Starts front ends on a database. The fixture stops them and checks that none has failed."""
     members: list[Member] = []
 

@@ -91,7 +91,7 @@ class NoSnapshots:
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
+async def cluster(tmp_path: Path, thread_rules: None) -> AsyncIterator[Cluster]:
     made = Cluster(tmp_path, (1, 2, 3))
     for number in made.ids:
         await made.start(number)

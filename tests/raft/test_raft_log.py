@@ -91,7 +91,7 @@ async def write_bytes(node: RaftLog, machine: Machine, size: int) -> None:
 
 
 @pytest.fixture
-def path(tmp_path: Path) -> Path:
+def path(tmp_path: Path, thread_rules: None) -> Path:
     return tmp_path / "raft.db"
 
 

@@ -19,6 +19,7 @@ class IdleStore:
 
     revision = Revision(1)
     applied_index = 0
+    write = replace = None
 
     def __init__(self) -> None:
         self.calls = 0

@@ -30,8 +30,9 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
 
 def damage(member: One) -> None:
     """Change the file as a bad disk would."""
-    member.store.backend.writer.run("UPDATE history SET value = x'00' WHERE id = 5 << 24")
-    assert member.store.backend.writer.changes() == 1
+    with member.store.backend.upkeep() as session:
+        session.run("UPDATE history SET value = x'00' WHERE id = 5 << 24")
+        assert session.changes() == 1
 
 
 async def adopt(world: World, one: One) -> None:
@@ -149,10 +150,9 @@ async def test_damage_while_applying_holds_entries(world: World) -> None:
         reported.append(str(error))
         return True
 
-    ((root,),) = one.store.backend.writer.all(
-        "SELECT rootpage FROM sqlite_schema WHERE name = 'kv'"
-    )
-    page_bytes = one.store.backend.writer.db.pragma("page_size")
+    with one.store.backend.writer_for_reading() as session:
+        ((root,),) = session.all("SELECT rootpage FROM sqlite_schema WHERE name = 'kv'")
+        page_bytes = session.db.pragma("page_size")
     await one.stop()
     path = one.data_dir.generation_path(one.log_file.generation)
     pages = bytearray(path.read_bytes())
