@@ -190,6 +190,16 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
     return code if isinstance(code, int) else 0
 
 
+class _Runnable(click.Command):
+    def __call__(self, arguments: Sequence[str]) -> int:
+        return run_command(self, arguments)
+
+
+def click_command(name: str) -> Callable[[Callable[..., object]], Callable[[Sequence[str]], int]]:
+    """Make a function with click's options the `run(arguments)` of its module."""
+    return click.command(name, cls=_Runnable)
+
+
 def node_at(data_dir: Path, seconds_max: float = CALL_SECONDS_MAX) -> AdminClient:
     """A client for the node that runs on a data directory, with a time limit for each call."""
     return AdminClient(data_dir / SOCKET_NAME, seconds_max)

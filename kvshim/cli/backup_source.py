@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,7 +22,6 @@ from kvshim.backup.destination.destinations import (
 from kvshim.backup.destination.folder import ID_NAME
 from kvshim.backup.destination.opening import open_destination, open_to_read
 from kvshim.backup.layout.catalog import clusters
-from kvshim.backup.layout.encryption import Keyring, read_secrets
 from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.names import PIN_NAME, cluster_named
 from kvshim.base.text import shell
@@ -118,6 +117,15 @@ def holds_backups(folder: Path) -> bool:
     )
 
 
+def refuse_backup_file(path: Path) -> None:
+    """Raise `CommandUsageError` for a full backup's file, which is useless alone."""
+    if path.name.endswith((".db.zst", ".db.zst.age")):
+        raise CommandUsageError(
+            f"{path} is a single file of a backup: pass the whole backup destination, as in"
+            " --backup-to"
+        )
+
+
 async def open_backups(url: str) -> Destination:
     """Open a backup destination for reading, and never create one. Raises `KvshimError`."""
     folder = folder_of(url)
@@ -165,11 +173,6 @@ def use_service_credentials(data_dir: Path) -> None:
                     if name.startswith(prefix)
                 }
             )
-
-
-def keys_in(key_files: Iterable[Path]) -> Keyring:
-    """The keys that decrypt backups. Raises `KeyFileError`."""
-    return Keyring(secret for file in key_files for secret in read_secrets(file))
 
 
 def check_pin(name: str | None) -> str:

@@ -1,7 +1,7 @@
 """The table of commands. Dispatch, help, shell completion and the man page are derived from it.
 
 To add a command, add a row and a module with `run(arguments) -> int`. Its description and options
-come from the module's click command, or from its `SYNTAX` if it parses its own arguments. A row
+come from the module's `click_command`, or from its `SYNTAX` if it parses its own arguments. A row
 with two words is a subcommand, to which the first word's module dispatches.
 """
 

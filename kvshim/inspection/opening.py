@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import BACKUP_SETTINGS, BackupSettings, Empty
-from kvshim.backup.layout.encryption import Keyring, read_secrets
+from kvshim.backup.layout.encryption import keys_in
 from kvshim.base.errors import KvshimError, Outdated
 from kvshim.base.progress import Progress, no_progress
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
@@ -58,7 +58,7 @@ def open_data_dir(data_dir: Path, backups: BackupOptions) -> Source:
 
 def open_backups(url: str, backups: BackupOptions) -> Source:
     """The backups in a destination. Raises `KvshimError`."""
-    return BackupsSource(url, _keyring(backups.key_files), backups.cluster, backups.progress)
+    return BackupsSource(url, keys_in(backups.key_files), backups.cluster, backups.progress)
 
 
 def describe_backups(data_dir: Path, url: str) -> str:
@@ -79,7 +79,7 @@ def _open_own_backups(data_dir: Path, backups: BackupOptions) -> BackupsSource:
         if node.key_file and (not key_files or Path(node.key_file).exists()):
             key_files.append(Path(node.key_file))
     cluster = backups.cluster or _cluster_in(data_dir)
-    return BackupsSource(url, _keyring(key_files), cluster, backups.progress)
+    return BackupsSource(url, keys_in(key_files), cluster, backups.progress)
 
 
 def _backup_settings(data_dir: Path) -> BackupSettings:
@@ -105,7 +105,3 @@ def _cluster_in(data_dir: Path) -> OwnCluster:
         raise Outdated(f"the store in {data_dir} was replaced while it was being read: try again")
     with closing(PagedReader(path)) as store:  # a store of 0.1.0 does not name its cluster
         return OwnCluster(cluster_of(store) or member.cluster_id, founding_of(store))
-
-
-def _keyring(key_files: Sequence[Path]) -> Keyring:
-    return Keyring(secret for file in key_files for secret in read_secrets(file))

@@ -129,6 +129,11 @@ class _Files:
         self._target.flush()
 
 
+def keys_in(key_files: Iterable[Path]) -> Keyring:
+    """The keys that decrypt backups. Raises `KeyFileError`."""
+    return Keyring(secret for file in key_files for secret in read_secrets(file))
+
+
 def read_secrets(path: Path) -> list[str]:
     """Read a key file, in any common encoding. Raises `KeyFileError`.
 

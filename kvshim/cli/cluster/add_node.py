@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -13,20 +12,16 @@ from kvshim.admin.calls import ADD_NODE, AddNodeRequest
 from kvshim.base.errors import KvshimError
 from kvshim.cli.admin_options import (
     CommandUsageError,
+    click_command,
     data_dir_option,
     data_dir_to_change,
     node_at,
-    run_command,
 )
 from kvshim.cli.output import say
 from kvshim.config.url import is_local
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_add_node, arguments)
-
-
-@click.command("add-node")
+@click_command("add-node")
 @data_dir_option
 @click.option(
     "--renew",
@@ -48,7 +43,7 @@ def run(arguments: Sequence[str]) -> int:
     help="Address at which other nodes reach this one; applies when the first node is added."
     " Default: the address of the default route, port 2380.",
 )
-def _add_node(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
+def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
     """Print the command that joins another machine to this cluster.
 
     Run this on a voter. The command contains a secret token, which admits one node and expires

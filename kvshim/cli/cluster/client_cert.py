@@ -23,10 +23,10 @@ from kvshim.base.files import write_atomically
 from kvshim.base.text import printable_json, shell
 from kvshim.cli.admin_options import (
     FilePath,
+    click_command,
     data_dir_option,
     data_dir_to_change,
     node_at,
-    run_command,
 )
 from kvshim.cli.cluster.missing_certs import why_none
 from kvshim.cli.output import say
@@ -44,11 +44,7 @@ _DAYS_MAX: Final = 20 * 365
 _ASK_SECONDS_MAX: Final = 5.0
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_client, arguments)
-
-
-@click.command("certs client")
+@click_command("certs client")
 @click.option(
     "--into",
     "folder",
@@ -72,7 +68,7 @@ def run(arguments: Sequence[str]) -> int:
     help="Validity in days.",
 )
 @data_dir_option
-def _client(folder: Path, name: str, days: int, data_dir: Path) -> None:
+def run(folder: Path, name: str, days: int, data_dir: Path) -> None:
     """Issue a certificate for a client of nodes that run with --client-tls. Run this on a voter.
 
     Writes ca.crt, client.crt and client.key, and prints the settings for an API server. Run it

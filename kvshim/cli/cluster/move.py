@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -11,10 +10,10 @@ import click
 from kvshim.admin.calls import MOVE, MoveRequest
 from kvshim.cli.admin_options import (
     CommandUsageError,
+    click_command,
     data_dir_option,
     data_dir_to_change,
     node_at,
-    run_command,
 )
 from kvshim.cli.output import say
 from kvshim.cluster.operator.admin_socket import AdminError
@@ -28,11 +27,7 @@ _UNREADABLE: Final = "the address of the database cannot be read"
 """How version 0.2.0 refuses an address with a schema."""
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_move, arguments)
-
-
-@click.command("move")
+@click_command("move")
 @click.option(
     "--to",
     "url",
@@ -49,7 +44,7 @@ def run(arguments: Sequence[str]) -> int:
     help="Schema for the cluster's tables, if several clusters share the database.",
 )
 @data_dir_option
-def _move(url: str, schema: str, data_dir: Path) -> None:
+def run(url: str, schema: str, data_dir: Path) -> None:
     """Move the cluster's log to PostgreSQL. Run this on any node, while all nodes are running.
 
     Writes fail for a few seconds. Then each node continues as a front end at the same addresses,

@@ -2,31 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from kvshim.admin.calls import REMOVE_NODE, MemberRequest, RemoveNodeReply
-from kvshim.cli.admin_options import (
-    data_dir_option,
-    data_dir_to_change,
-    node_at,
-    run_command,
-)
+from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change, node_at
 from kvshim.cli.output import say
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.store.backend.member_file import read_member
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_remove_node, arguments)
-
-
-@click.command("remove-node")
+@click_command("remove-node")
 @click.argument("member")
 @data_dir_option
-def _remove_node(member: str, data_dir: Path) -> None:
+def run(member: str, data_dir: Path) -> None:
     """Remove a member by its ID or name. The member does not have to be running.
 
     Its ID is never reused. The only voter first hands over to a standby. To bring back a machine

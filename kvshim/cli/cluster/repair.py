@@ -2,29 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from kvshim.admin.calls import REPAIR, MemberRequest
 from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import (
-    data_dir_option,
-    data_dir_to_change,
-    node_at,
-    run_command,
-)
+from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change, node_at
 from kvshim.cli.output import say
 
 REPAIR_SECONDS_MAX = 2 * 3600.0
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_repair, arguments)
-
-
-@click.command("repair")
+@click_command("repair")
 @click.option(
     "--member",
     metavar="MEMBER",
@@ -32,7 +22,7 @@ def run(arguments: Sequence[str]) -> int:
     help="ID or name of the member to repair. Default: the local node.",
 )
 @data_dir_option
-def _repair(member: str, data_dir: Path) -> None:
+def run(member: str, data_dir: Path) -> None:
     """Replace a running member's store with the leader's, and compare it with the other members.
 
     If they match, the member's CORRUPT alarm is cleared. Repairing a healthy member is safe. A sole

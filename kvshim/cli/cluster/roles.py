@@ -2,33 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from kvshim.admin.calls import ROLES, RolesRequest
 from kvshim.cli.admin_options import (
+    click_command,
     data_dir_option,
     data_dir_to_change,
     data_dir_to_read,
     node_at,
-    run_command,
 )
 from kvshim.cli.output import say
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_roles, arguments)
-
-
-@click.command("roles")
+@click_command("roles")
 @click.option("--voters", type=int, help="Number of voters; must be odd.")
 @click.option(
     "--standbys", type=int, help="Number of standbys, which hold the data but do not vote."
 )
 @data_dir_option
-def _roles(voters: int | None, standbys: int | None, data_dir: Path) -> None:
+def run(voters: int | None, standbys: int | None, data_dir: Path) -> None:
     """Show or set the number of voters and standbys that the cluster maintains.
 
     This applies to members added with `kvshim join`; any further ones are spares. `kvshim status`

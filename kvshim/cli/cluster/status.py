@@ -17,11 +17,11 @@ from kvshim.base.json_values import to_json
 from kvshim.base.text import shell, utc
 from kvshim.cli.admin_options import (
     CommandUsageError,
+    click_command,
     data_dir_to_read,
     data_dir_unless,
     node_at,
     output_option,
-    run_command,
 )
 from kvshim.cli.output import say, say_json
 from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
@@ -44,11 +44,7 @@ _HOME_AND_CLEAR: Final = "\x1b[H\x1b[2J"
 _pem = click.Path(path_type=Path, exists=True, dir_okay=False, readable=True)
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_status, arguments)
-
-
-@click.command("status")
+@click_command("status")
 @data_dir_unless("endpoints")
 @output_option
 @click.option("--watch", is_flag=True, help="Refresh every two seconds until interrupted.")
@@ -74,7 +70,7 @@ def run(arguments: Sequence[str]) -> int:
     help="User name for the endpoints. Omit the password, which other users could see, to read it"
     f" from {PASSWORD_VARIABLE} or a prompt.",
 )
-def _status(
+def run(
     *,
     data_dir: Path,
     output: str,

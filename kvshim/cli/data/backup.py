@@ -17,6 +17,7 @@ from kvshim.admin.calls import (
     Empty,
     PruneRequest,
 )
+from kvshim.backup.layout.encryption import keys_in
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import (
     CommandUsageError,
@@ -28,13 +29,7 @@ from kvshim.cli.admin_options import (
     output_option,
     run_command,
 )
-from kvshim.cli.backup_source import (
-    BackupSource,
-    check_pin,
-    cluster_option,
-    key_file_option,
-    keys_in,
-)
+from kvshim.cli.backup_source import BackupSource, check_pin, cluster_option, key_file_option
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.data import backup_list, backup_prune
 from kvshim.cli.output import say

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field
 
-from kvshim.backup.destination.destinations import Destination, DestinationError, ProgressCallback
+from kvshim.backup.destination.destinations import Destination, DestinationError
 from kvshim.backup.layout.encryption import Keyring
 from kvshim.backup.layout.histories import History, not_replaced, read_histories
 from kvshim.backup.layout.times import format_start, format_time
@@ -17,7 +16,7 @@ from kvshim.backup.sending.moments import CLOCK_MS_MAX
 from kvshim.base.errors import KvshimError
 from kvshim.cli.backup_source import BackupSource, open_backups
 from kvshim.cli.output import say, say_json
-from kvshim.cli.progress import progress_bar
+from kvshim.cli.progress import SuccessiveBars
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 
 
@@ -107,13 +106,8 @@ async def _verify_history(
     options: VerifyOptions,
     result: _Result,
 ) -> None:
-    with scratch_dir() as folder, ExitStack() as bars:
-
-        def bar(what: str) -> ProgressCallback:
-            bars.close()
-            return bars.enter_context(progress_bar(what))
-
-        verification = Verification(destination, history, keys, folder, bar)
+    with scratch_dir() as folder, SuccessiveBars() as bars:
+        verification = Verification(destination, history, keys, folder, bars.begin)
         for problem in await verification.missing():
             _report_problem(problem, options, result)
         async for each in verification.every() if options.every else verification.newest():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -11,12 +11,7 @@ import click
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import create_private, publish
-from kvshim.cli.admin_options import (
-    FilePath,
-    data_dir_option,
-    data_dir_to_change,
-    run_command,
-)
+from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
 from kvshim.node.startup.data_dir_facts import gather
@@ -31,14 +26,10 @@ class ExportError(KvshimError):
     """No snapshot was written. The message says why."""
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_export, arguments)
-
-
-@click.command("export")
+@click_command("export")
 @click.argument("file", type=FilePath())
 @data_dir_option
-def _export(file: Path, data_dir: Path) -> None:
+def run(file: Path, data_dir: Path) -> None:
     """Write a stopped node's data to FILE, as a snapshot for `etcdutl snapshot restore`.
 
     For a running node, use `etcdctl snapshot save`.

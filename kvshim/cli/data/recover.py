@@ -8,7 +8,7 @@ compares the member with the others and with the backups (`kvshim.cluster.operat
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -21,9 +21,9 @@ from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
     CommandUsageError,
     FilePath,
+    click_command,
     data_dir_option,
     data_dir_to_change,
-    run_command,
 )
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.output import say
@@ -59,11 +59,7 @@ from kvshim.store.backend.datadir import RAFT_NAME, DataDir
 from kvshim.store.backend.member_file import CACHE, MEMBER_NAME
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_recover, arguments)
-
-
-@click.command("recover")
+@click_command("recover")
 @click.option(
     "--from-this-node", is_flag=True, help="Create the new cluster from this node's data."
 )
@@ -84,7 +80,7 @@ def run(arguments: Sequence[str]) -> int:
     ACCEPT_LOSS, is_flag=True, help="Recover even if a member or the backups have newer data."
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def _recover(
+def run(
     *,
     from_this_node: bool,
     data_dir: Path,

@@ -8,18 +8,18 @@ Backups of `--backup-to` are selected by time and restored as a whole member
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
 import click
 
-from kvshim.backup.destination.destinations import ProgressCallback
 from kvshim.base.text import shell
-from kvshim.cli.admin_options import CommandUsageError, DataDirPath, run_command
+from kvshim.cli.admin_options import CommandUsageError, DataDirPath, click_command
 from kvshim.cli.backup_source import (
     folder_of,
     holds_backups,
+    refuse_backup_file,
     use_service_credentials,
 )
 from kvshim.cli.become_node import become_node
@@ -54,7 +54,7 @@ from kvshim.cli.data.restore_steps import (
     unknown_flags_lines,
 )
 from kvshim.cli.output import say
-from kvshim.cli.progress import progress_bar
+from kvshim.cli.progress import SuccessiveBars
 from kvshim.cluster.membership.own_address import peer_url
 from kvshim.config.environment import given_variables
 from kvshim.config.joiner_flags import advertised
@@ -73,11 +73,7 @@ from kvshim.node.startup.restored_peers import needs_own_ca, peer_urls_by_flags
 from kvshim.store.backend.datadir import RAFT_NAME
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_restore, arguments)
-
-
-@click.command("restore")
+@click_command("restore")
 @click.option(
     "--from",
     "source",
@@ -110,7 +106,7 @@ def run(arguments: Sequence[str]) -> int:
 )
 @click.option("--start", is_flag=True, help="Start the node after the restore.")
 @click.argument("flags", nargs=-1, metavar="[-- flags]", type=click.UNPROCESSED)
-def _restore(
+def run(
     *,
     source: str,
     data_dir: Path | None,
@@ -259,11 +255,7 @@ def _store_file(source: str) -> Path | None:
     path = folder_of(source)
     if path is None or holds_backups(path):
         return None
-    if path.name.endswith((".db.zst", ".db.zst.age")):
-        raise CommandUsageError(
-            f"{path} is a single file of a backup: pass the whole backup destination, as in"
-            " --backup-to"
-        )
+    refuse_backup_file(path)
     stores = (path / name for name in ("member", "snap", RAFT_NAME))
     return path if path.is_file() or any(store.exists() for store in stores) else None
 
@@ -272,13 +264,8 @@ async def _make_member(
     source: str, data_dir: Path, choice: Choice, new: NewMember
 ) -> RestoredMember:
     plan = await choice.plan(source)
-    with ExitStack() as bars:
-
-        def bar(what: str) -> ProgressCallback:
-            bars.close()  # the previous bar is complete
-            return bars.enter_context(progress_bar(what))
-
-        made = await restore(plan, data_dir, new, bar)
+    with SuccessiveBars() as bars:
+        made = await restore(plan, data_dir, new, bars.begin)
     say_restored(plan, choice, made.rebuilt)
     if not new.rehearsal:
         warn_if_alive(plan)

@@ -13,6 +13,7 @@ from typing import Final
 
 import click
 
+from kvshim.backup.layout.encryption import keys_in
 from kvshim.backup.layout.times import format_moment
 from kvshim.backup.restore.restore_plan import RebuiltStore, RestorePlan, RestorePoint, plan_restore
 from kvshim.backup.restore.restore_selection import BackupNotFound, SeveralClusters
@@ -22,7 +23,6 @@ from kvshim.cli.backup_source import (
     check_pin,
     cluster_option,
     key_file_option,
-    keys_in,
     nearby_backups,
     open_backups,
 )

@@ -8,7 +8,7 @@ from itertools import zip_longest
 
 import click
 
-from kvshim.cli.admin_options import CommandUsageError, output_option, run_command
+from kvshim.cli.admin_options import CommandUsageError, click_command, output_option
 from kvshim.cli.inspecting.history import DIFF_STYLES
 from kvshim.cli.inspecting.reach_text import reach_json, say_reach, window_json, window_warnings
 from kvshim.cli.inspecting.scope_options import Selected, scope_options
@@ -29,11 +29,7 @@ from kvshim.inspection.mistyped import name_hint, release_hint
 from kvshim.inspection.periods import When
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_diff, arguments)
-
-
-@click.command("diff")
+@click_command("diff")
 @scope_options
 @prefix_option
 @since_options
@@ -45,7 +41,7 @@ def run(arguments: Sequence[str]) -> int:
 @source_options
 @show_secrets_option
 @output_option
-def _diff(
+def run(
     *,
     selected: Selected,
     prefix: bool,

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final
 
 import click
 
 from kvshim.base.text import format_size
-from kvshim.cli.admin_options import output_option, run_command
+from kvshim.cli.admin_options import click_command, output_option
 from kvshim.cli.inspecting.reach_text import reach_json, say_reach, window_json, window_warnings
 from kvshim.cli.inspecting.source_options import (
     Where,
@@ -29,11 +29,7 @@ from kvshim.inspection.usage import By, Order, Usage, UsageQuery, UsageReport, u
 _UNNAMED: Final = {By.RESOURCE: "(other keys)", By.NAMESPACE: "(no namespace)", By.KEY: ""}
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_du, arguments)
-
-
-@click.command("du")
+@click_command("du")
 @name_options(required=False)
 @prefix_option
 @click.option(
@@ -53,7 +49,7 @@ def run(arguments: Sequence[str]) -> int:
 @moment_options
 @source_options
 @output_option
-def _du(
+def run(
     *,
     name: str,
     namespace: str,

@@ -8,7 +8,7 @@ from typing import Final
 import click
 
 from kvshim.backup.layout.times import format_start
-from kvshim.cli.admin_options import output_option, run_command
+from kvshim.cli.admin_options import click_command, output_option
 from kvshim.cli.inspecting.reach_text import (
     moment_json,
     reach_json,
@@ -38,11 +38,7 @@ from kvshim.inspection.source import Moment
 DIFF_STYLES: Final = {r"^    \+.*": Style.GREEN, r"^    -.*": Style.RED, r"^    @@.*": Style.CYAN}
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_history, arguments)
-
-
-@click.command("history")
+@click_command("history")
 @name_options(required=False)
 @prefix_option
 @click.option("--diff", is_flag=True, help="Print a diff below each change.")
@@ -55,7 +51,7 @@ def run(arguments: Sequence[str]) -> int:
 @source_options
 @show_secrets_option
 @output_option
-def _history(
+def run(
     *,
     name: str,
     namespace: str,

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
 
 import click
 
 from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import CommandUsageError, run_command
+from kvshim.cli.admin_options import CommandUsageError, click_command
 from kvshim.cli.inspecting.reach_text import say_reach
 from kvshim.cli.inspecting.source_options import (
     Where,
@@ -24,11 +23,7 @@ from kvshim.inspection.lookup import look_up
 from kvshim.inspection.periods import When
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_show, arguments)
-
-
-@click.command("show")
+@click_command("show")
 @name_options(required=True)
 @moment_options
 @source_options
@@ -39,7 +34,7 @@ def run(arguments: Sequence[str]) -> int:
 @click.option(
     "--raw", is_flag=True, help="Write the stored bytes, also of a Secret, to a file or a pipe."
 )
-def _show(
+def run(
     *,
     name: str,
     namespace: str,

@@ -24,17 +24,18 @@ from kvshim.cli.admin_options import (
     data_dir_unless,
     refuse_unreadable,
 )
-from kvshim.cli.backup_source import cluster_option, folder_of, holds_backups, key_file_option
+from kvshim.cli.backup_source import (
+    cluster_option,
+    folder_of,
+    holds_backups,
+    key_file_option,
+    refuse_backup_file,
+)
 from kvshim.cli.time_option import parse_time
 from kvshim.inspection.inspector import Decoding, Inspector, Target
 from kvshim.inspection.kubernetes.encryption import BadEncryptionConfig, EncryptionConfig
 from kvshim.inspection.kubernetes.values import Secrets
-from kvshim.inspection.opening import (
-    BackupOptions,
-    open_backups,
-    open_data_dir,
-    open_store,
-)
+from kvshim.inspection.opening import BackupOptions, open_backups, open_data_dir, open_store
 from kvshim.inspection.periods import When
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 from kvshim.inspection.source import Moment
@@ -334,11 +335,7 @@ def _stored_at(source: str) -> Path | None:
         return None
     if not path.exists():
         raise KvshimError(f"{path} does not exist: check --from")
-    if path.name.endswith((".db.zst", ".db.zst.age")):
-        raise CommandUsageError(
-            f"{path} is a single file of a backup: pass the whole backup destination, as in"
-            " --backup-to"
-        )
+    refuse_backup_file(path)
     if (
         path.is_dir()
         and not store_in(path)

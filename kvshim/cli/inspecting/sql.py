@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final
 
 import click
 
 from kvshim.base.text import printable
-from kvshim.cli.admin_options import CommandUsageError, run_command
+from kvshim.cli.admin_options import CommandUsageError, click_command
 from kvshim.cli.inspecting.reach_text import moment_json, reach_json, say_reach
 from kvshim.cli.inspecting.source_options import (
     Where,
@@ -33,11 +33,7 @@ _FORMULA: Final = re.compile(r"\s*[-+=@－＋＝＠]")
 """How a cell begins that a spreadsheet evaluates."""
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_sql, arguments)
-
-
-@click.command("sql")
+@click_command("sql")
 @click.argument("text", metavar="[QUERY]", required=False)
 @moment_options
 @source_options
@@ -65,7 +61,7 @@ def run(arguments: Sequence[str]) -> int:
     metavar="MIB",
     help="Memory limit for sorting and joining, and again for the result.",
 )
-def _sql(
+def run(
     *,
     text: str | None,
     when: When,

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 import click
 
-from kvshim.cli.admin_options import CommandUsageError, FilePath, run_command
+from kvshim.cli.admin_options import CommandUsageError, FilePath, click_command
 from kvshim.cli.inspecting.reach_text import say_reach
 from kvshim.cli.inspecting.scope_options import Selected, scope_options
 from kvshim.cli.inspecting.source_options import (
@@ -34,11 +34,7 @@ from kvshim.inspection.undo_window import plan_window
 _STYLES: Final = {**LABELS, r"^  -.*": Style.RED, r"^  \+.*": Style.GREEN}
 
 
-def run(arguments: Sequence[str]) -> int:
-    return run_command(_undo, arguments)
-
-
-@click.command("undo")
+@click_command("undo")
 @scope_options
 @moment_options
 @since_options
@@ -56,7 +52,7 @@ def run(arguments: Sequence[str]) -> int:
     is_flag=True,
     help="Also print objects that the source still has, such as a snapshot from before.",
 )
-def _undo(
+def run(
     *,
     selected: Selected,
     when: When,
