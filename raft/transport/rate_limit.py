@@ -22,24 +22,20 @@ class RateLimiter:
         self._tokens = float(rate.burst)
         self._last = 0.0
 
+    def exceeded(self, now: float) -> bool:
+        """Take a token at monotonic time `now`; True if there is none."""
+        more = (now - self._last) * self._rate.per_second
+        self._tokens, self._last = min(self._rate.burst, self._tokens + more), now
+        if self._tokens < 1:
+            return True
+        self._tokens -= 1
+        return False
+
     def try_acquire(self) -> bool:
         """Take a token if there is one."""
-        self._refill()
-        if self._tokens < 1:
-            return False
-        self._tokens -= 1
-        return True
+        return not self.exceeded(asyncio.get_running_loop().time())
 
     async def acquire(self) -> None:
         """Take a token; waits until there is one."""
-        self._refill()
-        while self._tokens < 1:
+        while not self.try_acquire():  # noqa: ASYNC110 - tokens come with time, not with an event
             await asyncio.sleep((1 - self._tokens) / self._rate.per_second)
-            self._refill()
-        self._tokens -= 1
-
-    def _refill(self) -> None:
-        now = asyncio.get_running_loop().time()
-        more = (now - self._last) * self._rate.per_second
-        self._tokens = min(self._rate.burst, self._tokens + more)
-        self._last = now

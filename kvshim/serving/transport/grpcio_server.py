@@ -34,8 +34,6 @@ PENDING_REQUESTS_MAX = 100_000
 CANCEL_SECONDS_MAX = 1.0
 """After the grace period, for cancelled calls to send their status."""
 
-GrpcioOptions = ServerOptions
-
 
 class GrpcioServer:
     """A gRPC server on any number of addresses."""
@@ -43,7 +41,7 @@ class GrpcioServer:
     def __init__(
         self,
         methods: Sequence[Method],
-        options: GrpcioOptions,
+        options: ServerOptions,
         metrics: CallMetrics,
         log: Logger,
         expiry: ClientExpiry | None = None,
@@ -110,7 +108,7 @@ class GrpcioServer:
         self._log.error(LogEvent.HANDLER_FAILED, method=path, exc_info=error)
 
 
-def channel_arguments(options: GrpcioOptions) -> list[tuple[str, int]]:
+def channel_arguments(options: ServerOptions) -> list[tuple[str, int]]:
     """Names are gRPC core's; times are in milliseconds."""
     arguments = [
         ("grpc.so_reuseport", int(options.reuse_port)),

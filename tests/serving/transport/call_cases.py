@@ -8,7 +8,8 @@ import pytest
 from grpc.aio import AioRpcError
 
 from kvshim.pb.etcd import rpc_pb2
-from tests.serving.transport.serving import LOCAL, SERVICE, GrpcioOptions, Served, serving
+from kvshim.serving.transport.options import ServerOptions
+from tests.serving.transport.serving import LOCAL, SERVICE, Served, serving
 from tests.support.waiting import async_wait_until
 
 
@@ -119,7 +120,7 @@ async def test_malformed_messages_are_refused():
 
 
 async def test_an_oversized_message_is_refused_with_grpc_gos_text():
-    options = GrpcioOptions(listen_urls=(LOCAL,), request_bytes_max=1000)
+    options = ServerOptions(listen_urls=(LOCAL,), request_bytes_max=1000)
     size_max = options.message_bytes_max
     async with serving(options) as served:
         call = served.channel.unary_unary(SERVICE + "Unary")
@@ -136,7 +137,7 @@ async def test_an_oversized_message_is_refused_with_grpc_gos_text():
 
 
 async def test_a_message_over_the_limit_on_a_stream_ends_it():
-    options = GrpcioOptions(listen_urls=(LOCAL,), request_bytes_max=1000)
+    options = ServerOptions(listen_urls=(LOCAL,), request_bytes_max=1000)
     async with serving(options) as served:
         stream = served.bidi()
         await stream.write(rpc_pb2.RangeRequest(key=b"k" * (options.message_bytes_max + 1)))

@@ -14,8 +14,9 @@ from grpc.aio import AioRpcError
 from kvshim.base.errors import StartupError
 from kvshim.config import Scheme, Url
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.serving.transport.grpcio_server import GrpcioOptions, channel_arguments
+from kvshim.serving.transport.grpcio_server import channel_arguments
 from kvshim.serving.transport.listeners import listen
+from kvshim.serving.transport.options import ServerOptions
 from tests.serving.transport.serving import LOCAL, serving, unary
 from tests.support.messages import pattern, wording
 
@@ -24,7 +25,7 @@ async def test_listening_on_a_used_port_fails_with_one_sentence(capfd: pytest.Ca
     with socket.create_server(("127.0.0.1", 0)) as taken:
         url = Url(Scheme.HTTP, "127.0.0.1", taken.getsockname()[1])
         with pytest.raises(StartupError) as caught:
-            async with serving(GrpcioOptions(listen_urls=(url,))):
+            async with serving(ServerOptions(listen_urls=(url,))):
                 pass
     assert str(caught.value) == (wording("listen.address_in_use", url=url))
     assert capfd.readouterr().err == "", "and grpc says nothing of its own"
@@ -33,14 +34,14 @@ async def test_listening_on_a_used_port_fails_with_one_sentence(capfd: pytest.Ca
 async def test_two_servers_cannot_share_a_port():
     async with serving() as served:
         with pytest.raises(StartupError, match=pattern(wording("listen.address_in_use"))):
-            async with serving(GrpcioOptions(listen_urls=(served.urls[0],))):
+            async with serving(ServerOptions(listen_urls=(served.urls[0],))):
                 pass
 
 
 async def test_two_servers_share_a_port_if_asked_to():
-    first = GrpcioOptions(listen_urls=(LOCAL,), reuse_port=True)
+    first = ServerOptions(listen_urls=(LOCAL,), reuse_port=True)
     async with serving(first) as served:
-        second = GrpcioOptions(listen_urls=(served.urls[0],), reuse_port=True)
+        second = ServerOptions(listen_urls=(served.urls[0],), reuse_port=True)
         async with serving(second) as other:
             assert (await other.unary(b"four")).count == 4
 
@@ -48,12 +49,12 @@ async def test_two_servers_share_a_port_if_asked_to():
 async def test_listening_on_another_machines_address_fails_with_one_sentence():
     url = Url(Scheme.HTTP, "192.0.2.1", 2379)
     with pytest.raises(StartupError, match=pattern(wording("listen.address_not_local"))):
-        async with serving(GrpcioOptions(listen_urls=(url,))):
+        async with serving(ServerOptions(listen_urls=(url,))):
             pass
 
 
 async def test_a_url_without_a_host_listens_on_all_addresses_of_both_families():
-    async with serving(GrpcioOptions(listen_urls=(Url(Scheme.HTTP, "", 0),))) as served:
+    async with serving(ServerOptions(listen_urls=(Url(Scheme.HTTP, "", 0),))) as served:
         port = served.urls[0].port
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
             assert (await unary(channel, b"four", timeout=5)).count == 4
@@ -64,7 +65,7 @@ async def test_a_unix_socket(tmp_path: Path):
     url = Url(Scheme.UNIX, str(path), 0)
     listen(url).close()  # a killed process leaves its socket behind
     assert path.exists()
-    async with serving(GrpcioOptions(listen_urls=(url,))) as served:
+    async with serving(ServerOptions(listen_urls=(url,))) as served:
         assert stat.S_ISSOCK(os.stat(path).st_mode)
         assert (await served.unary(b"four")).count == 4
         with pytest.raises(StartupError, match=pattern(wording("listen.address_in_use"))):
@@ -78,7 +79,7 @@ async def test_a_file_in_the_place_of_a_unix_socket_is_kept(tmp_path: Path):
     path.write_text("data")
     url = Url(Scheme.UNIX, str(path), 0)
     with pytest.raises(StartupError, match=pattern(wording("listen.not_a_socket"))):
-        async with serving(GrpcioOptions(listen_urls=(url,))):
+        async with serving(ServerOptions(listen_urls=(url,))):
             pass
     assert path.read_text() == "data"
 
@@ -90,7 +91,7 @@ PING = b"\x00\x00\x08\x06\x00\x00\x00\x00\x00" + b"kvshim!?"
 PING_ACK_HEADER = b"\x00\x00\x08\x06\x01\x00\x00\x00\x00"
 
 
-async def pinged(options: GrpcioOptions, pings: int, every_seconds: float) -> bytes:
+async def pinged(options: ServerOptions, pings: int, every_seconds: float) -> bytes:
     """The server's output on a connection without calls that pings at this interval."""
     async with serving(options) as served:
         reader, writer = await asyncio.open_connection("127.0.0.1", served.urls[0].port)
@@ -114,27 +115,27 @@ async def pinged(options: GrpcioOptions, pings: int, every_seconds: float) -> by
 
 
 async def test_idle_connections_may_ping_at_the_agreed_interval():
-    options = GrpcioOptions(listen_urls=(LOCAL,), keepalive_min_time_seconds=0.3)
+    options = ServerOptions(listen_urls=(LOCAL,), keepalive_min_time_seconds=0.3)
     output = await pinged(options, pings=6, every_seconds=0.35)
     assert output.count(PING_ACK_HEADER) == 6
     assert b"too_many_pings" not in output
 
 
 async def test_pings_faster_than_agreed_end_the_connection():
-    options = GrpcioOptions(listen_urls=(LOCAL,))
+    options = ServerOptions(listen_urls=(LOCAL,))
     output = await pinged(options, pings=6, every_seconds=0.1)
     assert b"too_many_pings" in output
 
 
 async def test_pings_are_free_without_a_minimum_interval():
-    options = GrpcioOptions(listen_urls=(LOCAL,), keepalive_min_time_seconds=0)
+    options = ServerOptions(listen_urls=(LOCAL,), keepalive_min_time_seconds=0)
     output = await pinged(options, pings=20, every_seconds=0.01)
     assert output.count(PING_ACK_HEADER) == 20
     assert b"too_many_pings" not in output
 
 
 def test_the_defaults_of_server_options_are_etcds():
-    arguments = dict(channel_arguments(GrpcioOptions(listen_urls=(LOCAL,))))
+    arguments = dict(channel_arguments(ServerOptions(listen_urls=(LOCAL,))))
     assert arguments["grpc.http2.min_ping_interval_without_data_ms"] == 5_000
     assert arguments["grpc.keepalive_permit_without_calls"] == 1
     assert arguments["grpc.keepalive_time_ms"] == 7_200_000
@@ -184,7 +185,7 @@ async def ended_by_the_server(stream: Any) -> None:
 
 
 async def test_streams_on_one_connection_are_limited():
-    options = GrpcioOptions(listen_urls=(LOCAL,), concurrent_streams_max=2)
+    options = ServerOptions(listen_urls=(LOCAL,), concurrent_streams_max=2)
     async with serving(options) as served:
         streams = [served.bidi() for _ in range(2)]
         for stream in streams:

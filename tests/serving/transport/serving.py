@@ -13,7 +13,8 @@ from kvshim.base.rpc import Bidi, BidiCall, Call, Method, ServerStream, SlicedBo
 from kvshim.config import MetricsLevel, Scheme, Url
 from kvshim.metrics.registry import Metrics
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.serving.transport.grpcio_server import GrpcioOptions, GrpcioServer
+from kvshim.serving.transport.grpcio_server import GrpcioServer
+from kvshim.serving.transport.options import ServerOptions
 
 LOCAL = Url(Scheme.HTTP, "127.0.0.1", 0)
 RANGE = rpc_pb2.RangeRequest
@@ -172,10 +173,10 @@ def _dump(message: Any) -> bytes:
 
 @asynccontextmanager
 async def serving(
-    options: GrpcioOptions | None = None, channel_options: Any = ()
+    options: ServerOptions | None = None, channel_options: Any = ()
 ) -> AsyncIterator[Served]:
     """A server on the addresses of `options`; the channel goes to the first, without TLS."""
-    options = options or GrpcioOptions(listen_urls=(LOCAL,))
+    options = options or ServerOptions(listen_urls=(LOCAL,))
     handlers, log, metrics = Handlers(), LogBook(), Metrics(MetricsLevel.EXTENSIVE)
     server = GrpcioServer(handlers.methods(), options, metrics.calls, log)
     urls = server.bind()

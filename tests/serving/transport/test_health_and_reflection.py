@@ -17,7 +17,8 @@ from kvshim.metrics.registry import Metrics
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.api.health import HealthService
 from kvshim.serving.api.reflection import ReflectionService, service_names
-from kvshim.serving.transport.grpcio_server import GrpcioOptions, GrpcioServer
+from kvshim.serving.transport.grpcio_server import GrpcioServer
+from kvshim.serving.transport.options import ServerOptions
 from tests.serving.transport.serving import LOCAL, LogBook
 
 SERVING = health_pb2.HealthCheckResponse.SERVING
@@ -31,7 +32,7 @@ async def node() -> AsyncIterator[tuple[HealthService, Any]]:
     ranges = Unary("/etcdserverpb.KV/Range", rpc_pb2.RangeRequest, health.check)
     methods = [*health.methods(), ranges]
     methods += ReflectionService(service_names(methods)).methods()
-    options = GrpcioOptions(listen_urls=(LOCAL,))
+    options = ServerOptions(listen_urls=(LOCAL,))
     server = GrpcioServer(methods, options, Metrics().calls, LogBook())
     [url] = server.bind()
     await server.start()

@@ -16,7 +16,7 @@ from grpc.aio import AioRpcError
 
 from kvshim.base.errors import StartupError
 from kvshim.config import Scheme, TlsVersion, Url
-from kvshim.serving.transport.grpcio_server import GrpcioOptions
+from kvshim.serving.transport.options import ServerOptions
 from kvshim.serving.transport.tls.options import TlsOptions
 from tests.serving.transport.certs import Authority, Issued
 from tests.serving.transport.serving import LOCAL, Served, serving, unary
@@ -30,8 +30,8 @@ def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path)
 
 
-def options_for(server: Issued, **tls: Any) -> GrpcioOptions:
-    return GrpcioOptions(
+def options_for(server: Issued, **tls: Any) -> ServerOptions:
+    return ServerOptions(
         listen_urls=(SECURE,), tls=TlsOptions(server.cert_file, server.key_file, **tls)
     )
 
@@ -143,7 +143,7 @@ async def test_renewed_certificates_are_served_to_new_connections(
 
 async def test_plain_and_secure_addresses_together(authority: Authority):
     server = authority.issue("server")
-    options = GrpcioOptions(
+    options = ServerOptions(
         listen_urls=(SECURE, LOCAL), tls=TlsOptions(server.cert_file, server.key_file)
     )
     async with serving(options) as served:
@@ -166,7 +166,7 @@ async def test_flags_that_grpcio_cannot_obey_are_refused_by_name(authority: Auth
 
 async def test_https_without_a_certificate_is_refused():
     with pytest.raises(StartupError, match="--cert-file, --key-file"):
-        async with serving(GrpcioOptions(listen_urls=(SECURE,))):
+        async with serving(ServerOptions(listen_urls=(SECURE,))):
             pass
 
 
@@ -187,14 +187,14 @@ from pathlib import Path
 from kvshim.serving.transport import grpcio_environment
 grpcio_environment.prepare([sys.argv[3]])
 from kvshim.config import Scheme, Url
-from kvshim.serving.transport.grpcio_server import GrpcioOptions
+from kvshim.serving.transport.options import ServerOptions
 from kvshim.serving.transport.tls.options import TlsOptions
 from tests.serving.transport.serving import serving
 
 async def main():
     tls = TlsOptions(Path(sys.argv[1]), Path(sys.argv[2]), cipher_suites=(sys.argv[3],))
     url = Url(Scheme.HTTPS, "127.0.0.1", 0)
-    async with serving(GrpcioOptions(listen_urls=(url,), tls=tls)) as served:
+    async with serving(ServerOptions(listen_urls=(url,), tls=tls)) as served:
         print(served.urls[0].port, flush=True)
         await asyncio.sleep(30)
 

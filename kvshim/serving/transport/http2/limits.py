@@ -1,4 +1,4 @@
-"""Limits of what one client may cost the server, each with its reason. Pure data and a meter.
+"""Limits of what one client may cost the server, each with its reason. Pure.
 
 Those without a flag are far above what etcd's clients do. docs/limits.md lists them for operators.
 """
@@ -10,7 +10,7 @@ from typing import Final
 
 from kvshim.limits import Limit
 from kvshim.serving.transport.http2.wire import ErrorCode, Http2ConnectionError
-from raft.transport.rate_limit import Rate
+from raft.transport.rate_limit import Rate, RateLimiter
 
 RAPID_RESET_SECONDS: Final = 0.1
 """A stream that is reset later than this after its headers was cancelled, or has timed out."""
@@ -104,34 +104,15 @@ class Http2Limits:
     be read, and answers that wait for the windows of their streams."""
 
 
-class Meter:
-    """A token bucket that detects when something happens more often than its rate allows."""
-
-    __slots__ = ("_last", "_rate", "_tokens")
-
-    def __init__(self, rate: Rate) -> None:
-        self._rate = rate
-        self._tokens = float(rate.burst)
-        self._last = 0.0
-
-    def exceeded(self, now: float) -> bool:
-        """Count one event at monotonic time `now`; True if it was too many."""
-        rate = self._rate
-        refill = (now - self._last) * rate.per_second
-        self._tokens = min(rate.burst, self._tokens + refill) - 1
-        self._last = now
-        return self._tokens < 0
-
-
 class FloodGuard:
     """Counts frames that are limited per client. Raises Http2ConnectionError for one too many."""
 
     def __init__(self, limits: Http2Limits) -> None:
         self.now = 0.0
         """Monotonic time of the bytes that are being read."""
-        self._resets = Meter(limits.resets)
-        self._settings = Meter(limits.settings)
-        self._idle_frames = Meter(limits.idle_frames)
+        self._resets = RateLimiter(limits.resets)
+        self._settings = RateLimiter(limits.settings)
+        self._idle_frames = RateLimiter(limits.idle_frames)
         self._late_frames = 0
 
     def stream_opened(self) -> None:

@@ -10,8 +10,9 @@ between two calls.
 from __future__ import annotations
 
 from kvshim.limits import Limit
-from kvshim.serving.transport.http2.limits import Http2Limits, Meter
+from kvshim.serving.transport.http2.limits import Http2Limits
 from kvshim.serving.transport.http2.wire import ErrorCode, Http2ConnectionError
+from raft.transport.rate_limit import RateLimiter
 
 
 class PingPolicy:
@@ -20,7 +21,7 @@ class PingPolicy:
     def __init__(self, limits: Http2Limits, between_seconds: float) -> None:
         self._between_seconds = between_seconds
         self._strikes_max = limits.ping_strikes_max
-        self._meter = Meter(limits.pings)
+        self._meter = RateLimiter(limits.pings)
         self._strikes = 0
         self._last = float("-inf")
 

@@ -8,10 +8,10 @@ import pytest
 from kvshim.base.errors import Code
 from kvshim.limits import Limit
 from kvshim.serving.transport.http2.events import CallReset, LimitReached
-from kvshim.serving.transport.http2.limits import LATE_FRAMES_PER_STREAM, Http2Limits, Meter
+from kvshim.serving.transport.http2.limits import LATE_FRAMES_PER_STREAM, Http2Limits
 from kvshim.serving.transport.http2.request import HEAD_BYTES_CACHED_MAX, HeadTable
 from kvshim.serving.transport.http2.stream import RESET_REMEMBERED_MAX, StreamTable
-from raft.transport.rate_limit import Rate
+from raft.transport.rate_limit import Rate, RateLimiter
 from tests.serving.transport.http2 import peer as p
 from tests.serving.transport.http2.peer import Peer, message, raw_frame, request_headers
 from tests.support.messages import says, wording
@@ -20,7 +20,7 @@ CALM = 11
 
 
 def test_a_meter_allows_its_burst_and_its_rate():
-    meter = Meter(Rate(burst=3, per_second=2))
+    meter = RateLimiter(Rate(burst=3, per_second=2))
     assert [meter.exceeded(100.0) for _ in range(4)] == [False, False, False, True]
     assert [meter.exceeded(102.0) for _ in range(4)] == [False, False, False, True]
     assert not meter.exceeded(1000.0)
