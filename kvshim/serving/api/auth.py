@@ -6,6 +6,8 @@ here they are linearizable reads, which return the same. Event loop.
 
 from __future__ import annotations
 
+from google.protobuf.message import Message
+
 from kvshim.auth.state import NOBODY, ROOT, AuthState, CallerIdentity
 from kvshim.base.errors import AuthOldRevision, RoleNotFound, UserNotFound
 from kvshim.base.rpc import Call, Method, Reply, Unary
@@ -41,48 +43,41 @@ class AuthService:
         """The service's table."""
         pb, auth = rpc_pb2, "/etcdserverpb.Auth/"
         return [
-            Unary(auth + "AuthEnable", pb.AuthEnableRequest, self.enable),
-            Unary(auth + "AuthDisable", pb.AuthDisableRequest, self.disable),
+            self._proposed("AuthEnable", "auth_enable"),
+            self._proposed("AuthDisable", "auth_disable"),
             Unary(auth + "AuthStatus", pb.AuthStatusRequest, self.status),
             Unary(auth + "Authenticate", pb.AuthenticateRequest, self.authenticate),
             Unary(auth + "UserAdd", pb.AuthUserAddRequest, self.user_add),
             Unary(auth + "UserGet", pb.AuthUserGetRequest, self.user_get),
             Unary(auth + "UserList", pb.AuthUserListRequest, self.user_list),
-            Unary(auth + "UserDelete", pb.AuthUserDeleteRequest, self.user_delete),
+            self._proposed("UserDelete", "user_delete"),
             Unary(
                 auth + "UserChangePassword",
                 pb.AuthUserChangePasswordRequest,
                 self.user_change_password,
             ),
-            Unary(auth + "UserGrantRole", pb.AuthUserGrantRoleRequest, self.user_grant_role),
-            Unary(auth + "UserRevokeRole", pb.AuthUserRevokeRoleRequest, self.user_revoke_role),
-            Unary(auth + "RoleAdd", pb.AuthRoleAddRequest, self.role_add),
+            self._proposed("UserGrantRole", "user_grant_role"),
+            self._proposed("UserRevokeRole", "user_revoke_role"),
+            self._proposed("RoleAdd", "role_add"),
             Unary(auth + "RoleGet", pb.AuthRoleGetRequest, self.role_get),
             Unary(auth + "RoleList", pb.AuthRoleListRequest, self.role_list),
-            Unary(auth + "RoleDelete", pb.AuthRoleDeleteRequest, self.role_delete),
-            Unary(
-                auth + "RoleGrantPermission",
-                pb.AuthRoleGrantPermissionRequest,
-                self.role_grant_permission,
-            ),
-            Unary(
-                auth + "RoleRevokePermission",
-                pb.AuthRoleRevokePermissionRequest,
-                self.role_revoke_permission,
-            ),
+            self._proposed("RoleDelete", "role_delete"),
+            self._proposed("RoleGrantPermission", "role_grant_permission"),
+            self._proposed("RoleRevokePermission", "role_revoke_permission"),
         ]
 
-    # --- enabling, disabling, logging in -------------------------------------------------------
+    def _proposed(self, name: str, kind: str) -> Method:
+        """A method whose request goes into the log as it is; `store.apply.auth` has its rules."""
+        stem = "Auth" + name.removeprefix("Auth")
+        response = getattr(rpc_pb2, f"{stem}Response")
 
-    async def enable(self, request: rpc_pb2.AuthEnableRequest, call: Call) -> Reply:
-        """Turn authentication on. The user root must exist."""
-        command = Command("auth_enable", request)
-        return await self._proposals.propose(command, rpc_pb2.AuthEnableResponse, call)
+        async def propose(request: Message, call: Call) -> Reply:
+            reply: Reply = await self._proposals.propose(Command(kind, request), response, call)
+            return reply
 
-    async def disable(self, request: rpc_pb2.AuthDisableRequest, call: Call) -> Reply:
-        """Turn authentication off. Users and roles stay."""
-        command = Command("auth_disable", request)
-        return await self._proposals.propose(command, rpc_pb2.AuthDisableResponse, call)
+        return Unary(f"/etcdserverpb.Auth/{name}", getattr(rpc_pb2, f"{stem}Request"), propose)
+
+    # --- status and logging in -----------------------------------------------------------------
 
     async def status(self, _request: rpc_pb2.AuthStatusRequest, call: Call) -> Reply:
         """Whether authentication is on, and its revision, for every caller."""
@@ -134,11 +129,6 @@ class AuthService:
         state = await self._as_admin(call)
         return rpc_pb2.AuthUserListResponse(header=self._headers.make(), users=sorted(state.users))
 
-    async def user_delete(self, request: rpc_pb2.AuthUserDeleteRequest, call: Call) -> Reply:
-        """Delete a user, and end the user's logins."""
-        command = Command("user_delete", request)
-        return await self._proposals.propose(command, rpc_pb2.AuthUserDeleteResponse, call)
-
     async def user_change_password(
         self, request: rpc_pb2.AuthUserChangePasswordRequest, call: Call
     ) -> Reply:
@@ -155,24 +145,7 @@ class AuthService:
         command = Command("user_change_password", changed)
         return await self._proposals.propose(command, rpc_pb2.AuthUserChangePasswordResponse, call)
 
-    async def user_grant_role(self, request: rpc_pb2.AuthUserGrantRoleRequest, call: Call) -> Reply:
-        """Give a user a role."""
-        command = Command("user_grant_role", request)
-        return await self._proposals.propose(command, rpc_pb2.AuthUserGrantRoleResponse, call)
-
-    async def user_revoke_role(
-        self, request: rpc_pb2.AuthUserRevokeRoleRequest, call: Call
-    ) -> Reply:
-        """Take a role from a user."""
-        command = Command("user_revoke_role", request)
-        return await self._proposals.propose(command, rpc_pb2.AuthUserRevokeRoleResponse, call)
-
     # --- roles ---------------------------------------------------------------------------------
-
-    async def role_add(self, request: rpc_pb2.AuthRoleAddRequest, call: Call) -> Reply:
-        """Add a role without permissions."""
-        command = Command("role_add", request)
-        return await self._proposals.propose(command, rpc_pb2.AuthRoleAddResponse, call)
 
     async def role_get(self, request: rpc_pb2.AuthRoleGetRequest, call: Call) -> Reply:
         """The permissions of a role, for administrators and for users with that role."""
@@ -190,27 +163,6 @@ class AuthService:
         """All names, in order."""
         state = await self._as_admin(call)
         return rpc_pb2.AuthRoleListResponse(header=self._headers.make(), roles=sorted(state.roles))
-
-    async def role_delete(self, request: rpc_pb2.AuthRoleDeleteRequest, call: Call) -> Reply:
-        """Delete a role, and take it from all users."""
-        command = Command("role_delete", request)
-        return await self._proposals.propose(command, rpc_pb2.AuthRoleDeleteResponse, call)
-
-    async def role_grant_permission(
-        self, request: rpc_pb2.AuthRoleGrantPermissionRequest, call: Call
-    ) -> Reply:
-        """Add a range of keys, or change the kind of permission for one."""
-        command = Command("role_grant_permission", request)
-        return await self._proposals.propose(command, rpc_pb2.AuthRoleGrantPermissionResponse, call)
-
-    async def role_revoke_permission(
-        self, request: rpc_pb2.AuthRoleRevokePermissionRequest, call: Call
-    ) -> Reply:
-        """Remove a range, which must be named exactly as it was granted."""
-        command = Command("role_revoke_permission", request)
-        return await self._proposals.propose(
-            command, rpc_pb2.AuthRoleRevokePermissionResponse, call
-        )
 
     # --- callers -------------------------------------------------------------------------------
 
