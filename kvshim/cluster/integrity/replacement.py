@@ -18,6 +18,7 @@ from kvshim.base.component import Job
 from kvshim.base.errors import CorruptStore
 from kvshim.base.text import shell
 from kvshim.cluster.integrity.copy_sources import CopySources
+from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.removed_alarms import clear_removed_alarms
 from kvshim.cluster.integrity.repair import Repair
@@ -32,8 +33,8 @@ from kvshim.store.apply.machine import ApplyMachine
 IDLE_POLL_SECONDS: Final = 0.5
 
 
-class StoreReplacement:
-    """Implements `corruption_handler.CorruptionHandler` by `Resync` and alarms."""
+class StoreReplacement(CorruptionHandler):
+    """Handles damage by `Resync` and alarms."""
 
     def __init__(
         self,
@@ -54,21 +55,17 @@ class StoreReplacement:
 
     @property
     def is_damaged(self) -> bool:
-        """See `CorruptionHandler.is_damaged`."""
         return bool(self._self_repair.finding)
 
     @property
     def is_replacing(self) -> bool:
-        """See `CorruptionHandler.is_replacing`."""
         return self._resync.is_replacing
 
     @property
     def replaced_total(self) -> int:
-        """See `CorruptionHandler.replaced_total`."""
         return self._resync.resyncs_total
 
     def serve(self, divergence: Divergence) -> None:
-        """See `CorruptionHandler.serve`."""
         context, calls = self._context, self._calls
         repair = Repair(self._resync, divergence, context.registry, context.leadership, calls)
         calls.answer(SEND_STORE, self._resync.handle)
@@ -77,7 +74,6 @@ class StoreReplacement:
         self._self_repair = SelfRepair(context, self._resync, repair, divergence)
 
     def corrupt_members(self) -> AbstractSet[int]:
-        """See `CorruptionHandler.corrupt_members`."""
         return self._context.alarms.corrupt
 
     async def set_corrupt(self, member_id: int, wrong: bool) -> None:  # noqa: FBT001
@@ -85,19 +81,16 @@ class StoreReplacement:
         await self._context.proposals.change_corrupt(member_id, wrong)
 
     def on_corrupt(self, error: CorruptStore) -> bool:
-        """See `CorruptionHandler.on_corrupt`."""
         self._self_repair.report(str(error))
         may_repair = self._context.config.self_repair or len(self._context.registry.holders) > 1
         return may_repair and self._resync.has_source
 
     async def on_scrub_damage(self, _reason: str) -> None:
-        """See `CorruptionHandler.on_scrub_damage`."""
         self._self_repair.report_scrub()
         while self.is_damaged and not self._self_repair.problem:  # noqa: ASYNC110 - it is rare
             await asyncio.sleep(IDLE_POLL_SECONDS)
 
     def causes(self) -> Iterable[Cause]:
-        """See `CorruptionHandler.causes`."""
         finding, problem = self._self_repair.finding, self._self_repair.problem
         if not finding:
             return ()
@@ -121,18 +114,14 @@ class StoreReplacement:
         )
 
     def jobs(self) -> Sequence[Job]:
-        """See `CorruptionHandler.jobs`."""
         return self._self_repair.run(), clear_removed_alarms(self._context)
 
     def starting_jobs(self) -> Sequence[Job]:
-        """See `CorruptionHandler.starting_jobs`."""
         return (self._self_repair.run_while_starting(),)
 
     async def stop(self) -> None:
-        """See `CorruptionHandler.stop`."""
         await self._sharing.stop()
         await self._resync.stop()
 
     def admin_handlers(self) -> Sequence[AdminHandler]:
-        """See `CorruptionHandler.admin_handlers`."""
         return (admin.REPAIR.answered_by(self._repair.admin),)

@@ -18,7 +18,7 @@ from kvshim.base.periodic import next_tick, run_periodically
 from kvshim.base.shortage import outlast_shortage
 from kvshim.cluster.membership.cluster_version import VersionRaiser
 from kvshim.cluster.membership.context import MemberContext
-from kvshim.cluster.membership.dataless_member import DatalessMember
+from kvshim.cluster.membership.dataless_member import DatalessMember, LocalMember
 from kvshim.cluster.membership.joined import Joined, Peer
 from kvshim.cluster.membership.member_calls import FOLLOW
 from kvshim.cluster.membership.peers import Peers
@@ -39,7 +39,7 @@ CHECK_SECONDS: Final = 60.0
 """Compare them this often, even if neither the members nor the version changed."""
 
 
-class ClusterMembership:
+class ClusterMembership(LocalMember):
     """Assigns member roles and publishes this member's attributes."""
 
     def __init__(self, context: MemberContext, peers: Peers) -> None:
@@ -135,13 +135,11 @@ class ClusterMembership:
             )
 
     def has_data(self) -> bool:
-        """See `LocalMember`."""
         own_id = self._context.registry.own_id
         with self._context.store.read_short() as view:
             return any(m.id == own_id and not m.spare for m in members_of(view))
 
     def attributes(self) -> MemberAttributesRequest:
-        """See `LocalMember`."""
         config, joined = self._context.config, self._joined
         return MemberAttributesRequest(
             id=self._context.registry.own_id,
@@ -165,7 +163,6 @@ class ClusterMembership:
         await self._context.registry.publish(request)
 
     async def remember(self, members: Sequence[Member]) -> None:
-        """See `LocalMember`."""
         if self._joined is not None:
             kept = replace(self._joined, members=tuple(map(Peer.of, members)))
             await outlast_shortage(partial(kept.save, self._context.data_dir))

@@ -15,6 +15,7 @@ from kvshim.admin.calls import REPAIR, AdminHandler, MemberRequest, RepairReply
 from kvshim.admin.status import Cause
 from kvshim.base.component import Job
 from kvshim.base.errors import CorruptStore
+from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.majority import UNKNOWN_MEMBER
 from kvshim.cluster.joining.admission import find_member
@@ -27,7 +28,7 @@ from raft.types import LogError
 REASON_CHARACTERS_MAX: Final = 200
 
 
-class CacheDiscard:
+class CacheDiscard(CorruptionHandler):
     """`kvshim.cluster.integrity.corruption_handler.CorruptionHandler` for a front end.
 
     `discard` stops the node with the given reason, and makes the next start rebuild the store. Any
@@ -46,7 +47,6 @@ class CacheDiscard:
         self._discard = discard
 
     def serve(self, _divergence: Divergence) -> None:
-        """See `CorruptionHandler.serve`."""
         self._calls.answer(DISCARD_CACHE, self._handle_discard)
 
     def corrupt_members(self) -> AbstractSet[int]:
@@ -64,31 +64,25 @@ class CacheDiscard:
                     )
 
     def on_corrupt(self, error: CorruptStore) -> bool:
-        """See `CorruptionHandler.on_corrupt`."""
         self._discard(str(error))
         return False
 
     async def on_scrub_damage(self, reason: str) -> None:
-        """See `CorruptionHandler.on_scrub_damage`."""
         self._discard(reason)
 
     def causes(self) -> Sequence[Cause]:
-        """See `CorruptionHandler.causes`."""
         return ()
 
     def jobs(self) -> Sequence[Job]:
-        """See `CorruptionHandler.jobs`."""
         return ()
 
     def starting_jobs(self) -> Sequence[Job]:
-        """See `CorruptionHandler.starting_jobs`."""
         return ()
 
     async def stop(self) -> None:
         """See `CorruptionHandler.stop`: nothing runs in the background."""
 
     def admin_handlers(self) -> Sequence[AdminHandler]:
-        """See `CorruptionHandler.admin_handlers`."""
         return (REPAIR.answered_by(self._repair),)
 
     async def _handle_discard(self, reason: str) -> None:

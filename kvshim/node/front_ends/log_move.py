@@ -31,7 +31,7 @@ from kvshim.cluster.operator.database_causes import log_moves
 from kvshim.cluster.operator.outage import Outage
 from kvshim.config.datastore_url import split_schema
 from kvshim.logs import LogEvent
-from kvshim.node.front_ends.move_command import move_log
+from kvshim.node.front_ends.move_command import Mover, move_log
 from kvshim.node.startup.moved_log import as_front_end, forget_move, record_move, recorded_move
 from kvshim.pb.kvshim.command_pb2 import LogMoveRequest, LogMoveResponse
 from kvshim.store.apply.commands import Command
@@ -63,7 +63,7 @@ LEADER_SECONDS_MAX: Final = 10.0
 """How long a member that cannot query the database waits to learn the outcome from a leader."""
 
 
-class LogMove:
+class LogMove(Mover):
     """This member's part in a move of the log."""
 
     def __init__(
@@ -109,12 +109,10 @@ class LogMove:
 
     @property
     def has_leader(self) -> bool:
-        """See `Mover`."""
         return self._context.leadership.has_leader
 
     @property
     def is_in_progress(self) -> bool:
-        """See `Mover`."""
         return self._machine.log_move is not None
 
     def is_decided(self) -> bool:
@@ -139,7 +137,6 @@ class LogMove:
         return Empty()
 
     async def confirmed_term(self) -> int:
-        """See `Mover`."""
         while True:
             with suppress(NoLeader):
                 await self._context.reader.applied(await self._context.log.read_index())
@@ -147,7 +144,6 @@ class LogMove:
             await asyncio.sleep(RETRY_SECONDS)
 
     async def ask_leader(self, address: str) -> None:
-        """See `Mover`."""
         leader, payload = self._peers.leader_id(), address
         while payload:
             if leader == self._context.registry.own_id:

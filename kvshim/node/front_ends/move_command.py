@@ -27,9 +27,8 @@ POLL_SECONDS: Final = 0.05
 class Mover(Protocol):
     """The part of `LogMove` that the command drives."""
 
-    @property
-    def moved_to(self) -> str:
-        """The database that holds the log, once this member has recorded the move; else empty."""
+    moved_to: str
+    """The database that holds the log, once this member has recorded the move; else empty."""
 
     @property
     def has_leader(self) -> bool:

@@ -85,7 +85,6 @@ class FrontEndLog(PostgresLog):
         self._row = row
 
     async def start(self, machine: StateMachine) -> None:
-        """See `ReplicatedLog.start`."""
         self.connect(self.introduction)
         await self.announce(self._row)
         await super().start(machine)
@@ -93,7 +92,6 @@ class FrontEndLog(PostgresLog):
         self.reachability.start(self.introduction)
 
     async def stop(self) -> None:
-        """See `ReplicatedLog.stop`."""
         self.reachability.stop()
         await super().stop()
 

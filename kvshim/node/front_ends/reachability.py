@@ -100,12 +100,10 @@ class Reachability(PeerChecks):
             self._task.cancel()
 
     async def first_result(self) -> None:
-        """See `PeerChecks`."""
         if not self._log.status().leads:
             await self._checked.wait()
 
     def obstacle(self) -> Cause | None:
-        """See `PeerChecks`."""
         failure, status = self._writer, self._log.status()
         if failure is None or not failure.lasts or status.leads:
             return None
@@ -115,7 +113,6 @@ class Reachability(PeerChecks):
         return writer_unreachable(self._facts(status.member_id).name, writer, failure.reason)
 
     def causes(self) -> Sequence[Cause]:
-        """See `PeerChecks`."""
         obstacle = self.obstacle()
         return [*([obstacle] if obstacle else []), *self._warnings()]
 

@@ -143,7 +143,6 @@ class StorePeers(NoReceiver):
         return None
 
     async def snapshot_received(self, message: InstallSnapshot, path: Path) -> None:
-        """See `Receiver.snapshot_received`."""
         if message.sender != self._sender:
             remove_database(path)
             raise LogError("this snapshot was not requested")
