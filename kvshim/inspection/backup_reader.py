@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO, Final
 
@@ -26,11 +26,10 @@ from kvshim.backup.work.copier import SPARE_BYTES
 from kvshim.base.progress import Progress
 from kvshim.inspection.backup_segments import Segment
 from kvshim.inspection.source import NotKept
-from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import SCRATCH
-from kvshim.store.mvcc.store import Store
+from kvshim.store.mvcc.offline import opened_store
 
 _INSTEAD: Final = ", or set TMPDIR to a different directory"
 
@@ -84,7 +83,7 @@ class BackupReader:
                 await catalog.with_full_backups(destination, timeline)  # raises on an outage
                 return str(error)
             begin = self._indexes.seek(0, os.SEEK_END)
-            with closing(Store(Backend.open(path, SCRATCH))) as store:
+            with opened_store(path, SCRATCH) as store:
                 recorder = ChangeRecorder(store, self._append)
                 replayed = await replay_changes(
                     destination,

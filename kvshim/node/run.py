@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from kvshim.base.component import Job, first_of
+from kvshim.base.component import Job, cancel_and_wait, first_of
 from kvshim.base.errors import DataLost, KvshimError, MemberRetired, StartupError, StorageError
 from kvshim.base.shortage import is_shortage
 from kvshim.base.threads import start_pool
@@ -184,8 +184,7 @@ class _Run:
         stop.cancel()
         if building.done():
             return building.result()
-        building.cancel()
-        await asyncio.gather(building, return_exceptions=True)
+        await cancel_and_wait(building)
         return None
 
     async def _start_log(self, parts: Components) -> None:

@@ -30,6 +30,7 @@ from kvshim.backup.layout.changes import Changes, TimeMark, decode_changes
 from kvshim.backup.layout.encryption import Cipher, KeyFileError
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.names import FULL_BACKUPS, ChangesName, EntryName
+from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.store.apply.replay import Replay
@@ -101,7 +102,7 @@ async def fetch_full_backup(  # noqa: PLR0917
     backup: FullBackup,
     cipher: Cipher | None,
     path: Path,
-    on_progress: ProgressCallback,
+    on_progress: ProgressCallback = lambda _done, _total: None,
 ) -> Manifest:
     """Download a full backup and write the original database to the new file `path`.
 
@@ -219,7 +220,7 @@ async def replay_changes(
     *,
     index: int | None = None,
     revision: int | None = None,
-    on_progress: ProgressCallback,
+    on_progress: ProgressCallback = lambda _done, _total: None,
     observer: ReplayObserver | None = None,
 ) -> ReplayResult:
     """Apply the changes in a timeline's window after the store's last entry.
@@ -248,7 +249,7 @@ class _ReplayRun:
         store: Store,
         index: int | None,
         revision: int | None,
-        on_progress: ProgressCallback,
+        on_progress: ProgressCallback = lambda _done, _total: None,
         *,
         observer: ReplayObserver | None,
     ) -> None:
@@ -352,9 +353,7 @@ async def _fetched(
             yield name, found
     finally:
         tasks = [task for _, task in waiting]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(*tasks)
 
 
 async def read_changes(

@@ -20,11 +20,11 @@ from kvshim.backup.layout.manifest import manifest_of
 from kvshim.backup.layout.missing_files import missing_files, with_current_full_backups
 from kvshim.backup.layout.spans import changes_kept_from, read_runs
 from kvshim.backup.restore.rebuild import fetch_full_backup, replay_changes
-from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import SCRATCH
 from kvshim.store.mvcc.hashing import hash_all
+from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 
 
@@ -116,15 +116,12 @@ class Verification:
             require_space(path.parent, size, instead=", or set TMPDIR to a different directory")
             on_progress = self._start_progress("Fetching the full backup")
             await fetch_full_backup(destination, timeline, backup, cipher, path, on_progress)
-            store = Store(Backend.open(path, SCRATCH))
-            try:
+            with opened_store(path, SCRATCH) as store:
                 if _hash(store) != manifest.content_hash:
                     return VerificationResult(
                         backup, problem="its content does not match its manifest"
                     )
                 return await self._changes(timeline, backup, following, store)
-            finally:
-                store.close()
         except (DestinationError, KeyFileError) as error:
             # This raises if the whole destination is failing, not just one file.
             await catalog.with_full_backups(destination, timeline)

@@ -9,8 +9,7 @@ import asyncio
 import hashlib
 import json
 import os
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -24,24 +23,19 @@ from kvshim.backup.layout.names import MANIFEST, PIN, UPTIME, VERIFIED, Timeline
 from kvshim.backup.restore.rebuild import fetch_full_backup, replay_changes
 from kvshim.backup.work.copier import SPARE_BYTES
 from kvshim.backup.work.index_upload import IndexUpload
-from kvshim.backup.work.job_reports import (
-    OnReport,
-    Uploaded,
-    Verified,
-)
+from kvshim.backup.work.job_reports import OnReport, Uploaded, Verified
 from kvshim.backup.work.jobs import UploadJob
 from kvshim.backup.work.retention import newest_uptime
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.base.types import KeyRange, Revision
 from kvshim.store.apply.members import founding_of
-from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import SCRATCH
 from kvshim.store.mvcc.hashing import HashRun, hash_all, hash_rest
 from kvshim.store.mvcc.integrity_check import find_damage
-from kvshim.store.mvcc.store import Store
+from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.view import ReadView
 
 CHANGES_SECONDS_MAX: Final = 60.0
@@ -163,9 +157,9 @@ class FullBackupUpload:
         what = backup.name.stem
         try:
             fetched = await fetch_full_backup(
-                self._destination, timeline, backup, self._cipher, path, _ignore
+                self._destination, timeline, backup, self._cipher, path
             )
-            with _open_store(path) as store:
+            with opened_store(path, SCRATCH) as store:
                 if backup.index < last:
                     what += f" with the changes up to entry {last}"
                     self._index = IndexUpload(store, backup, self._job.name.at)
@@ -175,7 +169,6 @@ class FullBackupUpload:
                         self._cipher,
                         store,
                         index=last,
-                        on_progress=_ignore,
                         observer=self._index,
                     )
                     self._index.finish()
@@ -201,8 +194,8 @@ async def founding_in(
     require_space(path.parent, manifest.size + backup.size, SPARE_BYTES)
     remove_database(path)
     try:
-        await fetch_full_backup(destination, timeline, backup, cipher, path, _ignore)
-        with _open_store(path) as store, store.read() as view:
+        await fetch_full_backup(destination, timeline, backup, cipher, path)
+        with opened_store(path, SCRATCH) as store, store.read() as view:
             return founding_of(view)
     finally:
         remove_database(path)
@@ -210,7 +203,7 @@ async def founding_in(
 
 def _check_local_copy(path: Path, job: UploadJob) -> Manifest:
     """Build the manifest. Raises `BackupMismatch` if the copy differs from the members' data."""
-    with _open_store(path) as store, store.read() as view:
+    with opened_store(path, SCRATCH) as store, store.read() as view:
         revision, compacted = view.revision, view.compact_revision
         own = {at: _hash(view, Revision(at)) for at in {compacted, *(at for _, at in job.hashes)}}
         for hashed, at in job.hashes:
@@ -255,16 +248,3 @@ def _pack(path: Path, packed: Path, cipher: Cipher | None) -> None:
 def _sha256(path: Path) -> str:
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
-
-
-@contextmanager
-def _open_store(path: Path) -> Iterator[Store]:
-    store = Store(Backend.open(path, SCRATCH))
-    try:
-        yield store
-    finally:
-        store.close()
-
-
-def _ignore(_done: int, _of: int) -> None:
-    pass

@@ -7,7 +7,6 @@ gives the reasons. Runs in `kvshim.backup.worker`, and changes neither the backu
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -24,11 +23,10 @@ from kvshim.backup.restore.rebuild import DamagedBackup, fetch_full_backup, repl
 from kvshim.backup.work.jobs import RebuildJob
 from kvshim.base.errors import KvshimError, StorageError
 from kvshim.cluster.integrity.log_replay import replay_log
-from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
 from kvshim.store.mvcc.integrity_check import find_damage
-from kvshim.store.mvcc.store import Store
+from kvshim.store.mvcc.offline import opened_store
 from raft.core.types import Compacted
 from raft.interface import EntryKind, Index, LogError, Term
 from raft.storage.format import entry_crc
@@ -94,13 +92,11 @@ class _Rebuild:
         remove_database(path)
         manifest = await manifest_of(destination, timeline, backup)
         require_space(path.parent, manifest.size + backup.size)
-        await fetch_full_backup(destination, timeline, backup, cipher, path, _ignore)
-        with closing(Store(Backend.open(path))) as store:
+        await fetch_full_backup(destination, timeline, backup, cipher, path)
+        with opened_store(path) as store:
             if damage := find_damage(store):
                 raise DamagedBackup(f"{backup.name.stem} is damaged: {damage}")
-            done = await replay_changes(
-                destination, window, cipher, store, index=shared.index, on_progress=_ignore
-            )
+            done = await replay_changes(destination, window, cipher, store, index=shared.index)
             if done.at != shared:
                 raise DamagedBackup(done.problem or f"{backup.name.stem} does not match its name")
         replay_log(path, self._log_path, self._committed)
@@ -143,7 +139,3 @@ class _Rebuild:
         except LogError as error:
             raise StorageError(str(error)) from error
         return None if part is None else EntryName(index, part.previous_term, part.previous_crc)
-
-
-def _ignore(_done: int, _of: int) -> None:
-    pass

@@ -15,10 +15,11 @@ from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, d
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
 from kvshim.node.startup.data_dir_facts import gather
-from kvshim.node.startup.offline_member import check_complete, opened_store
+from kvshim.node.startup.offline_member import check_complete
 from kvshim.node.startup.start_check import DataDirContents, check_start
 from kvshim.store.backend.datadir import DataDir, InUse
 from kvshim.store.exchange.export import Export
+from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 
 

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import StorageError
 from kvshim.store.apply.members import membership_of
 from kvshim.store.apply.replay import Replay
-from kvshim.store.backend.backend import Backend
-from kvshim.store.mvcc.store import Store
+from kvshim.store.mvcc.offline import opened_store
 from raft.core.types import Compacted
 from raft.interface import Index, LogError, SnapshotMeta, Term
 from raft.storage.log_reader import read_after
@@ -20,7 +18,7 @@ _PART_BYTES: Final = 2 << 20
 
 def replay_log(path: Path, log_path: Path, committed: int) -> SnapshotMeta:
     """Apply the entries up to `committed` that the store at `path` lacks. Raises `KvshimError`."""
-    with closing(Store(Backend.open(path))) as store:
+    with opened_store(path) as store:
         replay = Replay(store)
         while True:
             index, term = Index(store.applied_index), Term(store.applied_term)

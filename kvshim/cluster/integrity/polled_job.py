@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Generic, TypeVar
 
+from raft.aio.futures import retrieve_error
+
 _T = TypeVar("_T")
 
 POLL_SECONDS: Final = 0.2
@@ -28,7 +30,7 @@ class PolledJob(Generic[_T]):
         """
         if self._task is None or (self._task.done() and attempt not in self._attempts):
             self._task, self._attempts = asyncio.create_task(work()), set()
-            self._task.add_done_callback(_note_error)
+            self._task.add_done_callback(retrieve_error)  # no caller may poll for it
         task, attempts = self._task, self._attempts
         attempts.add(attempt)
         await asyncio.wait([task], timeout=POLL_SECONDS)
@@ -36,9 +38,3 @@ class PolledJob(Generic[_T]):
             return None
         attempts.discard(attempt)
         return task.result()
-
-
-def _note_error(task: asyncio.Task[Any]) -> None:
-    """Mark the error as retrieved, since no caller may poll for it."""
-    if not task.cancelled():
-        task.exception()

@@ -14,6 +14,7 @@ import time
 from typing import Final, Protocol
 
 from kvshim.admin.calls import Empty
+from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, MemberIsNotLeader
 from kvshim.cluster.integrity.copy_sources import CopySources
 from kvshim.cluster.membership.context import MemberContext
@@ -117,8 +118,7 @@ class Resync:
     async def stop(self) -> None:
         """Cancel a resync in progress; the store is then either the old one or the new one."""
         if (task := self._running) is not None:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+            await cancel_and_wait(task)
 
     async def handle(self, request: StoreRequest) -> Empty:
         """As the leader, send a member this store.
@@ -218,5 +218,4 @@ class Resync:
         except raft.LogError as error:
             raise RepairError(str(error)) from error
         finally:
-            installing.cancel()
-            await asyncio.gather(installing, return_exceptions=True)
+            await cancel_and_wait(installing)

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from kvshim.admin.calls import AdminCall, AdminHandler
+from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, RequestError, StorageError
 from kvshim.base.json_values import JsonObject, from_json, to_json
 from kvshim.base.shortage import is_shortage
@@ -119,9 +120,7 @@ class AdminServer:
         if self._server is None:
             return
         self._server.close()
-        for task in tuple(self._connections):
-            task.cancel()
-        await asyncio.gather(*self._connections, return_exceptions=True)
+        await cancel_and_wait(*self._connections)
         self._server = self._abstract = None
         self._remove_files()
 

@@ -12,18 +12,12 @@ import random
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from kvshim.admin.status import (
-    NOT_COUNTED,
-    BackupReport,
-    MemberStatus,
-    MemberView,
-    NodeStatus,
-)
+from kvshim.admin.status import NOT_COUNTED, BackupReport, MemberStatus, MemberView, NodeStatus
 from kvshim.backup.layout.times import format_time
 from kvshim.base.types import KeyRange, LeaseID
 from kvshim.base.version import FORMAT_VERSION
@@ -34,9 +28,8 @@ from kvshim.inspection.kubernetes.keys import Name, make_key
 from kvshim.inspection.scratch import scratch_dir
 from kvshim.inspection.ui import demo_objects as objects
 from kvshim.inspection.ui.demo_objects import Object
-from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.member_file import MemberNote, write_member
-from kvshim.store.mvcc.store import Store
+from kvshim.store.mvcc.offline import opened_store
 
 _SEED: Final = 7
 _CLUSTER_ID: Final = 0x5F3A9C0E1B2D4A67
@@ -272,7 +265,7 @@ class _Story:
 def _write(data_dir: Path, story: _Story) -> int:
     """Write the store and the notes of its times, as a node would have. Returns the revision."""
     revisions: dict[int, int] = {}  # the last one of each second
-    with closing(Store(Backend.open(data_dir / "kv-1.db"))) as store, store.write() as batch:
+    with opened_store(data_dir / "kv-1.db") as store, store.write() as batch:
         for second, key, value in story.writes:
             txn = batch.begin()
             if value is None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final, Protocol
 
+from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, LogMoveRefused, RequestError
 from raft.interface import LogError
 from raft.transport import CallRefused
@@ -69,8 +70,7 @@ async def move_log(mover: Mover, address: str) -> None:
                 )
             await asyncio.wait([attempts], timeout=POLL_SECONDS)
     finally:
-        attempts.cancel()
-        await asyncio.gather(attempts, return_exceptions=True)
+        await cancel_and_wait(attempts)
     if mover.moved_to != address:
         raise LogMoveRefused(f"another command has moved the log to {mover.moved_to}")
 

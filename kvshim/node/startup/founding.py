@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import StartupError
 from kvshim.cluster.membership.member_calls import CLUSTER_INFO, answer_caller
 from kvshim.config import Config
@@ -149,9 +150,7 @@ class _Founding:
         try:
             founders = await self._wait_for_outcome()
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_and_wait(*tasks)
         await self._answer_remaining()
         return founders
 

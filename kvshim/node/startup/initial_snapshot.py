@@ -13,9 +13,8 @@ from kvshim.store.apply.join_tokens import forget_tokens
 from kvshim.store.apply.log_move import forget_log_move
 from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.apply.members import store_cluster, store_members
-from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.files import remove_database
-from kvshim.store.mvcc.store import Store
+from kvshim.store.mvcc.offline import opened_store
 from pglog.database import Database
 from pglog.move import InitialSnapshot
 from raft.interface import Membership, SnapshotMeta
@@ -32,8 +31,7 @@ def send_initial_snapshot(
     remove_database(path)
     try:
         meta = machine.copy(path)
-        store = Store(Backend.open(path))
-        try:
+        with opened_store(path) as store:
             with store.write() as batch:
                 store_cluster(batch, database.log_id)
                 store_members(batch, ())
@@ -43,8 +41,6 @@ def send_initial_snapshot(
                     batch.alarm_delete(*alarm)  # the members are gone; front ends raise their own
                 batch.set_applied(meta.index, meta.term)
             make_complete(store)
-        finally:
-            store.close()
         return InitialSnapshot.send(
             database, path, SnapshotMeta(meta.index, meta.term, Membership())
         )

@@ -7,7 +7,7 @@ request. The calling thread owns everything, and has the data directory locked.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -15,7 +15,7 @@ from kvshim.base.errors import DataLost, StorageError
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
 from kvshim.node.startup.start_check import check_start, refuse_damaged_log
-from kvshim.store.backend.backend import Backend, BackendOptions
+from kvshim.store.backend.backend import BackendOptions
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MEMBER_NAME
@@ -26,6 +26,7 @@ from kvshim.store.backend.repairs import (
     keep_damaged,
     repair_obstacle,
 )
+from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 from raft.core.rollback import REJOIN_ADVICE
 from raft.core.types import UNKNOWN_TERM
@@ -63,7 +64,7 @@ def drop_damaged_entries(
 
 @contextmanager
 def _durable_store(path: Path, options: BackendOptions | None) -> Iterator[Store]:
-    with closing(Store(Backend.open(path, options))) as store:
+    with opened_store(path, options) as store:
         if not store.backend.checkpointer.truncate():
             raise StorageError(f"another process is reading {path}: stop it and try again")
         yield store

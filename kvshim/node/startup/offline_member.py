@@ -19,10 +19,10 @@ from kvshim.node.startup.log_damage import salvage_for
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.apply.members import members_of
-from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MemberNote, read_member
+from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 from raft.interface import LogDamaged, LogError
 from raft.storage.extents import EntriesDamaged
@@ -166,16 +166,6 @@ def _log_errors() -> Iterator[None]:
         raise DataLost(damage.finding) from damage
     except LogError as error:
         raise RecoverError(str(error)) from error
-
-
-@contextmanager
-def opened_store(path: Path) -> Iterator[Store]:
-    """Open the store at `path`, and make it durable on exit. Raises `StorageError`."""
-    store = Store(Backend.open(path))
-    try:
-        yield store
-    finally:
-        store.close()
 
 
 def check_complete(store: Store, log: LogSummary, note: MemberNote) -> None:

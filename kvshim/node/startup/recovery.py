@@ -36,7 +36,6 @@ from kvshim.node.startup.offline_member import (
     check_log_matches_store,
     find_log_damage,
     opened_log,
-    opened_store,
     store_in_use,
 )
 from kvshim.node.startup.recovery_plan import RecoveryPlan, forget_plan
@@ -55,6 +54,7 @@ from kvshim.store.backend.member_file import MEMBER_NAME, RECOVERED, MemberNote,
 from kvshim.store.backend.own_files import NEW_PKI, UNFINISHED_RECOVERY, list_files, remove_own
 from kvshim.store.backend.repairs import Part, end_repair
 from kvshim.store.mvcc.integrity_check import find_damage
+from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
 from raft.interface import Index, LogError

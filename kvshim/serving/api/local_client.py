@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
+from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import Code, DeadlineExceeded, RequestError, RevisionCompacted
 from kvshim.base.rpc import (
     Bidi,
@@ -88,8 +89,7 @@ class LocalClient:
                     yield response.header, event
             raise response
         finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+            await cancel_and_wait(task)
 
     async def _call_unary(self, path: str, request: Message, response: type[_M], call: Call) -> _M:
         try:

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.message import Message
 
+from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import (
     BodyTooLarge,
     Code,
@@ -44,13 +45,7 @@ from kvshim.serving.gateway.calls import GatewayCall, GatewayStream
 from kvshim.serving.gateway.mapping import compact, parse, to_json
 from kvshim.serving.gateway.routes import method_at
 from kvshim.serving.gateway.values import NotJson, ValueReader
-from kvshim.serving.transport.codec import (
-    CLIENT_API_VERSION,
-    decode,
-    encode,
-    kind_of,
-    unknown_path,
-)
+from kvshim.serving.transport.codec import CLIENT_API_VERSION, decode, encode, kind_of, unknown_path
 from kvshim.serving.transport.http2.request import parse_timeout
 from kvshim.serving.transport.http2.streaming import close
 from kvshim.serving.transport.http_exchange import ClientGone, Exchange, HeaderList
@@ -330,9 +325,7 @@ async def _unless_client_leaves(work: Awaitable[T], leaving: Awaitable[None]) ->
             raise ClientGone
         return await working
     finally:
-        working.cancel()
-        left.cancel()
-        await asyncio.gather(working, left, return_exceptions=True)
+        await cancel_and_wait(working, left)
 
 
 async def _whole(reply: Reply, bytes_max: int) -> bytes:

@@ -31,16 +31,13 @@ class CountCache:
         self._lock = threading.Lock()
         self._entries: OrderedDict[_Key, int] = OrderedDict()
         self.hits_total = 0
-        self.misses_total = 0
 
     def get(self, keys: KeyRange, revision: Revision) -> int | None:
         """The count, or None if it is not cached."""
         key = (keys.start, keys.end, revision)
         with self._lock:
             count = self._entries.get(key)
-            if count is None:
-                self.misses_total += 1
-            else:
+            if count is not None:
                 self.hits_total += 1
                 self._entries.move_to_end(key)
             return count

@@ -10,9 +10,9 @@ import pytest
 
 from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
-from kvshim.node.startup.offline_member import opened_store
 from kvshim.store.apply.members import META_NAME
 from kvshim.store.backend.paged_reader import store_in
+from kvshim.store.mvcc.offline import opened_store
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, Previous
 from tests.support.verdicts import wait_for_verdict
