@@ -12,23 +12,11 @@ import ipaddress
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from kvshim.base.errors import KvshimError
-from kvshim.base.lazy import LazyModule
+from kvshim.pki.crypto import ec, hashes, oid, serialization, x509
 from kvshim.pki.issuing import CLOCK_SKEW, EARLIEST, LATEST, at, self_signed, signed
-
-if TYPE_CHECKING:
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.x509 import oid
-else:
-    x509 = LazyModule("cryptography.x509")
-    hashes = LazyModule("cryptography.hazmat.primitives.hashes")
-    serialization = LazyModule("cryptography.hazmat.primitives.serialization")
-    ec = LazyModule("cryptography.hazmat.primitives.asymmetric.ec")
-    oid = LazyModule("cryptography.x509.oid")
 
 NODE_VALIDITY: Final = timedelta(days=365)
 CSR_BYTES_MAX: Final = 8 << 10

@@ -10,9 +10,8 @@ from __future__ import annotations
 
 import hashlib
 from datetime import timedelta
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import (
     CertificateAuthority,
     PkiError,
@@ -21,20 +20,8 @@ from kvshim.pki.certificates import (
     load_key,
     refuse_expired,
 )
+from kvshim.pki.crypto import ec, hashes, hkdf, oid, x509
 from kvshim.pki.issuing import at, self_signed, signed
-
-if TYPE_CHECKING:
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.hazmat.primitives.kdf import hkdf
-    from cryptography.x509 import oid
-else:
-    x509 = LazyModule("cryptography.x509")
-    hashes = LazyModule("cryptography.hazmat.primitives.hashes")
-    ec = LazyModule("cryptography.hazmat.primitives.asymmetric.ec")
-    hkdf = LazyModule("cryptography.hazmat.primitives.kdf.hkdf")
-    oid = LazyModule("cryptography.x509.oid")
 
 CLIENT_VALIDITY: Final = timedelta(days=3650)
 """Nothing renews these certificates, and all API servers would fail on the same day."""

@@ -16,17 +16,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from kvshim.base.errors import os_errors_as
-from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import PkiError, Validity, alternative_names
+from kvshim.pki.crypto import x509
 from raft.aio import python_version
-
-if TYPE_CHECKING:
-    from cryptography import x509
-else:
-    x509 = LazyModule("cryptography.x509")
 
 _DESCRIPTORS: Final = "/proc/self/fd" if sys.platform == "linux" else "/dev/fd"
 _REMEMBERED_MAX: Final = 128

@@ -4,21 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from kvshim.base.lazy import LazyModule
-
-if TYPE_CHECKING:
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.x509 import oid
-else:
-    x509 = LazyModule("cryptography.x509")
-    hashes = LazyModule("cryptography.hazmat.primitives.hashes")
-    serialization = LazyModule("cryptography.hazmat.primitives.serialization")
-    ec = LazyModule("cryptography.hazmat.primitives.asymmetric.ec")
-    oid = LazyModule("cryptography.x509.oid")
+from kvshim.pki.crypto import ec, hashes, oid, serialization, x509
 
 CLOCK_SKEW: Final = timedelta(hours=15)
 """A certificate starts this long before its creation: a clock may take any local time for UTC."""
@@ -39,20 +27,13 @@ def self_signed(
     """The self-signed certificate (DER) of a CA that signs no other CA."""
     name = subject(common_name)
     own_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
-    certificate = (
-        x509.CertificateBuilder()
-        .subject_name(name)
-        .issuer_name(name)
-        .public_key(key.public_key())
-        .serial_number(serial_number or x509.random_serial_number())
-        .not_valid_before(begin)
-        .not_valid_after(end)
+    builder = (
+        draft(key.public_key(), name, name, begin, end, serial_number=serial_number)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_key_usage(signs_certificates=True), critical=True)
         .add_extension(own_id, critical=False)
-        .sign(key, hashes.SHA256())
     )
-    return certificate.public_bytes(serialization.Encoding.DER)
+    return sign(builder, key)
 
 
 def signed(
@@ -68,14 +49,9 @@ def signed(
 ) -> bytes:
     """A certificate (DER) signed by a CA. It expires no later than the CA's."""
     ca_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
+    end = min(now + validity, ca_certificate.not_valid_after_utc)
     builder = (
-        x509.CertificateBuilder()
-        .subject_name(subject(common_name))
-        .issuer_name(ca_certificate.subject)
-        .public_key(public)
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(now - CLOCK_SKEW)
-        .not_valid_after(min(now + validity, ca_certificate.not_valid_after_utc))
+        draft(public, subject(common_name), ca_certificate.subject, now - CLOCK_SKEW, end)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_key_usage(signs_certificates=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
@@ -83,7 +59,33 @@ def signed(
     )
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
-    return builder.sign(ca_key, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
+    return sign(builder, ca_key)
+
+
+def draft(
+    public: ec.EllipticCurvePublicKey,
+    name: x509.Name,
+    issuer: x509.Name,
+    begin: datetime,
+    end: datetime,
+    *,
+    serial_number: int | None = None,
+) -> x509.CertificateBuilder:
+    """The fields that every certificate has."""
+    return (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .issuer_name(issuer)
+        .public_key(public)
+        .serial_number(serial_number or x509.random_serial_number())
+        .not_valid_before(begin)
+        .not_valid_after(end)
+    )
+
+
+def sign(builder: x509.CertificateBuilder, key: ec.EllipticCurvePrivateKey) -> bytes:
+    """The finished certificate (DER)."""
+    return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
 
 
 def at(seconds: float) -> datetime:

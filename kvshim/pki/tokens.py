@@ -14,19 +14,10 @@ import hashlib
 import re
 import secrets
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
-from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import PkiError
-
-if TYPE_CHECKING:
-    from cryptography import exceptions
-    from cryptography.hazmat.primitives import serialization
-    from cryptography.hazmat.primitives.asymmetric import ed25519
-else:
-    exceptions = LazyModule("cryptography.exceptions")
-    serialization = LazyModule("cryptography.hazmat.primitives.serialization")
-    ed25519 = LazyModule("cryptography.hazmat.primitives.asymmetric.ed25519")
+from kvshim.pki.crypto import ed25519, exceptions, serialization
 
 TOKEN_BYTES: Final = 16
 ID_BYTES: Final = 8
