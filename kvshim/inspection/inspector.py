@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress, no_progress
@@ -19,7 +19,7 @@ from kvshim.inspection.kubernetes.keys import (
     resource_prefix,
 )
 from kvshim.inspection.kubernetes.names import UnknownName, resolve
-from kvshim.inspection.kubernetes.values import Decoder, Secrets
+from kvshim.inspection.kubernetes.values import Decoder, Secrets, Value
 from kvshim.inspection.periods import When, Window, window_of
 from kvshim.inspection.source import (
     Moment,
@@ -139,6 +139,15 @@ class Inspector:
         if not reach.has(through.revision):
             raise Outdated(f"{through} was compacted while it was being read: try again")
         return self.source, reach, window_of(self.source, reach, wanted, through)
+
+    def object_in(self, state: State, name: Name) -> Value | None:
+        """A decoded object; None if the state lacks it."""
+        stored = state.get(make_key(name, self.prefix))
+        return None if stored is None else self.decoder.decode(stored.key, stored.value)
+
+    def present(self) -> Callable[[Name], Value | None]:
+        """Looks up the newest objects. Valid until a source is asked for another state."""
+        return partial(self.object_in, _newest(self.store or self.source))
 
     def select(self, text: str = "", namespace: str = "") -> Target:
         """The keys for a name as kubectl takes it, or for a raw key. Raises `BadName`.

@@ -397,8 +397,7 @@ class _Planner:
             raise Outdated(f"{error}: try again") from None
 
     def _present(self, name: Name) -> Value | None:
-        stored = self._now().get(make_key(name, self._prefix))
-        return None if stored is None else self._decoder.decode(stored.key, stored.value)
+        return self._inspector.object_in(self._now(), name)
 
     def _is_removed(self, name: Name) -> bool:
         now = self._present(name)

@@ -8,10 +8,10 @@ from typing import Final
 from kvshim.inspection.comparison import NetChange, Outcome, net_changes
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.kubernetes.helm import as_failed, record_status, recorded_in
-from kvshim.inspection.kubernetes.keys import Name, make_key
+from kvshim.inspection.kubernetes.keys import Name
 from kvshim.inspection.kubernetes.lifecycle import is_default_account, left_to_controller, uid_of
 from kvshim.inspection.kubernetes.manifests import is_terminating
-from kvshim.inspection.kubernetes.noise import is_noise
+from kvshim.inspection.kubernetes.noise import ALLOCATIONS, is_noise
 from kvshim.inspection.kubernetes.paths import lookup
 from kvshim.inspection.kubernetes.plan import KnownObjects, LeftOut, Objects, Plan
 from kvshim.inspection.kubernetes.restoring import revert
@@ -22,8 +22,6 @@ from kvshim.inspection.source import Reach, consistently
 from kvshim.inspection.undo import CannotUndo, Undo, plan_undo
 from kvshim.inspection.undo_scope import Scope
 
-_ALLOCATIONS: Final = ("ranges", "ipaddresses")
-"""The API server writes these for Services."""
 _BINDINGS: Final = {
     "persistentvolumes": ("spec", "claimRef", "uid"),
     "persistentvolumeclaims": ("spec", "volumeName"),
@@ -49,9 +47,9 @@ def _plan(inspector: Inspector, scope: Scope, since: When, until: When) -> Undo:
     changes = [
         each
         for each in net_changes(inspector, source, scope, window)
-        if each.name.resource not in ("", *_ALLOCATIONS) and not is_noise(each.old, each.new)
+        if each.name.resource not in ("", *ALLOCATIONS) and not is_noise(each.old, each.new)
     ]
-    present = _present(inspector)
+    present = inspector.present()
     later = _changed_later([c for c in changes if not scope.exclusions_of(c.name)], present)
     left_out: dict[Name, LeftOut] = {}
     for change in changes:
@@ -81,7 +79,7 @@ def _plan(inspector: Inspector, scope: Scope, since: When, until: When) -> Undo:
         if old and old.format is Format.ENCRYPTED and outcome is Outcome.MODIFIED
         if not (scope.selects(name, None) or scope.exclusions_of(name) or name in left_out)
     )
-    _retire_records(plan, _present(inspector))
+    _retire_records(plan, inspector.present())
     _report_created(plan)
     if names := name_list(later & plan.manifests.keys()):
         plan.warnings.append(f"This also reverts changes after {window.through} to {names}.")
@@ -104,18 +102,6 @@ def _refuse_gaps(window: Window, reach: Reach) -> None:
             f" pass --since-revision {start.revision} to undo only the later ones"
         )
         raise CannotUndo(reach.with_notes(problem))
-
-
-def _present(inspector: Inspector) -> Objects:
-    """Valid until a source is asked for another state."""
-    source = inspector.store or inspector.source
-    state = source.state(source.reach().newest.revision)
-
-    def get(name: Name) -> Value | None:
-        stored = state.get(make_key(name, inspector.prefix))
-        return None if stored is None else inspector.decoder.decode(stored.key, stored.value)
-
-    return get
 
 
 def _changed_later(changes: list[NetChange], present: Objects) -> set[Name]:

@@ -24,7 +24,7 @@ from kvshim.cli.inspecting.undo_output import check_file, instructions, write_fi
 from kvshim.cli.output import LABELS, Style, say
 from kvshim.inspection.inspector import BadName
 from kvshim.inspection.kubernetes.plan import LeftOut
-from kvshim.inspection.kubernetes.steps import steps_of
+from kvshim.inspection.kubernetes.steps import Steps, steps_of
 from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.periods import When
 from kvshim.inspection.undo import CannotUndo, Existing, Undo, plan_undo
@@ -100,17 +100,18 @@ def run(
         raise CommandUsageError(
             "the manifests contain Secrets: pass -o FILE, or -o - to print them on this terminal"
         )
+    steps = steps_of(plan, str(file) if file else None)
     if plan.manifests and file is not None:
-        write_files(plan, file, force=force)
+        write_files(plan, steps, file, force=force)
     elif plan.manifests:
-        say(*steps_of(plan, None).yaml().removesuffix("\n").split("\n"), styles={})
+        say(*steps.yaml().removesuffix("\n").split("\n"), styles={})
     before = f", just before {undo.before}" if undo.before else ""
     say_reach(where, inspector, undo.reach, f"{undo.scope} as of {undo.moment}{before}")
-    say(*_report(undo, where, file), file=sys.stderr, styles=_STYLES)
+    say(*_report(undo, steps, where, file), file=sys.stderr, styles=_STYLES)
     return 1 if plan.problems or not plan.has_commands else 0
 
 
-def _report(undo: Undo, where: Where, file: Path | None) -> Iterator[str]:
+def _report(undo: Undo, steps: Steps, where: Where, file: Path | None) -> Iterator[str]:
     plan = undo.plan
     yield from plan.listing()  # first, since it is long, and the warnings must stay in sight
     yield from (f"  {line}" for line in plan.diff)
@@ -121,7 +122,7 @@ def _report(undo: Undo, where: Where, file: Path | None) -> Iterator[str]:
     ):
         yield complete_advice(remark, where.arguments(), file)
     if plan.has_commands:
-        yield from instructions(plan, file)
+        yield from instructions(plan, steps, file)
     elif not plan.problems:
         differing = {name for name, why in plan.left_out.items() if why is not LeftOut.EXISTS}
         verdict = "see why each object is left out." if differing else "it is the same now."

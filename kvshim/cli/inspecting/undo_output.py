@@ -12,7 +12,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_draft
 from kvshim.inspection.kubernetes.kubectl import line
 from kvshim.inspection.kubernetes.plan import Plan
-from kvshim.inspection.kubernetes.steps import FILE_PATTERN, FOLDER_SUFFIX, steps_of
+from kvshim.inspection.kubernetes.steps import FILE_PATTERN, Steps
 
 
 def check_file(file: Path, *, force: bool) -> None:
@@ -28,9 +28,9 @@ def check_file(file: Path, *, force: bool) -> None:
         raise KvshimError(f"{file} already exists: pass another name, or --force to overwrite it")
 
 
-def write_files(plan: Plan, file: Path, *, force: bool) -> None:
+def write_files(plan: Plan, steps: Steps, file: Path, *, force: bool) -> None:
     check_file(file, force=force)
-    folder, files = Path(f"{file}{FOLDER_SUFFIX}"), steps_of(plan, str(file)).files
+    folder, files = Path(steps.folder), steps.files
     _remove_folder(folder)
     if files and os.path.lexists(folder):
         raise KvshimError(f"{folder} is in the way: remove it, or pass another name in --output")
@@ -57,12 +57,12 @@ def _remove_folder(folder: Path) -> None:
             folder.rmdir()
 
 
-def instructions(plan: Plan, file: Path | None) -> Iterator[str]:
+def instructions(plan: Plan, steps: Steps, file: Path | None) -> Iterator[str]:
     """The end of the report, for a plan that is not empty."""
     number = f"{len(plan.manifests)} manifest{'s' * (len(plan.manifests) != 1)}"
     if plan.manifests.keys() - plan.replaced:
         yield "UIDs, status subresources and rollout history do not come back."
-    steps, done = steps_of(plan, str(file) if file else None), f"Printed {number}."
+    done = f"Printed {number}."
     if not plan.manifests:
         done = "There are no manifests."
     elif file is not None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final, NamedTuple
 
 from kvshim.base.errors import KvshimError
@@ -13,7 +12,7 @@ from kvshim.inspection.kubernetes.keys import Name, make_key, parse_key
 from kvshim.inspection.kubernetes.lifecycle import dependence_on, left_to_controller, uid_of
 from kvshim.inspection.kubernetes.noise import ALLOCATIONS, ROUTINE_RESOURCES
 from kvshim.inspection.kubernetes.values import Value
-from kvshim.inspection.periods import NOT_GIVEN, When
+from kvshim.inspection.periods import When
 from kvshim.inspection.removals import Removal, Removals
 from kvshim.inspection.source import Edit, Moment, Selection
 from kvshim.inspection.undo import Undo, plan_undo
@@ -70,7 +69,7 @@ def _managed_elsewhere(inspector: Inspector, kind: str, name: Name, old: Value) 
     if name.resource == "serviceaccounts" and kind != "recreate":
         return ""  # a controller creates `default`, but users change it
     is_record = name.resource in (*ROUTINE_RESOURCES, *ALLOCATIONS)
-    if is_record or left_to_controller(name, old.content, partial(_present, inspector)):
+    if is_record or left_to_controller(name, old.content, inspector.present()):
         return "a controller manages it: undo the change of what it belongs to"
     return ""
 
@@ -113,7 +112,7 @@ def _choose(
             kind = "release"
         # For the last removal, the planner also names what was deleted shortly before it.
         return kind, first.name, None if is_last else revision
-    now = _present(inspector, name)
+    now = inspector.present()(name)
     if now is None or (first and name.resource in _KINDS):
         return "recreate", name, revision
     return "revert" if uid_of(now.content) == uid_of(old.content) else "replace", name, revision
@@ -153,11 +152,5 @@ def _removals_up_to(inspector: Inspector, last: Removal) -> list[Removal]:
 
 def _exists(inspector: Inspector, name: Name) -> bool:
     """The record that `helm uninstall --keep-history` leaves does not count."""
-    now = _present(inspector, name)
+    now = inspector.present()(name)
     return now is not None and not is_uninstalled(now.content)
-
-
-def _present(inspector: Inspector, name: Name) -> Value | None:
-    source, _, newest = inspector.locate(NOT_GIVEN)
-    stored = source.state(newest.revision).get(make_key(name, inspector.prefix))
-    return None if stored is None else inspector.decoder.decode(stored.key, stored.value)

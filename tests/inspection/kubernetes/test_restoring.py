@@ -67,7 +67,9 @@ def test_a_mixed_plan_has_definitions_first_then_state_and_webhooks_last():
     verbs = ["create", "wait", "wait", "create", "replace", "create", "patch", "create"]
     assert [command[1] for command in steps.commands] == verbs
     assert yaml.safe_load(steps.files["4-create.yaml"]) == made.manifests[WIDGET]
-    printed = re.findall(r"kubectl (\w+)", "\n".join(instructions(made, None)))
+    printed = re.findall(
+        r"kubectl (\w+)", "\n".join(instructions(made, steps_of(made, None), None))
+    )
     assert printed == [each for each in verbs if each != "patch"]
 
 
@@ -227,12 +229,12 @@ def test_the_folder_is_private_and_replaces_only_that_of_an_undo(tmp_path):
     made = plan({shop("secrets"): {"metadata": LAST_APPLIED}})
     file, folder = tmp_path / "f", tmp_path / "f.d"
     for _ in range(2):
-        write_files(made, file, force=True)
+        write_files(made, steps_of(made, str(file)), file, force=True)
     assert [each.stat().st_mode & 0o777 for each in (folder, *folder.iterdir())] == [0o700, 0o600]
     (folder / "mine").touch()
     for refused in (file, tmp_path / "a,b"):
         with pytest.raises(KvshimError):
-            write_files(made, refused, force=True)
+            write_files(made, steps_of(made, str(refused)), refused, force=True)
     assert len(list(folder.iterdir())) == 2
 
 
