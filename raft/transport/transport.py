@@ -287,6 +287,10 @@ class PeerTransport:
             for member, channels in self._peers.items()
         }
 
+    def is_receiving_snapshot(self) -> bool:
+        """Is a snapshot arriving from any member?"""
+        return any(each.snapshots_in.under_way for each in self.traffic().values())
+
     def traffic(self) -> Mapping[MemberId, Traffic]:
         """The traffic with each other member; any thread."""
         return self._traffic.all()

@@ -130,7 +130,7 @@ class CopySources:
         seconds = IDLE_SECONDS_MAX + context.store.backend.bytes_in_use / SLOW_DISK_BYTES_PER_SECOND
         async with asyncio.timeout(seconds) as deadline:
             while member in peers.reached():
-                if any(each.snapshots_in.under_way for each in peers.transport.traffic().values()):
+                if peers.transport.is_receiving_snapshot():
                     deadline.reschedule(asyncio.get_running_loop().time() + seconds)
                 await asyncio.sleep(POLL_SECONDS)
         raise StorageError("it is unreachable")

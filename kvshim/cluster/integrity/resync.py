@@ -198,7 +198,7 @@ class Resync:
                 if self._leadership.leads:
                     raise RepairError("this member became the leader during the repair: try again")
                 now, leader = time.monotonic(), self._leadership.leader_id
-                if any(each.snapshots_in.under_way for each in self._transport.traffic().values()):
+                if self._transport.is_receiving_snapshot():
                     deadline.reschedule(now + ATTEMPT_SECONDS_MAX)
                     asked_at, refused_since = now, 0.0
                 if leader != asked_leader or now - asked_at > ask_again_seconds:

@@ -267,7 +267,7 @@ class StorePeers(NoReceiver):
         self._sender, self._arrived, active_at = member, asyncio.Queue(), clock()
         try:
             while clock() - active_at < COPY_SECONDS_MAX:
-                if any(each.snapshots_in.under_way for each in self._transport.traffic().values()):
+                if self._transport.is_receiving_snapshot():
                     active_at = clock()
                 else:
                     await self._calls.ask(member, call, request)
