@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Iterable, Iterator
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from kvshim.backup.destination.destinations import Destination, StoredFile
 from kvshim.backup.layout.encryption import Cipher, Keyring
@@ -88,6 +88,13 @@ class FullBackup:
         return [each.removeprefix(prefix) for each in self.suffixes if each.startswith(prefix)]
 
 
+class TimelineEnd(NamedTuple):
+    """The last entry that can be restored, and the latest time at which it was still the last."""
+
+    entry: EntryName
+    time_ms: int
+
+
 @dataclass(slots=True)
 class Timeline:
     """A full backup, and the changes and full backups that follow it, under one key."""
@@ -109,8 +116,7 @@ class Timeline:
     dismissals: list[Dismissal] = field(default_factory=list)
     idle: Mark | None = None
     """The newest marker of an idle cluster."""
-    end: tuple[EntryName, int] = (EntryName(0, 0), 0)
-    """The last entry that can be restored, and the latest time at which it was still the last."""
+    end: TimelineEnd = field(default_factory=lambda: TimelineEnd(EntryName(0, 0), 0))
     newest: Mark = field(default_factory=lambda: Mark(0, 0))
     """The latest recorded activity, even if it cannot be restored."""
 
@@ -201,7 +207,7 @@ async def timeline(destination: Destination, cluster_id: int, name: TimelineName
     found = await with_changes(
         destination, found, found.full_backups[-1].index if found.full_backups else 0
     )
-    found.end, found.newest = _end(found), _newest(found)
+    found.end, found.newest = TimelineEnd(*_end(found)), _newest(found)
     return found
 
 

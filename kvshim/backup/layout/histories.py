@@ -57,7 +57,7 @@ class History:
     @property
     def latest(self) -> Timeline:
         """The timeline with the newest state that can be restored. There must be one."""
-        return max(self.restorable_timelines, key=lambda each: (each.end[0].index, each.name))
+        return max(self.restorable_timelines, key=lambda each: (each.end.entry.index, each.name))
 
     @property
     def full_backups(self) -> list[tuple[Timeline, FullBackup]]:

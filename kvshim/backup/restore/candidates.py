@@ -67,7 +67,7 @@ async def _differs(
     """Do the backups contradict the last committed entries that both they and the log hold?"""
     if (path := own.log_path) is None:
         return False
-    index = min(own.committed, history.latest.end[0].index)
+    index = min(own.committed, history.latest.end.entry.index)
     begun = [each for each in history.restorable_timelines if each.first_index <= index]
     if not begun:
         return False

@@ -56,6 +56,10 @@ class NewerFormat(KvshimError):
     """A newer version of kvshim wrote the backup."""
 
 
+class DamagedChanges(DestinationError):
+    """One file of changes is unusable, although the destination works."""
+
+
 class DamagedBackup(DestinationError):
     """The full backup does not match its manifest."""
 
@@ -274,9 +278,9 @@ class _ReplayRun:
         """Files to apply next, as far as they are known."""
         return self._left.since(self._at.index, self._index)
 
-    def take(self, name: ChangesName, changes: Changes | str) -> bool:
+    def take(self, name: ChangesName, changes: Changes | DamagedChanges) -> bool:
         """Apply a file, or discard it. Returns True if the chain must be recomputed."""
-        problem = changes if isinstance(changes, str) else self._mismatch(name, changes)
+        problem = self._mismatch(name, changes) if isinstance(changes, Changes) else str(changes)
         if problem:
             self._problem = self._problem or problem
             self._left.changes.remove(name)
@@ -336,9 +340,9 @@ async def _fetched(
     timeline: Timeline,
     names: Sequence[ChangesName],
     cipher: Cipher | None,
-) -> AsyncGenerator[tuple[ChangesName, Changes | str], None]:
+) -> AsyncGenerator[tuple[ChangesName, Changes | DamagedChanges], None]:
     """Read files ahead, in order: each file's content, or what is wrong with it."""
-    waiting: deque[tuple[ChangesName, asyncio.Task[Changes | str]]] = deque()
+    waiting: deque[tuple[ChangesName, asyncio.Task[Changes]]] = deque()
     left = iter(names)
     try:
         while True:
@@ -348,18 +352,20 @@ async def _fetched(
             if not waiting:
                 return
             name, fetching = waiting[0]
-            found = await fetching
+            try:
+                found: Changes | DamagedChanges = await fetching
+            except DamagedChanges as damage:
+                found = damage
             waiting.popleft()
             yield name, found
     finally:
-        tasks = [task for _, task in waiting]
-        await cancel_and_wait(*tasks)
+        await cancel_and_wait(*(task for _, task in waiting))
 
 
 async def read_changes(
     destination: Destination, timeline: Timeline, name: ChangesName, cipher: Cipher | None
-) -> Changes | str:
-    """A file's content, or why it is unusable. Raises `DestinationError` on an outage."""
+) -> Changes:
+    """A file's content. Raises `DamagedChanges`, or another `DestinationError` on an outage."""
     if name.encrypted and cipher is None:
         raise KeyFileError("the backup is encrypted: pass --key-file")
     began = time.monotonic()
@@ -371,9 +377,9 @@ async def read_changes(
             # This raises if the whole destination is failing, not just one file.
             await destination.files(timeline.folder + FULL_BACKUPS)
             if isinstance(error, LostFile) or time.monotonic() > began + OUTAGE_SECONDS_MAX:
-                return str(error)
+                raise DamagedChanges(str(error)) from error
             await asyncio.sleep(OUTAGE_RETRY_SECONDS)
     try:
         return await asyncio.to_thread(decode_changes, name, data, cipher)
     except (DestinationError, KeyFileError) as error:
-        return f"{name.file}: {error}"
+        raise DamagedChanges(f"{name.file}: {error}") from error

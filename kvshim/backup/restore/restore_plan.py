@@ -8,6 +8,7 @@ is the store's only user.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from kvshim.backup.layout.manifest import Manifest
 from kvshim.backup.layout.markers import Predecessor
 from kvshim.backup.layout.times import format_moment
 from kvshim.backup.restore.rebuild import (
+    DamagedChanges,
     ReplayResult,
     check_format_version,
     fetch_full_backup,
@@ -166,7 +168,8 @@ class RestorePlan:
         if window.key:
             return True
         for name in window.changes[-2:]:
-            if not isinstance(await read_changes(self.destination, window, name, cipher), str):
+            with suppress(DamagedChanges):
+                await read_changes(self.destination, window, name, cipher)
                 return True
         return False
 
@@ -290,6 +293,6 @@ async def _check_changes_version(
 ) -> None:
     """Raise `NewerFormat` before any download. The version never goes down."""
     for name in [each for each in timeline.changes if each.first <= index][-1:]:
-        changes = await read_changes(destination, timeline, name, cipher)
-        if not isinstance(changes, str):
+        with suppress(DamagedChanges):
+            changes = await read_changes(destination, timeline, name, cipher)
             check_format_version(changes.cluster_version)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from kvshim.backup.destination.destinations import Destination, DestinationError
 from kvshim.backup.layout.catalog import FullBackup, Timeline, with_full_backups
@@ -82,7 +83,7 @@ async def describe(destination: Destination, history: History, found: Sequence[H
     latest = history.latest
     line = (
         f"--cluster {history.label}: {format_start(history.full_backups[0][1].name.time_ms)} to"
-        f" {format_time(latest.end[1])}"
+        f" {format_time(latest.end.time_ms)}"
     )
     if contents := await contents_of(destination, history):
         line += f", {contents}"
@@ -96,7 +97,7 @@ async def contents_of(destination: Destination, history: History) -> str:
     _, backup, manifest = newest
     return (
         f"{manifest.keys} keys at {format_start(backup.name.time_ms)} and"
-        f" {history.latest.end[0].index - backup.index} changes since"
+        f" {history.latest.end.entry.index - backup.index} changes since"
     )
 
 
@@ -113,21 +114,26 @@ def origin(history: History, found: Sequence[History]) -> str:
     return f", successor of {', '.join(dict.fromkeys(labels))}" if labels else ""
 
 
+class ReadableBackup(NamedTuple):
+    timeline: Timeline
+    backup: FullBackup
+    manifest: Manifest
+
+
 async def first_manifest(
     destination: Destination, backups: Sequence[tuple[Timeline, FullBackup]]
-) -> tuple[Timeline, FullBackup, Manifest] | None:
+) -> ReadableBackup | None:
     """The first of these full backups whose manifest is readable. Raises `DestinationError`."""
     for timeline, backup in backups:
         try:
-            return timeline, backup, await manifest_of(destination, timeline, backup)
+            manifest = await manifest_of(destination, timeline, backup)
+            return ReadableBackup(timeline, backup, manifest)
         except DestinationError:
             await with_full_backups(destination, timeline)  # raises if the whole destination fails
     return None
 
 
-async def newest_manifest(
-    destination: Destination, history: History
-) -> tuple[Timeline, FullBackup, Manifest] | None:
+async def newest_manifest(destination: Destination, history: History) -> ReadableBackup | None:
     """The newest manifest of a history that can be read. Raises `DestinationError`."""
     return await first_manifest(destination, history.full_backups[::-1])
 

@@ -13,7 +13,7 @@ from kvshim.backup.layout.encryption import KeyFileError, Keyring
 from kvshim.backup.layout.histories import History, replaced_by
 from kvshim.backup.layout.spans import PRECISION_MS, Span, runs_of, spans_of
 from kvshim.backup.layout.times import STEP_BACK_MS_MAX, format_start, format_time
-from kvshim.backup.restore.rebuild import read_changes
+from kvshim.backup.restore.rebuild import DamagedChanges, read_changes
 from kvshim.backup.restore.restore_selection import BackupNotFound, choose, first_manifest
 
 
@@ -44,7 +44,7 @@ class TimeSeenTwice(BackupNotFound):
         self.candidates = [
             f"--occurrence {number}: entry {each.index} of cluster {each.history.label}, while the"
             f" clock ran from {format_start(each.timeline.begins_ms)} to"
-            f" {format_time(each.timeline.end[1])}"
+            f" {format_time(each.timeline.end.time_ms)}"
             for number, each in enumerate(targets, 1)
         ]
 
@@ -164,7 +164,9 @@ async def _last_target_at(
             if any(t.begins_ms <= time_ms for t in each.restorable_timelines)
         ]
         covering = [
-            each for each in older if any(time_ms <= t.end[1] for t in each.restorable_timelines)
+            each
+            for each in older
+            if any(time_ms <= t.end.time_ms for t in each.restorable_timelines)
         ]
         if covering or (older and not spans):
             head = await choose(destination, covering or older, lineage)
@@ -179,7 +181,7 @@ async def _last_target_at(
             return await _moment(destination, head, window, keys, time_ms)
     span, window = max(spans, key=lambda each: each[0].to_ms)
     target = await _moment(destination, head, window, keys, span.to_ms)
-    if time_ms > max(timeline.end[1] for timeline in head.restorable_timelines):
+    if time_ms > max(timeline.end.time_ms for timeline in head.restorable_timelines):
         missing = f"{format_time(time_ms)} is later than the newest backup of cluster {head.label}"
     else:
         missing = f"the backups have a gap starting at {format_time(span.to_ms)}"
@@ -236,10 +238,12 @@ async def _moment(
     needed = next((i for i, each in enumerate(chain) if each.time_ms >= time_ms), len(chain))
     found, damage = TimeMark(backup.name.time_ms, backup.index), ""
     for name in reversed(chain[: needed + 1]):
-        changes = await read_changes(destination, window, name, window.cipher(keys))
-        if isinstance(changes, str):
-            damage = changes
-        elif moments := [each for each in changes.moments if each.time_ms <= time_ms]:
+        try:
+            changes = await read_changes(destination, window, name, window.cipher(keys))
+        except DamagedChanges as error:
+            damage = str(error)
+            continue
+        if moments := [each for each in changes.moments if each.time_ms <= time_ms]:
             if moments[-1].index >= backup.index and moments[-1].time_ms >= backup.name.time_ms:
                 found = moments[-1]
             break
@@ -257,7 +261,7 @@ async def target_of_revision(
     starts = []
     for history in lineage:
         if (oldest := await first_manifest(destination, history.full_backups)) is not None:
-            starts.append((oldest[2].revision, history))
+            starts.append((oldest.manifest.revision, history))
     if not starts:
         raise BackupNotFound("the manifests of all full backups are damaged")
     fitting = [(first, history) for first, history in starts if first <= revision]
@@ -271,12 +275,12 @@ async def target_of_revision(
     while high - low > 1:  # a damaged manifest counts as the next one that can be read
         middle = (low + high) // 2
         there = await first_manifest(destination, backups[middle:high])
-        fits = there is not None and there[2].revision <= revision
+        fits = there is not None and there.manifest.revision <= revision
         low, high = (middle, high) if fits else (low, middle)
     timeline, backup = backups[low]
     # The next readable manifest is above the revision, and bounds the changes to look at.
     above = await first_manifest(
         destination, [each for each in backups[high:] if each[0] is timeline]
     )
-    index = timeline.end[0].index if above is None else above[1].index
+    index = timeline.end.entry.index if above is None else above.backup.index
     return RestoreTarget(history, timeline, index, backup.name.time_ms, backup=backup)

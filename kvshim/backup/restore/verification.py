@@ -136,7 +136,7 @@ class Verification:
         revision = store.revision
         if backup.index < max(self._kept_from.get(timeline.folder, 0), self._history.pruned_index):
             return VerificationResult(backup, revision)
-        goal = timeline.end[0].index if following is None else following.index
+        goal = timeline.end.entry.index if following is None else following.index
         window = await catalog.with_changes(self._destination, timeline, backup.index, goal)
         chain = window.since(backup.index, goal)
         last = min(goal, chain[-1].last.index if chain else backup.index)  # `missing` has the rest

@@ -126,7 +126,7 @@ class _Rebuild:
     def _refuse_newer(self, timeline: Timeline) -> None:
         """A log that ends before its own backups was rolled back, so a restore would keep more."""
         history = next(each for each in self._histories if timeline in each.timelines)
-        last = max(each.end[0].index for each in history.timelines)
+        last = max(each.end.entry.index for each in history.timelines)
         if self._own_entry(Index(last)) is None:
             raise DestinationError(f"they hold entry {last}, which is newer than the raft log")
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kvshim.backup.destination.destinations import Destination, DestinationError
 from kvshim.backup.layout import catalog
-from kvshim.backup.layout.catalog import Timeline
+from kvshim.backup.layout.catalog import Timeline, TimelineEnd
 from kvshim.backup.layout.encryption import KeyFileError, Keyring
 from kvshim.backup.layout.histories import History, group, not_replaced, read_histories, replaced_by
 from kvshim.backup.layout.manifest import manifest_of
@@ -150,7 +150,7 @@ async def _up_to_last_change(
     chain = earlier.since(before.index)
     at, time_ms = before.name.at, before.name.time_ms
     end = (chain[-1].last, max(time_ms, chain[-1].time_ms)) if chain else (at, time_ms)
-    return replace(earlier, end=end)
+    return replace(earlier, end=TimelineEnd(*end))
 
 
 def _recorded_ms(timeline: Timeline) -> int:

@@ -71,6 +71,13 @@ GET_LIVE_ROW: Final = f"""SELECT {_COLUMNS} FROM history v
 # The columns that replacing a version and its event need.
 GET_LIVE_FULL: Final = f"""SELECT create_id, id, version, lease, {_VALUE}, head, tail
     FROM history v WHERE id = (SELECT id FROM kv WHERE key = ?1)"""
+CREATE_ID: Final = 0
+VERSION: Final = 2
+VALUE: Final = 4
+HEAD: Final = 5
+TAIL: Final = 6
+KEY: Final = 7
+"""Positions in such a row. Only the rows of a range end with their key."""
 
 LIVE_ROWS: Final = Ranged.of(f"SELECT {_COLUMNS} {_LIVE}")
 

@@ -135,7 +135,7 @@ class BatchSession(Session):
         self._bytes = 0
 
     def _remember(self, key: bytes, row: Row | None) -> None:
-        self._bytes += len(key) + KEY_BYTES + (0 if row is None else len(row[4]))
+        self._bytes += len(key) + KEY_BYTES + (0 if row is None else len(row[sql.VALUE]))
         if self._bytes > BYTES_MAX:
             self._write_and_invalidate()
         self._known[key] = row

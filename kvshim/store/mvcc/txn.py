@@ -13,10 +13,12 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from kvshim.base.types import EventKind, KeyRange, KeyValue, LeaseID, Revision
 from kvshim.store.backend import statements as sql
+from kvshim.store.backend.session import Row
+from kvshim.store.backend.statements import CREATE_ID, HEAD, KEY, TAIL, VALUE, VERSION
 from kvshim.store.backend.version_ids import first_id, revision_of, sub_of
 from kvshim.store.mvcc.batch_session import BatchSession
 from kvshim.store.mvcc.encoding import checksum, encode_deletion, encode_put
@@ -24,7 +26,6 @@ from kvshim.store.mvcc.events import Event
 from kvshim.store.mvcc.view import ReadView, key_value
 
 _Pieces = tuple[bytes, ...]
-_Row = tuple[Any, ...]
 
 _NO_EVENTS: Final[list[Event]] = []
 
@@ -94,7 +95,7 @@ class WriteTxn(ReadView):
         if at < self.revision:
             return super().pair(key, at)
         row = self._keys.live(key)
-        return None if row is None else b"".join((row[5], row[4], row[6]))
+        return None if row is None else b"".join((row[HEAD], row[VALUE], row[TAIL]))
 
     def put(self, key: bytes, value: bytes, lease: LeaseID) -> None:
         """Write a version."""
@@ -104,7 +105,7 @@ class WriteTxn(ReadView):
         if row is None:
             create_id, version = version_id, 1
         else:
-            create_id, version = row[0], row[2] + 1
+            create_id, version = row[CREATE_ID], row[VERSION] + 1
         create = revision_of(create_id)
         head, tail = encode_put(key, create, revision, version, value, lease)
         crc = checksum(head, tail, value)
@@ -112,7 +113,9 @@ class WriteTxn(ReadView):
         self._batch.written.append(crc)
         self._batch.puts += 1
         self._batch.put_bytes += len(key) + len(value)
-        self._batch.events_bytes += EVENT_BYTES + len(value) + (0 if row is None else len(row[4]))
+        self._batch.events_bytes += (
+            EVENT_BYTES + len(value) + (0 if row is None else len(row[VALUE]))
+        )
         if self._batch.events_bytes > EVENTS_BYTES_MAX:
             self._drop_events(KeyRange.of(key, b""))
         else:
@@ -133,7 +136,7 @@ class WriteTxn(ReadView):
         row = self._keys.live(key)
         if row is None:
             return 0
-        self._batch.events_bytes += EVENT_BYTES + len(row[4])
+        self._batch.events_bytes += EVENT_BYTES + len(row[VALUE])
         if self._batch.events_bytes > EVENTS_BYTES_MAX:
             self._drop_events(KeyRange.of(key, b""))
         self._delete(key, row, on_deleted)
@@ -167,11 +170,11 @@ class WriteTxn(ReadView):
                 self._delete_without_events(here)
             else:
                 rows = self._session.all(*sql.LIVE_FULL.bind(here, None, -1))
-                self._batch.events_bytes += sum([EVENT_BYTES + len(row[4]) for row in rows])
+                self._batch.events_bytes += sum([EVENT_BYTES + len(row[VALUE]) for row in rows])
                 if self._batch.events_bytes > EVENTS_BYTES_MAX:
                     self._drop_events(here)
                 for row in rows:
-                    self._delete(row[7], row, on_deleted)
+                    self._delete(row[KEY], row, on_deleted)
             count += part.rows
             if part.is_last:
                 return count
@@ -189,12 +192,12 @@ class WriteTxn(ReadView):
             self._batch.deletions += 1
         self._keys.delete_range(keys, deletions)
 
-    def _delete(self, key: bytes, row: _Row, on_deleted: Callable[[KeyValue], None] | None) -> None:
+    def _delete(self, key: bytes, row: Row, on_deleted: Callable[[KeyValue], None] | None) -> None:
         """Delete a key, whose row has the form of `BatchSession.live`. Its event is counted."""
         version_id = self._next_id()
         pair = encode_deletion(key, self.revision)
         crc = checksum(pair, b"", b"")
-        self._keys.delete(key, row[0], version_id, crc, pair)
+        self._keys.delete(key, row[CREATE_ID], version_id, crc, pair)
         self._batch.written.append(crc)
         self._batch.deletions += 1
         if on_deleted is not None:
@@ -234,9 +237,9 @@ class WriteTxn(ReadView):
         self.revision = revision_of(version_id)
         return version_id
 
-    def _original(self, key: bytes, row: _Row | None) -> _Pieces | None:
+    def _original(self, key: bytes, row: Row | None) -> _Pieces | None:
         """The previous pair of an event: the version before this revision."""
         if key not in self._originals:
             # row: create_id, id, version, lease, value, head, tail
-            self._originals[key] = None if row is None else (row[5], row[4], row[6])
+            self._originals[key] = None if row is None else (row[HEAD], row[VALUE], row[TAIL])
         return self._originals[key]
