@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.cli import local_nodes
+from kvshim.cluster.operator import local_nodes
 from kvshim.config import TransportKind
 from tests.support.datastore import Kind
 from tests.support.interrupts import interrupts_reach_children

@@ -12,9 +12,9 @@ import click
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
-from kvshim.cli.local_nodes import main_process_data_dir, running_data_dirs
 from kvshim.cli.output import say
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, owners_of
+from kvshim.cluster.operator.local_nodes import main_process_data_dir, running_data_dirs
 from kvshim.config.normalize import expand_path, resolve_data_dir
 from kvshim.config.service_variables import SERVICE_DATA_DIR, service_data_dir
 

@@ -7,19 +7,15 @@ addresses on which clients reach the members.
 from __future__ import annotations
 
 import json
-import ssl
 import time
 from collections.abc import Sequence
-from contextlib import suppress
-from datetime import timedelta
 from pathlib import Path
 from typing import Final
 
 import click
 
 from kvshim.admin.calls import STATUS, Empty
-from kvshim.base.errors import KvshimError, os_errors_as
-from kvshim.base.files import write_atomically
+from kvshim.base.errors import KvshimError
 from kvshim.base.text import printable_json, shell
 from kvshim.cli.admin_options import (
     FilePath,
@@ -30,15 +26,12 @@ from kvshim.cli.admin_options import (
 )
 from kvshim.cli.cluster.missing_certs import why_none
 from kvshim.cli.output import say
-from kvshim.pki.certificates import PkiError, inspect, key_pem, new_key
+from kvshim.pki.certificates import PkiError, inspect
 from kvshim.pki.client_ca import CLIENT_VALIDITY, ClientAuthority
+from kvshim.pki.client_files import FILE_NAMES, issue_into
 from kvshim.pki.clock import is_set
-from kvshim.pki.files import Pki, certificate_in
+from kvshim.pki.files import Pki
 
-_CA: Final = "ca.crt"
-_CERTIFICATE: Final = "client.crt"
-_KEY: Final = "client.key"
-_NAMES: Final = (_CA, _CERTIFICATE, _KEY)
 _PLACEHOLDER_URL: Final = "https://HOST:2379"
 _DAYS_MAX: Final = 20 * 365
 _ASK_SECONDS_MAX: Final = 5.0
@@ -77,15 +70,7 @@ def run(folder: Path, name: str, days: int, data_dir: Path) -> None:
     pki = Pki.of(data_dir_to_change(data_dir))
     authority = _authority(pki, data_dir)
     folder = folder.absolute()
-    _check_folder(folder, pki)
-    key = new_key()
-    certificate = authority.issue(
-        key.public_key(), name, time.time(), validity=timedelta(days=days)
-    )
-    if not (folder / _CA).exists():  # written first: a later run recognizes the folder by it
-        _write(folder / _CA, ssl.DER_cert_to_PEM_cert(pki.ca_certificate()).encode())
-    _write(folder / _KEY, key_pem(key))
-    _write(folder / _CERTIFICATE, ssl.DER_cert_to_PEM_cert(certificate).encode())
+    certificate = issue_into(folder, pki, authority, name, days)
     until = time.strftime("%Y-%m-%d", time.gmtime(inspect(certificate).not_after))
     say(f"Issued a certificate for {name}, valid until {until}.", "")
     if not is_set(time.time()):
@@ -108,26 +93,6 @@ def _authority(pki: Pki, data_dir: Path) -> ClientAuthority:
     return authority
 
 
-def _check_folder(folder: Path, pki: Pki) -> None:
-    """Raise `PkiError` if the folder holds foreign files, such as Kubernetes' own ca.crt."""
-    taken = next((folder / name for name in _NAMES if (folder / name).exists()), None)
-    if taken is None:
-        return
-    with suppress(PkiError):
-        if certificate_in(folder / _CA) == pki.ca_certificate():
-            return
-    raise PkiError(
-        f"{taken} already exists and does not belong to this cluster: pass another directory in"
-        " --into"
-    )
-
-
-def _write(path: Path, data: bytes) -> None:
-    with os_errors_as(PkiError, f"cannot write {path}"):
-        path.parent.mkdir(parents=True, exist_ok=True)
-        write_atomically(path, data)
-
-
 def _servers(data_dir: Path) -> list[str]:
     """The members' client addresses with TLS; empty if no local node runs."""
     try:
@@ -139,7 +104,7 @@ def _servers(data_dir: Path) -> list[str]:
 
 
 def _settings(folder: Path, servers: Sequence[str]) -> list[str]:
-    ca, certificate, key = (folder / name for name in _NAMES)
+    ca, certificate, key = (folder / name for name in FILE_NAMES)
     return [
         "kube-apiserver:",
         f"  --etcd-servers={shell(','.join(servers))}",

@@ -11,14 +11,11 @@ import getpass
 import os
 import platform
 import re
-import socket
 import sys
 from collections.abc import Callable, MutableMapping, Sequence
 from dataclasses import dataclass, replace
-from ipaddress import ip_address
 from pathlib import Path
 
-from kvshim.base.errors import os_errors_as
 from kvshim.base.text import shell
 from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError
@@ -31,7 +28,10 @@ from kvshim.cluster.joining.joiner import (
     Newcomer,
     TokenUnusable,
     calls_before_joining,
+    host_towards,
+    in_place_of,
     join,
+    listen_url,
     url_of,
 )
 from kvshim.cluster.membership.joined import Joined
@@ -41,10 +41,7 @@ from kvshim.config.arguments import parse_arguments
 from kvshim.config.decoding import decoded
 from kvshim.config.environment import as_flags, given_variables
 from kvshim.config.joiner_flags import advertised
-from kvshim.config.own_host import is_own_host
-from kvshim.config.url import ANYWHERE, Scheme, Url, parse_url, parse_urls
-from kvshim.pb.kvshim.member_pb2 import Member
-from kvshim.pki.certificates import PkiError
+from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 
@@ -230,7 +227,7 @@ def _with_advertised_urls(address: str, flags: Sequence[str]) -> tuple[str, ...]
     known = settings.given("advertise-client-urls")
     if known or not settings.text("listen-client-urls") or not settings.given("listen-client-urls"):
         return tuple(flags)
-    urls = advertised(settings.urls("listen-client-urls"), _own_host(address))
+    urls = advertised(settings.urls("listen-client-urls"), host_towards(address))
     return (*flags, f"--advertise-client-urls={urls}")
 
 
@@ -245,7 +242,7 @@ def _newcomer(config: Config, address: str) -> Newcomer:
             )
         listen_urls = [url for url in config.listen_peer_urls if url.tls]
         everywhere = Url(Scheme.HTTPS, ANYWHERE, PEER_PORT)
-        urls = parse_urls(advertised(listen_urls or [everywhere], _own_host(address)))
+        urls = parse_urls(advertised(listen_urls or [everywhere], host_towards(address)))
     name = config.name if config.name != "default" else platform.node() or config.name
     return Newcomer(
         name,
@@ -253,31 +250,6 @@ def _newcomer(config: Config, address: str) -> Newcomer:
         tuple(map(str, config.advertise_client_urls)),
         config.failure_domain,
     )
-
-
-def _in_place_of(old: Member, newcomer: Newcomer, config: Config) -> Newcomer:
-    """Take over what no flag sets: name, failure domain, and addresses that this machine has."""
-    hosts = [parse_url(url).host for url in old.peer_urls]
-    is_given = config.peer_urls_given or config.advertise_peer_urls_given
-    keeps_urls = not is_given and all(map(is_own_host, hosts))
-    return replace(
-        newcomer,
-        name=old.name if old.name and config.name == "default" else newcomer.name,
-        peer_urls=tuple(old.peer_urls) if keeps_urls else newcomer.peer_urls,
-        failure_domain=newcomer.failure_domain or old.failure_domain,
-    )
-
-
-def _own_host(address: str) -> str:
-    """The address by which this machine reaches the cluster. Nothing is sent."""
-    url = url_of(address)
-    with os_errors_as(PkiError, f"cannot reach {address}"):
-        family, kind, _, _, target = socket.getaddrinfo(url.host, url.port, type=socket.SOCK_DGRAM)[
-            0
-        ]
-        with socket.socket(family, kind) as probe:
-            probe.connect(target)
-            return str(probe.getsockname()[0])
 
 
 def _start_flags(given: Sequence[str], config: Config, joined: Joined) -> list[str]:
@@ -296,22 +268,9 @@ def _start_flags(given: Sequence[str], config: Config, joined: Joined) -> list[s
         "initial-cluster-state": ClusterState.EXISTING.value,
     }
     if not all(url.tls for url in config.listen_peer_urls):
-        own["listen-peer-urls"] = ",".join(map(str, map(_listen_url, parse_urls(urls))))
+        own["listen-peer-urls"] = ",".join(map(str, map(listen_url, parse_urls(urls))))
     texts = {**parse_arguments(given).settings.texts, **own}
     return [f"--{name}={service.absolute(name, text)}" for name, text in texts.items()]
-
-
-def _listen_url(url: Url) -> Url:
-    """The listen address for an advertised `url`, which may have a host name or a NAT address."""
-    if url.is_local:
-        return url
-    family = socket.AF_INET6 if ":" in url.host else socket.AF_INET
-    try:
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.bind((str(ip_address(url.host)), 0))
-    except (ValueError, OSError):
-        return replace(url, host=ANYWHERE)
-    return url
 
 
 def _join(
@@ -342,7 +301,7 @@ def _join(
                     file=sys.stderr,
                 )
             if place.member is not None:
-                newcomer = _in_place_of(place.member, newcomer, config)
+                newcomer = in_place_of(place.member, newcomer, config)
         return run_cancellable(join(data_dir, address, token, newcomer, calls))
     except JoinRefused as refusal:
         if Pki.of(data_dir).exists() or options.replaces:

@@ -132,7 +132,7 @@ def _open_source(
         data_dir = data_dir_to_read(data_dir)
         yield lambda: ask_node(data_dir)
         return
-    from kvshim.cli.cluster.status_endpoints import Credentials, Endpoints, ask_cluster
+    from kvshim.inspection.endpoint_status import Credentials, Endpoints, ask_cluster
 
     cacert, cert, key, user = login
     name, colon, password = (user or "").partition(":")  # the format of etcdctl

@@ -2,54 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Iterator
+from dataclasses import asdict
 from datetime import UTC, datetime
-from typing import Final
 
-from kvshim.backup.destination.destinations import Destination, DestinationError
-from kvshim.backup.layout.catalog import FullBackup, Timeline
-from kvshim.backup.layout.histories import History, not_replaced, read_histories
-from kvshim.backup.layout.manifest import manifest_of
-from kvshim.backup.layout.missing_files import missing_files, with_current_full_backups
-from kvshim.backup.layout.spans import PRECISION_MS, Span, read_runs, spans_of
-from kvshim.backup.layout.times import format_start, format_time
+from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.layout.histories import not_replaced, read_histories
+from kvshim.backup.layout.overview import ListedBackup, ListedCluster, ListedPeriod, read_overview
+from kvshim.backup.layout.spans import PRECISION_MS
 from kvshim.backup.restore.restore_selection import named, origin
 from kvshim.base.text import rough_size
 from kvshim.cli.backup_source import open_backups
 from kvshim.cli.output import say, say_json
 from kvshim.cli.time_option import format_age
-
-_MANIFESTS_AT_ONCE: Final = 16
-
-
-@dataclass(frozen=True, slots=True)
-class _FullBackup:
-    time: str
-    revision: int | None
-    """None if the manifest is damaged."""
-    verified: bool
-    pins: Sequence[str]
-
-
-@dataclass(frozen=True, slots=True)
-class _Period:
-    """Every second from `start` to `end` can be restored."""
-
-    start: str
-    end: str
-    encrypted: bool
-    key: str
-    full_backups: Sequence[_FullBackup]
-
-
-@dataclass(frozen=True, slots=True)
-class _Cluster:
-    cluster: str
-    size_bytes: int
-    periods: Sequence[_Period]
-    missing: Sequence[str]
 
 
 async def show(url: str, cluster: str, output: str) -> int:
@@ -59,7 +24,7 @@ async def show(url: str, cluster: str, output: str) -> int:
     if not found:
         raise DestinationError("there are no backups yet")
     shown = sorted(named(found, cluster) if cluster else found, key=lambda each: each.begun_ms)
-    listed = [await _read(destination, each) for each in shown]
+    listed = [await read_overview(destination, each) for each in shown]
     heads = not_replaced([each for each in found if each.restorable_timelines], found)
     if output == "json":
         default = heads[0].label if len(heads) == 1 else None
@@ -73,46 +38,8 @@ async def show(url: str, cluster: str, output: str) -> int:
     return 0
 
 
-async def _read(destination: Destination, history: History) -> _Cluster:
-    runs = {each.name: await read_runs(destination, each) for each in history.timelines}
-    history = await with_current_full_backups(destination, history)
-    limit = asyncio.Semaphore(_MANIFESTS_AT_ONCE)
-
-    async def full_backup(timeline: Timeline, stored: FullBackup) -> _FullBackup:
-        async with limit:
-            try:
-                revision = (await manifest_of(destination, timeline, stored)).revision
-            except DestinationError:
-                revision = None
-        return _FullBackup(
-            format_start(stored.name.time_ms), revision, stored.verified, stored.pins
-        )
-
-    periods = []
-    for timeline in history.restorable_timelines:
-        backups = await asyncio.gather(
-            *(full_backup(timeline, each) for each in timeline.full_backups)
-        )
-        for span in spans_of(timeline, runs[timeline.name]):
-            inside = [
-                backup
-                for stored, backup in zip(timeline.full_backups, backups, strict=True)
-                if span.from_ms <= stored.name.time_ms <= span.to_ms
-            ]
-            periods.append(_period(timeline, span, inside))
-    size = sum(run.size for each in runs.values() for run in each)
-    size += sum(stored.size for _, stored in history.full_backups)
-    return _Cluster(history.label, size, periods, missing_files(history, runs))
-
-
-def _period(timeline: Timeline, span: Span, backups: Sequence[_FullBackup]) -> _Period:
-    start = format_start(span.from_ms)
-    end = max(start, format_time(span.to_ms))
-    return _Period(start, end, timeline.full_backups[-1].encrypted, timeline.key, backups)
-
-
-def _lines(cluster: _Cluster) -> Iterator[str]:
-    before: _Period | None = None
+def _lines(cluster: ListedCluster) -> Iterator[str]:
+    before: ListedPeriod | None = None
     for period in cluster.periods:
         if before is not None and (gap := _gap(before, period)):
             yield f"  {gap}"
@@ -127,7 +54,7 @@ def _lines(cluster: _Cluster) -> Iterator[str]:
     yield f"  about {rough_size(cluster.size_bytes)} in total"
 
 
-def _full_backup_line(backup: _FullBackup) -> str:
+def _full_backup_line(backup: ListedBackup) -> str:
     verified = "verified" if backup.verified else "not verified"
     pins = "".join(f", pinned as {pin}" for pin in backup.pins)
     if backup.revision is None:
@@ -135,7 +62,7 @@ def _full_backup_line(backup: _FullBackup) -> str:
     return f"full backup of {backup.time}, revision {backup.revision}, {verified}{pins}"
 
 
-def _gap(before: _Period, after: _Period) -> str:
+def _gap(before: ListedPeriod, after: ListedPeriod) -> str:
     """The line about a gap. Empty after a single restore point, whose own line implies the gap."""
     gap_ms = _ms(after.start) - _ms(before.end)
     if gap_ms < -2 * PRECISION_MS:

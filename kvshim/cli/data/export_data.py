@@ -2,29 +2,17 @@
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing
 from pathlib import Path
 
 import click
 
-from kvshim.base.errors import KvshimError
-from kvshim.base.files import create_private, publish
+from kvshim.base.errors import os_errors_as
 from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
-from kvshim.node.startup.data_dir_facts import gather
-from kvshim.node.startup.offline_member import check_complete
-from kvshim.node.startup.start_check import DataDirContents, check_start
+from kvshim.node.startup.offline_export import ExportError, complete_store, write_snapshot
 from kvshim.store.backend.datadir import DataDir, InUse
-from kvshim.store.exchange.export import Export
-from kvshim.store.mvcc.offline import opened_store
-from kvshim.store.mvcc.store import Store
-
-
-class ExportError(KvshimError):
-    """No snapshot was written. The message says why."""
 
 
 @click_command("export")
@@ -43,52 +31,11 @@ def run(file: Path, data_dir: Path) -> None:
         directory = DataDir.open(data_dir)
     except InUse as error:
         raise ExportError(f"{error}: stop the node, or use `etcdctl snapshot save`") from None
-    try:
-        with _store_of(directory) as store:
-            length, revision = _write(store, file)
-    except OSError as error:
-        raise ExportError(f"cannot write {file}: {error.strerror or error}") from error
-    finally:
-        directory.close()
+    with (
+        closing(directory),
+        os_errors_as(ExportError, f"cannot write {file}"),
+        complete_store(directory) as store,
+        progress_bar("Writing") as advance,
+    ):
+        length, revision = write_snapshot(store, file, advance)
     say(f"Wrote {file}: {length} bytes, revision {revision}.")
-
-
-@contextmanager
-def _store_of(directory: DataDir) -> Iterator[Store]:
-    """Open the store. Raises `KvshimError` if the log holds entries that the store lacks."""
-    facts = gather(directory)
-    match check_start(facts):
-        case DataDirContents.MEMBER:
-            assert facts.log is not None
-            with opened_store(directory.generation_path(facts.log.generation)) as store:
-                check_complete(store, facts.log, facts.note)
-                yield store
-        case DataDirContents.IMPORTED:
-            with opened_store(directory.kv_path) as store:
-                yield store
-        case DataDirContents.LOG_ALONE:
-            raise ExportError(
-                f"the store in {directory.path} is missing: start the node once to rebuild it"
-            )
-        case _:
-            raise ExportError(f"{directory.path} contains no kvshim data: check --data-dir")
-
-
-def _write(store: Store, path: Path) -> tuple[int, int]:
-    part = path.with_name(path.name + ".part")
-    try:
-        with create_private(part) as file, progress_bar("Writing") as advance:
-            export = Export(store, file)
-            total = store.backend.bytes_in_use
-            while export.step():
-                advance(file.tell(), total)
-            export.close()
-            file.seek(0)
-            digest = hashlib.file_digest(file, "sha256")
-            file.seek(0, 2)
-            file.write(digest.digest())
-        publish(part, path)
-    except BaseException:
-        part.unlink(missing_ok=True)
-        raise
-    return export.bytes_total, export.revision

@@ -10,7 +10,6 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 
 import click
@@ -28,35 +27,27 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
-from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, DataComparison, End, Origin
+from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, DataComparison
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config.service_variables import service_data_dir, service_variables
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.data_survey import compare_now, with_advice
-from kvshim.node.startup.local_data import LocalData, read_local
-from kvshim.node.startup.offline_member import (
-    OfflineMember,
-    RecoverError,
-    is_listening,
-    read_offline_member,
-)
+from kvshim.node.startup.offline_member import OfflineMember, RecoverError, is_listening
 from kvshim.node.startup.recovery import (
     BACKUPS_NAME,
     accept_lost_wal,
-    check_store_intact,
     finish,
-    record_lost_wal,
     recover,
-    store_damage,
     unfinished,
     why_new_ca,
 )
+from kvshim.node.startup.recovery_checks import inspect_member, is_sole_member, refuse_if_behind
 from kvshim.node.startup.recovery_plan import RecoveryPlan
-from kvshim.node.startup.start_check import check_start, recover_command
+from kvshim.node.startup.start_check import recover_command
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir
-from kvshim.store.backend.member_file import CACHE, MEMBER_NAME
+from kvshim.store.backend.member_file import MEMBER_NAME
 
 
 @click_command("recover")
@@ -113,7 +104,7 @@ def run(
         if (plan := unfinished(facts)) is not None:
             _resume(directory, plan, finishes=from_this_node)
             return
-        found, local = _inspect(directory, facts, accepts_loss=accept_data_loss)
+        found, local = inspect_member(directory, facts, accepts_loss=accept_data_loss)
         compared = compare_now(local, NodeSetup.recorded(data_dir))
         if not from_this_node:
             _show(facts, found, compared)
@@ -121,10 +112,10 @@ def run(
         if isinstance(found, DataLost):
             raise RecoverError(with_advice(found, compared))
         if not accept_data_loss:
-            _refuse_if_behind(compared)
+            refuse_if_behind(compared)
         for clause in compared.unchecked:
             say(f"Warning: {clause}.")
-        if _is_sole_member(facts, found) and not new_ca:
+        if is_sole_member(facts, found) and not new_ca:
             _recover_sole_member(directory, facts, found, yes=yes)
             return
         ca = why_new_ca(Pki.of(data_dir), requested=new_ca) if found.has_own_ca else ""
@@ -163,52 +154,6 @@ def _resume(directory: DataDir, plan: RecoveryPlan, *, finishes: bool) -> None:
     _print_next_steps(directory.path, has_own_ca=Pki.of(directory.path).exists())
 
 
-def _inspect(
-    directory: DataDir, facts: DataDirFacts, *, accepts_loss: bool
-) -> tuple[OfflineMember | DataLost, LocalData]:
-    """The member's state, or why it cannot be recovered; and what is usable of its data."""
-    record_lost_wal(directory, facts)
-    found: OfflineMember | DataLost
-    try:
-        found = _read_member(directory, facts)
-    except DataLost as finding:
-        found = finding
-    local = read_local(replace(gather(directory), lost_wal=None))  # the loss is recorded now
-    if isinstance(found, DataLost):
-        return found, replace(local, is_recoverable=False)
-    path = directory.generation_path(found.generation)
-    if not accepts_loss and (damage := store_damage(path)):
-        found = DataLost(f"{path} is corrupt ({damage}), and is used only with {ACCEPT_LOSS}")
-        return found, replace(local, end=None, store=None, is_recoverable=False)
-    end = End(found.last_term, found.last_index)
-    can_start = not found.damage and not facts.note.move and _may_start(facts)
-    return found, replace(local, end=end, is_recoverable=True, can_start=can_start)
-
-
-def _read_member(directory: DataDir, facts: DataDirFacts) -> OfflineMember:
-    """Raises `DataLost` if the member cannot be recovered."""
-    if facts.note.began == CACHE:
-        raise RecoverError(f"{facts.path} is the cache of a front end: see docs/front-ends.md")
-    if facts.log_damage or not facts.log_exists:
-        raise DataLost(facts.log_damage or f"{directory.raft_path} is missing")
-    if facts.log and isinstance(store := facts.stores.get(facts.log.generation), str):
-        raise DataLost(store)
-    found = read_offline_member(directory)
-    if facts.lost_wal is not None:
-        check_store_intact(directory)
-    return found
-
-
-def _may_start(facts: DataDirFacts) -> bool:
-    try:
-        check_start(facts)
-    except DataLost:
-        return False
-    except StartupError:
-        pass  # no data is lost, and the start says what to do
-    return True
-
-
 def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: DataComparison) -> None:
     if isinstance(found, DataLost):
         say(f"Found: {found}.")
@@ -222,22 +167,6 @@ def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: DataCo
     say(f"Advice: {compared.advice()}")
     if isinstance(found, DataLost):
         raise RecoverError("this node's own data cannot be recovered; nothing was changed")
-
-
-def _refuse_if_behind(compared: DataComparison) -> None:
-    own = next(each for each in compared.candidates if each.origin is Origin.THIS_NODE)
-    if ahead := compared.ahead_of(own):
-        raise RecoverError(
-            f"this node lacks data of {' and '.join(each.title for each in ahead)}, so nothing was "
-            f"changed. Pass {ACCEPT_LOSS} to discard that data; otherwise {compared.advice()}"
-        )
-
-
-def _is_sole_member(facts: DataDirFacts, found: OfflineMember) -> bool:
-    """True if this voter is the only member and no log move is pending: quorum cannot be lost."""
-    if found.damage:
-        return False  # the revisions of lost writes must not be used again
-    return not found.others and not found.member.learner and not facts.note.move
 
 
 def _recover_sole_member(

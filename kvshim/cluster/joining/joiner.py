@@ -10,13 +10,17 @@ joined once it has a certificate.
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, TypeVar
 
+from kvshim.base.errors import os_errors_as
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.cluster.membership.joined import Joined, Peer
 from kvshim.cluster.membership.member_calls import (
@@ -28,7 +32,9 @@ from kvshim.cluster.membership.member_calls import (
     UnreadableReply,
     ask_address,
 )
-from kvshim.config.url import Url, parse_url
+from kvshim.config import Config
+from kvshim.config.own_host import is_own_host
+from kvshim.config.url import ANYWHERE, Url, parse_url
 from kvshim.pb.kvshim.join_pb2 import (
     ChallengeAnswer,
     ChallengeRequest,
@@ -36,7 +42,7 @@ from kvshim.pb.kvshim.join_pb2 import (
     JoinRequest,
     JoinStatement,
 )
-from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest
+from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest, Member
 from kvshim.pki.certificates import (
     PkiError,
     PrivateKey,
@@ -350,3 +356,35 @@ def url_of(address: str) -> Url:
     if not url.tls or url.is_unix or not url.host:
         raise JoinFailed(f"invalid address {address}: expected host:port")
     return url
+
+
+def in_place_of(old: Member, newcomer: Newcomer, config: Config) -> Newcomer:
+    """Take over what no flag sets: name, failure domain, and addresses that this machine has."""
+    hosts = [parse_url(url).host for url in old.peer_urls]
+    is_given = config.peer_urls_given or config.advertise_peer_urls_given
+    keeps_urls = not is_given and all(map(is_own_host, hosts))
+    return replace(
+        newcomer,
+        name=old.name if old.name and config.name == "default" else newcomer.name,
+        peer_urls=tuple(old.peer_urls) if keeps_urls else newcomer.peer_urls,
+        failure_domain=newcomer.failure_domain or old.failure_domain,
+    )
+
+
+def host_towards(address: str) -> str:
+    """The address by which this machine reaches the cluster. Nothing is sent."""
+    url = url_of(address)
+    with os_errors_as(PkiError, f"cannot reach {address}"):
+        found = socket.getaddrinfo(url.host, url.port, type=socket.SOCK_DGRAM)
+        family, kind, _, _, target = found[0]
+        with socket.socket(family, kind) as probe:
+            probe.connect(target)
+            return str(probe.getsockname()[0])
+
+
+def listen_url(url: Url) -> Url:
+    """The listen address for an advertised `url`, which may have a host name or a NAT address."""
+    with suppress(ValueError):  # a host name
+        if url.is_local or is_own_host(str(ip_address(url.host))):
+            return url
+    return replace(url, host=ANYWHERE)

@@ -6,8 +6,8 @@ from pathlib import Path
 import click
 import pytest
 
-from kvshim.cli import local_nodes
 from kvshim.cli.admin_options import data_dir_option
+from kvshim.cluster.operator import local_nodes
 from kvshim.store.backend.datadir import DataDir
 
 

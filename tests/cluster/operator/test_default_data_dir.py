@@ -3,8 +3,9 @@
 import pytest
 
 from kvshim.base.text import shell
-from kvshim.cli import admin_options, local_nodes
+from kvshim.cli import admin_options
 from kvshim.cli.main import main
+from kvshim.cluster.operator import local_nodes
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
 from tests.support.messages import says, wording
 

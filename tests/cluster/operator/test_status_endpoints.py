@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from kvshim.cli.cluster.status_endpoints import ask_cluster
+from kvshim.inspection.endpoint_status import ask_cluster
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.transport.client.grpcio_endpoints import EndpointAnswer
 from tests.support.messages import says, wording

@@ -4,6 +4,7 @@ import shutil
 from dataclasses import dataclass
 from datetime import datetime
 
+from kvshim.backup.layout import overview
 from kvshim.backup.layout.histories import History, read_histories
 from kvshim.backup.layout.names import PREDECESSOR
 from kvshim.backup.layout.times import format_moment
@@ -12,7 +13,6 @@ from kvshim.backup.restore.restore_selection import SeveralClusters
 from kvshim.backup.restore.restore_target import TimeSeenTwice
 from kvshim.backup.restore.verification import Verification
 from kvshim.base.errors import KvshimError
-from kvshim.cli.data import backup_list
 from tests.support.backups import content
 from tests.system.backup_months.model import FOR_EVER, Life, Violation, require
 from tests.system.backup_months.virtual_time import DAY_MS, HOUR_MS, SECOND_MS, true_ms
@@ -44,7 +44,7 @@ async def listing(world):
         require(not life.is_rehearsal, "histories", f"the rehearsal {life} sent backups")
         require(all(each.life is not life for each in found), "histories", f"{life} is split")
         if history.restorable_timelines:
-            shown = await backup_list._read(world.bucket, history)
+            shown = await overview.read_overview(world.bucket, history)
             periods = [(_ms(each.start), _ms(each.end)) for each in shown.periods]
             found.append(Listed(life, history, periods, shown.missing))
     return found

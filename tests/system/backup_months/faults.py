@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, replace
 
+from kvshim.backup.layout import overview
 from kvshim.backup.layout.markers import HistoryId, Predecessor
 from kvshim.backup.layout.spans import Span
 from kvshim.backup.restore import restore_plan
@@ -9,7 +10,6 @@ from kvshim.backup.sending.change_sender import ChangeSender
 from kvshim.backup.sending.member_host import MemberHost
 from kvshim.backup.sending.sender import BackupSender
 from kvshim.backup.work import retention, survey
-from kvshim.cli.data import backup_list
 from kvshim.node.startup import recovery
 from kvshim.store.apply.backup_retention import (
     KEEP_DAILY_MS_DEFAULT,
@@ -77,7 +77,7 @@ def list_offers_pruned_days(patch):
     def whole_timeline(timeline, _runs):
         return [Span(timeline.begins_ms, timeline.end[1])]
 
-    patch.setattr(backup_list, "spans_of", whole_timeline)
+    patch.setattr(overview, "spans_of", whole_timeline)
 
 
 def gaps_are_not_recorded(patch):

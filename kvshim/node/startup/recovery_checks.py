@@ -1,0 +1,77 @@
+"""Decides whether a stopped member can be recovered. The caller has its directory locked."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from kvshim.base.errors import DataLost, StartupError
+from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, DataComparison, End, Origin
+from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
+from kvshim.node.startup.local_data import LocalData, read_local
+from kvshim.node.startup.offline_member import OfflineMember, RecoverError, read_offline_member
+from kvshim.node.startup.recovery import check_store_intact, record_lost_wal, store_damage
+from kvshim.node.startup.start_check import check_start
+from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.member_file import CACHE
+
+
+def inspect_member(
+    directory: DataDir, facts: DataDirFacts, *, accepts_loss: bool
+) -> tuple[OfflineMember | DataLost, LocalData]:
+    """The member's state, or why it cannot be recovered; and what is usable of its data."""
+    record_lost_wal(directory, facts)
+    found: OfflineMember | DataLost
+    try:
+        found = _read_member(directory, facts)
+    except DataLost as finding:
+        found = finding
+    local = read_local(replace(gather(directory), lost_wal=None))  # the loss is recorded now
+    if isinstance(found, DataLost):
+        return found, replace(local, is_recoverable=False)
+    path = directory.generation_path(found.generation)
+    if not accepts_loss and (damage := store_damage(path)):
+        found = DataLost(f"{path} is corrupt ({damage}), and is used only with {ACCEPT_LOSS}")
+        return found, replace(local, end=None, store=None, is_recoverable=False)
+    end = End(found.last_term, found.last_index)
+    can_start = not found.damage and not facts.note.move and _may_start(facts)
+    return found, replace(local, end=end, is_recoverable=True, can_start=can_start)
+
+
+def _read_member(directory: DataDir, facts: DataDirFacts) -> OfflineMember:
+    """Raises `DataLost` if the member cannot be recovered."""
+    if facts.note.began == CACHE:
+        raise RecoverError(f"{facts.path} is the cache of a front end: see docs/front-ends.md")
+    if facts.log_damage or not facts.log_exists:
+        raise DataLost(facts.log_damage or f"{directory.raft_path} is missing")
+    if facts.log and isinstance(store := facts.stores.get(facts.log.generation), str):
+        raise DataLost(store)
+    found = read_offline_member(directory)
+    if facts.lost_wal is not None:
+        check_store_intact(directory)
+    return found
+
+
+def _may_start(facts: DataDirFacts) -> bool:
+    try:
+        check_start(facts)
+    except DataLost:
+        return False
+    except StartupError:
+        pass  # no data is lost, and the start says what to do
+    return True
+
+
+def refuse_if_behind(compared: DataComparison) -> None:
+    own = next(each for each in compared.candidates if each.origin is Origin.THIS_NODE)
+    if ahead := compared.ahead_of(own):
+        raise RecoverError(
+            f"this node lacks data of {' and '.join(each.title for each in ahead)}, so nothing was "
+            f"changed. Pass {ACCEPT_LOSS} to discard that data; otherwise {compared.advice()}"
+        )
+
+
+def is_sole_member(facts: DataDirFacts, found: OfflineMember) -> bool:
+    """True if this voter is the only member and no log move is pending: quorum cannot be lost."""
+    if found.damage:
+        return False  # the revisions of lost writes must not be used again
+    return not found.others and not found.member.learner and not facts.note.move
