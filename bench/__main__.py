@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import argparse
 import datetime
-import os
-import platform
 import signal
 import subprocess
 import sys
@@ -20,10 +18,9 @@ from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any
 
-import psutil
 from rich.console import Console
 
-from bench import figures, load, report, versions
+from bench import figures, load, report, usage, versions
 from bench.load import ROOT, LoadError
 from bench.measure import MEASUREMENTS
 from bench.runner import Plan, Results, measure
@@ -118,12 +115,7 @@ def run_of(plan: Plan, what: str, kvshim_version: str, results: Results) -> dict
             BEFORE: f"({versions.about(plan.before)['kvshim Version']})" if plan.before else "",
         },
         "kubernetes": KUBERNETES,
-        "machine": {
-            "cores": os.cpu_count(),
-            "memory_mib": psutil.virtual_memory().total // (1 << 20),
-            "system": f"{platform.system()} {platform.machine()}",
-            "python": platform.python_version(),
-        },
+        "machine": usage.machine(),
         "medians": figures.medians(results.records),
         "records": results.records,
         "failures": results.failures,

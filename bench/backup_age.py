@@ -13,7 +13,6 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -26,6 +25,7 @@ import pytest
 
 from bench import page, report
 from bench.aged_backups import HOUR_FILES, Age, Past, skip_a_year_of_entries
+from bench.usage import peak_mib
 from kvshim.backup.layout.names import CHANGES, VERIFIED
 from kvshim.backup.layout.times import format_start
 from kvshim.cli.admin_options import node_at
@@ -34,7 +34,7 @@ from tests.backup.mock_s3 import URL, MockS3, mock_s3
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.program import KVSHIM
-from tests.support.waiting import wait_until
+from tests.support.waiting import repeating, wait_until
 
 AGES = {"day": Age(24), "week": Age(168), "year": Age(168, days=24, timeline_hours=125)}
 DESTINATIONS = ("folder", "bucket")
@@ -116,22 +116,16 @@ class Run:
 
     def measure(self, work: Callable[[], object]) -> Step:
         """Measure the resources that the node and its children use during `work`."""
-        step, done = Step(), threading.Event()
+        step = Step()
         began, seconds, self._traffic = time.monotonic(), self._child_seconds(), step.traffic
 
         def watch_children() -> None:
-            while not done.wait(0.05):
-                for child in self._children():
-                    if b"kvshim.backup.worker" in _read(f"/proc/{child}/cmdline"):
-                        step.child_mib = max(step.child_mib, peak_mib(child))
+            for child in self._children():
+                if b"kvshim.backup.worker" in _read(f"/proc/{child}/cmdline"):
+                    step.child_mib = max(step.child_mib, peak_mib(child))
 
-        watcher = threading.Thread(target=watch_children)
-        watcher.start()
-        try:
+        with repeating(watch_children, 0.05):
             work()
-        finally:
-            done.set()
-            watcher.join()
         step.child_seconds, self._traffic = self._child_seconds() - seconds, Counter()
         rows = (line.split(" ") for line in self._loop_times.read_text().splitlines())
         since = ((float(took), tasks) for at, took, tasks in rows if float(at) > began)
@@ -142,7 +136,7 @@ class Run:
         return dict(node_at(self.node.data_dir, SECONDS_MAX).call_json(name, arguments))
 
     def _metric(self, name: str) -> float:
-        return float(self.node.metrics().partition(f"\nkvshim_backup_{name} ")[2].split()[0])
+        return self.node.metric(f"kvshim_backup_{name}")
 
     def _children(self) -> list[int]:
         pid = self.node.pid
@@ -200,12 +194,6 @@ def running(directory: Path, seed: Path, past: Past, destination: str) -> Iterat
         run = Run(directory, seed, past, bucket)
         stack.callback(run.node.kill)
         yield run
-
-
-def peak_mib(pid: int) -> float:
-    """Return the peak memory of a process; 0 once it has exited."""
-    kib = _read(f"/proc/{pid}/status").partition(b"VmHWM:")[2].split()[:1]
-    return int(kib[0]) / 1024 if kib else 0.0
 
 
 def command_seconds(*arguments: str) -> float:

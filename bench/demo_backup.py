@@ -11,8 +11,6 @@ import itertools
 import re
 import shutil
 import subprocess
-import sys
-import tempfile
 import threading
 import time
 from collections.abc import Sequence
@@ -21,10 +19,11 @@ from pathlib import Path
 
 import grpc
 
+from bench.demo import run_demo
 from bench.nodes import Nodes, kvshim
 from kvshim.base.text import utc
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.support.process import ServerError, StartError
+from tests.support.process import StartError
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
@@ -170,17 +169,5 @@ def demonstrate(directory: Path) -> None:
         print(f"\n$ kvshim status\n{kvshim('status', nodes.members[0].data_dir)}")
 
 
-def main() -> int:
-    """Run the demo in a temporary directory, which is kept on failure."""
-    directory = Path(tempfile.mkdtemp(prefix="kvshim-demo-"))
-    try:
-        demonstrate(directory)
-    except (AssertionError, ServerError) as failure:
-        print(f"demo-backup: {failure}; logs are in {directory}", file=sys.stderr)
-        return 1
-    shutil.rmtree(directory)
-    return 0
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    run_demo("demo-backup", demonstrate)

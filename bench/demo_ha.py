@@ -7,15 +7,12 @@ failure, and the gap that the writers saw.
 
 from __future__ import annotations
 
-import shutil
-import sys
-import tempfile
 import time
 from pathlib import Path
 
+from bench.demo import run_demo
 from bench.ha_probe import Probe
 from bench.nodes import Nodes, kvshim
-from tests.support.process import ServerError
 from tests.support.waiting import wait_until
 from tests.system.cluster.member import Member
 
@@ -42,7 +39,7 @@ def form(nodes: Nodes) -> None:
     print(f"Three nodes vote, {time.monotonic() - began:.1f} s after the first command.")
 
 
-def demonstrate(nodes: Nodes) -> None:
+def fail_over(nodes: Nodes) -> None:
     """Form the cluster, start the load, kill the leader and restart it."""
     form(nodes)
     leader = nodes.wait_leader()
@@ -75,18 +72,10 @@ def equal(nodes: Nodes) -> bool | None:
     return True if 0 not in found and len(set(found)) == 1 else None
 
 
-def main() -> int:
-    """Run the demo in a temporary directory, which is kept on failure."""
-    directory = Path(tempfile.mkdtemp(prefix="kvshim-demo-"))
-    try:
-        with Nodes(directory) as nodes:
-            demonstrate(nodes)
-    except (AssertionError, ServerError) as failure:
-        print(f"demo-ha: {failure}; logs are in {directory}", file=sys.stderr)
-        return 1
-    shutil.rmtree(directory)
-    return 0
+def demonstrate(directory: Path) -> None:
+    with Nodes(directory) as nodes:
+        fail_over(nodes)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_demo("demo-ha", demonstrate)

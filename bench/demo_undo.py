@@ -8,18 +8,15 @@ history` finds it in the backups, and the commands that `kvshim undo` prints are
 from __future__ import annotations
 
 import json
-import re
 import shutil
-import sys
-import tempfile
 import time
 from pathlib import Path
 
+from bench.demo import run_demo
 from conformance.kubernetes.client import ApiClient, Object
 from conformance.real_cluster import base_disk
 from conformance.undo.control_plane import SECONDS_MAX, Terminal, control_plane
 from tests.support.datastore import Datastore
-from tests.support.process import ServerError, http_get
 from tests.support.waiting import wait_until
 
 GOAL_SECONDS = 60.0
@@ -83,13 +80,8 @@ def undo_the_deletion(terminal: Terminal, api: ApiClient, datastore: Datastore) 
     before = contents(api)
     terminal.show("kubectl delete namespace shop")
     revision = int(api.get("/api/v1/namespaces")["metadata"]["resourceVersion"])
-    metric = re.compile(r"^etcd_debugging_mvcc_compact_revision (\S+)", re.MULTILINE)
-
-    def is_compacted() -> bool:
-        page = http_get(f"{datastore.metrics_url}/metrics")[1]
-        return float(metric.findall(page)[0]) > revision
-
-    wait_until(is_compacted, SECONDS_MAX, every=1)
+    compacted = "etcd_debugging_mvcc_compact_revision"
+    wait_until(lambda: datastore.metric(compacted) > revision, SECONDS_MAX, every=1)
     print(f"\nKubernetes has compacted the store past revision {revision}: the shop has left it.")
 
     began = time.monotonic()
@@ -115,17 +107,5 @@ def demonstrate(directory: Path) -> None:
         undo_the_deletion(plane.terminal, plane.api, plane.datastore)
 
 
-def main() -> int:
-    """Runs in a directory of its own, which stays if something fails."""
-    directory = Path(tempfile.mkdtemp(prefix="kvshim-demo-"))
-    try:
-        demonstrate(directory)
-    except (AssertionError, ServerError) as failure:
-        print(f"demo-undo: {failure}; logs are in {directory}", file=sys.stderr)
-        return 1
-    shutil.rmtree(directory)
-    return 0
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    run_demo("demo-undo", demonstrate)

@@ -13,7 +13,6 @@ from __future__ import annotations
 import argparse
 import datetime
 import os
-import platform
 import shutil
 import statistics
 import subprocess
@@ -25,8 +24,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
-
-import psutil
 
 from bench import load as loadgen
 from bench import report, usage, versions
@@ -182,10 +179,7 @@ def measure(options: argparse.Namespace) -> dict[str, Any]:
         "versions": {"etcd": versions.etcd(), "kvshim": program.version},
         "unchanged": _unchanged(program),
         "machine": {
-            "cores": os.cpu_count(),
-            "memory_mib": psutil.virtual_memory().total // (1 << 20),
-            "system": f"{platform.system()} {platform.machine()}",
-            "python": platform.python_version(),
+            **usage.machine(),
             "busy_share": busy_seconds / (time.monotonic() - busy[1]) / (os.cpu_count() or 1),
         },
         "kill": {name: summary(trials) for name, trials in killed.items()},

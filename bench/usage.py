@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import resource
 import time
 from collections.abc import Sequence
@@ -63,15 +64,32 @@ def memory(pid: int) -> Memory:
         kib = 0
         for each in family:
             with suppress(OSError, ValueError):  # a child that has just ended
-                kib += _status(Path(f"/proc/{each}/status"), name)
+                kib += proc_number(Path(f"/proc/{each}/status"), name)
         return kib / 1024
 
     return Memory(total("VmRSS:"), total("VmHWM:"), total("RssAnon:"))
 
 
+def peak_mib(pid: int) -> float:
+    """Read the peak memory of one process; 0 once it has exited."""
+    with suppress(OSError, ValueError):
+        return proc_number(Path(f"/proc/{pid}/status"), "VmHWM:") / 1024
+    return 0.0
+
+
+def machine() -> dict[str, object]:
+    """Describe this machine, for the file of a run."""
+    return {
+        "cores": os.cpu_count(),
+        "memory_mib": psutil.virtual_memory().total // (1 << 20),
+        "system": f"{platform.system()} {platform.machine()}",
+        "python": platform.python_version(),
+    }
+
+
 def discarded_bytes(pid: int) -> int:
     """Count the bytes that the process and its exited children deleted before their writeback."""
-    return _status(Path(f"/proc/{pid}/io"), "cancelled_write_bytes:")
+    return proc_number(Path(f"/proc/{pid}/io"), "cancelled_write_bytes:")
 
 
 def wakeups(pid: int) -> int:
@@ -79,7 +97,7 @@ def wakeups(pid: int) -> int:
     total = 0
     for task in Path(f"/proc/{pid}/task").iterdir():
         with suppress(FileNotFoundError):  # a thread that has just ended
-            total += _status(task / "status", "voluntary_ctxt_switches:")
+            total += proc_number(task / "status", "voluntary_ctxt_switches:")
     return total
 
 
@@ -129,7 +147,8 @@ def _cpu_clock_seconds(pid: int) -> float:
         return 0.0
 
 
-def _status(path: Path, name: str) -> int:
+def proc_number(path: Path, name: str) -> int:
+    """The number after `name` in a file such as /proc/PID/status."""
     for line in path.read_text().splitlines():
         if line.startswith(name):
             return int(line.split()[1])

@@ -6,9 +6,7 @@ import json
 import sqlite3
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from itertools import cycle
 from pathlib import Path
@@ -18,6 +16,7 @@ import psutil
 
 from bench.load import LoadError
 from bench.trial import Figures, Measurement, Outcome, Trial
+from bench.usage import proc_number
 from kvshim.base.types import NO_LEASE
 from kvshim.logs import LogEvent
 from kvshim.store.backend.backend import Backend
@@ -27,7 +26,7 @@ from tests.inspection.ui.support import running_ui
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.program import KVSHIM
-from tests.support.waiting import wait_until
+from tests.support.waiting import repeating, wait_until
 
 GROWTH = 10
 PUTS_PER_SECOND = 100
@@ -113,10 +112,10 @@ def _first_view(node: Datastore, objects: int) -> Figures:
         changes = ui.get("changes", span=3600, limit=50, quiet=1, fold=1)["changes"]
         ui.get("activity", span=3600, quiet=1)
         seconds = sum(process.cpu_times()[:2]) - before
-        peak_kib = Path(f"/proc/{ui.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
+        peak_kib = proc_number(Path(f"/proc/{ui.pid}/status"), "VmHWM:")
     if (keys, len(changes)) != (objects, 50):
         raise LoadError(f"the page shows {keys:,} of {objects:,} keys, and {len(changes)} changes")
-    return {"ui_cpu_seconds": seconds, "ui_rss_mib": int(peak_kib) / 1024}
+    return {"ui_cpu_seconds": seconds, "ui_rss_mib": peak_kib / 1024}
 
 
 def _pod(number: int) -> bytes:
@@ -171,20 +170,12 @@ def _fill(data_dir: Path, objects: int) -> None:
 @contextmanager
 def _writing(node: Datastore) -> Iterator[None]:
     """Update one Pod until the block ends."""
-    stop, values = threading.Event(), cycle([_pod(1), _pod(0)])
-
-    def write() -> None:
-        with closing(EtcdClient(node.target)) as client:
-            while not stop.wait(1 / PUTS_PER_SECOND):
-                client.put(_key(0), next(values))
-
-    with ThreadPoolExecutor(1) as pool:
-        writer = pool.submit(write)
-        try:
-            yield
-        finally:
-            stop.set()
-            writer.result()
+    values = cycle([_pod(1), _pod(0)])
+    with (
+        closing(EtcdClient(node.target)) as client,
+        repeating(lambda: client.put(_key(0), next(values)), 1 / PUTS_PER_SECOND),
+    ):
+        yield
 
 
 def _require_pin_is_reported(node: Datastore, reported: int) -> None:

@@ -21,6 +21,8 @@ from pathlib import Path
 
 import apsw
 
+from bench.usage import proc_number
+
 BATCH = 16
 CHECKPOINT_BYTES = 4 << 20
 SUB_BITS = 20
@@ -106,10 +108,7 @@ class Layout:
 
 def bytes_written() -> int:
     """Bytes this process has passed to write calls."""
-    for line in Path("/proc/self/io").read_text().splitlines():
-        if line.startswith("wchar:"):
-            return int(line.split()[1])
-    raise RuntimeError("no wchar in /proc/self/io")
+    return proc_number(Path("/proc/self/io"), "wchar:")
 
 
 def make_keys(rng: random.Random, count: int) -> list[bytes]:

@@ -1,8 +1,6 @@
 """Kubernetes' controllers and scheduler beside an `ApiServer`, and a node that only pretends."""
 
-import threading
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -10,6 +8,7 @@ from conformance.kubernetes.apiserver import ApiServer
 from conformance.kubernetes.client import ApiClient, ApiError, Object
 from conformance.real_cluster import base_disk, host
 from tests.support.process import Server, serving
+from tests.support.waiting import repeating
 
 NODE = "simulated"
 WITHOUT_HEARTBEATS = ("--node-monitor-grace-period=24h", "--node-startup-grace-period=24h")
@@ -46,21 +45,13 @@ def controllers(apiserver: ApiServer, manager_flags: Sequence[str]) -> Iterator[
 @contextmanager
 def reconciling(apiserver: ApiServer, reconcile: Callable[[ApiClient], None]) -> Iterator[None]:
     """Call a function repeatedly on a thread. Like a controller, it retries failed requests."""
-    stop = threading.Event()
 
-    def run() -> None:
-        with apiserver.client() as api:
-            while not stop.wait(0.5):
-                with suppress(ApiError, OSError):
-                    reconcile(api)
+    def step(api: ApiClient) -> None:
+        with suppress(ApiError, OSError):
+            reconcile(api)
 
-    with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(run)
-        try:
-            yield
-        finally:
-            stop.set()
-            running.result()
+    with apiserver.client() as api, repeating(lambda: step(api), 0.5):
+        yield
 
 
 @contextmanager

@@ -188,6 +188,14 @@ class Datastore(Server):
             raise ServerError(f"/metrics answered {status}")
         return body
 
+    def metric(self, name: str) -> float:
+        """The sum of a metric's samples."""
+        lines = self.metrics().splitlines()
+        mine = (line for line in lines if line.startswith((f"{name} ", name + "{")))
+        found = [line.rpartition(" ")[2] for line in mine]
+        assert found, f"no metric {name}"
+        return sum(map(float, found))
+
     def _start_etcd(self, command: list[str]) -> None:
         """etcd is healthy before it handles SIGTERM, but notifies systemd only afterwards."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:

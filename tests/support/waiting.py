@@ -7,9 +7,11 @@ one costs little CPU.
 
 import asyncio
 import inspect
+import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -114,3 +116,21 @@ def _describe(look: Callable[[], object]) -> str:
         with suppress(OSError):
             return " ".join(inspect.getsource(look).split())
     return name
+
+
+@contextmanager
+def repeating(step: Callable[[], object], every: float) -> Iterator[None]:
+    """Call `step` on a thread, after each pause, until the block ends. Raises its error then."""
+    stop = threading.Event()
+
+    def run() -> None:
+        while not stop.wait(every):
+            step()
+
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(run)
+        try:
+            yield
+        finally:
+            stop.set()
+            running.result()

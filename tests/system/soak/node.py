@@ -52,14 +52,6 @@ class SoakNode(Datastore):
     def wal_bytes(self) -> int:
         return self.file_bytes("kv-1.db-wal")
 
-    def metric(self, name: str) -> float:
-        """The sum of a metric's samples."""
-        lines = self.metrics().splitlines()
-        mine = (line for line in lines if line.startswith((f"{name} ", name + "{")))
-        found = [line.rpartition(" ")[2] for line in mine]
-        assert found, f"no metric {name}"
-        return sum(map(float, found))
-
     def lines(self, event: LogEvent) -> list[dict[str, Any]]:
         """The log lines of an event so far."""
         lines = self.log.read_text().splitlines()
