@@ -37,7 +37,6 @@ _MOVED_INTO: Final = {
     ),
     "kvshim.cli.cluster": (
         "add_node certs client_cert join missing_certs move remove_node repair roles status"
-        " status_endpoints"
     ),
     "kvshim.cli.data": (
         "backup backup_list backup_prune backup_verify export_data import_data"
@@ -55,6 +54,8 @@ _MOVED_INTO: Final = {
 MOVED: Final = {
     "kvshim.cli.service_variables": "kvshim.config.service_variables",
     "kvshim.cli.import_endpoint": "kvshim.node.importing.endpoint",
+    "kvshim.cli.local_nodes": "kvshim.cluster.operator.local_nodes",
+    "kvshim.cli.status_endpoints": "kvshim.inspection.endpoint_status",
     "kvshim.log_console": "kvshim.logs.console",
     "kvshim.log_output": "kvshim.logs.output",
     "kvshim.logrotate": "kvshim.logs.rotation",

@@ -1,7 +1,6 @@
 """`kvshim status --endpoints`: gets the values of `kvshim status` through etcd's client API.
 
-The command works from any machine, without a local node. It is a module of its own since grpc is
-large.
+It works from any machine, without a local node. Import it only when needed, since grpc is large.
 """
 
 from __future__ import annotations

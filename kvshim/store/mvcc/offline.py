@@ -5,7 +5,8 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from kvshim.store.backend.backend import Backend, BackendOptions
+from kvshim.store.backend.backend import Backend
+from kvshim.store.backend.options import BackendOptions
 from kvshim.store.mvcc.store import Store
 
 
