@@ -9,6 +9,7 @@ from typing import Final, Self
 
 from kvshim.base.errors import os_errors_as
 from kvshim.base.files import write_atomically
+from kvshim.base.json_values import from_json
 from kvshim.pb.kvshim.join_pb2 import JoinedMember
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.certificates import PkiError
@@ -48,24 +49,12 @@ class Joined:
         """Return None for a node that did not join by `kvshim join`. Raises `PkiError`."""
         path = data_dir / JOINED_NAME
         try:
-            kept = json.loads(path.read_bytes())
-            members = tuple(
-                Peer(m["id"], m["name"], tuple(m["peer_urls"]), m["learner"], m.get("spare", False))
-                for m in kept["members"]
-            )
-            return cls(
-                cluster_id=kept["cluster_id"],
-                member_id=kept["member_id"],
-                name=kept["name"],
-                peer_urls=tuple(kept["peer_urls"]),
-                client_urls=tuple(kept["client_urls"]),
-                members=members,
-            )
+            return from_json(cls, json.loads(path.read_bytes()))
         except FileNotFoundError:
             return None
         except OSError as error:
             raise PkiError(f"cannot read {path}: {error.strerror or error}") from None
-        except (ValueError, KeyError, TypeError):
+        except ValueError:
             raise PkiError(
                 f"{path} is damaged: restore it, or run `kvshim add-node --replace NAME` on a "
                 "voter, and run the printed command here"

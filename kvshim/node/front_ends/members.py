@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Final, Self
 
 from kvshim.admin.status import FRONT_END
@@ -44,18 +44,8 @@ class FrontEndInfo:
 
     def encode(self) -> bytes:
         """The row as JSON, so that an administrator can read it."""
-        return json.dumps(
-            {
-                "name": self.name,
-                "peer_urls": self.peer_urls,
-                "client_urls": self.client_urls,
-                "certificate": b64encode(self.certificate).decode(),
-                "format_version": self.format_version,
-                "failure_domain": self.failure_domain,
-                "has_random_port": self.has_random_port,
-                "unreachable": self.unreachable,
-            }
-        ).encode()
+        certificate = b64encode(self.certificate).decode()
+        return json.dumps(asdict(self) | {"certificate": certificate}).encode()
 
     @classmethod
     def decode(cls, data: bytes) -> Self:

@@ -14,6 +14,7 @@ from typing import Final, Self
 
 from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.base.files import sync, write_text_durably
+from kvshim.base.json_values import from_json
 
 PLAN_NAME: Final = "recover.json"
 
@@ -38,18 +39,10 @@ class RecoveryPlan:
         """Read the file; None without a recovery. Raises `StartupError`."""
         path = data_dir / PLAN_NAME
         try:
-            kept = json.loads(path.read_bytes())
-            return cls(
-                old_cluster_id=int(kept["old_cluster_id"]),
-                cluster_id=int(kept["cluster_id"]),
-                member_id=int(kept["member_id"]),
-                generation=int(kept["generation"]),
-                backup=str(kept["backup"]),
-                new_ca=bool(kept["new_ca"]),
-            )
+            return from_json(cls, json.loads(path.read_bytes()))
         except FileNotFoundError:
             return None
-        except (OSError, ValueError, KeyError, TypeError) as error:
+        except (OSError, ValueError) as error:
             raise StartupError(f"cannot read {path}: {error}") from None
 
 

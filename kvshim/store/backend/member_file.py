@@ -12,7 +12,7 @@ import json
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Final
 
@@ -95,6 +95,11 @@ class MemberNote:
     """Fields of another version."""
 
 
+_FIELDS: Final = [each.name for each in fields(MemberNote) if each.name != "unknown"]
+_IDS: Final = ("cluster_id", "member_id", "incarnation")
+"""Ids are hexadecimal in the file, also in mappings."""
+
+
 def read_member(data_dir: Path) -> MemberNote | None:
     """The file's content; None without a file.
 
@@ -102,41 +107,9 @@ def read_member(data_dir: Path) -> MemberNote | None:
     """
     path = data_dir / MEMBER_NAME
     try:
-        kept = json.loads(path.read_bytes())
-        return MemberNote(
-            cluster_id=int(kept.pop("cluster_id", "0"), 16),
-            member_id=int(kept.pop("member_id", "0"), 16),
-            generation=int(kept.pop("generation", 0)),
-            commit_index=int(kept.pop("commit_index", 0)),
-            began=str(kept.pop("began", "")),
-            peer_urls=tuple(map(str, kept.pop("peer_urls", ()))),
-            peers=_peers(kept.pop("peers", None)),
-            running=bool(kept.pop("running", False)),
-            lost_wal=str(kept.pop("lost_wal", "")),
-            removed=bool(kept.pop("removed", False)),
-            incarnation=int(kept.pop("incarnation", "0"), 16),
-            founders={
-                int(member, 16): int(incarnation, 16)
-                for member, incarnation in kept.pop("founders", {}).items()
-            },
-            overtaken=bool(kept.pop("overtaken", False)),
-            setup={str(key): str(value) for key, value in kept.pop("setup", {}).items()},
-            move=str(kept.pop("move", "")),
-            moves_to=str(kept.pop("moves_to", "")),
-            moved=bool(kept.pop("moved", False)),
-            timelines={str(key): int(value) for key, value in kept.pop("timelines", {}).items()},
-            system=str(kept.pop("system", "")),
-            accepted_server=str(kept.pop("accepted_server", "")),
-            accepted_timeline=str(kept.pop("accepted_timeline", "")),
-            accepted_at=int(kept.pop("accepted_at", 0)),
-            history=str(kept.pop("history", "")),
-            lost_revision=int(kept.pop("lost_revision", 0)),
-            certificate_ranks={
-                int(member, 16): int(rank)
-                for member, rank in kept.pop("certificate_ranks", {}).items()
-            },
-            unknown=kept,
-        )
+        kept = dict(json.loads(path.read_bytes()).items())
+        known = {name: _decode(name, kept.pop(name)) for name in _FIELDS if name in kept}
+        return MemberNote(unknown=kept, **known)
     except FileNotFoundError:
         return None
     except OSError as error:
@@ -158,10 +131,46 @@ def read_member(data_dir: Path) -> MemberNote | None:
         ) from None
 
 
-def _peers(kept: Mapping[str, list[str]] | None) -> dict[int, tuple[str, ...]] | None:
-    if kept is None:
-        return None
-    return {int(member, 16): tuple(map(str, urls)) for member, urls in kept.items()}
+def _decode(name: str, kept: Any) -> Any:  # noqa: ANN401
+    """A plain field needs no case here: it gets the type of its default."""
+    if name in _IDS:
+        return int(kept, 16)
+    if name == "peer_urls":
+        return tuple(map(str, kept))
+    if name == "peers":
+        return None if kept is None else {int(m, 16): tuple(map(str, u)) for m, u in kept.items()}
+    if name == "founders":
+        return {int(member, 16): int(incarnation, 16) for member, incarnation in kept.items()}
+    if name == "certificate_ranks":
+        return {int(member, 16): int(rank) for member, rank in kept.items()}
+    if name == "setup":
+        return {key: str(value) for key, value in kept.items()}
+    if name == "timelines":
+        return {system: int(timeline) for system, timeline in kept.items()}
+    return type(getattr(MemberNote(), name))(kept)
+
+
+def _encode(name: str, value: object) -> object:
+    if name in _IDS:
+        return format(value, "x")
+    if not isinstance(value, Mapping):
+        return value
+    if name == "founders":
+        return {f"{member:x}": f"{incarnation:x}" for member, incarnation in value.items()}
+    return {key if isinstance(key, str) else f"{key:x}": each for key, each in value.items()}
+
+
+def _omitted(note: MemberNote) -> list[str]:
+    """The fields that do not apply to this member."""
+    names = [name for name in ("setup", "certificate_ranks") if not getattr(note, name)]
+    if note.peers is None:
+        names.append("peers")
+    if not note.moves_to:
+        names += ["move", "moves_to", "moved"]
+    if note.began != CACHE:
+        names += ["timelines", "system", "history", "lost_revision"]
+        names += ["accepted_server", "accepted_timeline", "accepted_at"]
+    return names
 
 
 def write_member(data_dir: Path, note: MemberNote) -> None:
@@ -185,41 +194,10 @@ def change_member(data_dir: Path, change: Callable[[MemberNote], MemberNote]) ->
 
 
 def _write(data_dir: Path, note: MemberNote) -> None:
-    kept = {
-        **note.unknown,
-        "cluster_id": f"{note.cluster_id:x}",
-        "member_id": f"{note.member_id:x}",
-        "generation": note.generation,
-        "commit_index": note.commit_index,
-        "began": note.began,
-        "peer_urls": list(note.peer_urls),
-        "running": note.running,
-        "lost_wal": note.lost_wal,
-        "removed": note.removed,
-        "incarnation": f"{note.incarnation:x}",
-        "founders": {
-            f"{member:x}": f"{incarnation:x}" for member, incarnation in note.founders.items()
-        },
-        "overtaken": note.overtaken,
-    }
-    if note.peers is not None:
-        kept["peers"] = {f"{member:x}": list(urls) for member, urls in note.peers.items()}
-    if ranks := note.certificate_ranks:
-        kept["certificate_ranks"] = {f"{member:x}": rank for member, rank in ranks.items()}
-    if note.setup:
-        kept["setup"] = dict(note.setup)
-    if note.moves_to:
-        kept |= {"move": note.move, "moves_to": note.moves_to, "moved": note.moved}
-    if note.began == CACHE:
-        kept |= {
-            "timelines": dict(note.timelines),
-            "system": note.system,
-            "accepted_server": note.accepted_server,
-            "accepted_timeline": note.accepted_timeline,
-            "accepted_at": note.accepted_at,
-            "history": note.history,
-            "lost_revision": note.lost_revision,
-        }
+    omitted, kept = _omitted(note), dict(note.unknown)
+    kept.update(
+        {name: _encode(name, getattr(note, name)) for name in _FIELDS if name not in omitted}
+    )
     write_text_durably(data_dir / MEMBER_NAME, json.dumps(kept, indent=1) + "\n")
     marker = data_dir / KEEP_NAME
     if not _is_irreplaceable(note):
