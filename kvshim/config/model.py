@@ -85,8 +85,8 @@ class AutoCompaction:
 
 
 @dataclass(frozen=True, slots=True)
-class ClientTls:
-    """TLS for clients. Applies only to https and unixs addresses."""
+class TlsFlags:
+    """The flags that etcd has both for clients and for peers."""
 
     cert_file: Path | None
     key_file: Path | None
@@ -102,6 +102,12 @@ class ClientTls:
     """Go's (IANA) names, by preference. If empty, the TLS library chooses."""
     min_version: TlsVersion
     max_version: TlsVersion | None
+
+
+@dataclass(frozen=True, slots=True)
+class ClientTls(TlsFlags):
+    """TLS for clients. Applies only to https and unixs addresses."""
+
     uses_cluster_ca: bool = False
     """Use the member's certificate, and require client certificates of the cluster's client CA."""
 
@@ -116,25 +122,12 @@ class ClientTls:
 
 
 @dataclass(frozen=True, slots=True)
-class PeerTls:
+class PeerTls(TlsFlags):
     """TLS between members. Applies only to https addresses."""
 
-    cert_file: Path | None
-    key_file: Path | None
     client_cert_file: Path | None
     client_key_file: Path | None
     """Certificate and key for outgoing connections; None uses the pair for incoming ones."""
-    trusted_ca_file: Path | None
-    client_cert_auth: bool
-    crl_file: Path | None
-    allowed_hostnames: tuple[str, ...]
-    allowed_cns: tuple[str, ...]
-    auto_tls: bool
-    """Create a certificate in the data directory. Never true together with `cert_file`."""
-    self_signed_validity_years: int
-    cipher_suites: tuple[str, ...]
-    min_version: TlsVersion
-    max_version: TlsVersion | None
 
     @property
     def available(self) -> bool:

@@ -41,7 +41,6 @@ class Http1Exchange(Exchange):
         self._http = http
         self._reader = reader
         self._writer = writer
-        self._limits = limits
         self._seconds_max = limits.response_seconds_max
         self._head = b""
         """The response's head. It is written with the first bytes of the body, or at the end of

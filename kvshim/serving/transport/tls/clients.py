@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from kvshim.base.errors import StartupError
@@ -36,20 +37,8 @@ def resolve_client_tls(
         directory = data_dir / FIXTURES
         cert_file, key_file = ensure_self_signed(directory, hosts, flags.self_signed_validity_years)
         log.info(LogEvent.CERTIFICATE_CREATED, path=str(cert_file))
-    options = TlsOptions(
-        cert_file=cert_file,
-        key_file=key_file,
-        trusted_ca_file=ca_file,
-        awaits_ca=flags.uses_cluster_ca,
-        client_cert_auth=flags.client_cert_auth,
-        allowed_hostnames=flags.allowed_hostnames,
-        allowed_common_names=flags.allowed_cns,
-        crl_file=flags.crl_file,
-        min_version=flags.min_version,
-        max_version=flags.max_version,
-        cipher_suites=flags.cipher_suites,
-        served=served,
-    )
+    options = TlsOptions.of(flags, cert_file, key_file, served)
+    options = replace(options, trusted_ca_file=ca_file, awaits_ca=flags.uses_cluster_ca)
     load_key_pair(options)
     warning = expiry_warning(options)
     if warning is not None:

@@ -14,11 +14,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import NoReturn
+from typing import NoReturn, Self
 
 from kvshim.base.errors import StartupError
 from kvshim.config import TlsVersion
 from kvshim.config.ciphers import OPENSSL_NAMES
+from kvshim.config.model import TlsFlags
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode_file
 from kvshim.pki.served import Served, ServedCertificates
@@ -48,6 +49,22 @@ class TlsOptions:
     """The CA's file may come later; until then every client is refused."""
     served: ServedCertificates | None = None
     """Is told which certificate is in use."""
+
+    @classmethod
+    def of(cls, flags: TlsFlags, cert: Path, key: Path, served: ServedCertificates | None) -> Self:
+        return cls(
+            cert,
+            key,
+            trusted_ca_file=flags.trusted_ca_file,
+            client_cert_auth=flags.client_cert_auth,
+            allowed_hostnames=flags.allowed_hostnames,
+            allowed_common_names=flags.allowed_cns,
+            crl_file=flags.crl_file,
+            min_version=flags.min_version,
+            max_version=flags.max_version,
+            cipher_suites=flags.cipher_suites,
+            served=served,
+        )
 
     @property
     def requires_client_certificate(self) -> bool:

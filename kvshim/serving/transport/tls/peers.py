@@ -48,19 +48,7 @@ def peer_credentials(
     if cert is None or key is None:
         directory = data_dir / "fixtures" / "peer"
         cert, key = ensure_self_signed(directory, hosts, tls.self_signed_validity_years)
-    options = TlsOptions(
-        cert,
-        key,
-        trusted_ca_file=tls.trusted_ca_file,
-        client_cert_auth=tls.client_cert_auth,
-        allowed_hostnames=tls.allowed_hostnames,
-        allowed_common_names=tls.allowed_cns,
-        crl_file=tls.crl_file,
-        min_version=tls.min_version,
-        max_version=tls.max_version,
-        cipher_suites=tls.cipher_suites,
-        served=served,
-    )
+    options = TlsOptions.of(tls, cert, key, served)
     client_options = replace(
         options, cert_file=tls.client_cert_file or cert, key_file=tls.client_key_file or key
     )
