@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from kvshim.base.errors import KvshimError
+from kvshim.base.text import shell
 from kvshim.inspection.history import is_status_update
 from kvshim.inspection.inspector import Inspector, Target
 from kvshim.inspection.kubernetes.helm import is_uninstalled, record_status, recorded_in, release_of
@@ -43,7 +44,7 @@ def offer_undo(inspector: Inspector, edit: Edit) -> Offer:
     key, moment = edit.change.key, Moment(edit.change.revision, edit.change.time_ms)
     name, old = parse_key(key, inspector.prefix), inspector.decoder.decode(key, edit.before)
     kind, subject, revision = _choose(inspector, name, old, moment)
-    if obstacle := _managed_elsewhere(inspector, kind, name, old):
+    if obstacle := _managed_elsewhere(inspector, kind, name, old, edit):
         return Offer(obstacles=(obstacle,))
     try:
         undo, words = _plan(inspector, kind, subject, revision)
@@ -60,18 +61,32 @@ def offer_undo(inspector: Inspector, edit: Edit) -> Offer:
     return Offer(kind, tuple(words), len(plan.manifests))
 
 
-def _managed_elsewhere(inspector: Inspector, kind: str, name: Name, old: Value) -> str:
+def _managed_elsewhere(inspector: Inspector, kind: str, name: Name, old: Value, edit: Edit) -> str:
     """Why the object should not be undone alone; or empty."""
     if kind not in ("revert", "replace", "recreate"):
         return ""
-    if recorded_in(name):
-        return "this is Helm's record of a release: undo an upgrade with `helm rollback`"
+    if release := recorded_in(name):
+        # Not `helm rollback`: it creates a deleted claim again, which can give an empty disk.
+        undo = f"kvshim undo {shell('--release', release.name, '-n', release.namespace)}"
+        advice = f"undo an upgrade with {undo} --since TIME"
+        if before := _before_upgrade(inspector, edit):
+            advice = f"undo this and later upgrades with `{undo} --since-revision {before}`"
+        return f"this is Helm's record of a release: {advice}"
     if name.resource == "serviceaccounts" and kind != "recreate":
         return ""  # a controller creates `default`, but users change it
     is_record = name.resource in (*ROUTINE_RESOURCES, *ALLOCATIONS)
     if is_record or left_to_controller(name, old.content, inspector.present()):
         return "a controller manages it: undo the change of what it belongs to"
     return ""
+
+
+def _before_upgrade(inspector: Inspector, edit: Edit) -> int | None:
+    """The revision before the upgrade that edited a record. It begins by creating the next one."""
+    stem, source = edit.change.key.rstrip(b"0123456789"), inspector.source
+    keys = Selection(Selection.of_prefix(stem).keys, lambda key: key[len(stem) :].isdigit())
+    changes = source.changes(keys, source.reach().oldest.revision, edit.change.revision)
+    first = None if edit.change.deleted else next((each for each in changes if each.created), None)
+    return first.revision - 1 if first and first.key != stem + b"1" else None
 
 
 def _plan(

@@ -156,3 +156,33 @@ def test_a_command_in_an_obstacle_reads_the_same_source(tmp_path):
     with closing(Inspector(StoreSource.of_data_dir(tmp_path))) as inspector:
         (obstacle,) = OneObject(inspector, ["--from", "my.db"]).undo(asked)["obstacles"]
     assert "`kvshim history namespaces/shop --from my.db`" in obstacle
+
+
+def test_a_helm_record_advises_the_undo_of_its_upgrade(tmp_path, monkeypatch, capsys):
+    def record(number, status):
+        labels = {"owner": "helm", "status": status}
+        return config(f"sh.helm.release.v1.web.v{number}", metadata={"labels": labels})
+
+    def advice(index):
+        asked = Parameters({"key": writes[index][0].decode(), "change": str(index + 2)})
+        with closing(Inspector(StoreSource.of_data_dir(data_dir))) as inspector:
+            page = OneObject(inspector, ["--data-dir", str(data_dir)])
+            (obstacle,) = page.undo(asked)["obstacles"]
+        assert "rollback" not in obstacle  # it would create a deleted claim again, empty
+        return [shlex.split(command) for command in obstacle.split("`")[1::2]]
+
+    release = {"meta.helm.sh/release-name": "web", "meta.helm.sh/release-namespace": "shop"}
+    good, bad = (config("a", data={"a": v}, metadata={"annotations": release}) for v in "12")
+    writes = [OPENED, record(1, "pending-install"), good, record(1, "deployed")]
+    writes += [record(2, "pending-upgrade"), bad, record(1, "superseded"), record(2, "deployed")]
+    data_dir = write_store(tmp_path / "data", writes)
+    monkeypatch.chdir(tmp_path)
+
+    assert advice(3) == []  # an install is no upgrade
+    for index in (6, 7):
+        (command,) = advice(index)
+        assert main(command[1:]) == 0, capsys.readouterr().err
+        manifests = yaml.safe_load_all((tmp_path / command[command.index("-o") + 1]).read_text())
+        back = {each["metadata"]["name"]: each for each in manifests}
+        assert back["a"]["data"] == {"a": "1"}
+        assert back["sh.helm.release.v1.web.v1"]["metadata"]["labels"]["status"] == "deployed"
