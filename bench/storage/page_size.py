@@ -6,7 +6,7 @@ runs after every 4 MiB of WAL. The layouts alternate within one process, so nois
 equally: compare the ratios. Bytes are counted as the process passes them to write(2), so they are
 exact. Time is CPU time (user and system). Uses one thread and a temporary directory.
 
-    python bench/storage/page_size.py --keys 20000 --value-sizes 1024 4096 16384 mix
+    python -m bench.storage.page_size --keys 20000 --value-sizes 1024 4096 16384 mix
 """
 
 from __future__ import annotations

@@ -8,18 +8,16 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 from kvshim.backup.destination.blocking_calls import BlockingCalls
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.names import EntryName
-from kvshim.cluster.membership.integrity_messages import (
-    HashReply,
-)
+from kvshim.cluster.membership.integrity_messages import HashReply
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.last_backup import COPY_NAME, remove_copies
-from kvshim.store.mvcc.view import ReadView
+from kvshim.store.mvcc.store import Store
 from raft.core.types import Compacted
 from raft.interface import Index
 from raft.storage.log_reader import read_after
@@ -32,15 +30,6 @@ _APPLY_SECONDS_MAX: Final = 10.0
 _HASH_SECONDS_MAX: Final = 600.0
 
 HashSource = Callable[[int], HashReply | Awaitable[HashReply | None] | None]
-
-
-class CopySource(Protocol):
-    """The part of the store that a copy needs."""
-
-    @property
-    def applied_index(self) -> int: ...
-
-    def copy(self, path: Path, inside: Callable[[ReadView], int]) -> tuple[int, int, int]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +49,7 @@ class Copier:
         self,
         directory: Path,
         log_path: Path,
-        store: CopySource,
+        store: Store,
         store_bytes: Callable[[], int],
         hashes: Callable[[], Sequence[HashSource]],
     ) -> None:

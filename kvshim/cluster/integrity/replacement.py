@@ -22,13 +22,14 @@ from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.removed_alarms import clear_removed_alarms
 from kvshim.cluster.integrity.repair import Repair
-from kvshim.cluster.integrity.resync import Resync, StoreLog
+from kvshim.cluster.integrity.resync import Resync
 from kvshim.cluster.integrity.self_repair import SelfRepair
 from kvshim.cluster.integrity.store_sharing import StoreSharing
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import REPAIR, SEND_STORE
 from kvshim.cluster.membership.peers import Peers
 from kvshim.store.apply.machine import ApplyMachine
+from raft.raft_log import RaftLog
 
 IDLE_POLL_SECONDS: Final = 0.5
 
@@ -41,7 +42,7 @@ class StoreReplacement(CorruptionHandler):
         context: MemberContext,
         peers: Peers,
         machine: ApplyMachine,
-        log: StoreLog,
+        log: RaftLog,
         sources: CopySources,
     ) -> None:
         self._context = context

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import Final, Protocol
+from typing import Final
 
 from kvshim.admin.calls import Empty
 from kvshim.base.component import cancel_and_wait
@@ -22,9 +22,11 @@ from kvshim.cluster.membership.integrity_messages import StoreRequest
 from kvshim.cluster.membership.member_calls import SEND_STORE
 from kvshim.cluster.membership.peers import Peers
 from kvshim.logs import LogEvent
+from kvshim.store.apply.machine import ApplyMachine
 from raft import interface as raft
 from raft.aio.futures import shielded
 from raft.backoff import Backoff
+from raft.raft_log import RaftLog
 
 POLL_SECONDS: Final = 0.5
 ASK_AGAIN_SECONDS: Final = 15.0
@@ -43,24 +45,6 @@ class RepairError(KvshimError):
     """The store could not be replaced or compared. The message is one sentence."""
 
 
-class HeldMachine(Protocol):
-    """The part of the state machine that stops applying while the store is replaced."""
-
-    @property
-    def is_held(self) -> bool: ...
-    def hold(self) -> raft.Index: ...
-    def release(self) -> None: ...
-    def wait_installed(self) -> None: ...
-
-
-class StoreLog(Protocol):
-    """The part of the log that sends and takes a store although the receiver lacks no entries."""
-
-    async def adopt_store(self, index_min: raft.Index) -> None: ...
-    def offer_store(self, to: raft.MemberId, index_min: raft.Index) -> None: ...
-    async def resign(self) -> None: ...
-
-
 class Resync:
     """Replaces this member's store, and sends it to others while this member leads."""
 
@@ -68,8 +52,8 @@ class Resync:
         self,
         context: MemberContext,
         peers: Peers,
-        machine: HeldMachine,
-        log: StoreLog,
+        machine: ApplyMachine,
+        log: RaftLog,
         sources: CopySources,
     ) -> None:
         self._context = context

@@ -43,7 +43,6 @@ from kvshim.cluster.membership.member_calls import (
     CLIENT_CA,
     JOIN,
     RENEW,
-    Answers,
     answer_caller,
 )
 from kvshim.config.url import parse_url
@@ -77,6 +76,7 @@ from kvshim.pki.operations import KeyAndCertificate
 from kvshim.pki.peer_identity import authorize
 from kvshim.pki.tokens import JoinToken
 from kvshim.store.apply.commands import Command
+from raft.transport import PeerTransport
 from raft.transport.options import CallPeer
 
 TOKEN_TTL_SECONDS: Final = 15 * 60
@@ -171,7 +171,7 @@ class Admission:
             FAILED_ATTEMPTS_MAX, TOKEN_TTL_SECONDS, ADDRESSES_MAX, clock
         )
 
-    def serve(self, transport: Answers) -> None:
+    def serve(self, transport: PeerTransport) -> None:
         """Register the handlers for joining nodes and members."""
         answer_caller(transport, CHALLENGE, self._challenge)
         answer_caller(transport, JOIN, self._join)

@@ -34,7 +34,7 @@ from kvshim.cluster.membership.integrity_messages import (
 )
 from kvshim.pb.etcd import rpc_pb2 as etcd
 from kvshim.pb.kvshim import join_pb2, member_pb2
-from raft.transport.calls import Handler
+from raft.transport import PeerTransport
 from raft.transport.options import CallPeer, CallRefused
 from raft.types import MemberId
 
@@ -326,29 +326,6 @@ class UnreadableReply(CallRefused):
         super().__init__("unreadable", "the response cannot be parsed")
 
 
-class Answers(Protocol):
-    """The part of `raft.transport.PeerTransport` that answers calls."""
-
-    def handle(
-        self, method: str, handler: Handler, *, open_to_non_members: bool = False
-    ) -> None: ...
-
-
-class CallTransport(Answers, Protocol):
-    """The part of `raft.transport.PeerTransport` that makes calls."""
-
-    async def call(
-        self,
-        to: MemberId,
-        method: str,
-        payload: bytes,
-        timeout: float,  # noqa: ASYNC109
-        /,
-    ) -> bytes:
-        """The answer. Raises `OSError` (`TimeoutError` is one), `CallRefused`, `LogError`."""
-        ...
-
-
 class AddressCalls(Protocol):
     """Calls by address, as made by a process that is not a member yet."""
 
@@ -369,7 +346,7 @@ class AddressCalls(Protocol):
 class MemberCalls:
     """Makes and answers the calls of the table above for one member."""
 
-    def __init__(self, transport: CallTransport, own_id: int, leader_id: Callable[[], int]) -> None:
+    def __init__(self, transport: PeerTransport, own_id: int, leader_id: Callable[[], int]) -> None:
         """`leader_id` returns the leader known to this member; 0 for none."""
         self._transport = transport
         self._own_id = own_id
@@ -427,7 +404,7 @@ async def ask_address(
 
 
 def answer_caller(
-    answers: Answers,
+    answers: PeerTransport,
     call: MemberCall[_Request, _Reply],
     handler: Callable[[_Request, CallPeer], Awaitable[_Reply]],
 ) -> None:

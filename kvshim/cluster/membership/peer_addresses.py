@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Final
 
 from kvshim.base.errors import PeerURLExists, RequestError
 from kvshim.cluster.membership.members import MemberRegistry
@@ -29,16 +29,9 @@ from kvshim.config.url import parse_url
 from kvshim.logs import LogEvent, Logger
 from kvshim.pb.kvshim.member_pb2 import Member
 from raft.interface import LogError, MemberId
-from raft.transport import Announcement
+from raft.transport import Announcement, PeerTransport
 
 RETRY_SECONDS: Final = 1.0
-
-
-class AddressVerifier(Protocol):
-    """The part of `PeerTransport` that is needed here."""
-
-    async def verify_address(self, member: MemberId, url: str) -> None:
-        """Return if the member answers at this address. Raises `OSError`, `LogError`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +91,7 @@ class PeerAddresses:
         """Check at once whether a member must be searched for."""
         self._wake.set()
 
-    async def run(self, verifier: AddressVerifier) -> None:
+    async def run(self, verifier: PeerTransport) -> None:
         """Search for unreachable members, until cancelled."""
         while True:
             self._wake.clear()
@@ -113,7 +106,7 @@ class PeerAddresses:
                 async with asyncio.timeout(RETRY_SECONDS if again else None):
                     await self._wake.wait()
 
-    async def _search(self, verifier: AddressVerifier, member: Member) -> bool:
+    async def _search(self, verifier: PeerTransport, member: Member) -> bool:
         """Search for an unreachable member; True if this must be retried."""
         if member.id in self._reached():
             return False
@@ -129,7 +122,7 @@ class PeerAddresses:
                 break
         return bool(candidates)
 
-    async def _record_move(self, verifier: AddressVerifier, member: Member) -> bool:
+    async def _record_move(self, verifier: PeerTransport, member: Member) -> bool:
         """List the new addresses of a member that has moved; True if this must be tried again.
 
         The leader does this once the member has answered there. For a leader that has moved, the
@@ -203,7 +196,7 @@ def _interim(url: str) -> str:
     return f"{address}:0{port}"
 
 
-async def _answers(verifier: AddressVerifier, member: Member, url: str) -> bool:
+async def _answers(verifier: PeerTransport, member: Member, url: str) -> bool:
     try:
         await verifier.verify_address(MemberId(member.id), url)
     except (OSError, LogError):

@@ -6,14 +6,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from collections.abc import Set as AbstractSet
-from typing import Protocol
 
 from kvshim.admin.calls import RolesRequest
 from kvshim.base.errors import KvshimError, RequestError
 from kvshim.base.periodic import next_tick
 from kvshim.cluster.membership.absences import Absences
 from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.membership.role_steps import (
     MemberRole,
     Step,
@@ -35,18 +34,6 @@ RETIRE_SECONDS = 5.0
 """How long a second voter keeps its vote, so that the first one can be removed."""
 
 
-class PeerStates(Protocol):
-    """The part of `kvshim.cluster.membership.peers.Peers` that roles depend on."""
-
-    def reached(self) -> AbstractSet[int]:
-        """This member, and all that are connected to it."""
-        ...
-
-    def caught_up(self) -> AbstractSet[int]:
-        """The members that are close to the end of the log."""
-        ...
-
-
 class Roles:
     """Takes the steps while this member leads.
 
@@ -57,7 +44,7 @@ class Roles:
     def __init__(
         self,
         context: MemberContext,
-        peers: PeerStates,
+        peers: Peers,
         numbers: Callable[[], RoleNumbers | None],
         now: Callable[[], float],
     ) -> None:

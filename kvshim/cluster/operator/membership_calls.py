@@ -7,7 +7,7 @@ nothing was changed. Event loop.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, Protocol
+from typing import Final
 
 from kvshim.admin.calls import (
     ADD_NODE,
@@ -20,36 +20,23 @@ from kvshim.admin.calls import (
     RemoveNodeReply,
     RolesRequest,
 )
-from kvshim.admin.status import Cause
 from kvshim.base.errors import Code, KvshimError, RequestError
 from kvshim.cluster.joining.admission import AdmissionRefused, find_member
 from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.cluster.operator.status import ClusterStatus
 
 _CLUSTER_ERRORS: Final = frozenset({Code.UNAVAILABLE, Code.DATA_LOSS, Code.RESOURCE_EXHAUSTED})
 """Codes of errors whose reason is the state of the cluster, not the request."""
 
 
-class Causes(Protocol):
-    """The part of `ClusterStatus` that finds causes."""
-
-    async def obstacle(self, *, proposes: bool) -> Cause | None:
-        """Why no change can be committed, or with `proposes` why this member cannot propose one;
-        None if it can."""
-        ...
-
-    async def worst_cause(self) -> Cause | None:
-        """The most severe cause; None if there is none."""
-        ...
-
-
-def with_causes(handlers: Iterable[AdminHandler], causes: Causes) -> list[AdminHandler]:
+def with_causes(handlers: Iterable[AdminHandler], causes: ClusterStatus) -> list[AdminHandler]:
     """The same handlers; those that change the cluster name the cause when they fail."""
     return [
         each if each.call.needs is Needs.NOTHING else _explained(each, causes) for each in handlers
     ]
 
 
-def _explained(handler: AdminHandler, causes: Causes) -> AdminHandler:
+def _explained(handler: AdminHandler, causes: ClusterStatus) -> AdminHandler:
     async def answer(request: object) -> object:
         only_reads = request == RolesRequest()
         proposes = handler.call.needs is Needs.OWN_LOG

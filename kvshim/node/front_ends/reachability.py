@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from kvshim.admin.status import Cause
 from kvshim.base.periodic import run_periodically
@@ -29,8 +29,9 @@ from kvshim.logs import LogEvent, Logger
 from kvshim.node.front_ends.members import FrontEndInfo
 from kvshim.node.startup.own_log import PeerChecks
 from pglog.options import FrontEndCalls
+from pglog.postgres_log import PostgresLog
 from pglog.wire import INDEX, PROPOSE
-from raft.interface import LogError, LogStatus, MemberId
+from raft.interface import LogError, MemberId
 from raft.transport import CallRefused
 
 CHECK_SECONDS: Final = 1.0
@@ -45,13 +46,6 @@ A handover, or the replacement of a dead writer, takes less time; a client's wri
 
 _NOT_CONNECTED: Final = ("never-sent", "refused")
 """Refusals that come from the transport, and not from the other front end."""
-
-
-class CheckedLog(Protocol):
-    """The part of `pglog.postgres_log.PostgresLog` that the checks use."""
-
-    def status(self) -> LogStatus: ...
-    async def announce(self, info: bytes) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +64,7 @@ class Reachability(PeerChecks):
 
     def __init__(
         self,
-        log: CheckedLog,
+        log: PostgresLog,
         infos: Callable[[], Mapping[int, FrontEndInfo]],
         outage: Outage,
         logger: Logger,
