@@ -87,12 +87,8 @@ async def test_object_store_with_an_unusable_ca_names_it(
     with pytest.raises(
         DestinationError,
         match=pattern(
-            wording(
-                "object_store.ca_bundle_unreadable",
-                "AWS_CA_BUNDLE",
-                path="…ca.pem",
-                error="No such file",
-            )
+            wording("object_store.ca_bundle_unreadable", "AWS_CA_BUNDLE", path="…ca.pem")
+            + ": No such file"
         ),
     ):
         await check_round_trip(private_ca_server)

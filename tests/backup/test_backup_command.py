@@ -194,7 +194,10 @@ def test_prune_deletes_a_cluster_only_when_that_is_safe_and_confirmed(
     monkeypatch.setattr(backup_source, "node_at", lambda _: Node(place))
     with pytest.raises(KvshimError, match=pattern(wording("backup_prune.running"))):
         backup.run(["prune", *prune[2:], "--yes"])
-    with pytest.raises(KvshimError, match=pattern(wording("backup_prune.needs_yes", "--yes"))):
+    with pytest.raises(
+        KvshimError,
+        match=pattern(wording("recover.no_terminal", "--yes", outcome="nothing was deleted")),
+    ):
         backup.run(prune)
     lines = output_of(capsys, *prune, "--dry-run")
     assert says(lines[-1], wording("backup_prune.deleted", copies=4, changes=5))

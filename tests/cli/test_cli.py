@@ -144,11 +144,8 @@ def test_failed_start_is_one_sentence(node, capfd):
             ["--log-outputs=/no/such/dir/log"],
             1,
             "kvshim: "
-            + wording(
-                "log_flags.cannot_open_file",
-                path="/no/such/dir/log",
-                error="No such file or directory",
-            ),
+            + wording("log_flags.cannot_open_file", path="/no/such/dir/log")
+            + ": No such file or directory",
         ),
     ],
 )

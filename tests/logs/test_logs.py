@@ -162,7 +162,7 @@ def test_log_file_that_cannot_be_opened_is_one_sentence():
     with pytest.raises(
         ConfigError,
         match=pattern(
-            wording("log_flags.cannot_open_file", path="/no/such/dir/a", error="No such file")
+            wording("log_flags.cannot_open_file", path="/no/such/dir/a") + ": No such file"
         ),
     ):
         open_to(Path("/no/such/dir/a"))

@@ -321,7 +321,10 @@ def test_recovery_cut_short_while_it_replaces_the_ca_can_be_finished(path: Path)
 def refusals() -> Sequence[tuple[list[str], str]]:
     return [
         (["--yes"], wording("recover.flag_missing", "kvshim recover --from-this-node")),
-        (["--from-this-node"], wording("recover.no_terminal", "--yes")),
+        (
+            ["--from-this-node"],
+            wording("recover.no_terminal", "--yes", outcome=wording("recover.declined")),
+        ),
     ]
 
 
@@ -458,7 +461,10 @@ def test_plan_says_when_it_makes_a_new_ca(
     pki.found(OLD_CLUSTER, OWN, ["127.0.0.1"], time.time())
     if not has_key:
         pki.ca_key_file.unlink()
-    with pytest.raises(KvshimError, match=pattern(wording("recover.no_terminal"))):
+    with pytest.raises(
+        KvshimError,
+        match=pattern(wording("recover.no_terminal", outcome=wording("recover.declined"))),
+    ):
         run(["--from-this-node", "--data-dir", str(path)])
     assert says(capsys.readouterr().out, wording("recover.new_ca")) != has_key
 

@@ -246,7 +246,10 @@ async def test_lost_wal_can_be_accepted_after_a_crash(
     db.close()
     assert not (path / name).exists()
     arguments = ["--from-this-node", "--data-dir", str(path)]
-    with pytest.raises(KvshimError, match=pattern(wording("recover.no_terminal"))):
+    with pytest.raises(
+        KvshimError,
+        match=pattern(wording("recover.no_terminal", outcome=wording("recover.declined"))),
+    ):
         recover(arguments)  # nobody says yes
     for _ in range(2):
         with pytest.raises(StartupError, match=pattern(LOST_WAL)):
@@ -276,7 +279,10 @@ async def test_log_without_its_wal_is_recovered_with_what_the_store_has(
     (path / "raft.db-wal").unlink()
     arguments = ["--from-this-node", "--data-dir", str(path)]
     for _ in range(2):
-        with pytest.raises(KvshimError, match=pattern(wording("recover.no_terminal"))):
+        with pytest.raises(
+            KvshimError,
+            match=pattern(wording("recover.no_terminal", outcome=wording("recover.declined"))),
+        ):
             recover(arguments)  # nobody says yes
         with pytest.raises(StartupError, match=pattern(LOST_WAL)):
             await Life.begin(path)

@@ -86,7 +86,10 @@ def test_recover_a_cluster_formed_by_flags_from_its_last_member(form: FormCluste
     assert (refused.returncode, says(refused.stderr, wording("recover.node_runs"))) == (1, True)
     leader.kill()
     unasked = recover(leader.data_dir)
-    assert (unasked.returncode, says(unasked.stderr, wording("recover.no_terminal"))) == (1, True)
+    assert (
+        unasked.returncode,
+        says(unasked.stderr, wording("recover.no_terminal", outcome=wording("recover.declined"))),
+    ) == (1, True)
     done = recover(leader.data_dir, "--yes")
     assert done.returncode == 0, done.stderr
     assert says(" ".join(done.stdout.split()), wording("recover.uncommitted_kept", count=1))
