@@ -43,7 +43,7 @@ class MemberReplica:
 
     def describe_log(self) -> str:
         if self.log_end is None:
-            return f"the log of {self.path} is damaged, and its data ends at {self.saved}"
+            return f"the log of {self.path} is damaged, and its data reaches {self.saved}"
         return f"the log of {self.path} ends at {self.log_end}"
 
 
