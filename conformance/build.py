@@ -87,6 +87,7 @@ TARGETS = {
             for package in ("common", "e2e")
         ),
         TestsTarget("suites-histories", "suites", "."),
+        Target("envtest", "envtest", ".", hint="a minute once kube-apiserver is built"),
         Target("coredns", "coredns", ".", hint="a minute or two the first time"),
         Target(
             "kube-apiserver",
@@ -106,7 +107,7 @@ TARGETS = {
 }
 
 
-OPTIONAL = ("coredns", "kubeadm", "suites-common", "suites-e2e", "suites-histories")
+OPTIONAL = ("coredns", "envtest", "kubeadm", "suites-common", "suites-e2e", "suites-histories")
 """Built only by name, or by the test that runs them."""
 
 WITH_C = ("kine",)
