@@ -1,1 +1,1 @@
-"""Users, roles, permissions, passwords and tokens: what etcd's authentication means. No I/O."""
+"""Users, roles, permissions, passwords and tokens: what etcd's authentication means."""

@@ -1,4 +1,4 @@
 """Types, errors and small tools that every package uses.
 
-It may import only `pb`.
+It may import only `pb` and `raft`.
 """

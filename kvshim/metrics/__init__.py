@@ -1,5 +1,5 @@
 """Prometheus metrics of one node, under etcd's names wherever the meaning is the same.
 
-Every other package may import this one, which imports only `base` and `config`. `registry.Metrics`
+Every group may import this one, which imports only `base` and `config`. `registry.Metrics`
 holds all metrics. There is no global registry.
 """

@@ -56,7 +56,7 @@ LAYERS = [
     "pb former_paths __version__",
 ]
 LEVELS = {f"kvshim.{name}": level for level, row in enumerate(LAYERS) for name in row.split()}
-GROUPS = ("cli", "node", "inspection", "serving", "backup", "cluster", "store")
+GROUPS = ("cli", "node", "inspection", "serving", "notifications", "backup", "cluster", "store")
 # Libraries that only one package may import, so that they can be replaced.
 ONLY_IN = {
     "apprise": ("kvshim.notifications",),
@@ -190,6 +190,10 @@ def test_no_modules_import_each_other_in_a_cycle():
     """Imports inside functions and under `TYPE_CHECKING` count."""
     assert cycle_in(all_imports()) == []
     assert cycle_in([*all_imports(), ("kvshim.base.errors", "kvshim.base.files.name")])
+
+
+def test_each_layer_exists():
+    assert LEVELS.keys() - dict(modules()).keys() == {"kvshim.pb", "kvshim.__version__"}
 
 
 def test_the_map_equals_the_folders():

@@ -1,4 +1,4 @@
-"""The jobs that grow with the backups' size or age, and the child process that runs them.
+"""The jobs that grow with the backups' size or age. A child, `backup.worker`, runs them.
 
 Within `backup`, it may import `restore`, `layout` and `destination`.
 """

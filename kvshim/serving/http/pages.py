@@ -23,7 +23,7 @@ GZIP_LEVEL = 6
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """The values of `/version`; a cluster that has not agreed on a version says `not_decided`."""
+    """The values of `/version`."""
 
     server: str
     cluster: str

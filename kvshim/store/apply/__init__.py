@@ -1,1 +1,1 @@
-"""Committed commands become changes of the store: deterministic, in log order, on one thread."""
+"""Committed commands become changes of the store: deterministic, in log order, one at a time."""

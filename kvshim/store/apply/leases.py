@@ -3,7 +3,7 @@
 Time plays no role here. Only the leader's lessor tracks it, and proposes a revoke when a lease has
 expired. A revoke deletes the lease's keys in byte order in one revision; without keys it makes no
 revision (etcd `server/lease/lessor.go`).
-Runs in a batch, possibly on the event loop: must not block.
+Runs in a batch; a grant possibly on the event loop, so it must not block.
 """
 
 from __future__ import annotations

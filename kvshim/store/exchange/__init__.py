@@ -1,1 +1,1 @@
-"""Writes and reads etcd's database file, and reads kine's table in PostgreSQL."""
+"""Writes etcd's snapshots, and reads the data of etcd, kine and Dqlite."""

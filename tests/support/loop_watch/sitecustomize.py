@@ -1,7 +1,7 @@
 """Reports where the event loop of a serving node blocks.
 
 Python imports a module of this name at start if its folder is on `PYTHONPATH`
-(`tests.support.watched`). A thread samples the event loop every few milliseconds. If the loop's
+(`test_event_loop.py`). A thread samples the event loop every few milliseconds. If the loop's
 thread sleeps during a long turn, it waits for something: a lock, a disk, a name server. Its stack
 is written to the file that `LOOP_WATCH` names.
 """
