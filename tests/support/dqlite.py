@@ -44,6 +44,14 @@ def sample(state: Literal["stopped", "killed"], folder: Path) -> Path:
     return directory
 
 
+def damaged_sample(folder: Path) -> Path:
+    """A killed member with a damaged snapshot, and a damaged entry near the end of its log."""
+    directory = sample("killed", folder)
+    flip_bit(directory / "snapshot-1-512-3883119", 20_000)
+    flip_bit(directory / "open-2", 2_700_000)
+    return directory
+
+
 def expected() -> Keys:
     """What k8s-dqlite itself listed when the samples were made."""
     lines = lzma.decompress((SAMPLES / "expected.tsv.xz").read_bytes()).splitlines()

@@ -115,7 +115,7 @@ def source_options(command: Callable[..., int]) -> Callable[..., int]:
         "source",
         metavar="URL|FILE",
         help="Read this instead of a node: the directory or URL that --backup-to named, an etcd"
-        " snapshot (may be compressed), or a kv-*.db file.",
+        " snapshot (may be compressed), a kv-*.db file, or Dqlite's directory or dbctl backup.",
     )
     @click.option(
         "--backups",
@@ -336,13 +336,17 @@ def _stored_at(source: str) -> Path | None:
     if not path.exists():
         raise KvshimError(f"{path} does not exist: check --from")
     refuse_backup_file(path)
-    if (
-        path.is_dir()
-        and not store_in(path)
-        and not any((path / name).exists() for name in ("member", "snap"))
-    ):
-        raise KvshimError(f"{path} contains neither backups nor the data of kvshim or etcd")
+    if path.is_dir() and not store_in(path) and not _is_importable(path):
+        raise KvshimError(f"{path} contains neither backups nor the data of kvshim, etcd or Dqlite")
     return path
+
+
+def _is_importable(folder: Path) -> bool:
+    from kvshim.store.exchange.dqlite.dbctl import is_dbctl_backup
+    from kvshim.store.exchange.dqlite.directory import is_dqlite_directory
+
+    is_etcd = any((folder / name).exists() for name in ("member", "snap"))
+    return is_etcd or is_dqlite_directory(folder) or is_dbctl_backup(folder)
 
 
 def _open_file(path: Path, stack: ExitStack) -> StoreSource:
