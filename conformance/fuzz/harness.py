@@ -9,7 +9,12 @@ import time
 import atheris
 
 with atheris.instrument_imports(
-    include=["kvshim.serving.transport", "kvshim.serving.http", "kvshim.serving.gateway"]
+    include=[
+        "kvshim.serving.transport",
+        "kvshim.serving.http",
+        "kvshim.serving.gateway",
+        "kvshim.store.exchange.dqlite",
+    ]
 ):
     from conformance.fuzz import targets
 

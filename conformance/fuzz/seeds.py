@@ -9,6 +9,7 @@ from pathlib import Path
 
 from hpack import Encoder
 
+from conformance.fuzz import dqlite_files
 from conformance.fuzz.targets import TARGETS
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.serving.gateway.mapping import to_json
@@ -71,6 +72,8 @@ def seeds() -> Iterator[tuple[str, bytes]]:
             yield "requests", bytes([number]) + random_bytes(random.Random(seed), kind)[:500]
     for seed in range(REQUESTS):
         yield "requests", bytes([len(READERS)]) + random_entry(random.Random(seed))[:500]
+    for data in dqlite_files.seeds():
+        yield "dqlite", data
     yield "json", WHOLE + to_json(TXN).encode()
     yield "json", BYTEWISE + b'{"compare":[{"target":"MOD","key":"aw","mod_revision":7}]} {}'
 

@@ -1,7 +1,8 @@
-"""The fuzzing targets: a function for each parser that clients reach, with its invariants.
+"""The fuzzing targets: a function for each parser of untrusted bytes, with its invariants.
 
 A target takes bytes and returns. Whatever it raises is a finding. Only the errors that a parser may
-report are caught here. Pure code except for `http_1`, which needs an event loop.
+report are caught here. Pure code except for `http_1`, which needs an event loop, and
+`dqlite`, which needs temporary files.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Any
 
 from hpack import Decoder, HPACKError
 
+from conformance.fuzz.dqlite_files import dqlite
 from kvshim.base.errors import RequestError
 from kvshim.base.requests import read_txn
 from kvshim.limits import LimitHits
@@ -192,7 +194,7 @@ def requests(data: bytes) -> None:
 
 
 TARGETS: tuple[Callable[[bytes], None], ...] = (
-    connection, chunk_borders, fields, messages, first_bytes, http_1, json, requests,
+    connection, chunk_borders, fields, messages, first_bytes, http_1, json, requests, dqlite,
 )  # fmt: skip
 
 
