@@ -141,13 +141,13 @@ def test_import_refuses_sources_that_are_not_members_of_one_cluster(members, tmp
         snapshot = save(etcd, tmp_path / "s.db")
     own = members[0].data_dir
     for other, cause in (
-        (restored(snapshot, tmp_path / "restored").data_dir, "import.other_cluster"),
-        (own / "member", "import.same_member"),
-        (snapshot, "import.not_a_member"),
+        (restored(snapshot, tmp_path / "restored").data_dir, wording("import.other_cluster")),
+        (own / "member", wording("import.same_member")),
+        (snapshot, wording("import.not_a_member")),
     ):
         done = try_import(tmp_path / "new", own, other)
         assert done.keys is None
-        assert says(done.stderr, wording(cause))
+        assert says(done.stderr, cause)
 
 
 def test_import_of_the_only_voter_needs_no_learner(tmp_path):

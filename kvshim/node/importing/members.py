@@ -12,7 +12,7 @@ from kvshim.node.importing.importer import KINE_LIMITS, Importer
 from kvshim.store.exchange.dqlite.directory import fingerprint
 from kvshim.store.exchange.dqlite.member import DqliteMember, UnreadableDqlite, read_member
 from kvshim.store.exchange.etcd_dir import open_etcd_member
-from kvshim.store.exchange.replicas import EntryPosition, MemberReplica, choose_replica
+from kvshim.store.exchange.replicas import MemberReplica, ReplicaPosition, choose_replica
 
 _ALL_MEMBERS: Final = "pass copies of all members' directories in one command"
 
@@ -57,7 +57,7 @@ def load_dqlite_members(paths: Sequence[Path], importer: Importer, scratch: Path
 
 
 def _dqlite_replica(member: DqliteMember) -> MemberReplica:
-    saved = EntryPosition(member.last_term, member.last_index)
+    saved = ReplicaPosition(member.last_term, member.last_index)
     return MemberReplica(
         member.directory,
         member.cluster,

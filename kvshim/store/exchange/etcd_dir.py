@@ -27,7 +27,7 @@ from kvshim.store.exchange.buckets import (
     parse_number,
 )
 from kvshim.store.exchange.etcd_wal import EtcdWal
-from kvshim.store.exchange.replicas import EntryPosition, MemberReplica
+from kvshim.store.exchange.replicas import MemberReplica, ReplicaPosition
 
 _DIGEST_BYTES: Final = 32
 _SECTOR_BYTES: Final = 512
@@ -118,7 +118,7 @@ def _replica(path: Path, file: BboltFile, log: Path) -> MemberReplica:
         )
     meta = dict(file.bucket(META))
     term, index = parse_number(meta.get(TERM)), parse_number(meta.get(CONSISTENT_INDEX))
-    wal = EtcdWal(EntryPosition(term, index))
+    wal = EtcdWal(ReplicaPosition(term, index))
     with os_errors_as(InvalidEtcdFile, f"cannot read {log}"):
         wal.read(log)
     return MemberReplica(

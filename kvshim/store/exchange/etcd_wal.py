@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 from kvshim.base.text import printable
 from kvshim.pb.etcd.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
 from kvshim.pb.kvshim.etcd_wal_pb2 import WalEntry, WalMetadata, WalRecord, WalRequest, WalSnapshot
-from kvshim.store.exchange.replicas import EntryPosition
+from kvshim.store.exchange.replicas import ReplicaPosition
 
 _FRAME: Final = struct.Struct("<Q")
 _METADATA, _ENTRY, _SNAPSHOT = 1, 2, 5
@@ -28,8 +28,8 @@ _CHUNK_BYTES: Final = 1 << 20
 class EtcdWal:
     """A log, compared with a store that has applied the entries up to `stored`."""
 
-    stored: EntryPosition
-    end: EntryPosition = field(default_factory=lambda: EntryPosition(0, 0))
+    stored: ReplicaPosition
+    end: ReplicaPosition = field(default_factory=lambda: ReplicaPosition(0, 0))
     owner: WalMetadata = field(default_factory=WalMetadata)
     unapplied: list[tuple[int, str]] = field(default_factory=list)
     """The index and a description of each entry after `stored`, except a new leader's empty one."""
@@ -65,7 +65,7 @@ class EtcdWal:
             self.owner = WalMetadata.FromString(record.data)
         elif record.type == _ENTRY:
             entry = WalEntry.FromString(record.data)
-            self.end = EntryPosition(entry.term, entry.index)
+            self.end = ReplicaPosition(entry.term, entry.index)
             while self.unapplied and self.unapplied[-1][0] >= entry.index:
                 self.unapplied.pop()  # a new leader replaced it
             if entry.index == self.stored.entry:
@@ -74,7 +74,7 @@ class EtcdWal:
                 self.unapplied.append((entry.index, _describe(entry)))
         elif record.type == _SNAPSHOT:
             snapshot = WalSnapshot.FromString(record.data)
-            position = EntryPosition(snapshot.term, snapshot.index)
+            position = ReplicaPosition(snapshot.term, snapshot.index)
             if snapshot.index == self.stored.entry:
                 self.stored = position
             elif position > self.end and snapshot.index > self.stored.entry:

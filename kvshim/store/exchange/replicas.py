@@ -15,7 +15,7 @@ from typing import NamedTuple
 from kvshim.base.errors import KvshimError
 
 
-class EntryPosition(NamedTuple):
+class ReplicaPosition(NamedTuple):
     """A later term is newer, whatever the index."""
 
     term: int
@@ -34,9 +34,9 @@ class MemberReplica:
     member: int | None
     voters: frozenset[int]
     """As of `saved`; empty if unknown."""
-    saved: EntryPosition
+    saved: ReplicaPosition
     """The last entry that an import of this directory contains."""
-    log_end: EntryPosition | None
+    log_end: ReplicaPosition | None
     """None if damage hides it."""
     loss: str = ""
     """A sentence on the entries after `saved`."""

@@ -7,7 +7,7 @@ import pytest
 from kvshim.pb.etcd.rpc_pb2 import TxnRequest
 from kvshim.pb.kvshim.etcd_wal_pb2 import WalEntry, WalRecord, WalRequest, WalSnapshot
 from kvshim.store.exchange.etcd_wal import EtcdWal
-from kvshim.store.exchange.replicas import EntryPosition
+from kvshim.store.exchange.replicas import ReplicaPosition
 
 
 def frame(body: bytes) -> bytes:
@@ -26,7 +26,7 @@ def entry(term: int, index: int, key: bytes = b"k") -> bytes:
 def read(folder: Path, files: dict[int, list[bytes]], stored: int = 1) -> EtcdWal:
     for number, (first, frames) in enumerate(files.items()):
         (folder / f"{number:016x}-{first:016x}.wal").write_bytes(b"".join(frames) + bytes(64))
-    wal = EtcdWal(EntryPosition(0, stored))
+    wal = EtcdWal(ReplicaPosition(0, stored))
     wal.read(folder)
     return wal
 

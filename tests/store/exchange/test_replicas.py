@@ -8,9 +8,9 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.store.exchange.replicas import (
-    EntryPosition,
     MemberReplica,
     ReplicaChoice,
+    ReplicaPosition,
     choose_replica,
 )
 from tests.support.messages import pattern, says, wording
@@ -18,8 +18,8 @@ from tests.support.messages import pattern, says, wording
 
 def replica(member, saved, end=0, *, term=1, voters=(1, 2, 3)) -> MemberReplica:
     """The log ends with the data, unless `end` is given. None stands for damage."""
-    position = EntryPosition(term, saved)
-    log_end = None if end is None else EntryPosition(term, end or saved)
+    position = ReplicaPosition(term, saved)
+    log_end = None if end is None else ReplicaPosition(term, end or saved)
     loss = "" if log_end == position else f"loss of {member}"
     return MemberReplica(
         Path(f"m{member}"), "c", member, frozenset(voters), position, log_end, loss
@@ -75,12 +75,12 @@ def test_unknown_membership_is_no_majority(unknown):
 @pytest.mark.parametrize(
     ("third", "cause"),
     [
-        (replace(replica(3, 9), cluster="other"), "import.other_cluster"),
-        (replica(1, 9), "import.same_member"),
-        (replica(3, 90, term=4, voters=(3,)), "import.forked"),
-        (replica(3, 10, term=6, voters=(3,)), "import.forked"),
+        (replace(replica(3, 9), cluster="other"), wording("import.other_cluster")),
+        (replica(1, 9), wording("import.same_member")),
+        (replica(3, 90, term=4, voters=(3,)), wording("import.forked")),
+        (replica(3, 10, term=6, voters=(3,)), wording("import.forked")),
     ],
 )
 def test_directories_of_different_histories_are_refused(third, cause):
-    with pytest.raises(KvshimError, match=pattern(wording(cause))):
+    with pytest.raises(KvshimError, match=pattern(cause)):
         choose_replica([replica(1, 20, term=5), replica(2, 20, term=5), third])
