@@ -130,6 +130,17 @@ GROUPS: Final = {
             "kvshim restore --from /mnt/nas/kvshim --at '10m ago' --dry-run",
             "kvshim restore --from /mnt/nas/kvshim --data-dir trial --rehearse --start",
         )),
+        CliCommand("migrate", "data.migrate", "Plan or check a move from K3s, k0s or MicroK8s", (
+            "kvshim migrate plan",
+            "kvshim migrate check",
+        )),
+        CliCommand("migrate plan", "data.migrate", "Print the steps, and the way back", (
+            "kvshim migrate plan",
+            "kvshim migrate plan --backup-to /mnt/nas/kvshim > plan.txt",
+        )),
+        CliCommand("migrate check", "data.migrate", "Check that the move is complete", (
+            "kvshim migrate check",
+        )),
         CliCommand("import", "data.import_data", "Import the data of etcd, kine or k8s-dqlite", (
             "kvshim import --strict snapshot.db --data-dir /var/lib/kvshim",
             "kvshim import --strict --from-endpoint http://127.0.0.1:2379 --data-dir data",

@@ -88,7 +88,6 @@ def _overview() -> Iterator[str]:
             continue
         for number, command in enumerate(listed):
             yield f"{'' if number else group:<9}{command.name:<17}{command.summary}"
-    yield ""
     yield "Try it:  kvshim --data-dir kvshim.data --log-format console"
     yield "More:    kvshim version | kvshim help COMMAND | kvshim help flags"
 

@@ -1,4 +1,4 @@
-"""The manual's marked blocks and the stories of conformance/real_cluster match."""
+"""The manual's marked blocks and the conformance tests that run them match."""
 
 import re
 
@@ -6,7 +6,7 @@ import pytest
 
 from conformance.real_cluster.blocks import DOCS, MARK, all_blocks, blocks_in
 
-STORIES = DOCS.parent / "conformance" / "real_cluster"
+SUITES = [DOCS.parent / "conformance" / name for name in ("real_cluster", "distributions")]
 USE = re.compile(r"""\b(?:block|follow)\(\s*["']([\w-]+)["']""")
 PAGE = """
 1. A step.
@@ -21,7 +21,8 @@ PAGE = """
 
 
 def test_stories_use_every_marked_block_and_no_other():
-    used = {name for path in STORIES.glob("*.py") for name in USE.findall(path.read_text())}
+    paths = [path for suite in SUITES for path in suite.glob("*.py")]
+    used = {name for path in paths for name in USE.findall(path.read_text())}
     assert sorted(block.name for block in all_blocks()) == sorted(used)
 
 

@@ -10,6 +10,9 @@ import pytest
 from kvshim.base.errors import KvshimError
 from kvshim.cli import service
 from kvshim.config.service_variables import variables_in, with_variables
+from kvshim.migration.k0s import K0s
+from kvshim.migration.k3s import K3s
+from kvshim.migration.microk8s import MicroK8s
 from tests.support.messages import pattern, wording
 from tests.support.program import KVSHIM
 
@@ -23,11 +26,12 @@ ETCD_NAME=older
 """
 
 
-def test_service_stops_after_the_kubelet_and_its_pods():
+def test_service_starts_before_and_stops_after_every_api_server():
     unit = (Path(__file__).parents[3] / "deploy/systemd/kvshim.service").read_text()
     lines = [line for line in unit.splitlines() if line.startswith("Before=")]
     later = {name for line in lines for name in line.removeprefix("Before=").split()}
     assert {"kubelet.service", "kubepods.slice"} <= later
+    assert {f"{each.unit}.service" for each in (K3s, K0s, MicroK8s)} <= later
 
 
 def test_service_variables_change_only_the_given_lines():

@@ -82,6 +82,15 @@ class EtcdSource:
                 )
                 raise SourceError(f"{url} {what}: {reason}") from None
 
+    def get(self, key: bytes) -> rpc_pb2.RangeResponse:
+        return self._call("KV/Range", rpc_pb2.RangeRequest(key=key), rpc_pb2.RangeResponse)
+
+    def peer_urls(self) -> list[str]:
+        """One URL of each member."""
+        request = rpc_pb2.MemberListRequest()
+        members = self._call("Cluster/MemberList", request, rpc_pb2.MemberListResponse).members
+        return sorted(url for member in members for url in member.peerURLs[:1])
+
     def save_snapshot(self, path: Path) -> Iterator[tuple[int, int]]:
         """Write a snapshot to a file; yields the bytes received so far, and their expected total.
 

@@ -1,0 +1,70 @@
+"""Does what `kvshim migrate` prints, as an operator who pastes each block."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from conformance.distributions.machines import Machine
+
+STEP = re.compile(r"^(B?)\d+\. ((?:.+\n)+)\n((?: {6}.*\n)+)", re.MULTILINE)
+RESULT = re.compile(r"^(OK|FAILED|SKIPPED) +(\w+(?: store)?)", re.MULTILINE)
+ADVICE = re.compile(r"\n\n((?: {6}.*\n)+)")
+
+
+@dataclass
+class PrintedPlan:
+    machines: Sequence[Machine]
+    pasted: str = ""
+    """What the operator types at a prompt."""
+
+    def __post_init__(self) -> None:
+        self.text = self.machines[0].run("kvshim migrate plan")
+        print(self.text)
+
+    def move(self, since: str = "", until: str = "") -> str:
+        """From the step that has the words `since`, and before the one that has `until`."""
+        steps = self._steps("")
+
+        def position(words: str) -> int:
+            return [words in text for text, _ in steps].index(True)
+
+        return self._run(steps[position(since) : position(until) if until else None])
+
+    def go_back(self) -> None:
+        self._run(self._steps("B"))
+
+    def _steps(self, letter: str) -> list[tuple[str, str]]:
+        found = (each for each in STEP.findall(self.text) if each[0] == letter)
+        return [(" ".join(text.lower().split()), commands) for _, text, commands in found]
+
+    def _run(self, steps: Sequence[tuple[str, str]]) -> str:
+        """Returns the output of the last step."""
+        assert steps
+        first, *others = self.machines
+        for text, commands in steps:
+            if "add-node" in commands:
+                outputs = [other.run(first.run(commands)) for other in others]
+            else:
+                chosen = self.machines if text.split()[1] == "every" else [first]
+                outputs = [machine.run(f"set +e\n{commands}", self.pasted) for machine in chosen]
+            print(text, *outputs, sep="\n")
+        return "".join(outputs)
+
+
+def not_ok(output: str) -> dict[str, str]:
+    """The marks of the checks that did not pass, by name."""
+    assert RESULT.search(output), output
+    return {name: mark for mark, name in RESULT.findall(output) if mark != "OK"}
+
+
+def check(machine: Machine, *failing: str) -> str:
+    """Run the check, of which exactly these parts must fail."""
+    output = machine.run("kvshim migrate check", code=int(bool(failing)))
+    print(output)
+    assert [name for name, mark in not_ok(output).items() if mark == "FAILED"] == [*failing]
+    return output
+
+
+def take_advice(machine: Machine, output: str) -> None:
+    for commands in ADVICE.findall(output):
+        machine.run(commands)

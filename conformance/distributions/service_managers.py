@@ -1,0 +1,129 @@
+"""Stand-ins for systemctl, systemd-run, journalctl and snap, on the machines of `boot.sh`.
+
+They run a unit's command with its environment and user. They have no sandbox, order or restarts.
+"""
+
+import os
+import pwd
+import select
+import shlex
+import signal
+import socket
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+UNITS, RUNNING, ENABLED = Path("/etc/systemd/system"), Path("/run/units"), Path("/etc/enabled")
+
+
+def as_user(name: str) -> list[str]:
+    """The prefix of a command. It stays root's if only root can read the checkout."""
+    user = pwd.getpwnam(name)
+    ids = [f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups"]
+    return ["setpriv", *ids] if Path("/run/lab/others-can-run").exists() else []
+
+
+def signal_unit(unit: str, number: int = 0) -> bool:
+    """Whether it has processes."""
+    with suppress(FileNotFoundError, ProcessLookupError):
+        os.killpg(int((RUNNING / unit).read_text()), number)
+        return True
+    return False
+
+
+def spawn(unit: str, command: list[str], variables: dict[str, str]) -> subprocess.Popen[bytes]:
+    with log_of(unit).open("ab") as log:
+        process = subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            env={"PATH": os.environ["PATH"], **variables},
+            cwd="/",
+            start_new_session=True,
+        )
+    (RUNNING / unit).write_text(str(process.pid))
+    return process
+
+
+def log_of(unit: str) -> Path:
+    return Path(f"/run/lab/shared/{socket.gethostname()}-{unit}.log")
+
+
+def start(unit: str) -> None:
+    if signal_unit(unit):
+        return
+    files = [UNITS / f"{unit}.service", *sorted((UNITS / f"{unit}.service.d").glob("*.conf"))]
+    text = "\n".join(path.read_text() for path in files).replace("\\\n", " ")
+    settings = dict(line.partition("=")[::2] for line in text.splitlines())
+    file = Path(settings.get("EnvironmentFile", "").removeprefix("-"))
+    assigned = f"{settings.get('Environment', '')} {file.read_text() if file.is_file() else ''}"
+    variables = dict(word.split("=", 1) for word in shlex.split(assigned, comments=True))
+    command = [*as_user(settings.get("User", "root")), *shlex.split(settings["ExecStart"])]
+    os.umask(int(settings.get("UMask", "022"), 8))
+    if settings.get("Type") != "notify":
+        spawn(unit, command, variables)
+        return
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
+        notices.bind(f"\0{unit}")
+        process = spawn(unit, command, variables | {"NOTIFY_SOCKET": f"@{unit}"})
+        while process.poll() is None:
+            if select.select([notices], [], [], 0.1)[0] and b"READY=1" in notices.recv(4096):
+                return
+
+
+def stop(unit: str) -> None:
+    """A distribution is killed with its store, which is the hardest case for the steps."""
+    is_store = unit.endswith(("kvshim", "etcd", "dqlite"))
+    signal_unit(unit, signal.SIGTERM if is_store else signal.SIGKILL)
+    while signal_unit(unit):
+        time.sleep(0.05)
+    (RUNNING / unit).unlink(missing_ok=True)
+
+
+def systemctl(*arguments: str) -> bool:
+    verb, *names = (word for word in arguments if not word.startswith("-"))
+    if verb == "daemon-reload":
+        return True
+    unit = names[-1].removesuffix(".service")
+    exists = (UNITS / f"{unit}.service").exists() or signal_unit(unit)
+    if verb == "show":
+        print("active" if names[0] == "ActiveState" and signal_unit(unit) else "")
+        return True
+    answers = {"cat": True, "is-active": signal_unit(unit), "is-enabled": (ENABLED / unit).exists()}
+    if not exists or verb in answers:
+        return exists and answers[verb]
+    if verb == "enable":
+        (ENABLED / unit).touch()
+    elif verb == "disable":
+        (ENABLED / unit).unlink(missing_ok=True)
+    if "--now" in arguments:
+        verb = {"enable": "start", "disable": "stop"}[verb]
+    actions = {"start": [start], "stop": [stop], "restart": [stop, start]}
+    for action in () if verb in ("enable", "disable") else actions[verb]:
+        action(unit)
+    return True
+
+
+def systemd_run(_collect: str, unit: str, user: str, *command: str) -> bool:
+    spawn(unit.removeprefix("--unit="), [*as_user(user.removeprefix("--uid=")), *command], {})
+    return True
+
+
+def journalctl(_flag: str, unit: str, *_others: str) -> bool:
+    print(log_of(unit.removesuffix(".service")).read_text())
+    return True
+
+
+def snap(verb: str, *arguments: str) -> bool:
+    if verb in ("list", "refresh"):
+        return arguments in (("microk8s",), ("--hold=24h", "microk8s"))
+    verbs = [verb, *(word[2:] for word in arguments if word.startswith("--"))]
+    units = [f"snap.{word}" for word in arguments if not word.startswith("--")]
+    return all(systemctl(each, unit) for unit in units for each in verbs)
+
+
+if __name__ == "__main__":
+    sys.exit(not globals()[sys.argv[1].replace("-", "_")](*sys.argv[2:]))

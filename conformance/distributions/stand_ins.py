@@ -1,0 +1,194 @@
+"""Stand-ins for the programs k3s, k0s and microk8s, on the machines of `boot.sh`.
+
+Each chooses its store by the distribution's rules, and runs the real kube-apiserver on the real
+kine or etcd. kine stands in for k8s-dqlite. They share no code with kvshim.migration.
+"""
+
+import argparse
+import io
+import os
+import socket
+import subprocess
+import sys
+import tarfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import yaml
+
+from conformance.distributions.service_managers import as_user
+
+K3S, K0S = Path("/var/lib/rancher/k3s/server"), Path("/var/lib/k0s")
+SNAP = Path("/var/snap/microk8s/current")
+DQLITE_SOCKET = SNAP / "var/kubernetes/backend/kine.sock:12379"
+NAME = socket.gethostname()
+ADDRESS = NAME.replace("node-", "192.0.2.")
+PEER = f"https://{ADDRESS}:2380"
+LOCAL = "https://127.0.0.1:2379"
+CERT, KEY = "/etc/lab.crt", "/etc/lab.key"
+
+
+def run(*command: str | Path) -> str:
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def become(*command: str) -> None:
+    os.execvp(command[0], command)
+
+
+def kubectl(config: Path, arguments: Sequence[str]) -> None:
+    become("kubectl", f"--kubeconfig={config}", *arguments)
+
+
+def api_server(flags: Sequence[str], user: str = "root") -> None:
+    os.environ["GOGC"] = "600"  # starts with less CPU
+    become(
+        *(*as_user(user), "kube-apiserver", *flags, f"--advertise-address={ADDRESS}"),
+        *(f"--client-ca-file={CERT}", f"--tls-cert-file={CERT}", f"--tls-private-key-file={KEY}"),
+        *(f"--service-account-key-file={KEY}", f"--service-account-signing-key-file={KEY}"),
+        *("--service-account-issuer=https://lab", "--service-cluster-ip-range=10.96.0.0/16"),
+    )
+
+
+def etcd_flags(url: str, *files: str | None) -> list[str]:
+    named = zip(("servers", "cafile", "certfile", "keyfile"), (url, *files), strict=False)
+    return [f"--etcd-{name}={value}" for name, value in named if value]
+
+
+def start_kine(database: str | Path, listen: Path = Path("/run/kine.sock")) -> list[str]:
+    if isinstance(database, Path):
+        database.parent.mkdir(mode=0o700, exist_ok=True)
+        database = f"sqlite://{database}?_journal=WAL&_busy_timeout=30000&_txlock=immediate"
+    listen.unlink(missing_ok=True)
+    flags = [f"--endpoint={database}", f"--listen-address=unix://{listen}"]
+    subprocess.Popen(["kine", *flags, "--metrics-bind-address=0"])
+    while not listen.exists():
+        time.sleep(0.05)
+    return etcd_flags(f"unix://{listen}")
+
+
+def member_flags(data: Path, members: str = f"{NAME}={PEER}") -> list[str]:
+    peers = [f"--initial-cluster={members}", f"--initial-advertise-peer-urls={PEER}"]
+    return [f"--name={NAME}", f"--data-dir={data}", *peers]
+
+
+def start_etcd(data: Path, user: str = "root", server: str = "") -> list[str]:
+    """`server` is the URL of an API server whose etcd a new member joins."""
+    flags = member_flags(data)
+    if server and not (data / "member").exists():
+        add = f"etcdctl --cacert {CERT} --cert {CERT} --key {KEY} member add {NAME}"
+        script = f"until {add} --peer-urls {PEER}; do sleep 1; done"
+        added = run("ssh", server.removeprefix("https://").partition(":")[0], script)
+        members = added.partition('ETCD_INITIAL_CLUSTER="')[2].partition('"')[0]
+        flags = [*member_flags(data, members), "--initial-cluster-state=existing"]
+    data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    run("chown", "-R", user, data)
+    flags += [f"--listen-client-urls={LOCAL}", f"--advertise-client-urls={LOCAL}"]
+    for flag in (f"trusted-ca-file={CERT}", f"cert-file={CERT}", f"key-file={KEY}"):
+        flags += [f"--{flag}", f"--peer-{flag}"]
+    subprocess.Popen([*as_user(user), "etcd", *flags, f"--listen-peer-urls={PEER}"])
+    return etcd_flags(LOCAL, CERT, CERT, KEY)
+
+
+def k3s_settings(arguments: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser()
+    for name in ("endpoint", "cafile", "certfile", "keyfile"):
+        parser.add_argument(
+            f"--datastore-{name}", default=os.getenv(f"K3S_DATASTORE_{name.upper()}")
+        )
+    for name in ("server", "token", "token-file", "cluster-reset-restore-path"):
+        parser.add_argument(f"--{name}")
+    parts = (f"disable-{name}" for name in ("apiserver", "scheduler", "controller-manager"))
+    for name in ("cluster-init", "cluster-reset", "etcd-s3", *parts):
+        parser.add_argument(f"--{name}", nargs="?", const=True, type=yaml.safe_load)
+    folder, written = Path("/etc/rancher/k3s"), {}
+    for path in [*folder.glob("config.yaml"), *sorted(folder.glob("config.yaml.d/*.yaml"))]:
+        written |= yaml.safe_load(path.read_text())
+    return parser.parse_args([*(f"--{key}={value}" for key, value in written.items()), *arguments])
+
+
+def k3s(command: str, *arguments: str) -> None:
+    if command == "kubectl":
+        kubectl(K3S / "cred/admin.kubeconfig", arguments)
+    given, data = k3s_settings(arguments), K3S / "db/etcd"
+    url = given.datastore_endpoint or ""
+    assert not (url and given.disable_apiserver)
+    if given.cluster_reset:
+        assert not any((url, given.server, given.etcd_s3))
+        run("etcdutl", "snapshot", "restore", given.cluster_reset_restore_path, *member_flags(data))
+        return
+    if (data / "member/wal").exists() or (not url and (given.cluster_init or given.server)):
+        flags = start_etcd(data, server=given.server)
+    elif url.startswith("http"):
+        files = (given.datastore_cafile, given.datastore_certfile, given.datastore_keyfile)
+        flags = etcd_flags(url, *files)
+    else:
+        flags = start_kine(url or K3S / "db/state.db")
+    if not given.disable_apiserver:
+        api_server(flags)
+
+
+def k0s(command: str, *arguments: str) -> None:
+    if command == "kubectl":
+        kubectl(K0S / "pki/admin.conf", arguments)
+    file = Path("/etc/k0s/k0s.yaml")
+    spec = (file.exists() and yaml.safe_load(file.read_text())["spec"]) or {}
+    storage = spec.get("storage") or {"type": "kine" if "--single=true" in arguments else "etcd"}
+    if command == "config":
+        return
+    if storage["type"] == "kine":
+        flags = start_kine(K0S / "db/state.db")
+        run("chown", "kube-apiserver", "/run/kine.sock")
+    elif cluster := (storage.get("etcd") or {}).get("externalCluster"):
+        files = map(cluster.get, ("caFile", "clientCertFile", "clientKeyFile"))
+        flags = etcd_flags(",".join(cluster["endpoints"]), *files)
+        flags.append(f"--etcd-prefix={cluster['etcdPrefix']}")
+    else:
+        flags = start_etcd(K0S / "etcd", "etcd", "" if NAME == "node-1" else "192.0.2.1")
+    api_server(flags, "kube-apiserver")
+
+
+def microk8s(command: str, *arguments: str) -> None:
+    if command == "kubectl":
+        kubectl(SNAP / "credentials/client.config", arguments)
+    elif command == "start":
+        run("snap", "start", "--enable", "microk8s.daemon-k8s-dqlite", "microk8s.daemon-kubelite")
+    elif command == "kubelite":
+        script = f'SNAP_DATA={SNAP}; declare -a words="($(cat $0))"; echo "${{words[@]}}"'
+        api_server(run("bash", "-c", script, SNAP / "args/kube-apiserver").split())
+    elif command == "k8s-dqlite" and not (SNAP / "var/lock/no-k8s-dqlite").exists():
+        start_kine(DQLITE_SOCKET.with_name("state.db"), DQLITE_SOCKET)
+    elif command == "dbctl":
+        assert DQLITE_SOCKET.exists()
+        dbctl(arguments[0], arguments[-1].removesuffix(".tar.gz"))
+
+
+def dbctl(verb: str, name: str) -> None:
+    import grpc
+
+    from kvshim.pb.etcd import rpc_pb2 as rpc
+
+    channel = grpc.insecure_channel(f"unix:{DQLITE_SOCKET}", [("grpc.default_authority", "lab")])
+
+    def call(method: str, request: rpc.RangeRequest | rpc.TxnRequest) -> bytes:
+        return channel.unary_unary(f"/etcdserverpb.KV/{method}")(request.SerializeToString())
+
+    with tarfile.open(f"{name}.tar.gz", "w:gz" if verb == "backup" else "r") as archive:
+        if verb == "restore":
+            files = [archive.extractfile(each).read() for each in archive]
+            for key, value in zip(files[::2], files[1::2], strict=True):
+                absent = rpc.Compare(key=key, target=rpc.Compare.MOD, mod_revision=0)
+                put = rpc.RequestOp(request_put=rpc.PutRequest(key=key, value=value))
+                call("Txn", rpc.TxnRequest(compare=[absent], success=[put]))
+            return
+        answer = call("Range", rpc.RangeRequest(key=b"/", range_end=b"0"))
+        for number, pair in enumerate(rpc.RangeResponse.FromString(answer).kvs):
+            for suffix, content in (("key", pair.key), ("data", pair.value)):
+                entry = tarfile.TarInfo(f"{name}/{number}.{suffix}")
+                entry.size = len(content)
+                archive.addfile(entry, io.BytesIO(content))
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]](*sys.argv[2:])

@@ -1,0 +1,159 @@
+"""What `plan` and `check` need to know about a distribution, and the commands that all share."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from pathlib import Path
+from typing import Final, Protocol
+
+from kvshim.base.errors import KvshimError
+from kvshim.base.text import shell
+from kvshim.migration.sources import StoreEndpoint, StoreLocation
+
+ENDPOINT: Final = "https://127.0.0.1:2379"
+"""Where each API server finds kvshim after the move."""
+
+
+class MigrationError(KvshimError):
+    """This machine cannot be migrated or checked. The message says why."""
+
+
+class Machines(Enum):
+    """Where a step runs."""
+
+    THIS = auto()
+    EVERY = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationStep:
+    """Shell commands for root. `text` completes the sentence "On every server, …"."""
+
+    where: Machines
+    text: str
+    commands: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Procedure:
+    """The parts of a plan that depend on the distribution and its store, in their order."""
+
+    store: str
+    source: StoreLocation
+    hosts: Sequence[str] | None
+    """The addresses of all servers; None if only the API servers' leases tell."""
+    stop: Sequence[str]
+    """Stops the API server, also across reboots."""
+    prepare: Sequence[MigrationStep] = ()
+    copies: Sequence[Path] = ()
+    """Other members' directories, which `prepare` fetches for the import."""
+    retire: Sequence[str]
+    """Keeps the old store from starting again."""
+    freed_ports: Sequence[int] = ()
+    """Those of kvshim's ports on which the old store listens until it is retired."""
+    certificates: Path
+    switch: Sequence[str]
+    start: Sequence[str]
+    finish: Sequence[MigrationStep] = ()
+    kept: Sequence[Path]
+    """The files and directories whose originals the steps keep, and the way back restores."""
+    landmark: Path | None = None
+    """An entry of the old store's directory, without which the way back would start empty."""
+    undo: Sequence[str]
+    """The rest of the way back, before `start`. It must work after any step."""
+    stopped_backups: Sequence[str]
+    notes: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Leftover:
+    """A way in which the old store can still start, and what to do about it."""
+
+    text: str
+    commands: Sequence[str] = ()
+
+
+class Distribution(Protocol):
+    """A distribution with its effective configuration on this machine."""
+
+    name: str
+    page: str
+    unit: str
+    """The systemd service that runs the API server."""
+    files: Sequence[Path]
+    """The files that the configuration was read from."""
+    prefix: str
+    prefix_setting: str
+    kubectl: Sequence[str]
+    kubeconfig: Path
+    external: StoreEndpoint | None
+    """The external etcd that it uses, which may be kvshim."""
+    own_store: str = "is still configured to use its own store"
+    """Why it uses no external etcd, after its name."""
+
+    def procedure(self) -> Procedure:
+        """Raises `KvshimError`, which names the setting that is not supported."""
+
+    def old_store(self) -> StoreLocation | None:
+        """The store that was in use before the move, if it is still known."""
+
+    def leftover(self) -> Leftover | None:
+        """None if the old store is off and stays off."""
+
+
+def unsupported(what: str) -> MigrationError:
+    return MigrationError(
+        f"cannot plan a migration with {what}; to migrate by hand, see docs/migrating.md"
+    )
+
+
+def refuse_overrides(api_flags: Mapping[str, str], where: object) -> None:
+    """Refuse flags of the API server that would defeat the new settings."""
+    for name in ("servers", "servers-overrides", "cafile", "certfile", "keyfile"):
+        if f"etcd-{name}" in api_flags:
+            raise unsupported(f"etcd-{name} in {where}")
+    if api_flags.get("etcd-compaction-interval") in ("0", "0s", "0m"):
+        raise MigrationError(
+            f"etcd-compaction-interval is 0 in {where}, so nothing would compact kvshim: remove it"
+        )
+
+
+def key_prefix(setting: str) -> str:
+    """The beginning of all keys, as the API server derives it from --etcd-prefix."""
+    return f"/{(setting or 'registry').strip('/')}".rstrip("/")
+
+
+def original(path: Path) -> Path:
+    """Where the steps keep what was at `path`."""
+    return path.with_name(f"{path.name}.before-kvshim")
+
+
+def _both(path: Path) -> str:
+    return f"{shell(path)}{{,.before-kvshim}}"
+
+
+def move_aside(path: Path) -> str:
+    return f"mv -T {_both(path)}"
+
+
+def keep_copy(path: Path) -> str:
+    """A second run does not overwrite the copy."""
+    return f"test -e {shell(original(path))} ||\n  cp -p {_both(path)}"
+
+
+def write_lines(lines: Sequence[str], redirection: str) -> str:
+    """Unlike a here-document, this works when it is pasted with indentation."""
+    return " \\\n  ".join(["printf '%s\\n'", *map(shell, lines), redirection])
+
+
+def wait_for(command: str) -> str:
+    """Repeat a command of one or more lines until it succeeds, for five minutes at most."""
+    return f"timeout 300 sh -c {shlex.quote(f'until {command}; do sleep 2; done')}"
+
+
+def wait_for_etcd(etcd: StoreEndpoint) -> MigrationStep:
+    status = " \\\n  ".join([f"kvshim status --check --endpoints {shell(etcd)}", *etcd.tls_flags()])
+    return MigrationStep(Machines.THIS, "wait until etcd has a leader.", [wait_for(status)])

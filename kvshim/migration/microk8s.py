@@ -1,0 +1,204 @@
+"""MicroK8s on Dqlite, whether that still runs or not. Each service has a file of flags."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from kvshim.base.text import shell
+from kvshim.config.own_host import is_own_host
+from kvshim.migration.distribution import (
+    ENDPOINT,
+    Distribution,
+    Leftover,
+    Machines,
+    MigrationError,
+    MigrationStep,
+    Procedure,
+    keep_copy,
+    key_prefix,
+    move_aside,
+    original,
+    refuse_overrides,
+    unsupported,
+    write_lines,
+)
+from kvshim.migration.settings import flags_in, parse_yaml, read_text, scalars, split_words
+from kvshim.migration.sources import StoreEndpoint, StoreFiles, StoreLocation
+from kvshim.store.exchange.dqlite.directory import is_dqlite_directory
+
+SNAP_DATA: Final = "var/snap/microk8s/current"
+
+_REPLACED: Final = ("etcd-servers", "etcd-cafile", "etcd-certfile", "etcd-keyfile")
+_API_SERVER: Final = "microk8s.daemon-{apiserver-kicker,kubelite}"
+"""The kicker starts kubelite when the machine's addresses change."""
+_DQLITE: Final = "microk8s.daemon-k8s-dqlite"
+_SPARE: Final = "2"
+
+
+class MicroK8s(Distribution):
+    """A control plane node of MicroK8s."""
+
+    name = "MicroK8s"
+    page = "docs/microk8s.md"
+    unit = "snap.microk8s.daemon-kubelite"
+    prefix_setting = "--etcd-prefix"
+
+    def __init__(self, root: Path) -> None:
+        self._root, self._snap = root, root / SNAP_DATA
+        if (self._snap / "var/lock/clustered.lock").exists():
+            raise MigrationError(
+                "this MicroK8s is a worker, which needs no change: run this command on a control"
+                " plane node"
+            )
+        if not (self._snap / "var/lock/ha-cluster").exists():
+            raise unsupported("the addon ha-cluster disabled, where flanneld shares the etcd")
+        self._args, dqlite_args = self._snap / "args/kube-apiserver", self._snap / "args/k8s-dqlite"
+        self.files = [path for path in (self._args, dqlite_args) if path.exists()]
+        self._flags = self._read(self._args)
+        dqlite = self._read(dqlite_args) if dqlite_args.exists() else {}
+        self._backend = Path(dqlite.get("storage-dir") or self._snap / "var/kubernetes/backend")
+        self._lock = self._snap / "var/lock/no-k8s-dqlite"
+        self._socket = StoreEndpoint(dqlite.get("listen", ""))
+        self.prefix = key_prefix(self._flags.get("etcd-prefix", ""))
+        self.kubectl = ["microk8s", "kubectl"]
+        self.kubeconfig = self._snap / "credentials/client.config"
+        used = StoreEndpoint.of(*(self._flags.get(name, "") for name in _REPLACED))
+        self.external = used if used.url and "/kine.sock" not in used.url else None
+
+    def procedure(self) -> Procedure:
+        if not self._socket.url or "etcd-servers" not in self._flags:
+            raise unsupported("a MicroK8s that has no k8s-dqlite service")
+        refuse_overrides({k: v for k, v in self._flags.items() if k not in _REPLACED}, self._args)
+        roles, certificates = self._roles(), self._snap / "certs/kvshim"
+        running = Procedure(
+            store="Dqlite",
+            source=self._socket,
+            hosts=list(roles),
+            stop=[
+                "snap list microk8s | grep -w held || snap refresh --hold=24h microk8s",
+                f"snap stop --disable {_API_SERVER}",
+            ],
+            retire=self._retire(),
+            certificates=certificates,
+            switch=self._switch(certificates),
+            start=[f"snap start --enable {_API_SERVER}"],
+            kept=[self._backend, self._args],
+            landmark=self._backend / "cluster.yaml",
+            undo=[f"rm -f {shell(self._lock)}", f"snap start --enable {_DQLITE}"],
+            stopped_backups=["`microk8s dbctl backup`", f"your own copies of {self._backend}"],
+            notes=[
+                "`microk8s leave` and `microk8s remove-node` need Dqlite, and a new node must join"
+                f" kvshim before `microk8s join`: see {self.page}.",
+                "Never `snap revert` to a revision from before the move: it has the old Dqlite.",
+                f"Keep a copy of {self._snap / 'certs'}: a restored cluster needs its keys.",
+            ],
+        )
+        if self._socket.serves_reads():
+            return running
+        return self._from_files(running, [host for host, role in roles.items() if role != _SPARE])
+
+    def old_store(self) -> StoreLocation | None:
+        if self._is_running():
+            return self._socket
+        folders = (original(self._backend), self._backend)
+        return next((StoreFiles(path) for path in folders if is_dqlite_directory(path)), None)
+
+    def leftover(self) -> Leftover | None:
+        if self._is_running():
+            state = "is running"
+        elif not self._lock.exists():
+            state = "will start with the next `microk8s start`"
+        else:
+            return None
+        return Leftover(
+            f"Dqlite {state}, and `microk8s dbctl backup` then saves the abandoned store. Keep it"
+            " off:",
+            self._retire(),
+        )
+
+    def _is_running(self) -> bool:
+        return bool(self._socket.url) and self._socket.serves_reads()
+
+    def _read(self, path: Path) -> dict[str, str]:
+        """MicroK8s evaluates the file as the words of a shell array."""
+        text = re.sub(r"(?m)(^|\s)#.*", "", read_text(path))
+        folders = {"DATA": str(self._snap), "COMMON": str(self._snap.with_name("common"))}
+        words = [
+            re.sub(r"\$\{?SNAP_(DATA|COMMON)}?", lambda found: folders[found[1]], word)
+            for word in split_words(text, path)
+        ]
+        return dict(flags_in(words))
+
+    def _roles(self) -> dict[str, str]:
+        """Dqlite's members, by their host."""
+        path = self._backend / "cluster.yaml"
+        listed = parse_yaml(read_text(path), path)
+        members = [scalars(each) for each in listed] if isinstance(listed, list) else []
+        if not members or not all(":" in each.get("Address", "") for each in members):
+            raise MigrationError(
+                f"{path} does not list Dqlite's members: copy it from another node, or write a line"
+                " such as `- Address: 127.0.0.1:19001` for each"
+            )
+        return {x["Address"].rpartition(":")[0].strip("[]"): x.get("Role", "") for x in members}
+
+    def _retire(self) -> list[str]:
+        """`microk8s start` enables every service, but the lock makes this one exit."""
+        commands = [f"touch {shell(self._lock)}", f"snap stop --disable {_DQLITE}"]
+        if original(self._backend).exists():
+            return commands
+        # MicroK8s's scripts write into the directory even without Dqlite.
+        return [*commands, move_aside(self._backend), f"mkdir -m 0770 {shell(self._backend)}"]
+
+    def _switch(self, certificates: Path) -> list[str]:
+        names = "--etcd-(servers|cafile|certfile|keyfile)"
+        for line in re.sub("#.*", "", read_text(self._args)).splitlines():
+            if re.search(names, line) and not re.fullmatch(rf"\s*{names}[= ]\S+\s*", line):
+                raise MigrationError(
+                    f"the steps cannot edit {self._args}: put each --etcd-… flag on its own line"
+                )
+        files = (certificates / name for name in ("ca.crt", "client.crt", "client.key"))
+        values = zip(_REPLACED, (ENDPOINT, *files), strict=True)
+        flags = [f"--{name}={shell(value)}" for name, value in values]
+        args = shell(self._args)
+        return [
+            keep_copy(self._args),
+            f"sed -i -E '/{names}/d' \\\n  {args}",
+            write_lines(["", *flags], f">> {args}"),
+        ]
+
+    def _from_files(self, running: Procedure, holders: Sequence[str]) -> Procedure:
+        """The rescue of a Dqlite that does not answer."""
+        prepare = [
+            MigrationStep(Machines.EVERY, "stop Dqlite.", [f"snap stop --disable {_DQLITE}"])
+        ]
+        folder = self._root / "root/dqlite-copies"
+        others = [host for host in holders if len(running.hosts or ()) > 1]
+        others = [host for host in others if not is_own_host(host)]
+        if others:
+            commands = [
+                f"test ! -e {shell(folder)} || mv -T --backup=t {shell(folder)}{{,.old}}",
+                f"mkdir -m 0700 {shell(folder)}",
+            ]
+            pack = shell("tar", "-C", self._backend, "-c", ".")  # scp fails at the socket
+            for host in others:
+                commands.append(f"mkdir {shell(folder / host)}")
+                commands.append(
+                    f"{shell('ssh', f'root@{host}', pack)} |\n  tar -C {shell(folder / host)} -x"
+                )
+            text = (
+                "fetch the other members' files, so that the import can take the newest. Omit a"
+                " lost server, here and in the import. If most are lost, omit --strict too: the"
+                " last writes may then be missing. Delete the copies after the move."
+            )
+            prepare.append(MigrationStep(Machines.THIS, text, commands))
+        return replace(
+            running,
+            store="Dqlite, which does not answer",
+            source=StoreFiles(self._backend),
+            prepare=prepare,
+            copies=[folder / host for host in others],
+        )
