@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -54,6 +55,8 @@ class Procedure:
     """Keeps the old store from starting again."""
     freed_ports: Sequence[int] = ()
     """Those of kvshim's ports on which the old store listens until it is retired."""
+    quota: str = ""
+    """etcd's --quota-backend-bytes, if it is set."""
     certificates: Path
     switch: Sequence[str]
     start: Sequence[str]
@@ -115,7 +118,7 @@ def refuse_overrides(api_flags: Mapping[str, str], where: object) -> None:
     for name in ("servers", "servers-overrides", "cafile", "certfile", "keyfile"):
         if f"etcd-{name}" in api_flags:
             raise unsupported(f"etcd-{name} in {where}")
-    if api_flags.get("etcd-compaction-interval") in ("0", "0s", "0m"):
+    if re.fullmatch("[0.hms]+", api_flags.get("etcd-compaction-interval", "")):
         raise MigrationError(
             f"etcd-compaction-interval is 0 in {where}, so nothing would compact kvshim: remove it"
         )
@@ -136,7 +139,7 @@ def _both(path: Path) -> str:
 
 
 def move_aside(path: Path) -> str:
-    return f"mv -T {_both(path)}"
+    return f"test ! -e {shell(path)} ||\n  mv -T {_both(path)}"
 
 
 def keep_copy(path: Path) -> str:

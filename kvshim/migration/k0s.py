@@ -61,6 +61,7 @@ class K0s(Distribution):
         self._file = Path(flags.get("config") or flags.get("c") or root / "etc/k0s/k0s.yaml")
         if not self._file.is_absolute():
             raise unsupported(f"a --config that is not an absolute path in {command.origin}")
+        self._file = self._file.resolve()  # `sed -i` would replace a link
         self._data = Path(flags.get("data-dir") or root / "var/lib/k0s")
         self._pki = self._data / "pki"
         self._is_single = is_true(flags.get("single", ""))
@@ -191,6 +192,7 @@ class K0s(Distribution):
             retire=[_STOP_ETCD, *common.retire],
             freed_ports=(2379, 2380),
             landmark=data / "member",
+            quota=self._passed("storage", "etcd").get("quota-backend-bytes", ""),
             undo=[_STOP_ETCD],
         )
 

@@ -56,7 +56,7 @@ _VARIABLES: Final = {
 
 # For sed. K3s's installer puts each word in quotes (\x27), on a continued line of its own.
 _FLAG_EDITS: Final = (
-    r"/^\s*ExecStart\s*=/!b; :a; /\\$/{$!{N;ba}}",
+    r"/^\s*ExecStart\s*=/!b; :a; s/\n\s*[#;].*//; /\\\r?$/{$!{N;ba}}",
     r"s/\s[\x27\x22]?(--server|-s|--datastore-\w+)(=|[\x27\x22]?(\s|\\)+)\S*[^\\[:space:]]/ /g",
     r"s/\s[\x27\x22]?--cluster-init[^\\[:space:]]*/ /g",
 )
@@ -247,6 +247,7 @@ class K3s(Distribution):
             retire=["systemctl stop k3s", *common.retire],
             freed_ports=(2379, 2380),
             finish=[finalizers],
+            quota=self._passed("etcd-arg").get("quota-backend-bytes", ""),
             landmark=self._db / "etcd/member",
             stopped_backups=backups,
         )

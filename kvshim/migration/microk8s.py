@@ -20,7 +20,6 @@ from kvshim.migration.distribution import (
     Procedure,
     keep_copy,
     key_prefix,
-    move_aside,
     original,
     refuse_overrides,
     unsupported,
@@ -136,7 +135,10 @@ class MicroK8s(Distribution):
     def _roles(self) -> dict[str, str]:
         """Dqlite's members, by their host."""
         path = self._backend / "cluster.yaml"
-        listed = parse_yaml(read_text(path), path)
+        try:
+            listed = parse_yaml(read_text(path), path)
+        except MigrationError:
+            listed = None
         members = [scalars(each) for each in listed] if isinstance(listed, list) else []
         if not members or not all(":" in each.get("Address", "") for each in members):
             raise MigrationError(
@@ -147,11 +149,15 @@ class MicroK8s(Distribution):
 
     def _retire(self) -> list[str]:
         """`microk8s start` enables every service, but the lock makes this one exit."""
-        commands = [f"touch {shell(self._lock)}", f"snap stop --disable {_DQLITE}"]
-        if original(self._backend).exists():
-            return commands
-        # MicroK8s's scripts write into the directory even without Dqlite.
-        return [*commands, move_aside(self._backend), f"mkdir -m 0770 {shell(self._backend)}"]
+        backend, kept = shell(self._backend), shell(original(self._backend))
+        return [
+            f"touch {shell(self._lock)}",
+            f"snap stop --disable {_DQLITE}",
+            f"test -e {kept} ||\n  mv -T {backend}{{,.before-kvshim}}",
+            # Even without Dqlite, kubelite writes here, and `microk8s status` reads this file.
+            f"mkdir -p -m 0770 {backend}",
+            f"cp -p {backend}{{.before-kvshim,}}/info.yaml || true",
+        ]
 
     def _switch(self, certificates: Path) -> list[str]:
         names = "--etcd-(servers|cafile|certfile|keyfile)"
@@ -166,7 +172,7 @@ class MicroK8s(Distribution):
         args = shell(self._args)
         return [
             keep_copy(self._args),
-            f"sed -i -E '/{names}/d' \\\n  {args}",
+            f"sed -i -E '/^\\s*{names}/d' \\\n  {args}",
             write_lines(["", *flags], f">> {args}"),
         ]
 

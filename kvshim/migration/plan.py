@@ -166,12 +166,14 @@ def _steps(
     text = (
         "import the data. If that fails, as it does while anything still writes, follow its advice."
         f" Continue only after `Imported`; the trial found {trial.keys} keys. Do not start the node"
-        " yet."
+        " yet. To import a second time, keep --data-dir, and run step B2 first."
     )
     yield MigrationStep(this, text, procedure.source.commands(command))
     yield MigrationStep(every, "keep the old store from starting again.", procedure.retire)
     flags = ["--client-tls", *(f"--{x}-client-urls={ENDPOINT}" for x in ("listen", "advertise"))]
-    if trial.size_bytes > QUOTA_BYTES_DEFAULT // 2:
+    if procedure.quota:
+        flags.append(shell(f"--quota-backend-bytes={procedure.quota}"))
+    elif trial.size_bytes > QUOTA_BYTES_DEFAULT // 2:
         flags.append(f"--quota-backend-bytes={(4 * trial.size_bytes >> 30) + 1 << 30}")
     yield MigrationStep(
         this,
@@ -247,7 +249,7 @@ def _way_back(found: Distribution, procedure: Procedure) -> list[MigrationStep]:
         MigrationStep(Machines.EVERY, "stop the API server.", [*guard, *procedure.stop]),
         MigrationStep(
             Machines.EVERY,
-            "turn kvshim off, and set its files aside.",
+            "turn kvshim off, and set its files aside. If one is a mount point, move its contents.",
             _remove_kvshim(procedure.certificates),
         ),
         MigrationStep(
@@ -262,7 +264,7 @@ def _remove_kvshim(*others: Path) -> list[str]:
     return [
         "! systemctl cat kvshim &> /dev/null || systemctl disable --now kvshim",
         _for_each(
-            [SERVICE_DATA_DIR, VARIABLES, *others],
+            [VARIABLES, *others, SERVICE_DATA_DIR],
             'test ! -e "$path" || mv -T --backup=t "$path"{,.abandoned}',
         ),
     ]

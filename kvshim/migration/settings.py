@@ -113,9 +113,12 @@ def is_true(text: str) -> bool:
 
 def parse_yaml(text: str, origin: Path) -> Value:
     try:
-        return read_yaml(text.encode())
+        return read_yaml(text.encode(), lambda _key, _value: None)  # the last of equal keys wins
     except ValueError as error:
-        raise MigrationError(f"cannot parse {origin}: {error}") from None
+        line = re.search(r"line \d+", str(error))
+        raise MigrationError(
+            f"invalid YAML in {origin}: correct {line[0] if line else 'it'}"
+        ) from None
 
 
 def section(value: Value, *names: str) -> dict[str, Value]:

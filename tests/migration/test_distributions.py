@@ -50,7 +50,7 @@ def test_each_source_of_k3s_settings_overrides_the_earlier_ones(tmp_path):
     layers = {
         f"{K3S_UNIT}.d/a.conf": "[Service]\nEnvironment=K3S_DATASTORE_ENDPOINT=URL",
         f"{K3S_UNIT}.env": "K3S_DATASTORE_ENDPOINT='URL'",
-        K3S: "datastore-endpoint: URL",
+        K3S: "disable: a\ndisable: b\ndatastore-endpoint: URL",
         f"{K3S}.d/a.YML": "datastore-endpoint: URL",
         f"{K3S}.d/b.yaml": "datastore-endpoint: URL",
         **k3s_files("--datastore-endpoint", "URL"),
@@ -82,6 +82,10 @@ def test_k3s_ignores_its_endpoint_beside_embedded_etcd(tmp_path):
     "files",
     [
         k3s_files("--datastore-endpoint", DATABASE, "--datastore-cafile=/ca", "--cluster-init"),
+        {
+            K3S_UNIT: "ExecStart=k3s server \\\r\n# ours\r\n --datastore-endpoint \\\n; ours\n"
+            f" {DATABASE} --token {SECRET}"
+        },
         k3s_files("--server", "https://a:6443", f"--datastore-endpoint={DATABASE}"),
         {K3S_UNIT: f'ExecStart=k3s server -s a --token {SECRET} --datastore-endpoint="{DATABASE}"'},
         {K3S_UNIT: f"ExecStart=k3s server --datastore-endpoint {DATABASE}\\\n --token {SECRET}"},
@@ -117,6 +121,13 @@ def test_defaults_are_switched_in_paths_that_need_quotes(tmp_path, files):
     switched(tmp_path / "it's a root", files)
 
 
+def test_linked_k0s_file_stays_a_link(tmp_path):
+    (tmp_path / K0S).parent.mkdir(parents=True)
+    (tmp_path / K0S).symlink_to(tmp_path / "ours.yaml")
+    switched(tmp_path, k0s_files() | {"ours.yaml": KINE})
+    assert (tmp_path / K0S).is_symlink()
+
+
 REFUSED = {
     "docs/migrating.md#kubeadm": {"etc/kubernetes/manifests/kube-apiserver.yaml": ""},
     "RKE2": {"var/lib/rancher/rke2/a": ""},
@@ -126,9 +137,9 @@ REFUSED = {
     "mysql://": k3s_files(f"--datastore-endpoint=mysql://k3s:{SECRET}@tcp(db)/k3s"),
     "disable-etcd": k3s_files() | {K3S: "disable-etcd: true"},
     "etcd-servers-overrides": k3s_files("--kube-apiserver-arg", "--etcd-servers-overrides=a"),
-    "etcd-compaction-interval": k3s_files("--kube-apiserver-arg=etcd-compaction-interval=0"),
+    "etcd-compaction-interval": k3s_files("--kube-apiserver-arg=etcd-compaction-interval=0m0s"),
     "zzz.yaml": k3s_files() | {f"{K3S}.d/zzz.yaml": "server: a"},
-    "config.yaml": k3s_files() | {K3S: f"token: [{SECRET}"},
+    "config.yaml": k3s_files() | {K3S: f"token: *{SECRET}"},
     "ExecStart": {K3S_UNIT: ""},
     "cannot edit": {K3S_UNIT: "Environment=A=--server=a\nExecStart=k3s server $A"},
     "nats://": k0s_files()
@@ -137,7 +148,7 @@ REFUSED = {
     "worker": microk8s_files() | {f"{SNAP}/var/lock/clustered.lock": ""},
     "ha-cluster": {ARGS: "--etcd-servers=https://127.0.0.1:12379"},
     "own line": microk8s_files() | {ARGS: "--v=2 --etcd-servers=unix:///kine.sock"},
-    "cluster.yaml": microk8s_files() | {f"{SNAP}/var/kubernetes/backend/cluster.yaml": ""},
+    "cluster.yaml": microk8s_files() | {f"{SNAP}/var/kubernetes/backend/cluster.yaml": "\0"},
 }
 
 
