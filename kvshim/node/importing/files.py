@@ -53,7 +53,7 @@ def import_files(
         importer = Importer(store, options)
         if is_dbctl_backup(given):
             _load_dbctl_backup(source, importer, scratch)
-        elif is_dqlite_directory(source):
+        elif any(map(is_dqlite_directory, sources)):
             load_dqlite_members(sources, importer, scratch)
         elif source.is_dir():
             load_etcd_members(sources, importer)
@@ -84,11 +84,6 @@ def _require_members(sources: Sequence[Path]) -> None:
             raise KvshimError(
                 f"{source} is not a member's directory: pass one file, or the directories of one"
                 " cluster's members"
-            )
-        if is_dqlite_directory(source) != is_dqlite_directory(sources[0]):
-            raise KvshimError(
-                f"only one of {sources[0]} and {source} contains Dqlite's files: pass only the"
-                " directories of one cluster"
             )
 
 

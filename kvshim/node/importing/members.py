@@ -65,7 +65,7 @@ def _dqlite_replica(member: DqliteMember) -> MemberReplica:
         frozenset(member.voters),
         saved,
         None if member.loss else saved,
-        member.loss,
+        member.loss and f"in {member.directory}, {member.loss}",
     )
 
 

@@ -123,7 +123,7 @@ def _replica(path: Path, file: BboltFile, log: Path) -> MemberReplica:
         wal.read(log)
     return MemberReplica(
         path,
-        f"{wal.owner.cluster:x}",
+        str(wal.owner.cluster or ""),
         wal.owner.member or None,
         _voters(file, meta),
         saved=wal.stored if wal.unapplied or wal.damaged else wal.end,

@@ -31,6 +31,7 @@ class MemberReplica:
 
     path: Path
     cluster: str
+    """Empty if unknown."""
     member: int | None
     voters: frozenset[int]
     """As of `saved`; empty if unknown."""
@@ -98,7 +99,14 @@ def _doubt(newest: MemberReplica, replicas: Sequence[MemberReplica]) -> str:
 
 def _require_one_cluster(replicas: Sequence[MemberReplica], newest: MemberReplica) -> None:
     for one, other in combinations(replicas, 2):
-        if one.cluster != other.cluster:
+        if not (one.cluster and other.cluster):
+            if one.voters != other.voters:
+                raise KvshimError(
+                    f"cannot tell whether {one.path} and {other.path} belong to one cluster: omit"
+                    f" {other.path if one.cluster else one.path}, or for Dqlite restore its"
+                    " cluster.crt"
+                )
+        elif one.cluster != other.cluster:
             raise KvshimError(
                 f"{one.path} and {other.path} belong to different clusters: pass only the"
                 " directories of one cluster"

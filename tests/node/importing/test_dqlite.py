@@ -102,3 +102,21 @@ def test_import_watches_dqlite_directories(tmp_path):
     done = try_import(tmp_path / "new", STRICT, *sources, meanwhile=(sources[0] / "open-1").touch)
     assert (done.keys, done.watched_seconds) == (None, 12)
     assert says(done.stderr, wording("import.source_changed"))
+
+
+def test_import_knows_a_member_without_its_certificate_by_the_voters(tmp_path):
+    own, foreign = member(tmp_path, 2, 20), member(tmp_path, 3, 30, voters=(1, 3, 4))
+    for path in (own, foreign):
+        (path / "cluster.crt").unlink()
+    first = member(tmp_path, 1, 10)
+    assert "cluster.crt" in try_import(tmp_path / "new", first, foreign).stderr
+    assert len(try_import(tmp_path / "new", STRICT, first, own).keys) == 20
+
+
+def test_import_skips_a_wiped_member(tmp_path):
+    (wiped := tmp_path / "wiped").mkdir()
+    done = try_import(
+        tmp_path / "new", STRICT, wiped, member(tmp_path, 1, 10), member(tmp_path, 2, 20)
+    )
+    assert len(done.keys) == 20
+    assert str(wiped) in done.stdout
