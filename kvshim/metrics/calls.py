@@ -14,7 +14,7 @@ from kvshim.base.errors import Code
 from kvshim.config import MetricsLevel
 from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import APPLY_SECONDS, DISK_SECONDS
-from kvshim.metrics.tally import Distribution, Tally, TallyFamily, TallyHistogramFamily
+from kvshim.metrics.tally import BucketCounts, Tally, TallyFamily, TallyHistogramFamily
 
 HANDLING_SECONDS: Final[Sequence[float]] = (
     0.005,
@@ -116,7 +116,7 @@ class MethodMetrics:
             code: calls.handled.labels(*self._labels, label) for code, label in CODE_LABELS.items()
         }
         self._request_type = REQUEST_TYPES.get(f"{service.rpartition('.')[2]}/{method}")
-        self._request_seconds: dict[bool, list[Distribution]] = {}
+        self._request_seconds: dict[bool, list[BucketCounts]] = {}
         self._handling_seconds = (
             calls.handling_seconds.labels(*self._labels) if calls.handling_seconds else None
         )
@@ -226,7 +226,7 @@ class CallMetrics:
         service, _, name = path.removeprefix("/").rpartition("/")
         return MethodMetrics(self, kind, service, name)
 
-    def requests(self, kind: str, *, succeeded: bool) -> list[Distribution]:
+    def requests(self, kind: str, *, succeeded: bool) -> list[BucketCounts]:
         """The durations of requests of a type, by whether they succeeded."""
         success = "true" if succeeded else "false"
         found = [self.request_seconds.labels(kind, success)]

@@ -12,7 +12,7 @@ from typing import Final
 
 from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import APPLY_SECONDS, BATCH_SIZES, DISK_SECONDS, Callbacks
-from kvshim.metrics.tally import Distribution, TallyFamily, TallyHistogram, TallyHistogramFamily
+from kvshim.metrics.tally import BucketCounts, TallyFamily, TallyHistogram, TallyHistogramFamily
 
 OPERATIONS: Final = {
     "cluster_version": "ClusterVersionSet",
@@ -174,7 +174,7 @@ class ApplyMetrics:
             APPLY_SECONDS,
             registry=registry,
         )
-        self._by_command: dict[tuple[str, bool], Distribution] = {}
+        self._by_command: dict[tuple[str, bool], BucketCounts] = {}
 
     def command_applied(self, kind: str, seconds: float, succeeded: bool) -> None:  # noqa: FBT001
         """A command was applied. `kind` is its name in the log, such as `lease_grant`."""

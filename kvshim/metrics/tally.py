@@ -50,7 +50,7 @@ class TallyFamily:
         return Family(self._name, self._text, "counter", samples)
 
 
-class Distribution:
+class BucketCounts:
     """Counts values by bucket. `buckets` are rising upper bounds."""
 
     __slots__ = ("bounds", "counts", "total")
@@ -84,7 +84,7 @@ class TallyHistogram:
     ) -> None:
         self._name = name
         self._text = text
-        self._values = Distribution(buckets)
+        self._values = BucketCounts(buckets)
         self.observe = self._values.observe
         registry.register(name, self)
 
@@ -109,15 +109,15 @@ class TallyHistogramFamily:
         self._text = text
         self._labels = tuple(labels)
         self._buckets = buckets
-        self._values: dict[tuple[str, ...], Distribution] = {}
+        self._values: dict[tuple[str, ...], BucketCounts] = {}
         registry.register(name, self)
 
-    def labels(self, *values: str) -> Distribution:
+    def labels(self, *values: str) -> BucketCounts:
         """Return the distribution for these label values; the same one on each call."""
         found = self._values.get(values)
         if found is None:
             assert len(values) == len(self._labels)
-            found = self._values.setdefault(values, Distribution(self._buckets))
+            found = self._values.setdefault(values, BucketCounts(self._buckets))
         return found
 
     def collect(self) -> Family:
