@@ -13,7 +13,9 @@ from tests.support import dqlite
 from tests.support.datastore import REPOSITORY
 from tests.support.messages import says, wording
 
-COMMANDS = re.findall(r"(?m)^sudo kvshim (.*)", (REPOSITORY / "docs/dqlite.md").read_text())
+PAGE = (REPOSITORY / "docs/dqlite.md").read_text()
+COMMANDS = re.findall(r"(?m)^sudo kvshim (?!migrate)(.*)", PAGE)
+"""conformance/distributions runs the plan."""
 
 
 @pytest.mark.parametrize("kind", ["directory", "archive"])

@@ -50,6 +50,8 @@ class DqliteFiles:
         self._paths = sorted(directory.iterdir())
         self.closed = [ClosedSegment(int(n[1]), int(n[2]), p) for n, p in self._named(_CLOSED)]
         self.open = [p for _, p in sorted((int(n[1]), p) for n, p in self._named(_OPEN))]
+        self.emptied = [p for p in self.open[:-1] if p.is_file() and not p.stat().st_size]
+        """Open segments are allocated in turn, so only the last one can be empty by a crash."""
         self.snapshots = sorted(
             {
                 DqliteSnapshot(int(name[2]), int(name[1]), path.with_suffix(""))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from kvshim.base.errors import KvshimError
 from kvshim.store.exchange.dqlite.directory import ClosedSegment, DqliteFiles, read_file, reading
-from kvshim.store.exchange.dqlite.encoding import DqliteDamage
+from kvshim.store.exchange.dqlite.encoding import DqliteDamage, parse_pages, rows_within
 from kvshim.store.exchange.dqlite.segment import (
     COMMAND,
     SegmentEnd,
@@ -48,8 +48,8 @@ class DqliteLog:
             index, term = index + 1, entry.term
         return index
 
-    def obstacle(self, index: int) -> str:
-        """Why an entry could not be applied, or empty if the log ends before it."""
+    def obstacle(self, index: int, revision: int) -> str:
+        """Why an entry could not be applied after `revision`; empty if the log ends before it."""
         if index in self._disputed:
             return self._disputed[index]
         if index in self.entries:
@@ -62,7 +62,7 @@ class DqliteLog:
         if self.damaged_end:
             return f"{self.damaged_end.name} is damaged"
         for path, last in self._files.set_aside.items():
-            if index <= last:
+            if index <= last or (not last and _may_exceed(path, revision)):
                 return f"Dqlite discarded a damaged segment, now named {path.name}"
         return ""
 
@@ -95,6 +95,8 @@ class DqliteLog:
             entries, end = open_entries(self._read(path))
         except DqliteDamage:
             entries, end = [], SegmentEnd.DAMAGE
+        if path in self._files.emptied:
+            end = SegmentEnd.DAMAGE
         if (not entries and end is SegmentEnd.UNUSED) or self._was_closed(entries):
             return
         if self.interrupted:  # Dqlite continued, so that write had been completed
@@ -119,3 +121,15 @@ class DqliteLog:
         data = read_file(path)
         self._on_read(len(data))
         return data
+
+
+def _may_exceed(open_segment: Path, revision: int) -> bool:
+    """False if a discarded segment is unused, or the database has since passed its writes."""
+    try:
+        data = read_file(open_segment)
+    except DqliteDamage:
+        return True
+    entries, end = open_entries(data)
+    commands = (memoryview(data)[e.offset :][: e.size] for e in entries if e.kind == COMMAND)
+    newest = max((row for each in commands for row in rows_within(parse_pages(each))), default=0)
+    return newest > revision if newest else end is SegmentEnd.DAMAGE

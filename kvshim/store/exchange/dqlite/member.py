@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import create_private
@@ -33,6 +33,9 @@ from kvshim.store.exchange.dqlite.snapshot import (
     snapshot_voters,
     write_pages,
 )
+
+_UNJOINED_ADDRESS: Final = "127.0.0.1:19001"
+"""Of a MicroK8s node that no other node can reach, and so has the only copy."""
 
 
 class UnreadableDqlite(KvshimError):
@@ -102,7 +105,7 @@ class _Rebuilder:
         if member is None:
             reason = (
                 " and ".join(self._damaged.values())
-                or self._log.obstacle(self._log.reach(0, 0) + 1)
+                or self._log.obstacle(self._log.reach(0, 0) + 1, 0)
                 or "it has no intact Kubernetes database (a spare member keeps none)"
             )
             raise UnreadableDqlite(
@@ -177,18 +180,21 @@ class _Rebuilder:
         snapshot, last = attempt.snapshot, attempt.last
         term = snapshot.term if snapshot and not attempt.indexes else self._log.entries[last].term
         loss = ""
-        if obstacle := self._log.obstacle(last + 1):
+        if obstacle := self._log.obstacle(last + 1, revision):
             newer = [reason for file, reason in self._damaged.items() if file.last > last]
             lost = max(self._log.last, last + 1, *self._files.set_aside.values()) - last
             loss = (
                 f"{' and '.join([*newer, obstacle])}, so the last entry that can be saved is"
                 f" {last} (revision {revision}), and {lost} or more later entries are lost"
             )
+        voters, member = self._voters(last), own_id(self._directory)
+        if member is None and list(voters.values()) == [_UNJOINED_ADDRESS]:
+            (member,) = voters
         return DqliteMember(
             directory=self._directory,
             cluster=cluster_identity(self._directory),
-            member_id=own_id(self._directory),
-            voters=self._voters(last),
+            member_id=member,
+            voters=voters,
             last_term=term,
             last_index=last,
             revision=revision,
@@ -221,7 +227,7 @@ class _Rebuilder:
         if self._files.set_aside:
             yield (
                 f"Dqlite discarded the files corrupt-* in {self._directory} at an earlier start."
-                " They were not read."
+                " They were not imported."
             )
 
     def _on_read(self, size: int) -> None:

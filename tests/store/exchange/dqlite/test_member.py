@@ -192,6 +192,28 @@ def test_open_segment_from_an_earlier_copy_is_ignored(directory: Path):
     assert outcome(directory) == (40, False)
 
 
+def test_discarded_open_segment_is_a_loss_until_the_log_has_passed_it(directory: Path):
+    for name in ("open-1", "open-2"):
+        (directory / name).rename(directory / f"corrupt-1700000000-{name}")
+    assert outcome(directory) == (30, True)
+    (directory / "open-1").write_bytes(segment(LOG[30:]))
+    assert outcome(directory) == (40, False)
+
+
+def test_only_the_last_open_segment_may_be_empty(directory: Path):
+    (directory / "open-3").touch()
+    assert outcome(directory) == (40, False)
+    os.truncate(directory / "open-1", 0)
+    assert outcome(directory) == (30, True)
+
+
+def test_single_node_is_identified_without_its_info_file(tmp_path: Path):
+    log = dqlite.history(3)
+    directory = write_member(tmp_path / "m", log)
+    os.truncate(directory / "info.yaml", 0)
+    assert read(directory, log).member_id == 1
+
+
 def test_segment_that_dqlite_discarded_is_a_loss(directory: Path):
     for name in (closed_name(21, 30), "open-1"):
         (directory / name).rename(directory / f"corrupt-1700000000-{name}")
