@@ -1,6 +1,6 @@
 """`RaftLog`, the replicated log of one member, for callers and the transport on the event loop.
 
-The thread "raft" runs the core and owns the `LogStorage` (`raft.engine`).
+The thread "raft" owns the log's files, and shares the core with the event loop (`raft.engine`).
 """
 
 from __future__ import annotations

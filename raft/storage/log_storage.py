@@ -1,9 +1,10 @@
 """One member's log and hard state, stored in `raft.db` and `raft.db-entries`.
 
-`LogStorage` belongs to one thread at a time: the raft thread once the log runs. The core reads it
-as its `LogView` on that thread. Every method that changes something is atomic, and returns when
-that survives a power cut. Only a commit index and a compaction may be deferred (see `write`).
-The caller makes sure that only one process has the files. Errors are `LogError`.
+`LogStorage` belongs to one thread at a time. Once the log runs, only the raft thread uses the
+files; the core, which reads it as its `LogView`, may use what is in memory on the event loop too.
+Every method that changes something is atomic, and returns when that survives a power cut. Only a
+commit index and a compaction may be deferred (see `write`). The caller makes sure that only one
+process has the files. Errors are `LogError`.
 After an error the object must not be used, because a failed fsync must never be repeated.
 The parameters `cut_…` are the names of `compact_…` and `compacted_…` in 0.2.0.
 """

@@ -1,7 +1,7 @@
 """Applies one command and returns its result: the deterministic core of apply.
 
 Clock, randomness and environment have no influence. The result depends on the store and the command
-alone.
+alone. Runs in a batch, possibly on the event loop: must not block.
 """
 
 from __future__ import annotations
