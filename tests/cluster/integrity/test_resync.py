@@ -9,7 +9,7 @@ import pytest
 from kvshim.base.errors import StorageError
 from kvshim.cluster.integrity import copy_sources, resync
 from kvshim.cluster.integrity.store_sharing import OtherHistory
-from raft.transport import Traffic
+from raft.transport import PeerTransport, Traffic
 
 
 @pytest.mark.parametrize("arrives", [True, False])
@@ -21,6 +21,9 @@ async def test_repair_times_out_only_without_a_transfer(monkeypatch, arrives: bo
     traffic.snapshots_in.under_way = int(arrives)
     context = Mock(registry=Mock(is_sole_voter=False), leadership=Mock(leads=False))
     peers = Mock(calls=AsyncMock(), transport=Mock(traffic=lambda: {2: traffic}))
+    peers.transport.is_receiving_snapshot = lambda: PeerTransport.is_receiving_snapshot(
+        peers.transport
+    )
     log = Mock(adopt_store=lambda _: asyncio.sleep(2 if arrives else 60))
     repair = resync.Resync(context, peers, Mock(), log, Mock())
     with nullcontext() if arrives else pytest.raises(resync.RepairError):
