@@ -43,6 +43,11 @@ def import_endpoint(
     url: str, credentials: Credentials, data_dir: Path, options: ImportOptions
 ) -> ImportReport:
     """Make a new data directory. Raises `KvshimError`."""
+    if "@" in url and not url.startswith("unix"):
+        raise SourceError(
+            "the endpoint must not contain a user or a password: pass --user, and the password in"
+            " ETCDCTL_PASSWORD"
+        )
 
     def fill(store: Store, scratch: Path) -> ImportReport:
         importer = Importer(store, options)
@@ -63,6 +68,11 @@ def import_endpoint(
     try:
         return make_data(data_dir, fill)
     except SourceError as error:
+        if "deadline exceeded" in str(error).lower():
+            raise SourceError(
+                f"{error}; it may have no quorum: start the other members, or stop all members and"
+                " import their directories"
+            ) from None
         if not any(text in str(error) for text in _NEEDS_ROOT):
             raise
         raise SourceError(

@@ -12,7 +12,7 @@ from kvshim.node.importing.members import load_dqlite_members, load_etcd_members
 from kvshim.node.importing.options import ImportOptions, ImportReport
 from kvshim.node.importing.own_store import load_own_store
 from kvshim.node.startup.import_staging import make_data
-from kvshim.store.backend.kine import KineDatabase, is_sqlite
+from kvshim.store.backend.kine import KineDatabase, has_damaged_wal, is_sqlite
 from kvshim.store.backend.saved_store import is_store
 from kvshim.store.exchange.archives import is_archive, unpack
 from kvshim.store.exchange.buckets import InvalidEtcdFile
@@ -55,6 +55,10 @@ def import_files(
             _load_dbctl_backup(source, importer, scratch)
         elif any(map(is_dqlite_directory, sources)):
             load_dqlite_members(sources, importer, scratch)
+        elif is_sqlite(source / "state.db") and not any(source.glob("**/snap/db")):
+            raise KvshimError(
+                f"{source} is a directory: to import kine's file, pass {source}/state.db"
+            )
         elif source.is_dir():
             load_etcd_members(sources, importer)
         elif is_store(source):
@@ -62,7 +66,7 @@ def import_files(
         elif is_sqlite(source):
             importer.load_kine(source, KINE_LIMITS)
             if source is given:
-                importer.watch(source, lambda: _write_to_kine(source, store))
+                _check_kine_file(source, importer)
         else:
             _load_snapshot(source, given, importer)
         finish(store)
@@ -114,8 +118,16 @@ def _load_snapshot(path: Path, name: Path, importer: Importer) -> None:
         )
 
 
-def _write_to_kine(path: Path, store: Store) -> str:
-    with KineDatabase.open(path) as kine:
-        if kine.revision == store.revision:
-            return ""
-        return find_write(kine_versions(kine.rows()), store)
+def _check_kine_file(path: Path, importer: Importer) -> None:
+    def later_write() -> str:
+        with KineDatabase.open(path) as kine:
+            if kine.revision == importer.store.revision:
+                return ""
+            return find_write(kine_versions(kine.rows()), importer.store)
+
+    if has_damaged_wal(path):
+        importer.warn(
+            f"{path}-wal is damaged, so the writes after revision {importer.store.revision} cannot"
+            " be read: if it is a copy, stop kine and copy both files again"
+        )
+    importer.watch(path, later_write)

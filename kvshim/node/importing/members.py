@@ -72,9 +72,10 @@ def _dqlite_replica(member: DqliteMember) -> MemberReplica:
 def _choose(replicas: Sequence[MemberReplica], importer: Importer, remedy: str) -> MemberReplica:
     choice = choose_replica(replicas)
     newest = choice.newest
+    lacks_voters = bool(newest.voters - {each.member for each in replicas})
     if choice.loss:
         if not importer.options.accept_lost_entries:
-            if newest.voters - {each.member for each in replicas}:
+            if lacks_voters:
                 remedy = f"{_ALL_MEMBERS}, or {remedy}"
             raise KvshimError(
                 f"{choice.loss}. To keep all acknowledged writes, {remedy}. To import without the"
@@ -82,9 +83,9 @@ def _choose(replicas: Sequence[MemberReplica], importer: Importer, remedy: str) 
             )
         importer.warnings.append(f"left out the entries after {newest.saved.entry}: {choice.loss}")
     if choice.doubt:
+        others = f", or {_ALL_MEMBERS}" if lacks_voters else ""
         importer.warn(
-            f"{choice.doubt}. Import from the running cluster with --from-endpoint, or"
-            f" {_ALL_MEMBERS}"
+            f"{choice.doubt}. Import from the running cluster with --from-endpoint{others}"
         )
     if len(replicas) > 1:
         importer.notes.append(f"The newest data is in {newest.path}, up to {newest.saved}:")

@@ -35,7 +35,9 @@ class ImportOptions:
     def tolerate(self, warning: str) -> str:
         """Return the warning, or raise it as a `KvshimError` if the import is strict."""
         if self.checks is ImportChecks.STRICT:
-            raise KvshimError(f"{warning}. Nothing was imported, because of --strict")
+            raise KvshimError(
+                f"{warning}. Nothing was imported; to accept this risk, omit --strict"
+            )
         return warning
 
 

@@ -123,7 +123,8 @@ def check_unoccupied(path: Path) -> None:
         names.append("member")
     if names:
         raise StagingError(
-            f"{path} is not empty: choose a new data directory with --data-dir (found {names[0]})"
+            f"{path} is not empty: move it away, or choose a new data directory with --data-dir"
+            f" (found {names[0]})"
         )
 
 

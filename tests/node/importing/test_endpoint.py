@@ -9,7 +9,12 @@ from tests.support.messages import says, wording
 
 @pytest.mark.parametrize(
     ("answer", "advises"),
-    [("user name is empty", True), ("permission denied", True), ("no leader", False)],
+    [
+        ("user name is empty", True),
+        ("permission denied", True),
+        ("no leader", False),
+        ("Deadline Exceeded", False),
+    ],
 )
 def test_import_advises_a_user_if_the_server_requires_one(
     answer, advises, tmp_path, monkeypatch, capsys
@@ -22,3 +27,13 @@ def test_import_advises_a_user_if_the_server_requires_one(
     error = capsys.readouterr().err
     assert answer in error
     assert says(error, wording("import.needs_root_user", "--user")) is advises
+    assert says(error, wording("import.no_quorum")) is (answer == "Deadline Exceeded")
+
+
+def test_import_does_not_repeat_a_password_in_the_endpoint(tmp_path, monkeypatch, capsys):
+    monkeypatch.delattr(endpoint.EtcdSource, "connected")
+    url = "http://root:a-password@127.0.0.1:1"
+    assert main(["import", f"--from-endpoint={url}", f"--data-dir={tmp_path / 'd'}"]) == 1
+    error = capsys.readouterr().err
+    assert "--user" in error
+    assert "a-password" not in error

@@ -14,6 +14,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.cli.data import import_data
 from kvshim.store.backend.kine import COUNT_PRESENT, PRESENT_ROWS, KineDatabase, KineRow
 from tests.store.exchange.support import run_without_root
+from tests.support.importing import try_import
 from tests.support.messages import pattern, says, wording
 
 TABLE = """CREATE TABLE kine (id INTEGER PRIMARY KEY AUTOINCREMENT, name INTEGER, created INTEGER,
@@ -132,3 +133,24 @@ def test_kine_file_with_wal_in_read_only_folder_says_to_copy_both(
     done = run_without_root("import", copy / "state.db", f"--data-dir={tmp_path / 'new'}")
     copy.chmod(0o700)
     assert says(done.stderr, wording("import.wal_in_read_only_folder", wal="state.db-wal"))
+
+
+@pytest.mark.parametrize(("offset", "warns"), [(0, True), (17, True), (9000, True), (-1, False)])
+def test_kine_wal_with_commits_after_damage_is_reported(state, tmp_path, offset, warns) -> None:
+    """Damage in the last commit looks like an unfinished write."""
+    with opened(state) as db:
+        for number in range(1, 7):
+            db.execute("UPDATE kine SET value = x'00' WHERE id = ?", (number,))
+            db.commit()
+        copy = shutil.copytree(state.parent, tmp_path / "copy")
+    assert try_import(tmp_path / "intact", copy / "state.db").stderr == ""
+    wal = bytearray((copy / "state.db-wal").read_bytes())
+    wal[offset] ^= 1
+    (copy / "state.db-wal").write_bytes(wal)
+    done = try_import(tmp_path / "new", copy / "state.db")
+    assert says(done.stderr, wording("import.kine_wal_damaged")) is warns
+
+
+def test_kine_folder_is_refused_with_the_name_of_its_file(state: Path, tmp_path: Path) -> None:
+    done = try_import(tmp_path / "new", state.parent)
+    assert says(done.stderr, wording("import.kine_folder", source=state.parent))
