@@ -66,12 +66,13 @@ def test_check_finds_a_dqlite_that_starts_again_and_an_open_port(machine):
 
 
 def test_dqlite_that_does_not_start_is_rescued_from_its_files(boot, tmp_path):
-    """The second node's log is gone, so only the first has data."""
+    """The second node's log is unreadable, so only the first has data."""
     first, second = nodes = boot(2)
     files = sample("killed", tmp_path).relative_to(tmp_path)
     for node in nodes:
         node.install_microk8s()
     first.run(f"cp /run/lab/shared/{files}/* {BACKEND}")
+    second.write(BACKEND / "0000000000000001-0000000000000009", "damaged")
     members = "".join(f"- Address: {node.address}:19001\n" for node in nodes)
     first.write(BACKEND / "cluster.yaml", members)
 

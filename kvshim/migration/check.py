@@ -34,7 +34,7 @@ from kvshim.store.exchange.load import IMPORTED_REVISION
 
 _CALL_SECONDS_MAX: Final = 60.0
 _FIRST_BACKUP_SECONDS_MAX: Final = 120.0
-_KEYS_SHOWN: Final = 5
+_KEYS_SHOWN: Final = 50
 _ANY_HOST: Final = {"": "127.0.0.1", ANYWHERE: "127.0.0.1", "::": "::1"}
 
 

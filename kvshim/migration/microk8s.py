@@ -197,7 +197,8 @@ class MicroK8s(Distribution):
                 )
             text = (
                 "fetch the other members' files, so that the import can take the newest. Omit a"
-                " lost server, here and in the import. If most are lost, omit --strict too: the"
+                " server that is lost or has no data, here and in the import."
+                " If most are lost, omit --strict too: the"
                 " last writes may then be missing. Delete the copies after the move."
             )
             prepare.append(MigrationStep(Machines.THIS, text, commands))
