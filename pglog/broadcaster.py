@@ -15,6 +15,7 @@ from pglog.batch import EntryBatch
 from pglog.entries import EntryPosition
 from pglog.options import FrontEndCalls
 from pglog.wire import ENTRIES, INDEX, PAYLOAD_BYTES_MAX, CommittedEntries, payload_bytes
+from raft.backoff import Backoff
 from raft.interface import Index, LogError, MemberId
 from raft.transport.options import CallRefused
 
@@ -62,7 +63,7 @@ class _Follower:
         self._batches = []
 
     async def _run(self) -> None:
-        pause_seconds = RETRY_SECONDS
+        backoff = Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX)
         try:
             while (newest := self._newest) is not None:
                 self._newest = None
@@ -73,13 +74,12 @@ class _Follower:
                         self._member, ENTRIES, message.encode(), CALL_SECONDS
                     )
                 except (OSError, CallRefused, LogError):
-                    await asyncio.sleep(pause_seconds)
-                    pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
+                    await asyncio.sleep(backoff.next_pause())
                     if self._newest is None:
                         self._newest = newest
                         self._skip(newest)
                 else:
-                    pause_seconds = RETRY_SECONDS
+                    backoff.succeed()
                     self.match = Index(INDEX.unpack(answer)[0])
         finally:
             self._task = None

@@ -16,6 +16,7 @@ from typing import Final
 from pglog.batch import joined
 from pglog.options import FrontEndCalls
 from pglog.wire import INDEX, PAYLOAD_BYTES_MAX, PROPOSE
+from raft.backoff import Backoff
 from raft.interface import Entry, LogError, MemberId, ProposalDropped, TooManyProposals
 from raft.transport.options import CallRefused
 
@@ -119,7 +120,7 @@ class Forwarder:
             self._task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
-        pause_seconds = RETRY_SECONDS
+        backoff = Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX)
         while self._queue or not self.reaches_leader:
             self._drop_late()
             leader, epoch = self._leadership()
@@ -130,10 +131,9 @@ class Forwarder:
                 if self._propose_all_here():
                     return
             elif leader and await self._send(leader, epoch):
-                pause_seconds = RETRY_SECONDS
+                backoff.succeed()
                 continue
-            await asyncio.sleep(pause_seconds)
-            pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
+            await asyncio.sleep(backoff.next_pause())
 
     def _propose_all_here(self) -> bool:
         while self._queue:

@@ -23,7 +23,8 @@ from pglog.entries import EntryPosition
 from pglog.forwarder import Forwarder
 from pglog.identity import REPLACED, WalTimeline
 from pglog.leader_record import LeaderRecord
-from pglog.monitor import Monitor
+from pglog.monitor import Monitor, MonitorObserver
+from pglog.observer import EngineObserver
 from pglog.options import DatabaseNotes, FrontEnd, FrontEndCalls, PostgresHooks, PostgresOptions
 from pglog.promotion_watcher import PromotionWatcher
 from pglog.proposals import ForwardedCommand
@@ -80,7 +81,7 @@ _T = TypeVar("_T")
 Handler = Callable[[bytes], Awaitable[bytes]]
 
 
-class PostgresLog:
+class PostgresLog(EngineObserver, MonitorObserver):
     """A `raft.interface.ReplicatedLog`.
 
     `last_term` returns the term of the entry `machine.applied_index()`, at the start. `directory`
@@ -364,18 +365,15 @@ class PostgresLog:
     # -- EngineObserver: called on the log's thread
 
     def leader_changed(self) -> None:
-        """See `pglog.observer.EngineObserver`."""
         self._on_loop.call(self._forwarder.leader_changed)
         if not self._engine.writes:
             self._on_loop.call(self._hooks.on_snapshot, "")  # another front end makes them
 
     def committed(self, committed: CommittedEntries) -> None:
-        """See `pglog.observer.EngineObserver`."""
         if len(self.front_ends) > 1:
             self._on_loop.call(self._broadcaster.committed, committed)
 
     def applying(self, entries: Sequence[Entry]) -> None:
-        """See `pglog.observer.EngineObserver`."""
         self._forwarder.applied(entries)
         epoch = entries[-1].term
         if epoch != self._applied_epoch:
@@ -383,48 +381,38 @@ class PostgresLog:
             self._on_loop.call(self._forwarder.epoch_applied, epoch)
 
     def skipping(self) -> None:
-        """See `pglog.observer.EngineObserver`."""
         self._forwarder.forget()
 
     def give_back(self, commands: list[bytes]) -> None:
-        """See `pglog.observer.EngineObserver`."""
         self._on_loop.call(self._forwarder.give_back, commands)
 
     def database(self, failure: str) -> None:
-        """See `pglog.observer.EngineObserver`."""
         self._note_failure("log", failure)
 
     def history_lost(self, message: str) -> None:
-        """See `pglog.observer.EngineObserver`."""
         self._on_loop.call(self._hooks.on_history_lost, message)
 
     def snapshot_due(self) -> None:
-        """See `pglog.observer.EngineObserver`."""
         self._snapshotter.begin()
 
     # -- MonitorObserver: called on the monitor's thread
 
     def live(self, front_ends: tuple[FrontEnd, ...]) -> None:
-        """See `pglog.monitor.MonitorObserver`."""
         if front_ends != self.front_ends:
             self._on_loop.call(self._take_front_ends, front_ends)
 
     def checked(self, failure: str) -> None:
-        """See `pglog.monitor.MonitorObserver`."""
         self._note_failure("watch", failure)
 
     def connected(self, address: str, timeline: WalTimeline) -> None:
-        """See `pglog.monitor.MonitorObserver`."""
         self._on_loop.call(self._hooks.on_server, address, timeline)
 
     def noted(self, notes: DatabaseNotes) -> None:
-        """See `pglog.monitor.MonitorObserver`."""
         if notes != self._notes:
             self._notes = notes
             self._on_loop.call(self._hooks.on_notes, notes)
 
     def commits_stall(self) -> bool:
-        """See `pglog.monitor.MonitorObserver`."""
         fails = bool(self._failures["log"] or self._failures["read"])
         return fails or self._engine.connection.hangs() or self._read_confirmer.connection.hangs()
 

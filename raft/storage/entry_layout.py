@@ -83,15 +83,12 @@ class SectorLayout(Layout):
         self.alignment = _PAYLOAD_BYTES
 
     def stored_bytes(self, size: int) -> int:
-        """See `Layout`."""
         return (size + _PAYLOAD_BYTES - 1) // _PAYLOAD_BYTES * SECTOR_BYTES
 
     def rounded(self, size: int) -> int:
-        """See `Layout`."""
         return size + -size % SECTOR_BYTES
 
     def pack(self, tag: bytes, frame: bytes) -> bytes:
-        """See `Layout`."""
         frame += bytes(-len(frame) % _PAYLOAD_BYTES)
         pieces: list[bytes] = []
         for number in range(len(frame) // _PAYLOAD_BYTES):
@@ -102,12 +99,10 @@ class SectorLayout(Layout):
         return b"".join(pieces)
 
     def unpack(self, stored: bytes) -> bytes:
-        """See `Layout`."""
         starts = range(0, len(stored), SECTOR_BYTES)
         return b"".join([stored[at + _HEADER_BYTES : at + SECTOR_BYTES] for at in starts])
 
     def judge_end(self, rest: bytes, size: int, tag: bytes) -> LogEnd:
-        """See `Layout`."""
         headers = [
             sector_header(rest[at : at + SECTOR_BYTES]) for at in range(0, size, SECTOR_BYTES)
         ]

@@ -27,6 +27,7 @@ from kvshim.store.backend.hooks import NO_HOOKS, StoreHooks
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.backend.session import Session, storage_error
 from kvshim.store.backend.writer import Writer
+from raft.backoff import Backoff
 
 READERS_WAIT_SECONDS: Final = 1.0
 """How long a RESTART waits for this process's reads. If one takes longer, the WAL grows."""
@@ -98,7 +99,7 @@ class Checkpointer:
         self._pinned_since: float | None = None
         self._pin_reported = False
         self._next_restart_at = 0.0
-        self._backoff = _RETRY_SECONDS
+        self._backoff = Backoff(_RETRY_SECONDS, _BACKOFF_SECONDS_MAX)
         self.durable_index = 0
         self.marks_copied = -1
         """How many marks the file has durably (`backend.wal_mark`). Until the first complete
@@ -295,7 +296,7 @@ class Checkpointer:
         self._pinned_since = None
         self._pin_reported = False
         self._next_restart_at = 0.0
-        self._backoff = _RETRY_SECONDS
+        self._backoff.succeed()
 
     def _restart_blocked(self, log: int, copied: int) -> None:
         """Handle a RESTART that an outside reader blocked: the writer need not wait for that
@@ -306,8 +307,7 @@ class Checkpointer:
         if stalled_seconds < BLOCKED_AFTER_SECONDS:
             self._next_restart_at = self._stalled_since + BLOCKED_AFTER_SECONDS
             return
-        self._next_restart_at = time.monotonic() + self._backoff
-        self._backoff = min(2 * self._backoff, _BACKOFF_SECONDS_MAX)
+        self._next_restart_at = time.monotonic() + self._backoff.next_pause()
         self._report_pinned(log)
 
     def _detect_pinned(self, log: int, copied: int) -> None:
