@@ -13,7 +13,8 @@ from typing import Any
 
 from kvshim.cluster.leases import lessor
 from kvshim.cluster.proposals import proposer
-from kvshim.store.backend import checkpointer
+from kvshim.cluster.upkeep import idle_commit
+from kvshim.store.backend import checkpointer, writer
 from kvshim.store.mvcc import compaction, store
 from kvshim.store.watch import batch, catchup, hub, outbox, recent_events
 from tests.system.powercut import file_operations
@@ -48,6 +49,8 @@ def threadless(world: World) -> Iterator[None]:
         (store, "start_thread", run_at_once),
         (checkpointer, "time", still),
         (compaction, "time", still),
+        (writer, "time", still),
+        (idle_commit, "time", still),
         (hub, "time", still),
         (hub, "random", even),
         (proposer, "randbits", lambda _: int(world.now_us) << 8),  # other ids in each life
