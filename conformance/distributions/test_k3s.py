@@ -143,7 +143,7 @@ def test_new_cluster_is_private(boot):
     machine.run(block("k3s-new"))
     install(machine)
     check(machine, "backups")
-    machine.run("chmod 644 /etc/rancher/k3s/kvshim/client.key; systemctl disable kvshim")
+    machine.run("chmod -R a+rX /etc/rancher/k3s/kvshim; systemctl disable kvshim")
     take_advice(machine, check(machine, "access", "backups", "reboot"))
     check(machine)
     machine.run(

@@ -238,7 +238,7 @@ class _Machine:
         with self._progress("Waiting for a verified backup"):
             while (line := _backups_in(self._status())) is None and time.monotonic() < deadline:
                 time.sleep(1)
-        return line or _failed("No full backup is verified yet.", "kvshim backup now")
+        return line or _failed("Backups are behind, or not verified yet.", "kvshim backup now")
 
     def reboot(self) -> CheckLine:
         for unit in ("kvshim", self._found.unit):
@@ -262,7 +262,7 @@ class _Machine:
 
 
 def _backups_in(status: NodeStatus) -> CheckLine | None:
-    """None while the first backup is under way."""
+    """None while backups are catching up."""
     reports = status.view.backups or ()
     if not reports:
         return _failed(
@@ -271,8 +271,10 @@ def _backups_in(status: NodeStatus) -> CheckLine | None:
             *backup_commands(LOCAL_BACKUPS),
         )
     for cause in status.health.causes:
-        if cause.code in ("backup-partial", "backup-failing", "backup-unproved", "backup-behind"):
+        if cause.code in ("backup-partial", "backup-failing", "backup-unproved"):
             return _failed(f"Backups are not complete: {cause.sentence}.")
+    if any(cause.code == "backup-behind" for cause in status.health.causes):
+        return None
     for report in reports:
         if report.sends and report.verified_ms and not report.awaits_full_backup:
             return _ok(f"Backups go to {report.url}, and a full backup is verified.")
