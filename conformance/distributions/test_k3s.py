@@ -147,7 +147,7 @@ def test_new_cluster_is_private(boot):
     take_advice(machine, check(machine, "access", "backups", "reboot"))
     check(machine)
     machine.run(
-        "kvshim install-service --listen-client-urls=https://127.0.0.1:2379,http://127.0.0.1:79"
+        "kvshim install-service --listen-client-urls=https://127.0.0.1:2379,http://127.0.0.1:2381"
     )
     check(machine, "access")
 
