@@ -134,17 +134,13 @@ def original(path: Path) -> Path:
     return path.with_name(f"{path.name}.before-kvshim")
 
 
-def _both(path: Path) -> str:
-    return f"{shell(path)}{{,.before-kvshim}}"
-
-
 def move_aside(path: Path) -> str:
-    return f"test ! -e {shell(path)} ||\n  mv -T {_both(path)}"
+    return f"test ! -e {shell(path)} ||\n  mv -T {shell(path)}{{,.before-kvshim}}"
 
 
 def keep_copy(path: Path) -> str:
     """A second run does not overwrite the copy."""
-    return f"test -e {shell(original(path))} ||\n  cp -p {_both(path)}"
+    return f"test -e {shell(original(path))} ||\n  cp -p {shell(path)}{{,.before-kvshim}}"
 
 
 def write_lines(lines: Sequence[str], redirection: str) -> str:

@@ -149,14 +149,14 @@ class MicroK8s(Distribution):
 
     def _retire(self) -> list[str]:
         """`microk8s start` enables every service, but the lock makes this one exit."""
-        backend, kept = shell(self._backend), shell(original(self._backend))
+        backend, kept = self._backend, shell(original(self._backend))
         return [
             f"touch {shell(self._lock)}",
             f"snap stop --disable {_DQLITE}",
-            f"test -e {kept} ||\n  mv -T {backend}{{,.before-kvshim}}",
+            f"test -e {kept} ||\n  mv -T {shell(backend)}{{,.before-kvshim}}",
             # Even without Dqlite, kubelite writes here, and `microk8s status` reads this file.
-            f"mkdir -p -m 0770 {backend}",
-            f"cp -p {backend}{{.before-kvshim,}}/info.yaml || true",
+            f"mkdir -p -m 0770 {shell(backend)}",
+            f"cp -p {shell(backend)}{{.before-kvshim,}}/info.yaml || true",
         ]
 
     def _switch(self, certificates: Path) -> list[str]:

@@ -160,7 +160,7 @@ def _steps(
     yield MigrationStep(every, text, procedure.stop)
     yield from procedure.prepare
     command = [
-        f"kvshim import --strict --data-dir {SERVICE_DATA_DIR}",
+        f"kvshim import --strict --data-dir {shell(SERVICE_DATA_DIR)}",
         *map(shell, procedure.copies),
     ]
     text = (
@@ -218,13 +218,13 @@ def _refuse_unfit_folder(backup_to: str) -> None:
 
 def _joining(hosts: Sequence[str], certificates: Path) -> Iterator[MigrationStep]:
     own = next(filter(is_own_host, hosts), None)
-    address = f" --address {shell(_bracketed(own))}" if own else ""
+    add_node = shell("kvshim", "add-node", *(("--address", _bracketed(own)) if own else ()))
     skip = "" if own else " Omit this server's own address."
     yield MigrationStep(
         Machines.THIS,
         "print a join command, and run what it prints on another server. Repeat this for each. The"
         " servers must reach each other on port 2380.",
-        [f'join=$(kvshim add-node{address}) &&\n  echo "$join --install-service"'],
+        [f'join=$({add_node}) &&\n  echo "$join --install-service"'],
     )
     targets = [f"root@{_bracketed(host)}:{certificates.parent}/" for host in hosts if host != own]
     yield MigrationStep(
