@@ -87,7 +87,8 @@ def copies_after_each_change(path: Path) -> Iterator[list[Path]]:
 
     def look(frame: FrameType, event: str, function: object) -> None:
         nonlocal seen
-        ours = event == "return" and frame.f_globals["__name__"].startswith(("kvshim.", "raft."))
+        module = frame.f_globals.get("__name__", "")  # `typing` evaluates annotations without one
+        ours = event == "return" and module.startswith(("kvshim.", "raft."))
         if not ours and not (event == "c_return" and function.__module__ == "posix"):
             return
         stats = {file: file.stat() for file in path.rglob("*") if not file.name.endswith("-shm")}
