@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 VALID_FOR = timedelta(days=2)
+ISSUED_AGO = timedelta(minutes=5)
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +118,7 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - timedelta(minutes=5))
+        .not_valid_before(now - ISSUED_AGO)
         .not_valid_after(now + VALID_FOR)
     )
 

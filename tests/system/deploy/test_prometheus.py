@@ -9,6 +9,7 @@ import time
 import urllib.parse
 import urllib.request
 from contextlib import ExitStack, contextmanager
+from datetime import timedelta
 
 import pytest
 import yaml
@@ -99,7 +100,7 @@ def store_of(node):
 @pytest.mark.nightly(part="packages")
 @pytest.mark.timeout(400)
 @pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs Prometheus")
-def test_dashboard_panels_have_data_and_alerts_fire_in_a_faulty_cluster(tmp_path):
+def test_dashboard_panels_have_data_and_alerts_fire_in_a_faulty_cluster(tmp_path, monkeypatch):
     place = tmp_path / "place"
     place.mkdir()
     flags = (f"--backup-to={place}", "--backup-copy-interval=5s", "--corrupt-check-time=1s")
@@ -152,7 +153,8 @@ def test_dashboard_panels_have_data_and_alerts_fire_in_a_faulty_cluster(tmp_path
         prometheus.until_fires("KvshimDataDiffers")
         prometheus.until_fires("KvshimAlarm")
 
-        # A certificate is valid for two days, on a small disk.
+        # A certificate expires in two days, on a small disk. Short-lived ones get no warning.
+        monkeypatch.setattr("tests.support.certs.ISSUED_AGO", timedelta(days=363))
         stack.enter_context(small_disk(tmp_path / "small"))
         made = write_certs(tmp_path / "small" / "certs")
         small = stack.enter_context(
