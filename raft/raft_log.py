@@ -248,6 +248,10 @@ class RaftLog:
                     break
         raise TimeoutError
 
+    def report_won(self, ballots: frozenset[int]) -> None:
+        """See `raft.core.Node.report_won`. Call it after `start`."""
+        self._engine.mailbox.put(lambda: self._engine.member.core.report_won(ballots))
+
     def read_index(self) -> asyncio.Future[Index]:
         """See `ReplicatedLog.read_index`. The future raises `NoLeader`, and is a coroutine too."""
         try:
@@ -544,5 +548,7 @@ def _shows(membership: Membership, change: ConfChange) -> bool:
             return change.member in membership.voters
         case ChangeKind.DEMOTE | ChangeKind.ADD_LEARNER:
             return change.member in membership.learners
+        case ChangeKind.OPEN_BALLOT | ChangeKind.CLOSE_BALLOT:
+            return (change.member in membership.ballots) == (change.kind is ChangeKind.OPEN_BALLOT)
         case _:
             return change.member not in membership.members

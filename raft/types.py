@@ -130,6 +130,9 @@ class ChangeKind(IntEnum):
     PROMOTE = 3
     DEMOTE = 4
     REMOVE = 5
+    OPEN_BALLOT = 6
+    """In this change and the next, `member` is the id of a ballot (`Membership.ballots`)."""
+    CLOSE_BALLOT = 7
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,11 +168,18 @@ class Membership:
 
     voters: frozenset[MemberId] = frozenset()
     learners: frozenset[MemberId] = frozenset()
+    ballots: tuple[int, ...] = ()
+    """The open ballots, oldest first: ids that at most one member ever wins. Of two voters, one
+    that has won them all is a quorum by itself (ADR 0052)."""
 
     @classmethod
-    def of(cls, voters: Iterable[int], learners: Iterable[int] = ()) -> Self:
+    def of(
+        cls, voters: Iterable[int], learners: Iterable[int] = (), ballots: Iterable[int] = ()
+    ) -> Self:
         """Make a membership of plain numbers."""
-        return cls(frozenset(map(MemberId, voters)), frozenset(map(MemberId, learners)))
+        return cls(
+            frozenset(map(MemberId, voters)), frozenset(map(MemberId, learners)), tuple(ballots)
+        )
 
     @property
     def members(self) -> list[MemberId]:
@@ -185,16 +195,23 @@ class Membership:
         """Return the membership after a change. Raises `ConfChangeRefused`.
 
         Only one voter is added or removed at a time, so that every old majority shares a member
-        with every new one (thesis 4.1).
+        with every new one (thesis 4.1). That closes all ballots; `raft.core.membership` says when a
+        leader may propose it.
         """
-        member, voters, learners = change.member, self.voters, self.learners
+        member, voters, learners, ballots = change.member, self.voters, self.learners, self.ballots
         alone = frozenset((member,))
         known = member in voters or member in learners
         match change.kind:
+            case ChangeKind.OPEN_BALLOT if len(voters) != 2 or member in ballots:
+                raise ConfChangeRefused("a ballot needs exactly two voters, and a new id")
+            case ChangeKind.OPEN_BALLOT:
+                return Membership(voters, learners, (*ballots, member))
+            case ChangeKind.CLOSE_BALLOT:
+                return Membership(voters, learners, tuple(b for b in ballots if b != member))
             case ChangeKind.ADD_LEARNER | ChangeKind.ADD_VOTER if member == NOBODY or known:
                 raise ConfChangeRefused(f"member {member:x} is already in the cluster")
             case ChangeKind.ADD_LEARNER:
-                return Membership(voters, learners | alone)
+                return Membership(voters, learners | alone, ballots)
             case ChangeKind.ADD_VOTER:
                 return Membership(voters | alone, learners)
             case ChangeKind.PROMOTE if member not in learners:
@@ -209,8 +226,10 @@ class Membership:
                 raise ConfChangeRefused(f"member {member:x} is the last voter")
             case ChangeKind.DEMOTE:
                 return Membership(voters - alone, learners | alone)
+            case ChangeKind.REMOVE if member in learners:
+                return Membership(voters, learners - alone, ballots)
             case ChangeKind.REMOVE:
-                return Membership(voters - alone, learners - alone)
+                return Membership(voters - alone, learners)
 
 
 @dataclass(frozen=True, slots=True)

@@ -168,6 +168,14 @@ def on_own_vote_durable(r: Replica, term: Term) -> None:
         _count_votes(r)
 
 
+def on_won(r: Replica) -> None:
+    """This member has become a quorum by itself, so it need not wait for a timeout."""
+    if r.role is Role.CANDIDATE:
+        _count_votes(r)
+    elif r.leader == NOBODY:
+        campaign(r)
+
+
 def on_timeout_now(r: Replica, m: TimeoutNow) -> None:
     """Campaign at once on the leader's request; pre-vote and lease do not apply (thesis 3.10)."""
     if r.role is Role.FOLLOWER and r.promotable:
@@ -233,8 +241,8 @@ def check_quorum(r: Replica) -> None:
 
     On slow links the answers get as long as they may take there.
     """
-    active = sum(r.progress[member].recent_active for member in r.membership.voters)
-    if active < r.membership.majority:
+    active = sum(r.progress[member].recent_active for member in r.deciders.voters)
+    if active < r.deciders.majority:
         r.unanswered_ticks += r.options.election_ticks
         if r.unanswered_ticks >= r.links.patience():
             r.become_follower(r.term, NOBODY)
@@ -250,10 +258,11 @@ def check_quorum(r: Replica) -> None:
 def check_progress(r: Replica) -> None:
     """Give way if heartbeats reach a majority, but uncommitted entries do not (ADR 0040).
 
-    There is no transfer, which would need those entries. Of two voters, the other could not commit
-    either. A snapshot is copied before its first byte moves, so it counts until one has failed.
+    There is no transfer, which would need those entries. Of two voters without a ballot, the other
+    could not commit either. A snapshot is copied before its first byte moves, so it counts until
+    one has failed.
     """
-    voters, limit = r.membership.voters, r.options.stuck_ticks
+    voters, limit = r.deciders.voters, r.options.stuck_ticks
     stuck = 0
     for member, progress in r.followers:
         is_awaited = member in voters and max(progress.match, r.log.commit) < r.log.last_index
@@ -264,7 +273,7 @@ def check_progress(r: Replica) -> None:
             if progress.stuck_ticks >= limit and r.links.since_progress(member) >= limit:
                 stuck += 1
             progress.stuck_ticks += r.options.election_ticks
-    if len(voters) > 2 and len(voters) - stuck < r.membership.majority:
+    if (len(voters) > 2 or r.membership.ballots) and len(voters) - stuck < r.deciders.majority:
         r.become_follower(r.term, NOBODY)
         r.gave_way = True
 
@@ -289,7 +298,7 @@ def _other_voters(r: Replica) -> list[MemberId]:
 
 def _outcome(r: Replica) -> bool | None:
     """True when the election is won, False when it is lost, None while it is open."""
-    voters, majority = r.membership.voters, r.membership.majority
+    voters, majority = r.deciders.voters, r.deciders.majority
     granted = sum(r.votes.get(member, False) for member in voters)
     refused = sum(not r.votes.get(member, True) for member in voters)
     if granted >= majority:

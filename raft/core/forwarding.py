@@ -10,13 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raft.core.membership import refuse_unsafe
+from raft.core.membership import closing_before, refuse_unsafe
 from raft.core.messages import Forward, ForwardRefused
 from raft.core.replica import Replica
 from raft.core.replication import hand_over
 from raft.core.types import (
     NOBODY,
     ConfChange,
+    ConfChangeRefused,
     Entry,
     EntryKind,
     NotLeader,
@@ -56,6 +57,9 @@ def append(r: Replica, proposals: Sequence[Proposal]) -> None:
     if changes:
         decoded = [ConfChange.decode(entry.data) for entry in changes]
         refuse_unsafe(r, decoded)
+        if (closing := closing_before(r, decoded[-1])) is not None:
+            append(r, [Proposal(closing.encode(), EntryKind.CONF_CHANGE)])
+            raise ConfChangeRefused("the leader closes its ballots before the voters change")
         if decoded[-1].leaving == r.id:
             hand_over(r)
             raise TransferInProgress("the leader transfers leadership before it leaves")

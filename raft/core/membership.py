@@ -16,6 +16,9 @@ two voters, where the one that stays needs the other's vote until it knows of th
 - A leader of two that finds its own removal in the log commits nothing, and hands over.
 - The one that stays tells nobody of the commit before that is on its disk (`Ready.saves_commit`).
 
+While a ballot is open, every quorum contains its winner, who may be either voter. So the voters
+change only after all ballots are closed, or when their winner becomes the sole voter.
+
 A member joins as a learner, which counts in no majority (thesis 4.2.1), and is promoted once it has
 caught up. ADD_VOTER skips the learner's role, for clusters formed in etcd's way.
 """
@@ -50,13 +53,30 @@ def refuse_unsafe(r: Replica, changes: Sequence[ConfChange]) -> None:
             " been applied yet"
         )
     (change,) = changes
-    r.membership.after(change)
+    after = r.membership.after(change)
+    if change.kind is ChangeKind.CLOSE_BALLOT and not after.ballots:
+        _refuse_without_partner(r)
     if change.kind is ChangeKind.PROMOTE and not has_caught_up(r, change.member):
         raise ConfChangeRefused(f"member {change.member:x} has not caught up with the log yet")
 
 
+def closing_before(r: Replica, change: ConfChange) -> ConfChange | None:
+    """Return the closing of a ballot that must precede this change. Raises `ConfChangeRefused`."""
+    now = r.membership
+    if not now.ballots or now.after(change).voters in (now.voters, r.deciders.voters):
+        return None
+    _refuse_without_partner(r)
+    return ConfChange(ChangeKind.CLOSE_BALLOT, MemberId(now.ballots[0]))
+
+
+def _refuse_without_partner(r: Replica) -> None:
+    """Without a ballot, nothing can be committed while the other voter is absent."""
+    if not all(has_caught_up(r, voter) for voter in r.membership.voters - {r.id}):
+        raise ConfChangeRefused("a ballot stays open until the other voter has caught up")
+
+
 def has_caught_up(r: Replica, member: MemberId) -> bool:
-    """Does the learner follow so closely that its vote would not delay commits? (4.2.1)
+    """Does the member follow so closely that its vote would not delay commits? (4.2.1)
 
     With an entry of this term it no longer awaits a refill, during which it could not vote.
     """

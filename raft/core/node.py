@@ -177,7 +177,8 @@ class Node:
     def propose_change(self, change: ConfChange) -> int:
         """Propose a change of membership, like `propose`. Raises `ConfChangeRefused` too.
 
-        A leader answers its own removal or demotion with a transfer: propose it again after that.
+        A leader answers its own removal or demotion with a transfer, and a change that ballots
+        forbid by closing one: propose it again after that.
         """
         return self.propose([Proposal(change.encode(), EntryKind.CONF_CHANGE)])
 
@@ -202,6 +203,16 @@ class Node:
     def campaign(self) -> None:
         """Campaign without waiting for the election timeout."""
         election.campaign(self._replica)
+
+    def report_won(self, ballots: frozenset[int]) -> None:
+        """This member has won these ballots, and no other ever will. Replaces earlier reports."""
+        r = self._replica
+        r.won = ballots
+        if r.role is Role.LEADER:
+            replication.advance_commit(r)
+            read_index.serve_confirmed(r)
+        elif r.deciders is not r.membership:
+            election.on_won(r)
 
     def report_unreachable(self, member: MemberId) -> None:
         """The connection to `member` broke, and messages were lost."""

@@ -153,8 +153,8 @@ def serve_confirmed(r: Replica) -> None:
 def confirmed_round(r: Replica) -> int:
     """Return the newest round that a majority of voters has answered, including the leader."""
     acks = r.reads.acks | {r.id: r.reads.round}
-    numbers = sorted((acks.get(member, 0) for member in r.membership.voters), reverse=True)
-    return numbers[r.membership.majority - 1]
+    numbers = sorted((acks.get(member, 0) for member in r.deciders.voters), reverse=True)
+    return numbers[r.deciders.majority - 1]
 
 
 def _begin_round(r: Replica) -> None:
@@ -163,7 +163,7 @@ def _begin_round(r: Replica) -> None:
     remote: dict[tuple[MemberId, int], int] = reads.remote
     reads.rounds.append(Round(reads.round, r.log.commit, reads.incoming, remote))
     reads.incoming, reads.remote = [], {}
-    needed = r.membership.majority - 1
+    needed = r.deciders.majority - 1
     idle = _idle_voters(r)
     if len(idle) < needed:
         send_heartbeats(r)

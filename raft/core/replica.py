@@ -166,6 +166,8 @@ class Replica:
     """An index that this member has acknowledged, according to its leader's heartbeats."""
     survey: TermSurvey | None = None
     """Set while `refill_term` is `UNKNOWN_TERM`."""
+    won: frozenset[int] = frozenset()
+    """The ballots that this run of the member has won."""
     handed_changes: deque[tuple[Index, bytes]] = field(default_factory=deque)
     uncommitted_bytes: int = 0
     forward_sequence: int = 0
@@ -192,6 +194,14 @@ class Replica:
             or self.vote != on_disk.vote
             or self.log.commit != on_disk.commit
         )
+
+    @property
+    def deciders(self) -> Membership:
+        """The members of whom a majority is a quorum: the voters, or the winner of all ballots."""
+        ballots = self.membership.ballots
+        if ballots and self.won.issuperset(ballots):
+            return Membership(frozenset((self.id,)))
+        return self.membership
 
     @property
     def promotable(self) -> bool:

@@ -172,7 +172,7 @@ def advance_commit(r: Replica) -> bool:
     Only entries of the leader's own term are committed by counting. Older entries are committed
     with them (paper 5.4.2, figure 8).
     """
-    index = quorum_index([r.progress[member].match for member in r.membership.voters])
+    index = quorum_index([r.progress[member].match for member in r.deciders.voters])
     if index <= r.log.commit or r.log.term_at(index) != r.term:
         return False
     if r.leaving == r.id:

@@ -26,6 +26,7 @@ def on_detected(r: Replica, evidence: str) -> None:
         raise InvariantBroken(f"{finding}: {REJOIN_ADVICE}")
     r.become_follower(r.term, NOBODY)
     r.refill_term = UNKNOWN_TERM
+    r.won = frozenset()
     r.out.rollback = finding
     r.out.messages, r.out.after_persist = [], []
     begin_survey(r)
@@ -47,10 +48,13 @@ def on_tick(r: Replica, survey: TermSurvey) -> None:
 
 
 def on_question(r: Replica, m: PreVoteRequest) -> None:
-    """Answer with term and voters, if these are as reliable as a candidate's."""
+    """Answer with term and voters, if these are as reliable as a candidate's.
+
+    The winner of all ballots lists only itself: it is part of every quorum.
+    """
     if not (r.awaits_refill or r.log.installing or r.has_unapplied_change()):
         answer = PreVoteResponse(r.id, m.sender, r.term, granted=False, nonce=m.nonce)
-        answer.voters, answer.commit = tuple(sorted(r.membership.voters)), r.log.commit
+        answer.voters, answer.commit = tuple(sorted(r.deciders.voters)), r.log.commit
         r.send(answer)
 
 
@@ -61,7 +65,7 @@ def on_message(r: Replica, survey: TermSurvey, m: Message) -> None:
         return
     survey.answered.add(m.sender)
     survey.term = max(survey.term, m.term)
-    if m.commit > survey.voters_index:
+    if m.voters and m.commit >= survey.voters_index:
         survey.voters, survey.voters_index = frozenset(m.voters), m.commit
     if has_majority(survey):
         r.survey = None

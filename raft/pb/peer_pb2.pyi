@@ -252,7 +252,7 @@ class ReadIndexResponse(_message.Message):
     def __init__(self, term: _Optional[int] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class SnapshotOffer(_message.Message):
-    __slots__ = ("leader_term", "index", "term", "voters", "learners", "size", "sha256")
+    __slots__ = ("leader_term", "index", "term", "voters", "learners", "size", "sha256", "ballots")
     LEADER_TERM_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
@@ -260,6 +260,7 @@ class SnapshotOffer(_message.Message):
     LEARNERS_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     SHA256_FIELD_NUMBER: _ClassVar[int]
+    BALLOTS_FIELD_NUMBER: _ClassVar[int]
     leader_term: int
     index: int
     term: int
@@ -267,7 +268,8 @@ class SnapshotOffer(_message.Message):
     learners: _containers.RepeatedScalarFieldContainer[int]
     size: int
     sha256: bytes
-    def __init__(self, leader_term: _Optional[int] = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., voters: _Optional[_Iterable[int]] = ..., learners: _Optional[_Iterable[int]] = ..., size: _Optional[int] = ..., sha256: _Optional[bytes] = ...) -> None: ...
+    ballots: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, leader_term: _Optional[int] = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., voters: _Optional[_Iterable[int]] = ..., learners: _Optional[_Iterable[int]] = ..., size: _Optional[int] = ..., sha256: _Optional[bytes] = ..., ballots: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
     __slots__ = ("offset", "crc", "data", "zstd")

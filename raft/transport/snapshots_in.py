@@ -253,7 +253,7 @@ class SnapshotInbox:
         return await self._links.receive(connection, 2 * self._options.snapshot_stall_seconds)
 
     def _message(self, sender: MemberId, offer: pb.SnapshotOffer) -> InstallSnapshot:
-        membership = Membership.of(offer.voters, offer.learners)
+        membership = Membership.of(offer.voters, offer.learners, offer.ballots)
         meta = SnapshotMeta(Index(offer.index), Term(offer.term), membership)
         return InstallSnapshot(sender, MemberId(self._me.member_id), Term(offer.leader_term), meta)
 

@@ -52,6 +52,7 @@ class SnapshotOutbox:
             term=meta.term,
             voters=sorted(meta.membership.voters),
             learners=sorted(meta.membership.learners),
+            ballots=meta.membership.ballots,
             size=size,
             sha256=digest,
         )
