@@ -7,10 +7,13 @@ KVSHIM_VERSION = __version__
 ETCD_VERSION = "3.7.3"
 """The version in `Status` and `/version`: the etcd whose API is served, docs/COMPATIBILITY.md."""
 
-FORMAT_VERSION = 9
+FORMAT_VERSION = 10
 """The newest cluster version that this binary supports: it covers the content of log entries, kv.db
-and snapshots, and the calls between members. A cluster runs at the lowest version of its members
+and snapshots, and the calls between members. A cluster never exceeds the version of any member
 (docs/adr/0016). `kvshim.store.apply.versions` lists what each version added."""
+
+AUTOMATIC_VERSION = 9
+"""The version to which a cluster rises by itself. Release 0.3.0 still opens its data."""
 
 _SERVED_BY_ALL = {1: "3.6.0", 5: "3.7.0"}
 """The cluster version from which all members serve an etcd version. A new minor version of

@@ -36,7 +36,7 @@ LAYERS = [
     "backup.destination",
     "cluster",
     "cluster.operator cluster.integrity",
-    "cluster.joining cluster.leases",
+    "cluster.joining cluster.leases cluster.tie_breaker",
     "cluster.membership",
     "cluster.reads",
     "cluster.proposals cluster.upkeep",

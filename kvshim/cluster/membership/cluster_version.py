@@ -11,7 +11,7 @@ from typing import Final
 
 from kvshim.base.errors import ClusterTooOld, RequestError
 from kvshim.base.periodic import run_periodically
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.cluster.proposals.proposer import Proposer
@@ -72,7 +72,7 @@ class ClusterVersion:
 
 
 class VersionRaiser:
-    """Raises the version, as the leader, once every member has announced a newer one.
+    """As the leader, raises the version up to `AUTOMATIC_VERSION`, once all members support that.
 
     `announced` returns, by member, the newest version that its binary supports.
     """
@@ -104,17 +104,17 @@ class VersionRaiser:
 
     async def _step(self) -> None:
         self._wake.clear()
-        while not self._leadership.leads or self._version.current == FORMAT_VERSION:
+        while not self._leadership.leads or self._version.current >= AUTOMATIC_VERSION:
             await self._wake.wait()
             self._wake.clear()
         await self._raise_if_announced()
 
     async def _raise_if_announced(self) -> None:
-        known = {**self._announced(), self._registry.own_id: FORMAT_VERSION}
+        known = {**self._announced(), self._registry.own_id: AUTOMATIC_VERSION}
         members = [member.id for member in self._registry.members]
         if not members or any(member not in known for member in members):
             return
-        lowest = min(FORMAT_VERSION, *(known[member] for member in members))
+        lowest = min(AUTOMATIC_VERSION, *(known[member] for member in members))
         if lowest > self._version.current:
             request = ClusterVersionRequest(version=lowest)
             await self._proposer.propose(

@@ -27,7 +27,7 @@ from kvshim.pb.kvshim import member_pb2 as kvshim_dot_member__pb2
 from kvshim.pb.kvshim import token_pb2 as kvshim_dot_token__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14kvshim/command.proto\x12\x06kvshim\x1a\x0e\x65tcd/rpc.proto\x1a\x13kvshim/member.proto\x1a\x12kvshim/token.proto\"\xb9\r\n\x07\x43ommand\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x17\n\x0f\x64\x65\x63ided_in_term\x18\r \x01(\x04\x12\x0c\n\x04user\x18\x0f \x01(\t\x12\x15\n\rauth_revision\x18\x10 \x01(\x04\x12\'\n\x03put\x18\x02 \x01(\x0b\x32\x18.etcdserverpb.PutRequestH\x00\x12\x38\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32 .etcdserverpb.DeleteRangeRequestH\x00\x12\'\n\x03txn\x18\x04 \x01(\x0b\x32\x18.etcdserverpb.TxnRequestH\x00\x12\x35\n\ncompaction\x18\x05 \x01(\x0b\x32\x1f.etcdserverpb.CompactionRequestH\x00\x12\x36\n\x0blease_grant\x18\x06 \x01(\x0b\x32\x1f.etcdserverpb.LeaseGrantRequestH\x00\x12\x38\n\x0clease_revoke\x18\x07 \x01(\x0b\x32 .etcdserverpb.LeaseRevokeRequestH\x00\x12+\n\x05\x61larm\x18\x08 \x01(\x0b\x32\x1a.etcdserverpb.AlarmRequestH\x00\x12<\n\x11member_attributes\x18\n \x01(\x0b\x32\x1f.kvshim.MemberAttributesRequestH\x00\x12\x34\n\rmember_update\x18\x0b \x01(\x0b\x32\x1b.kvshim.MemberUpdateRequestH\x00\x12:\n\x10lease_checkpoint\x18\x0c \x01(\x0b\x32\x1e.kvshim.LeaseCheckpointRequestH\x00\x12\x38\n\x0f\x63luster_version\x18\x0e \x01(\x0b\x32\x1d.kvshim.ClusterVersionRequestH\x00\x12\x32\n\x0chistory_lost\x18\x11 \x01(\x0b\x32\x1a.kvshim.HistoryLostRequestH\x00\x12*\n\x08log_move\x18\x12 \x01(\x0b\x32\x16.kvshim.LogMoveRequestH\x00\x12,\n\ttoken_add\x18\x14 \x01(\x0b\x32\x17.kvshim.TokenAddRequestH\x00\x12\x30\n\x0btoken_spend\x18\x15 \x01(\x0b\x32\x19.kvshim.TokenSpendRequestH\x00\x12%\n\x05spare\x18\x1e \x01(\x0b\x32\x14.kvshim.SpareRequestH\x00\x12\x32\n\x0crole_numbers\x18\x1f \x01(\x0b\x32\x1a.kvshim.RoleNumbersRequestH\x00\x12\x36\n\x0b\x61uth_enable\x18( \x01(\x0b\x32\x1f.etcdserverpb.AuthEnableRequestH\x00\x12\x38\n\x0c\x61uth_disable\x18) \x01(\x0b\x32 .etcdserverpb.AuthDisableRequestH\x00\x12%\n\x05login\x18* \x01(\x0b\x32\x14.kvshim.LoginRequestH\x00\x12\x34\n\x08user_add\x18+ \x01(\x0b\x32 .etcdserverpb.AuthUserAddRequestH\x00\x12:\n\x0buser_delete\x18, \x01(\x0b\x32#.etcdserverpb.AuthUserDeleteRequestH\x00\x12K\n\x14user_change_password\x18- \x01(\x0b\x32+.etcdserverpb.AuthUserChangePasswordRequestH\x00\x12\x41\n\x0fuser_grant_role\x18. \x01(\x0b\x32&.etcdserverpb.AuthUserGrantRoleRequestH\x00\x12\x43\n\x10user_revoke_role\x18/ \x01(\x0b\x32\'.etcdserverpb.AuthUserRevokeRoleRequestH\x00\x12\x34\n\x08role_add\x18\x30 \x01(\x0b\x32 .etcdserverpb.AuthRoleAddRequestH\x00\x12:\n\x0brole_delete\x18\x31 \x01(\x0b\x32#.etcdserverpb.AuthRoleDeleteRequestH\x00\x12M\n\x15role_grant_permission\x18\x32 \x01(\x0b\x32,.etcdserverpb.AuthRoleGrantPermissionRequestH\x00\x12O\n\x16role_revoke_permission\x18\x33 \x01(\x0b\x32-.etcdserverpb.AuthRoleRevokePermissionRequestH\x00\x42\x0b\n\toperation\"\x19\n\x0b\x43ommandHead\x12\n\n\x02id\x18\x01 \x01(\x04\"z\n\x16LeaseCheckpointRequest\x12\x34\n\x06leases\x18\x01 \x03(\x0b\x32$.kvshim.LeaseCheckpointRequest.Lease\x1a*\n\x05Lease\x12\n\n\x02id\x18\x01 \x01(\x03\x12\x15\n\rremaining_ttl\x18\x02 \x01(\x03\"\x19\n\x17LeaseCheckpointResponse\"(\n\x15\x43lusterVersionRequest\x12\x0f\n\x07version\x18\x01 \x01(\r\"\x18\n\x16\x43lusterVersionResponse\"\'\n\x12HistoryLostRequest\x12\x11\n\trevisions\x18\x01 \x01(\x03\"\x15\n\x13HistoryLostResponse\"\x93\x01\n\x0eLogMoveRequest\x12)\n\x04step\x18\x01 \x01(\x0e\x32\x1b.kvshim.LogMoveRequest.Step\x12\r\n\x05token\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\"6\n\x04Step\x12\t\n\x05\x43LOSE\x10\x00\x12\n\n\x06\x44\x45\x43IDE\x10\x01\x12\n\n\x06REOPEN\x10\x02\x12\x0b\n\x07GIVE_UP\x10\x03\"\x11\n\x0fLogMoveResponse\"2\n\x0cLoginRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x14\n\x0ctoken_prefix\x18\x02 \x01(\t\"c\n\rLoginResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\r\n\x05token\x18\x02 \x01(\t\x12\x15\n\rauth_revision\x18\x03 \x01(\x04\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14kvshim/command.proto\x12\x06kvshim\x1a\x0e\x65tcd/rpc.proto\x1a\x13kvshim/member.proto\x1a\x12kvshim/token.proto\"\xeb\r\n\x07\x43ommand\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x17\n\x0f\x64\x65\x63ided_in_term\x18\r \x01(\x04\x12\x0c\n\x04user\x18\x0f \x01(\t\x12\x15\n\rauth_revision\x18\x10 \x01(\x04\x12\'\n\x03put\x18\x02 \x01(\x0b\x32\x18.etcdserverpb.PutRequestH\x00\x12\x38\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32 .etcdserverpb.DeleteRangeRequestH\x00\x12\'\n\x03txn\x18\x04 \x01(\x0b\x32\x18.etcdserverpb.TxnRequestH\x00\x12\x35\n\ncompaction\x18\x05 \x01(\x0b\x32\x1f.etcdserverpb.CompactionRequestH\x00\x12\x36\n\x0blease_grant\x18\x06 \x01(\x0b\x32\x1f.etcdserverpb.LeaseGrantRequestH\x00\x12\x38\n\x0clease_revoke\x18\x07 \x01(\x0b\x32 .etcdserverpb.LeaseRevokeRequestH\x00\x12+\n\x05\x61larm\x18\x08 \x01(\x0b\x32\x1a.etcdserverpb.AlarmRequestH\x00\x12<\n\x11member_attributes\x18\n \x01(\x0b\x32\x1f.kvshim.MemberAttributesRequestH\x00\x12\x34\n\rmember_update\x18\x0b \x01(\x0b\x32\x1b.kvshim.MemberUpdateRequestH\x00\x12:\n\x10lease_checkpoint\x18\x0c \x01(\x0b\x32\x1e.kvshim.LeaseCheckpointRequestH\x00\x12\x38\n\x0f\x63luster_version\x18\x0e \x01(\x0b\x32\x1d.kvshim.ClusterVersionRequestH\x00\x12\x32\n\x0chistory_lost\x18\x11 \x01(\x0b\x32\x1a.kvshim.HistoryLostRequestH\x00\x12*\n\x08log_move\x18\x12 \x01(\x0b\x32\x16.kvshim.LogMoveRequestH\x00\x12,\n\ttoken_add\x18\x14 \x01(\x0b\x32\x17.kvshim.TokenAddRequestH\x00\x12\x30\n\x0btoken_spend\x18\x15 \x01(\x0b\x32\x19.kvshim.TokenSpendRequestH\x00\x12%\n\x05spare\x18\x1e \x01(\x0b\x32\x14.kvshim.SpareRequestH\x00\x12\x32\n\x0crole_numbers\x18\x1f \x01(\x0b\x32\x1a.kvshim.RoleNumbersRequestH\x00\x12\x30\n\x0btie_breaker\x18  \x01(\x0b\x32\x19.kvshim.TieBreakerRequestH\x00\x12\x36\n\x0b\x61uth_enable\x18( \x01(\x0b\x32\x1f.etcdserverpb.AuthEnableRequestH\x00\x12\x38\n\x0c\x61uth_disable\x18) \x01(\x0b\x32 .etcdserverpb.AuthDisableRequestH\x00\x12%\n\x05login\x18* \x01(\x0b\x32\x14.kvshim.LoginRequestH\x00\x12\x34\n\x08user_add\x18+ \x01(\x0b\x32 .etcdserverpb.AuthUserAddRequestH\x00\x12:\n\x0buser_delete\x18, \x01(\x0b\x32#.etcdserverpb.AuthUserDeleteRequestH\x00\x12K\n\x14user_change_password\x18- \x01(\x0b\x32+.etcdserverpb.AuthUserChangePasswordRequestH\x00\x12\x41\n\x0fuser_grant_role\x18. \x01(\x0b\x32&.etcdserverpb.AuthUserGrantRoleRequestH\x00\x12\x43\n\x10user_revoke_role\x18/ \x01(\x0b\x32\'.etcdserverpb.AuthUserRevokeRoleRequestH\x00\x12\x34\n\x08role_add\x18\x30 \x01(\x0b\x32 .etcdserverpb.AuthRoleAddRequestH\x00\x12:\n\x0brole_delete\x18\x31 \x01(\x0b\x32#.etcdserverpb.AuthRoleDeleteRequestH\x00\x12M\n\x15role_grant_permission\x18\x32 \x01(\x0b\x32,.etcdserverpb.AuthRoleGrantPermissionRequestH\x00\x12O\n\x16role_revoke_permission\x18\x33 \x01(\x0b\x32-.etcdserverpb.AuthRoleRevokePermissionRequestH\x00\x42\x0b\n\toperation\"\x19\n\x0b\x43ommandHead\x12\n\n\x02id\x18\x01 \x01(\x04\"z\n\x16LeaseCheckpointRequest\x12\x34\n\x06leases\x18\x01 \x03(\x0b\x32$.kvshim.LeaseCheckpointRequest.Lease\x1a*\n\x05Lease\x12\n\n\x02id\x18\x01 \x01(\x03\x12\x15\n\rremaining_ttl\x18\x02 \x01(\x03\"\x19\n\x17LeaseCheckpointResponse\"(\n\x15\x43lusterVersionRequest\x12\x0f\n\x07version\x18\x01 \x01(\r\"\x18\n\x16\x43lusterVersionResponse\"\'\n\x12HistoryLostRequest\x12\x11\n\trevisions\x18\x01 \x01(\x03\"\x15\n\x13HistoryLostResponse\"\x93\x01\n\x0eLogMoveRequest\x12)\n\x04step\x18\x01 \x01(\x0e\x32\x1b.kvshim.LogMoveRequest.Step\x12\r\n\x05token\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\"6\n\x04Step\x12\t\n\x05\x43LOSE\x10\x00\x12\n\n\x06\x44\x45\x43IDE\x10\x01\x12\n\n\x06REOPEN\x10\x02\x12\x0b\n\x07GIVE_UP\x10\x03\"\x11\n\x0fLogMoveResponse\"2\n\x0cLoginRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x14\n\x0ctoken_prefix\x18\x02 \x01(\t\"c\n\rLoginResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\r\n\x05token\x18\x02 \x01(\t\x12\x15\n\rauth_revision\x18\x03 \x01(\x04\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,31 +35,31 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvshim.pb.kvshim.command_pb
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_COMMAND']._serialized_start=90
-  _globals['_COMMAND']._serialized_end=1811
-  _globals['_COMMANDHEAD']._serialized_start=1813
-  _globals['_COMMANDHEAD']._serialized_end=1838
-  _globals['_LEASECHECKPOINTREQUEST']._serialized_start=1840
-  _globals['_LEASECHECKPOINTREQUEST']._serialized_end=1962
-  _globals['_LEASECHECKPOINTREQUEST_LEASE']._serialized_start=1920
-  _globals['_LEASECHECKPOINTREQUEST_LEASE']._serialized_end=1962
-  _globals['_LEASECHECKPOINTRESPONSE']._serialized_start=1964
-  _globals['_LEASECHECKPOINTRESPONSE']._serialized_end=1989
-  _globals['_CLUSTERVERSIONREQUEST']._serialized_start=1991
-  _globals['_CLUSTERVERSIONREQUEST']._serialized_end=2031
-  _globals['_CLUSTERVERSIONRESPONSE']._serialized_start=2033
-  _globals['_CLUSTERVERSIONRESPONSE']._serialized_end=2057
-  _globals['_HISTORYLOSTREQUEST']._serialized_start=2059
-  _globals['_HISTORYLOSTREQUEST']._serialized_end=2098
-  _globals['_HISTORYLOSTRESPONSE']._serialized_start=2100
-  _globals['_HISTORYLOSTRESPONSE']._serialized_end=2121
-  _globals['_LOGMOVEREQUEST']._serialized_start=2124
-  _globals['_LOGMOVEREQUEST']._serialized_end=2271
-  _globals['_LOGMOVEREQUEST_STEP']._serialized_start=2217
-  _globals['_LOGMOVEREQUEST_STEP']._serialized_end=2271
-  _globals['_LOGMOVERESPONSE']._serialized_start=2273
-  _globals['_LOGMOVERESPONSE']._serialized_end=2290
-  _globals['_LOGINREQUEST']._serialized_start=2292
-  _globals['_LOGINREQUEST']._serialized_end=2342
-  _globals['_LOGINRESPONSE']._serialized_start=2344
-  _globals['_LOGINRESPONSE']._serialized_end=2443
+  _globals['_COMMAND']._serialized_end=1861
+  _globals['_COMMANDHEAD']._serialized_start=1863
+  _globals['_COMMANDHEAD']._serialized_end=1888
+  _globals['_LEASECHECKPOINTREQUEST']._serialized_start=1890
+  _globals['_LEASECHECKPOINTREQUEST']._serialized_end=2012
+  _globals['_LEASECHECKPOINTREQUEST_LEASE']._serialized_start=1970
+  _globals['_LEASECHECKPOINTREQUEST_LEASE']._serialized_end=2012
+  _globals['_LEASECHECKPOINTRESPONSE']._serialized_start=2014
+  _globals['_LEASECHECKPOINTRESPONSE']._serialized_end=2039
+  _globals['_CLUSTERVERSIONREQUEST']._serialized_start=2041
+  _globals['_CLUSTERVERSIONREQUEST']._serialized_end=2081
+  _globals['_CLUSTERVERSIONRESPONSE']._serialized_start=2083
+  _globals['_CLUSTERVERSIONRESPONSE']._serialized_end=2107
+  _globals['_HISTORYLOSTREQUEST']._serialized_start=2109
+  _globals['_HISTORYLOSTREQUEST']._serialized_end=2148
+  _globals['_HISTORYLOSTRESPONSE']._serialized_start=2150
+  _globals['_HISTORYLOSTRESPONSE']._serialized_end=2171
+  _globals['_LOGMOVEREQUEST']._serialized_start=2174
+  _globals['_LOGMOVEREQUEST']._serialized_end=2321
+  _globals['_LOGMOVEREQUEST_STEP']._serialized_start=2267
+  _globals['_LOGMOVEREQUEST_STEP']._serialized_end=2321
+  _globals['_LOGMOVERESPONSE']._serialized_start=2323
+  _globals['_LOGMOVERESPONSE']._serialized_end=2340
+  _globals['_LOGINREQUEST']._serialized_start=2342
+  _globals['_LOGINREQUEST']._serialized_end=2392
+  _globals['_LOGINRESPONSE']._serialized_start=2394
+  _globals['_LOGINRESPONSE']._serialized_end=2493
 # @@protoc_insertion_point(module_scope)

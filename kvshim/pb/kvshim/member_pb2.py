@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x13kvshim/member.proto\x12\x06kvshim\"\xe7\x01\n\x06Member\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x11\n\tpeer_urls\x18\x03 \x03(\t\x12\x13\n\x0b\x63lient_urls\x18\x04 \x03(\t\x12\x0f\n\x07learner\x18\x05 \x01(\x08\x12\x0f\n\x07managed\x18\x06 \x01(\x08\x12\x16\n\x0e\x66\x61ilure_domain\x18\x07 \x01(\t\x12\r\n\x05spare\x18\x0c \x01(\x08\x12*\n\tretention\x18\r \x01(\x0b\x32\x17.kvshim.BackupRetention\x12\x14\n\x0cshared_flags\x18\x0e \x03(\t\x12\x10\n\x08replaces\x18\x0f \x01(\x04\"a\n\x0f\x42\x61\x63kupRetention\x12\x14\n\x07keep_ms\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x1a\n\rkeep_daily_ms\x18\x02 \x01(\x04H\x01\x88\x01\x01\x42\n\n\x08_keep_msB\x10\n\x0e_keep_daily_ms\";\n\x07Members\x12\x1f\n\x07members\x18\x01 \x03(\x0b\x32\x0e.kvshim.Member\x12\x0f\n\x07removed\x18\x02 \x03(\x04\"/\n\x0bRoleNumbers\x12\x0e\n\x06voters\x18\x01 \x01(\r\x12\x10\n\x08standbys\x18\x02 \x01(\r\"I\n\x12RoleNumbersRequest\x12$\n\x07numbers\x18\x01 \x01(\x0b\x32\x13.kvshim.RoleNumbers\x12\r\n\x05\x66irst\x18\x02 \x01(\x08\";\n\x13RoleNumbersResponse\x12$\n\x07numbers\x18\x01 \x01(\x0b\x32\x13.kvshim.RoleNumbers\"I\n\x0cSpareRequest\x12\x1d\n\x03\x61\x64\x64\x18\x01 \x01(\x0b\x32\x0e.kvshim.MemberH\x00\x12\x10\n\x06remove\x18\x02 \x01(\x04H\x00\x42\x08\n\x06\x63hange\":\n\x0cMemberChange\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x1e\n\x06member\x18\x02 \x01(\x0b\x32\x0e.kvshim.Member\"\xa2\x01\n\x17MemberAttributesRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x13\n\x0b\x63lient_urls\x18\x03 \x03(\t\x12\x16\n\x0e\x66\x61ilure_domain\x18\x04 \x01(\t\x12*\n\tretention\x18\x05 \x01(\x0b\x32\x17.kvshim.BackupRetention\x12\x14\n\x0cshared_flags\x18\x06 \x03(\t\"\x1a\n\x18MemberAttributesResponse\"4\n\x13MemberUpdateRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x11\n\tpeer_urls\x18\x02 \x03(\t\"2\n\x0fMembersResponse\x12\x1f\n\x07members\x18\x01 \x03(\x0b\x32\x0e.kvshim.Member\"R\n\tDiskTimes\x12\x15\n\rwrite_seconds\x18\x01 \x01(\x01\x12\x17\n\x0fstalled_seconds\x18\x02 \x01(\x01\x12\x15\n\rawaits_refill\x18\x03 \x01(\x08\"$\n\x12RenewLeasesRequest\x12\x0e\n\x06leases\x18\x01 \x03(\x10\"!\n\x11RenewLeasesAnswer\x12\x0c\n\x04ttls\x18\x01 \x03(\x03\"(\n\x12\x43lusterInfoRequest\x12\x12\n\nfounder_id\x18\x01 \x01(\x04\"\xe3\x01\n\x0b\x43lusterInfo\x12\x12\n\ncluster_id\x18\x01 \x01(\x04\x12 \n\x07members\x18\x02 \x01(\x0b\x32\x0f.kvshim.Members\x12\x11\n\tmember_id\x18\x03 \x01(\x04\x12\x10\n\x08\x66ounding\x18\x04 \x01(\x08\x12\x13\n\x0bincarnation\x18\x05 \x01(\x06\x12\x33\n\x08\x66ounders\x18\x06 \x03(\x0b\x32!.kvshim.ClusterInfo.FoundersEntry\x1a/\n\rFoundersEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\x06:\x02\x38\x01\"k\n\rFollowRequest\x12\r\n\x05state\x18\x01 \x01(\x0c\x12\x33\n\nattributes\x18\x02 \x01(\x0b\x32\x1f.kvshim.MemberAttributesRequest\x12\x16\n\x0e\x66ormat_version\x18\x03 \x01(\r\"h\n\x0c\x46ollowAnswer\x12\r\n\x05state\x18\x01 \x01(\x0c\x12\x15\n\rapplied_index\x18\x02 \x01(\x04\x12\x11\n\tleader_id\x18\x03 \x01(\x04\x12\x1f\n\x07members\x18\x04 \x03(\x0b\x32\x0e.kvshim.Memberb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x13kvshim/member.proto\x12\x06kvshim\"\xe7\x01\n\x06Member\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x11\n\tpeer_urls\x18\x03 \x03(\t\x12\x13\n\x0b\x63lient_urls\x18\x04 \x03(\t\x12\x0f\n\x07learner\x18\x05 \x01(\x08\x12\x0f\n\x07managed\x18\x06 \x01(\x08\x12\x16\n\x0e\x66\x61ilure_domain\x18\x07 \x01(\t\x12\r\n\x05spare\x18\x0c \x01(\x08\x12*\n\tretention\x18\r \x01(\x0b\x32\x17.kvshim.BackupRetention\x12\x14\n\x0cshared_flags\x18\x0e \x03(\t\x12\x10\n\x08replaces\x18\x0f \x01(\x04\"a\n\x0f\x42\x61\x63kupRetention\x12\x14\n\x07keep_ms\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x1a\n\rkeep_daily_ms\x18\x02 \x01(\x04H\x01\x88\x01\x01\x42\n\n\x08_keep_msB\x10\n\x0e_keep_daily_ms\";\n\x07Members\x12\x1f\n\x07members\x18\x01 \x03(\x0b\x32\x0e.kvshim.Member\x12\x0f\n\x07removed\x18\x02 \x03(\x04\"/\n\x0bRoleNumbers\x12\x0e\n\x06voters\x18\x01 \x01(\r\x12\x10\n\x08standbys\x18\x02 \x01(\r\"I\n\x12RoleNumbersRequest\x12$\n\x07numbers\x18\x01 \x01(\x0b\x32\x13.kvshim.RoleNumbers\x12\r\n\x05\x66irst\x18\x02 \x01(\x08\";\n\x13RoleNumbersResponse\x12$\n\x07numbers\x18\x01 \x01(\x0b\x32\x13.kvshim.RoleNumbers\"3\n\x0fTieBreakerState\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x0f\n\x07\x62\x61llots\x18\x02 \x03(\x06\"$\n\x11TieBreakerRequest\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\"I\n\x0cSpareRequest\x12\x1d\n\x03\x61\x64\x64\x18\x01 \x01(\x0b\x32\x0e.kvshim.MemberH\x00\x12\x10\n\x06remove\x18\x02 \x01(\x04H\x00\x42\x08\n\x06\x63hange\":\n\x0cMemberChange\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x1e\n\x06member\x18\x02 \x01(\x0b\x32\x0e.kvshim.Member\"\xa2\x01\n\x17MemberAttributesRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x13\n\x0b\x63lient_urls\x18\x03 \x03(\t\x12\x16\n\x0e\x66\x61ilure_domain\x18\x04 \x01(\t\x12*\n\tretention\x18\x05 \x01(\x0b\x32\x17.kvshim.BackupRetention\x12\x14\n\x0cshared_flags\x18\x06 \x03(\t\"\x1a\n\x18MemberAttributesResponse\"4\n\x13MemberUpdateRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x11\n\tpeer_urls\x18\x02 \x03(\t\"2\n\x0fMembersResponse\x12\x1f\n\x07members\x18\x01 \x03(\x0b\x32\x0e.kvshim.Member\"R\n\tDiskTimes\x12\x15\n\rwrite_seconds\x18\x01 \x01(\x01\x12\x17\n\x0fstalled_seconds\x18\x02 \x01(\x01\x12\x15\n\rawaits_refill\x18\x03 \x01(\x08\"$\n\x12RenewLeasesRequest\x12\x0e\n\x06leases\x18\x01 \x03(\x10\"!\n\x11RenewLeasesAnswer\x12\x0c\n\x04ttls\x18\x01 \x03(\x03\"(\n\x12\x43lusterInfoRequest\x12\x12\n\nfounder_id\x18\x01 \x01(\x04\"\xe3\x01\n\x0b\x43lusterInfo\x12\x12\n\ncluster_id\x18\x01 \x01(\x04\x12 \n\x07members\x18\x02 \x01(\x0b\x32\x0f.kvshim.Members\x12\x11\n\tmember_id\x18\x03 \x01(\x04\x12\x10\n\x08\x66ounding\x18\x04 \x01(\x08\x12\x13\n\x0bincarnation\x18\x05 \x01(\x06\x12\x33\n\x08\x66ounders\x18\x06 \x03(\x0b\x32!.kvshim.ClusterInfo.FoundersEntry\x1a/\n\rFoundersEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\x06:\x02\x38\x01\"k\n\rFollowRequest\x12\r\n\x05state\x18\x01 \x01(\x0c\x12\x33\n\nattributes\x18\x02 \x01(\x0b\x32\x1f.kvshim.MemberAttributesRequest\x12\x16\n\x0e\x66ormat_version\x18\x03 \x01(\r\"h\n\x0c\x46ollowAnswer\x12\r\n\x05state\x18\x01 \x01(\x0c\x12\x15\n\rapplied_index\x18\x02 \x01(\x04\x12\x11\n\tleader_id\x18\x03 \x01(\x04\x12\x1f\n\x07members\x18\x04 \x03(\x0b\x32\x0e.kvshim.Memberb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -45,32 +45,36 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ROLENUMBERSREQUEST']._serialized_end=547
   _globals['_ROLENUMBERSRESPONSE']._serialized_start=549
   _globals['_ROLENUMBERSRESPONSE']._serialized_end=608
-  _globals['_SPAREREQUEST']._serialized_start=610
-  _globals['_SPAREREQUEST']._serialized_end=683
-  _globals['_MEMBERCHANGE']._serialized_start=685
-  _globals['_MEMBERCHANGE']._serialized_end=743
-  _globals['_MEMBERATTRIBUTESREQUEST']._serialized_start=746
-  _globals['_MEMBERATTRIBUTESREQUEST']._serialized_end=908
-  _globals['_MEMBERATTRIBUTESRESPONSE']._serialized_start=910
-  _globals['_MEMBERATTRIBUTESRESPONSE']._serialized_end=936
-  _globals['_MEMBERUPDATEREQUEST']._serialized_start=938
-  _globals['_MEMBERUPDATEREQUEST']._serialized_end=990
-  _globals['_MEMBERSRESPONSE']._serialized_start=992
-  _globals['_MEMBERSRESPONSE']._serialized_end=1042
-  _globals['_DISKTIMES']._serialized_start=1044
-  _globals['_DISKTIMES']._serialized_end=1126
-  _globals['_RENEWLEASESREQUEST']._serialized_start=1128
-  _globals['_RENEWLEASESREQUEST']._serialized_end=1164
-  _globals['_RENEWLEASESANSWER']._serialized_start=1166
-  _globals['_RENEWLEASESANSWER']._serialized_end=1199
-  _globals['_CLUSTERINFOREQUEST']._serialized_start=1201
-  _globals['_CLUSTERINFOREQUEST']._serialized_end=1241
-  _globals['_CLUSTERINFO']._serialized_start=1244
-  _globals['_CLUSTERINFO']._serialized_end=1471
-  _globals['_CLUSTERINFO_FOUNDERSENTRY']._serialized_start=1424
-  _globals['_CLUSTERINFO_FOUNDERSENTRY']._serialized_end=1471
-  _globals['_FOLLOWREQUEST']._serialized_start=1473
-  _globals['_FOLLOWREQUEST']._serialized_end=1580
-  _globals['_FOLLOWANSWER']._serialized_start=1582
-  _globals['_FOLLOWANSWER']._serialized_end=1686
+  _globals['_TIEBREAKERSTATE']._serialized_start=610
+  _globals['_TIEBREAKERSTATE']._serialized_end=661
+  _globals['_TIEBREAKERREQUEST']._serialized_start=663
+  _globals['_TIEBREAKERREQUEST']._serialized_end=699
+  _globals['_SPAREREQUEST']._serialized_start=701
+  _globals['_SPAREREQUEST']._serialized_end=774
+  _globals['_MEMBERCHANGE']._serialized_start=776
+  _globals['_MEMBERCHANGE']._serialized_end=834
+  _globals['_MEMBERATTRIBUTESREQUEST']._serialized_start=837
+  _globals['_MEMBERATTRIBUTESREQUEST']._serialized_end=999
+  _globals['_MEMBERATTRIBUTESRESPONSE']._serialized_start=1001
+  _globals['_MEMBERATTRIBUTESRESPONSE']._serialized_end=1027
+  _globals['_MEMBERUPDATEREQUEST']._serialized_start=1029
+  _globals['_MEMBERUPDATEREQUEST']._serialized_end=1081
+  _globals['_MEMBERSRESPONSE']._serialized_start=1083
+  _globals['_MEMBERSRESPONSE']._serialized_end=1133
+  _globals['_DISKTIMES']._serialized_start=1135
+  _globals['_DISKTIMES']._serialized_end=1217
+  _globals['_RENEWLEASESREQUEST']._serialized_start=1219
+  _globals['_RENEWLEASESREQUEST']._serialized_end=1255
+  _globals['_RENEWLEASESANSWER']._serialized_start=1257
+  _globals['_RENEWLEASESANSWER']._serialized_end=1290
+  _globals['_CLUSTERINFOREQUEST']._serialized_start=1292
+  _globals['_CLUSTERINFOREQUEST']._serialized_end=1332
+  _globals['_CLUSTERINFO']._serialized_start=1335
+  _globals['_CLUSTERINFO']._serialized_end=1562
+  _globals['_CLUSTERINFO_FOUNDERSENTRY']._serialized_start=1515
+  _globals['_CLUSTERINFO_FOUNDERSENTRY']._serialized_end=1562
+  _globals['_FOLLOWREQUEST']._serialized_start=1564
+  _globals['_FOLLOWREQUEST']._serialized_end=1671
+  _globals['_FOLLOWANSWER']._serialized_start=1673
+  _globals['_FOLLOWANSWER']._serialized_end=1777
 # @@protoc_insertion_point(module_scope)

@@ -70,6 +70,20 @@ class RoleNumbersResponse(_message.Message):
     numbers: RoleNumbers
     def __init__(self, numbers: _Optional[_Union[RoleNumbers, _Mapping]] = ...) -> None: ...
 
+class TieBreakerState(_message.Message):
+    __slots__ = ("enabled", "ballots")
+    ENABLED_FIELD_NUMBER: _ClassVar[int]
+    BALLOTS_FIELD_NUMBER: _ClassVar[int]
+    enabled: bool
+    ballots: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, enabled: _Optional[bool] = ..., ballots: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class TieBreakerRequest(_message.Message):
+    __slots__ = ("enabled",)
+    ENABLED_FIELD_NUMBER: _ClassVar[int]
+    enabled: bool
+    def __init__(self, enabled: _Optional[bool] = ...) -> None: ...
+
 class SpareRequest(_message.Message):
     __slots__ = ("add", "remove")
     ADD_FIELD_NUMBER: _ClassVar[int]

@@ -28,7 +28,12 @@ from kvshim.store.apply.history_lost import apply_history_lost
 from kvshim.store.apply.join_tokens import apply_token_add, apply_token_spend
 from kvshim.store.apply.leases import apply_lease_checkpoint, apply_lease_grant, apply_lease_revoke
 from kvshim.store.apply.log_move import KINDS_DURING_MOVE, apply_log_move, log_move_of
-from kvshim.store.apply.members import apply_attributes, apply_spare, apply_update
+from kvshim.store.apply.members import (
+    apply_attributes,
+    apply_spare,
+    apply_tie_breaker,
+    apply_update,
+)
 from kvshim.store.apply.outcome import AlarmChanged, Applied
 from kvshim.store.apply.put_delete import check_put, execute_delete_range, execute_put
 from kvshim.store.apply.response_budget import RESPONSE_BYTES_MAX, ResponseBudget
@@ -134,6 +139,8 @@ def _dispatch(
             return apply_spare(batch, request)
         case "role_numbers":
             return apply_role_numbers(batch, request)
+        case "tie_breaker":
+            return apply_tie_breaker(batch, request)
         case "cluster_version":
             return apply_cluster_version(batch, request)
         case "history_lost":

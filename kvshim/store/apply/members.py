@@ -29,6 +29,8 @@ from kvshim.pb.kvshim.member_pb2 import (
     MembersResponse,
     MemberUpdateRequest,
     SpareRequest,
+    TieBreakerRequest,
+    TieBreakerState,
 )
 from kvshim.store.apply.outcome import Applied, MembersChanged
 from kvshim.store.apply.versions import RETENTION_VERSION
@@ -40,6 +42,7 @@ CLUSTER_NAME: Final = "cluster"
 """The key of the cluster's id in the store's metadata. Stores of older versions lack it."""
 RETENTION_NAME: Final = "backup_retention"
 """The key of the explicit retention in force, which `apply.backup_retention` reads."""
+TIE_BREAKER_NAME: Final = "tie_breaker"
 
 
 class ReadsMeta(Protocol):
@@ -67,13 +70,24 @@ def removed_of(view: ReadsMeta) -> frozenset[int]:
 
 
 def membership_of(view: ReadsMeta) -> Membership:
-    """The voters and learners."""
-    return _membership(members_of(view))
+    """The voters, learners and ballots."""
+    members = members_of(view)
+    return Membership.of(
+        (member.id for member in members if not member.learner),
+        (member.id for member in members if member.learner and not member.spare),
+        tie_breaker_of(view).ballots,
+    )
+
+
+def tie_breaker_of(view: ReadsMeta) -> TieBreakerState:
+    """The setting, and the open ballots."""
+    return TieBreakerState.FromString(view.meta(TIE_BREAKER_NAME) or b"")
 
 
 def store_members(batch: WritesMeta, members: Iterable[Member]) -> None:
-    """Store the first members of a cluster."""
+    """Store the first members of a cluster, which has no tie-breaker."""
     _store(batch, members, ())
+    _store_tie_breaker(batch, (), enabled=False)
 
 
 def cluster_of(view: ReadsMeta) -> int:
@@ -110,6 +124,7 @@ def keep_only(batch: WritesMeta, member_id: int) -> Member:
     member.learner = member.spare = False
     removed_ids = [other.id for other in roster.members if other.id != member_id]
     _store(batch, [member], [*roster.removed, *removed_ids])
+    _store_tie_breaker(batch, (), enabled=False)
     return member
 
 
@@ -122,7 +137,7 @@ def apply_change(batch: WritesMeta, change: ConfChange) -> tuple[int, Applied]:
             raise ConfChangeRefused(
                 f"member {change.member:x} was removed from the cluster and cannot be added again"
             )
-        _membership(roster.members).after(change)
+        ballots = membership_of(batch).after(change).ballots
     except ConfChangeRefused as refusal:
         return context.id, Applied(_etcd_error(roster, change, refusal))
     members = {member.id: member for member in roster.members}
@@ -146,6 +161,9 @@ def apply_change(batch: WritesMeta, change: ConfChange) -> tuple[int, Applied]:
         case ChangeKind.REMOVE:
             del members[change.member]
             removed.append(change.member)
+        case ChangeKind.OPEN_BALLOT | ChangeKind.CLOSE_BALLOT:
+            pass
+    _store_tie_breaker(batch, ballots, enabled=tie_breaker_of(batch).enabled)
     _store(batch, members.values(), removed)
     return context.id, _members_changed(members.values())
 
@@ -198,6 +216,12 @@ def apply_spare(batch: WritesMeta, request: SpareRequest) -> Applied:
         removed.append(request.remove)
     _store(batch, members.values(), removed)
     return _members_changed(members.values())
+
+
+def apply_tie_breaker(batch: WritesMeta, request: TieBreakerRequest) -> Applied:
+    """Turn the tie-breaker on or off. The leader then opens or closes the ballots."""
+    _store_tie_breaker(batch, tie_breaker_of(batch).ballots, enabled=request.enabled)
+    return _members_changed(members_of(batch))
 
 
 def _newcomer(batch: WritesMeta, member: Member) -> Member:
@@ -267,9 +291,8 @@ def _store_retention(batch: WritesMeta, flags: list[BackupRetention]) -> None:
         batch.meta_put(RETENTION_NAME, kept.SerializeToString())
 
 
-def _membership(members: Iterable[Member]) -> Membership:
-    listed = list(members)
-    return Membership.of(
-        (member.id for member in listed if not member.learner),
-        (member.id for member in listed if member.learner and not member.spare),
-    )
+def _store_tie_breaker(batch: WritesMeta, ballots: Iterable[int], *, enabled: bool) -> None:
+    """A cluster that never had a tie-breaker gets no row, as in older versions."""
+    state = TieBreakerState(enabled=enabled, ballots=ballots)
+    if state != tie_breaker_of(batch):
+        batch.meta_put(TIE_BREAKER_NAME, state.SerializeToString())

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Final, Protocol
 
 from kvshim.base.errors import StorageError
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION, FORMAT_VERSION
 from kvshim.pb.kvshim.command_pb2 import ClusterVersionRequest, ClusterVersionResponse
 from kvshim.store.apply.outcome import Applied, VersionRaised
 
@@ -36,6 +36,9 @@ USER_ORDER_VERSION: Final = 6
 
 RETENTION_VERSION: Final = 9
 """From this version on members publish how long they want backups to be kept."""
+
+TIE_BREAKER_VERSION: Final = 10
+"""Adds ballots. Only turning the tie-breaker on raises a cluster to this version."""
 
 LOG_FORMATS: Final[Mapping[int, int]] = {7: 3, 8: 4}
 """The format to which members raise raft.db from each version on: it rules out a downgrade."""
@@ -62,6 +65,7 @@ LEAST_VERSIONS: Final[Mapping[str, int]] = {
     "log_move": 1,
     "spare": ROLES_VERSION,
     "role_numbers": ROLES_VERSION,
+    "tie_breaker": TIE_BREAKER_VERSION,
     "auth_enable": AUTH_VERSION,
     "auth_disable": AUTH_VERSION,
     "login": AUTH_VERSION,
@@ -87,8 +91,13 @@ class Versioned(Protocol):
 
 
 def kinds_above(version: int) -> frozenset[str]:
-    """The kinds of command that a cluster of this version does not accept yet."""
-    return frozenset(kind for kind, least in LEAST_VERSIONS.items() if least > version)
+    """The kinds of command that wait until a cluster of this version has risen by itself.
+
+    Whoever proposes a later kind raises the version first. Waiting slows down all other commands.
+    """
+    return frozenset(
+        kind for kind, least in LEAST_VERSIONS.items() if version < least <= AUTOMATIC_VERSION
+    )
 
 
 def apply_cluster_version(batch: Versioned, request: ClusterVersionRequest) -> Applied:

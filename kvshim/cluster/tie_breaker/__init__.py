@@ -1,0 +1,1 @@
+"""Two voters, of which the backup destination lets one continue alone (docs/adr/0052)."""
