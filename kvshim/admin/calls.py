@@ -14,7 +14,6 @@ from typing import Annotated, Any, Final, Generic, TypeVar
 
 from kvshim.admin.status import NodeStatus
 from kvshim.base.json_values import HEX, OMIT_NONE, Key
-from kvshim.config.role_numbers import RoleNumbers
 
 _Request = TypeVar("_Request")
 _Reply = TypeVar("_Reply")
@@ -129,13 +128,25 @@ REMOVE_NODE: Final = AdminCall("remove-node", MemberRequest, RemoveNodeReply, Ne
 
 @dataclass(frozen=True, slots=True)
 class RolesRequest:
-    """The numbers to change. With neither, the call only reads, and needs no quorum."""
+    """The settings to change. Without any, the call only reads, and needs no quorum."""
 
     voters: int | None = None
     standbys: int | None = None
+    tie_breaker: Annotated[bool | None, OMIT_NONE] = None
 
 
-ROLES: Final = AdminCall("roles", RolesRequest, RoleNumbers, Needs.OWN_LOG)
+@dataclass(frozen=True, slots=True)
+class RolesReply:
+    """The settings in effect."""
+
+    voters: int
+    standbys: int
+    tie_breaker: bool | None = None
+    """None from version 0.3.0, which ignores it in the request."""
+    has_two_voters: bool = False
+
+
+ROLES: Final = AdminCall("roles", RolesRequest, RolesReply, Needs.OWN_LOG)
 
 
 @dataclass(frozen=True, slots=True)

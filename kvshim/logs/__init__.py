@@ -115,6 +115,10 @@ class LogEvent(StrEnum):
 
     ROLE_CHANGED = "gave a member another role"
     ROLE_NUMBERS_DIFFER = "the cluster wants other numbers of voters and standbys than the flags"
+    TIE_BREAKER_READY = "the tie-breaker is ready"
+    CONTINUING_ALONE = "won the tie-breaker, and continues alone"
+    CLAIM_FAILED = "cannot claim the tie-breaker"
+    RENEWAL_FAILED = "cannot renew the tie-breaker"
     FOLLOWING = "holds no data, so members that do serve its clients"
     MEMBER_MOVED = "updated member"
     RUNS_TWICE = "a member runs on two machines"

@@ -44,6 +44,8 @@ from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.cluster.proposals.own_proposals import OwnProposals
 from kvshim.cluster.proposals.proposer import Proposer
 from kvshim.cluster.reads.reader import Reader
+from kvshim.cluster.tie_breaker.component import TieBreaker
+from kvshim.cluster.tie_breaker.setting import TieBreakerSetting
 from kvshim.cluster.upkeep.alarms import Alarms
 from kvshim.cluster.upkeep.compactor import Compactor
 from kvshim.cluster.upkeep.component import Upkeep
@@ -73,6 +75,7 @@ from kvshim.node.startup.timing import (
     request_timeout_seconds,
     with_scaled_timeouts,
 )
+from kvshim.node.tie_breaker import tie_breaker_hooks
 from kvshim.notifications.component import Notifications
 from kvshim.pb.kvshim.member_pb2 import DiskTimes
 from kvshim.serving.api.authenticator import Authenticator
@@ -110,6 +113,7 @@ class Components:
     removal: MemberRemoval
     peers: Peers
     membership: ClusterMembership
+    tie_breaker: TieBreaker
     joining: Joining
     leases: Leases
     expiry_log: ExpiryLog
@@ -128,6 +132,7 @@ class Components:
             self.leases,
             self.integrity,
             self.membership,
+            self.tie_breaker,
             self.joining,
             self.upkeep,
             self.backups,
@@ -162,13 +167,15 @@ class Components:
     async def _resign(self) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(RESIGN_SECONDS_MAX):
-                await self.context.log.resign()
+                await self.tie_breaker.resign()
 
     def admin_socket(self) -> AdminServer:
         """The admin socket with the calls of all components; it does not listen yet."""
+        numbers = self.membership.numbers
+        roles = TieBreakerSetting(self.context, self.peers, self.tie_breaker, numbers)
         return self.operator.socket(
             (
-                ROLES.answered_by(self.membership.numbers.admin),
+                ROLES.answered_by(roles.admin),
                 *self.move.admin_handlers(),
                 *self.integrity.corruption_handler.admin_handlers(),
                 *self.backups.admin_handlers(),
@@ -401,6 +408,8 @@ def _assemble(core: _Core) -> Components:
     peers.connect(machine)
     membership = ClusterMembership(context, peers)
     corruption_handler = core.own_log.corruption_handler(context, peers, machine)
+    hooks = tie_breaker_hooks(context, core.own_log, core.disk, corruption_handler)
+    tie_breaker = TieBreaker(context, peers, hooks)
     backups = Backups(context, peers, corruption_handler, core.storage)
     quorum_advice = QuorumAdvice(
         context, peers, core.own_log.awaits_refill, lambda: corruption_handler.is_damaged
@@ -449,6 +458,7 @@ def _assemble(core: _Core) -> Components:
         removal=removal,
         peers=peers,
         membership=membership,
+        tie_breaker=tie_breaker,
         joining=Joining(
             context,
             peers,

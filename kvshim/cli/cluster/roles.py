@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from kvshim.admin.calls import ROLES, RolesRequest
+from kvshim.base.errors import KvshimError
 from kvshim.cli.admin_options import (
     click_command,
     data_dir_option,
@@ -22,13 +23,31 @@ from kvshim.cli.output import say
 @click.option(
     "--standbys", type=int, help="Number of standbys, which hold the data but do not vote."
 )
+@click.option(
+    "--tie-breaker",
+    type=click.Choice(["backups", "none"]),
+    help="Experimental: let the backup destination decide which of two voters continues when the "
+    "other fails. Once it has been on, the cluster cannot go back to kvshim 0.3.0.",
+)
 @data_dir_option
-def run(voters: int | None, standbys: int | None, data_dir: Path) -> None:
+def run(voters: int | None, standbys: int | None, tie_breaker: str | None, data_dir: Path) -> None:
     """Show or set the number of voters and standbys that the cluster maintains.
 
-    This applies to members added with `kvshim join`; any further ones are spares. `kvshim status`
-    shows each member's role.
+    The numbers apply to members added with `kvshim join`; any further ones are spares. `kvshim
+    status` shows each member's role.
     """
-    locate = data_dir_to_read if voters is None and standbys is None else data_dir_to_change
-    found = node_at(locate(data_dir)).call(ROLES, RolesRequest(voters, standbys))
+    request = RolesRequest(voters, standbys, tie_breaker == "backups" if tie_breaker else None)
+    locate = data_dir_to_read if request == RolesRequest() else data_dir_to_change
+    found = node_at(locate(data_dir)).call(ROLES, request)
     say(f"{found.voters} voters, {found.standbys} standbys; all others are spares")
+    if found.tie_breaker or tie_breaker:
+        say(f"tie-breaker: {'backups (experimental)' if found.tie_breaker else 'none'}")
+    if request.tie_breaker:
+        if found.tie_breaker is None:
+            raise KvshimError("the running node is too old for a tie-breaker: restart it")
+        say(
+            "Both nodes vote, and either may fail."
+            if found.has_two_voters
+            else "It takes effect whenever the cluster has two nodes."
+        )
+        say("The cluster version is now 10: there is no way back to kvshim 0.3.0.")

@@ -193,6 +193,12 @@ class MemberRegistry:
         asked = Member(id=member_id, spare=True)
         return await self._change(ChangeKind.REMOVE, asked, self._check_spare)
 
+    async def change_ballot(
+        self, kind: ChangeKind, ballot: int, check: Callable[[Member], None]
+    ) -> None:
+        """Open or close a ballot, unless `check` raises."""
+        await self._change(kind, Member(id=ballot), check)
+
     async def update(self, member_id: int, peer_urls: Sequence[str]) -> Sequence[Member]:
         """Change a member's peer addresses."""
         self.find(member_id)

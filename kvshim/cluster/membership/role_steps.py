@@ -6,6 +6,7 @@ lost (`with_lost_voters_managed`). One step is one committed change; then the ru
 again. Each rule brings the cluster nearer to a state in which none applies:
 
 1. Voters are odd in number, so an even cluster is never made: two tolerate no more than one.
+   With a tie-breaker two stay voters, until a standby can replace a lost one or make a third.
 2. A lost voter is replaced by a standby that has caught up.
 3. There are as many voters as wanted, or the next smaller odd number.
 4. Voters are spread over failure domains, if a standby in a better domain has the data already.
@@ -64,6 +65,7 @@ def next_step(
     ready: AbstractSet[int],
     lost: AbstractSet[int],
     present: AbstractSet[int],
+    has_tie_breaker: bool = False,
 ) -> Step | None:
     """The next step; None if no rule applies.
 
@@ -72,6 +74,8 @@ def next_step(
     leader included.
     """
     snapshot = _Snapshot(members, leader_id, wanted, ready, lost, present)
+    if has_tie_breaker and sum(not member.learner for member in members) == 2:
+        return snapshot.pair_step() or snapshot.standbys_step()
     return snapshot.voters_step() or snapshot.spread_voters() or snapshot.standbys_step()
 
 
@@ -135,6 +139,14 @@ class _Snapshot:
         if voters > wanted and len(self._movable) >= 2:
             return self._demote(lost or self._movable)
         return None
+
+    def pair_step(self) -> Step | None:
+        """A third voter needs both: no ballot protects the cluster during its promotion."""
+        if not self._ready:
+            return None
+        if all(m.id in self._present for m in self._voters):
+            return self._promote()
+        return self._demote([m for m in self._movable if m.id in self._lost])
 
     def spread_voters(self) -> Step | None:
         """Rule 4.

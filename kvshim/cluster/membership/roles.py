@@ -25,7 +25,8 @@ from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT, RoleNumbers
 from kvshim.logs import LogEvent
 from kvshim.pb.kvshim import member_pb2 as pb
 from kvshim.store.apply.commands import Command
-from kvshim.store.apply.versions import FIRST_NODE_VERSION
+from kvshim.store.apply.members import tie_breaker_of
+from kvshim.store.apply.versions import FIRST_NODE_VERSION, TIE_BREAKER_VERSION
 
 CHECK_SECONDS = 1.0
 SOON_SECONDS = 0.1
@@ -107,12 +108,19 @@ class Roles:
             ready=(ready & reached) - lost,
             lost=lost,
             present=reached,
+            has_tie_breaker=self._has_tie_breaker(),
         )
         if step is not None and (step.role is MemberRole.VOTER or not is_retiring):
             await self._take(step, is_lost=step.member_id in lost)
             return True
         standbys = {m.id for m in members if m.managed and role_of(m) is MemberRole.STANDBY}
         return bool((standbys & reached) - ready)
+
+    def _has_tie_breaker(self) -> bool:
+        if self._version.current < TIE_BREAKER_VERSION:
+            return False
+        with self._context.store.read_short() as view:
+            return tie_breaker_of(view).enabled
 
     def _is_retiring(self, members: Sequence[pb.Member], now: float) -> bool:
         """Has a second voter just been added? `kvshim remove-node` may be retiring the first."""

@@ -112,6 +112,10 @@ class OwnLog(Protocol):
         """Was the log damaged, so that the member does not vote until a leader has refilled it?"""
         ...
 
+    def report_won(self, ballots: frozenset[int]) -> None:
+        """This member has won these ballots. Only Raft has any."""
+        return
+
     def follow_version(self, version: ClusterVersion) -> None:
         """Upgrade the log's format whenever the cluster version allows it."""
         ...

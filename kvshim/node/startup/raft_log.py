@@ -153,6 +153,9 @@ class RaftOwnLog(OwnLog):
     def awaits_refill(self) -> bool:
         return self._node.awaits_refill
 
+    def report_won(self, ballots: frozenset[int]) -> None:
+        self._node.report_won(ballots)
+
     def follow_version(self, version: ClusterVersion) -> None:
         def upgrade() -> None:
             if formats := [each for least, each in LOG_FORMATS.items() if least <= version.current]:

@@ -1,0 +1,141 @@
+"""A member's part in a pair with a tie-breaker: it claims, renews, and reports. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cache
+from pathlib import Path
+from socket import gethostname
+from typing import Final
+
+from kvshim.base.component import first_of
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.tie_breaker.ballots import BallotBox, BallotState
+from kvshim.cluster.tie_breaker.claimant import Claimant
+from kvshim.cluster.tie_breaker.pair import PairView
+from kvshim.cluster.tie_breaker.renewal import Renewal
+from kvshim.cluster.tie_breaker.reports import (
+    CHECK_SECONDS,
+    PARTNER_STOPS,
+    VOTER_REPORT,
+    PairState,
+    ReportRequest,
+    VoterReport,
+)
+from raft.interface import LogError
+from raft.transport import CallRefused
+
+STOP_SECONDS: Final = 1.5
+"""For each of the two steps of a member that stops."""
+
+
+@dataclass(frozen=True, slots=True)
+class TieBreakerHooks:
+    """What the tie-breaker needs from the rest of the node."""
+
+    open_box: Callable[[], Awaitable[BallotBox]]
+    report_won: Callable[[frozenset[int]], None]
+    damage: Callable[[], str]
+    """What is wrong with this member's disk, log or store, as a clause; empty if nothing is."""
+
+
+class TieBreaker:
+    """Does nothing in a cluster that has not turned it on."""
+
+    def __init__(self, context: MemberContext, peers: Peers, hooks: TieBreakerHooks) -> None:
+        self._context = context
+        self._peers = peers
+        self._damage = hooks.damage
+        self._not_running = "it is starting"
+        self.pair = PairView(context, hooks.open_box)
+        self.renewal = Renewal(context, peers, self.pair, self._survey)
+        self._claimant = Claimant(context, self.pair, self._obstacle, hooks.report_won)
+        peers.calls.answer(VOTER_REPORT, self.report)
+        peers.calls.answer(PARTNER_STOPS, self._claimant.on_partner_stops)
+
+    @property
+    def enabled(self) -> bool:
+        """Is it turned on? It acts only while there are two voters."""
+        return self.pair.enabled
+
+    @property
+    def is_alone(self) -> bool:
+        """Is this voter of two a quorum by itself, so that new writes may have one copy?"""
+        return self._claimant.is_alone
+
+    async def run(self) -> None:
+        """Claim and renew until cancelled."""
+        self._not_running = ""
+        try:
+            await first_of(self._claimant.run(), self.renewal.run())
+        finally:
+            self._not_running = "it is stopping"
+
+    async def resign(self) -> None:
+        """Transfer leadership before a stop, and let the partner continue alone.
+
+        A partner that has just returned needs a new ballot for that.
+        """
+        has_partner = self.pair.ballots and self.pair.partner in self._peers.reached()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(STOP_SECONDS):
+                while has_partner and await self.renewal.step():
+                    pass
+        await self._context.log.resign()
+        if has_partner:
+            with suppress(OSError, CallRefused, LogError):
+                await self._peers.calls.ask(self.pair.partner, PARTNER_STOPS, None, STOP_SECONDS)
+
+    async def status(self, age_seconds_max: float = CHECK_SECONDS) -> PairState:
+        """Ask the voters. No reports if it is off, or if there are more than two."""
+        voters = self.pair.voters
+        applies = (self.enabled or self.pair.ballots) and len(voters) <= 2
+        return await self._survey(voters if applies else (), ReportRequest(age_seconds_max))
+
+    async def report(self, request: ReportRequest) -> VoterReport:
+        """This member's own report."""
+        if request.trial:
+            check = await self.pair.check_now((request.trial,))
+        else:
+            check = await self.pair.check(request.age_seconds_max)
+            if check.state is BallotState.OPEN and self._claimant.has_tried:
+                check = replace(check, state=BallotState.CLAIMED)
+        registry = self._context.registry
+        return VoterReport(
+            registry.own_id,
+            (registry.own and registry.own.name) or f"{registry.own_id:x}",
+            _machine(),
+            check,
+            self._obstacle(),
+            self.is_alone,
+            self.renewal.failure if self._context.leadership.leads else "",
+        )
+
+    async def _survey(self, members: Sequence[int], request: ReportRequest) -> PairState:
+        async def ask(member: int) -> VoterReport | None:
+            if member == self._context.registry.own_id:
+                return await self.report(request)
+            if member in self._peers.reached():
+                with suppress(OSError, CallRefused, LogError):
+                    return await self._peers.calls.ask(member, VOTER_REPORT, request)
+            return None
+
+        return PairState([each for each in await asyncio.gather(*map(ask, members)) if each])
+
+    def _obstacle(self) -> str:
+        if any(link.recovered_into for link in self._peers.transport.status().values()):
+            return "its partner was recovered into a new cluster"
+        return self._not_running or self._damage()
+
+
+@cache
+def _machine() -> str:
+    """Equal for all processes and containers on one machine."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except OSError:
+        return gethostname()

@@ -1,0 +1,101 @@
+"""The pair as this member has applied it, and its ballots at the destination. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.tie_breaker.ballots import BallotBox, BallotState, inspect
+from kvshim.cluster.tie_breaker.reports import BallotCheck
+from kvshim.pb.kvshim.member_pb2 import TieBreakerState
+from kvshim.store.apply.members import tie_breaker_of
+from kvshim.store.apply.versions import TIE_BREAKER_VERSION
+
+ANSWER_SECONDS: Final = 3.0
+"""A destination that takes longer for a check is too slow for a failover."""
+
+RECHECK_SECONDS: Final = 5.0
+"""How long a failed check is reused."""
+
+
+class PairView:
+    """`open_box` raises `KvshimError`, and is called until it succeeds."""
+
+    def __init__(
+        self, context: MemberContext, open_box: Callable[[], Awaitable[BallotBox]]
+    ) -> None:
+        self._context = context
+        self._open_box = open_box
+        self._box: BallotBox | None = None
+        self._now = asyncio.get_running_loop().time
+        self._state, self._is_outdated = TieBreakerState(), True
+        self._check, self._checked_at = BallotCheck((), BallotState.UNKNOWN), -inf
+        context.registry.listeners.append(self._on_members)
+        context.leadership.on_change(self.forget_check)
+
+    @property
+    def enabled(self) -> bool:
+        return self._applied().enabled
+
+    @property
+    def ballots(self) -> tuple[int, ...]:
+        """The open ballots, oldest first."""
+        return tuple(self._applied().ballots)
+
+    @property
+    def voters(self) -> list[int]:
+        return [each.id for each in self._context.registry.members if not each.learner]
+
+    @property
+    def partner(self) -> int:
+        """The other one of two voters; 0 if this member is not part of a pair."""
+        voters, own = self.voters, self._context.registry.own_id
+        return voters[voters[0] == own] if len(voters) == 2 and own in voters else 0
+
+    async def box(self) -> BallotBox:
+        """Raises `KvshimError`."""
+        if self._box is None:
+            self._box = await self._open_box()
+        return self._box
+
+    def forget_check(self) -> None:
+        self._checked_at = -inf
+
+    async def check(self, age_seconds_max: float) -> BallotCheck:
+        """Check the open ballots, unless that was done recently."""
+        if self._check.state in (BallotState.UNKNOWN, BallotState.MISSING):
+            age_seconds_max = min(age_seconds_max, RECHECK_SECONDS)
+        oldest = self._now() - age_seconds_max
+        while self._check.ballots != self.ballots or self._checked_at < oldest:
+            self._check = await self.check_now(self.ballots)
+            self._checked_at = self._now()
+        return self._check
+
+    async def check_now(self, ballots: tuple[int, ...]) -> BallotCheck:
+        states = [BallotState.OPEN]
+        try:
+            box = await self.box()
+            async with asyncio.timeout(ANSWER_SECONDS * max(1, len(ballots))):
+                is_local = await box.is_local()
+                for ballot in ballots:
+                    async with box.open(ballot) as files:
+                        states.append(await inspect(files, self._context.registry.own_id))
+        except (KvshimError, OSError) as error:
+            failure = str(error) or f"it did not answer within {ANSWER_SECONDS:.0f} s"
+            return BallotCheck(ballots, BallotState.UNKNOWN, failure)
+        return BallotCheck(ballots, max(states, key=list(BallotState).index), is_local=is_local)
+
+    def _on_members(self, _members: object) -> None:
+        self._is_outdated = True
+
+    def _applied(self) -> TieBreakerState:
+        """While the store cannot be read, the last known state. The log decides by its own."""
+        if self._is_outdated and self._context.version.current >= TIE_BREAKER_VERSION:
+            with suppress(KvshimError), self._context.store.read_short() as view:
+                self._state, self._is_outdated = tie_breaker_of(view), False
+        return self._state

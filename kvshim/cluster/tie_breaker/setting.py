@@ -1,0 +1,110 @@
+"""`kvshim roles`: turns the tie-breaker on and off, and sets the numbers of roles. Event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from kvshim.admin.calls import RolesReply, RolesRequest
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.membership.roles import RoleNumbersSetting
+from kvshim.cluster.tie_breaker.component import TieBreaker
+from kvshim.pb.kvshim.command_pb2 import ClusterVersionRequest, ClusterVersionResponse
+from kvshim.pb.kvshim.member_pb2 import MembersResponse, TieBreakerRequest
+from kvshim.store.apply.commands import Command
+from kvshim.store.apply.versions import TIE_BREAKER_VERSION
+
+EFFECT_SECONDS: Final = 15.0
+POLL_SECONDS: Final = 0.1
+
+
+class TieBreakerSetting:
+    """Answers the operator's call."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        peers: Peers,
+        tie_breaker: TieBreaker,
+        numbers: RoleNumbersSetting,
+    ) -> None:
+        self._context, self._registry = context, context.registry
+        self._peers = peers
+        self._tie_breaker, self._pair = tie_breaker, tie_breaker.pair
+        self._numbers = numbers
+
+    async def admin(self, request: RolesRequest) -> RolesReply:
+        """Change what is given, and return all settings. Raises `KvshimError`, `RequestError`."""
+        wanted = request.tie_breaker
+        try:
+            await self._check(request)
+        except (KvshimError, OSError) as error:
+            raise KvshimError(f"nothing was changed: {error}") from None
+        numbers = await self._numbers.admin(request)
+        proposer = self._context.proposer
+        if wanted:
+            version = ClusterVersionRequest(version=TIE_BREAKER_VERSION)
+            await proposer.propose(Command("cluster_version", version), ClusterVersionResponse)
+        if wanted is not None and self._context.version.current >= TIE_BREAKER_VERSION:
+            command = Command("tie_breaker", TieBreakerRequest(enabled=wanted))
+            await proposer.propose(command, MembersResponse)
+            await self._wait_for_effect()
+        has_pair = len(self._pair.voters) == 2
+        return RolesReply(numbers.voters, numbers.standbys, self._pair.enabled, has_pair)
+
+    async def _check(self, request: RolesRequest) -> None:
+        wanted, pair = request.tie_breaker, self._pair
+        if wanted or (wanted is None and request.voters and pair.enabled):
+            held = await self._numbers.admin(RolesRequest())
+            if (request.voters or held.voters) == 1:
+                raise KvshimError(
+                    "a tie-breaker needs two voters, which --voters 1 forbids: pass --voters 3, "
+                    "or --tie-breaker none"
+                )
+        if wanted:
+            self._check_members()
+            trial = await self._tie_breaker.renewal.prepare([m.id for m in self._registry.holders])
+            await (await pair.box()).delete(trial)
+        elif wanted is not None and pair.ballots:
+            for absent in set(pair.voters) - self._peers.reached():
+                raise KvshimError(
+                    f"without the tie-breaker the cluster would stop, since voter {absent:x} is "
+                    f"not connected: start it, or run `kvshim remove-node {absent:x}`"
+                )
+
+    def _check_members(self) -> None:
+        if self._context.config.datastore_endpoint:
+            raise KvshimError("front ends need no tie-breaker: any one of them can continue alone")
+        versions = {**self._peers.announced(), self._registry.own_id: TIE_BREAKER_VERSION}
+        for member in self._registry.members:
+            name = member.name or f"{member.id:x}"
+            if member.id not in versions:
+                advice = "run this on the leader" if member.spare else "try again"
+                raise KvshimError(f"{name} is not connected: start or remove it, and {advice}")
+            if versions[member.id] < TIE_BREAKER_VERSION:
+                raise KvshimError(f"{name} does not support a tie-breaker: upgrade kvshim there")
+
+    async def _wait_for_effect(self) -> None:
+        """The leader opens or closes the ballots."""
+        problem = ""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(EFFECT_SECONDS):
+                while True:
+                    found = await self._tie_breaker.status()
+                    if found.is_ready if self._expects_pair() else not self._pair.ballots:
+                        return
+                    failures = "".join(each.renewal_failure for each in found.reports)
+                    problem = found.problem or failures
+                    await asyncio.sleep(POLL_SECONDS)
+        raise KvshimError(
+            "the setting is saved, but has not taken effect yet: "
+            f"{problem or 'watch `kvshim status`'}"
+        )
+
+    def _expects_pair(self) -> bool:
+        voters = len(self._pair.voters)
+        has_standby = any(m.learner and m.managed for m in self._registry.holders)
+        return self._pair.enabled and (voters == 2 or (voters == 1 and has_standby))
