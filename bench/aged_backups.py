@@ -23,7 +23,7 @@ from kvshim.backup.layout.names import (
     FullBackupName,
     TimelineName,
 )
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.store.backend.backend import Backend
 from kvshim.store.mvcc.store import Store
 from raft.interface import Entry, Index, Term
@@ -125,7 +125,7 @@ class Past:
             [TimeMark(name.time_ms, name.last.index)],
             name.time_ms,
             cluster_id=int(self._cluster, 16),
-            cluster_version=FORMAT_VERSION,
+            cluster_version=AUTOMATIC_VERSION,
             cipher=None,
         )[1]
 

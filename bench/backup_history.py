@@ -41,7 +41,7 @@ from kvshim.backup.restore.rebuild import ReplayResult, replay_changes
 from kvshim.backup.work import full_backup_upload
 from kvshim.backup.work.jobs import Job, UploadJob
 from kvshim.base.types import NO_LEASE
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply.replay import Replay
@@ -179,7 +179,7 @@ class Day:
                 moments,
                 self._now_ms,
                 cluster_id=_CLUSTER,
-                cluster_version=FORMAT_VERSION,
+                cluster_version=AUTOMATIC_VERSION,
                 cipher=None,
             )
             self._put(name.file, data)
@@ -194,7 +194,7 @@ class Day:
         store.copy(path, lambda _: None)
         job = UploadJob(
             Job(str(self.place), "", (), _CLUSTER, 1, 0, 0, None),
-            FORMAT_VERSION,
+            AUTOMATIC_VERSION,
             (self._timeline.number, self._timeline.begun_ms),
             (self._index, _TERM, 0),
             self._now_ms,

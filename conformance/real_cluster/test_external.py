@@ -7,7 +7,7 @@ import pytest
 from conformance.real_cluster import external, kubeadm
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.node import CommandFailed, Node
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION, FORMAT_VERSION
 from tests.support.waiting import wait_until
 
 PREVIOUS_FORMAT = 7
@@ -72,7 +72,7 @@ def rollback(lab):
 def upgrade(lab):
     for node in lab.nodes:
         upgrade_member(lab, node)
-    wait_until(lambda: versions(lab[1])[0] == FORMAT_VERSION, 60, every=1)
+    wait_until(lambda: versions(lab[1])[0] == AUTOMATIC_VERSION, 60, every=1)
     assert "Compiled: yes" in lab[1].run("kvshim version")
     external.check_cluster(lab)
 

@@ -13,7 +13,7 @@ from conformance.real_cluster import external, hosted, kubeadm
 from conformance.real_cluster.hosted import KUBECTL
 from conformance.real_cluster.network import OUTSIDE
 from conformance.real_cluster.node import CommandFailed
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.logs import LogEvent
 from tests.support.waiting import wait_until
 
@@ -276,13 +276,13 @@ def failed_upgrade(lab):
 
 def upgrade(lab):
     node = lab[1]
-    assert hosted.status(node)["cluster_version"] < FORMAT_VERSION
+    assert hosted.status(node)["cluster_version"] < AUTOMATIC_VERSION
     revision = hosted.status(node)["revision"]
     with no_failed_requests(lab):
         shutil.copytree(hosted.MANIFESTS, node.path("kubernetes"), dirs_exist_ok=True)
         node.follow("front-ends-apply")
         pods = settle(lab, 3)
-    wait_until(lambda: hosted.status(node)["cluster_version"] == FORMAT_VERSION, 60, every=2)
+    wait_until(lambda: hosted.status(node)["cluster_version"] == AUTOMATIC_VERSION, 60, every=2)
     assert hosted.status(node)["revision"] < revision + 1_000_000, "the revision was raised"
     for pod in pods:
         assert LogEvent.HISTORY_LOST not in node.run(f"{KUBECTL} logs {name_of(pod)}")

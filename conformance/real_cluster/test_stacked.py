@@ -9,6 +9,7 @@ from conformance.real_cluster import kubeadm
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.images import VERSIONS
 from conformance.real_cluster.node import CommandFailed, Node
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.logs import LogEvent
 
 IN_POD = 'kubectl -n kube-system exec "etcd-$(hostname)" --'
@@ -72,7 +73,7 @@ def upgrade(lab):
         upgrade_node(node, lab.current)
     assert_voters(lab, lab.current)
     after = status(lab[1])
-    assert before < after["cluster_version"] == after["program_version"]
+    assert before < after["cluster_version"] == AUTOMATIC_VERSION
 
 
 def upgrade_kubernetes(lab):

@@ -21,6 +21,7 @@ from kvshim.admin.status import (
     View,
 )
 from kvshim.base.text import utc
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.cli.output import LABELS, Style, table
 from kvshim.cluster.operator.diagnosis import REHEARSAL_CODE
 
@@ -179,7 +180,7 @@ def _versions(view: MemberView) -> Iterator[str]:
     runs_at = view.cluster_version
     listed = {_name(member): member.program_version for member in view.members}
     known = {version for version in listed.values() if version} | {view.program_version}
-    if known != {runs_at}:
+    if len(known) > 1 or runs_at < min(view.program_version, AUTOMATIC_VERSION):
         named = ", ".join(f"{name} {version or '?'}" for name, version in sorted(listed.items()))
         yield f"Cluster version {runs_at}; highest version that each member supports: {named}"
 

@@ -26,7 +26,7 @@ from kvshim.backup.layout.names import (
     cluster_folder,
 )
 from kvshim.base.types import KeyRange
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.pb.etcd import auth_pb2, rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply.replay import Replay
@@ -65,7 +65,7 @@ class Source:
     cipher: Cipher | None = None
     seed: int = 1
     time_ms: int = BEGIN_MS
-    cluster_version: int = FORMAT_VERSION
+    cluster_version: int = AUTOMATIC_VERSION
     value_bytes: int = 20
     contents: dict[int, Content] = field(default_factory=dict)
     """By entry."""

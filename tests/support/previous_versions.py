@@ -25,7 +25,7 @@ print(getattr(version, "FORMAT_VERSION", 1))
 """
 SET_VERSION = """
 import kvshim.base.version
-kvshim.base.version.FORMAT_VERSION = {version}
+kvshim.base.version.FORMAT_VERSION = kvshim.base.version.AUTOMATIC_VERSION = {version}
 from kvshim.store.apply.versions import LEAST_VERSIONS
 LEAST_VERSIONS.update({least})
 """
@@ -84,7 +84,7 @@ def previous_version(directory: Path, commit: str = LAST_COMMIT) -> Previous:
 
 
 def made_up_program(version: int, **least: int) -> tuple[str, ...]:
-    """The present program, with `version` as its newest cluster version.
+    """The present program, with `version` as its newest cluster version, to which it rises.
 
     `least` gives the cluster version from which on the program proposes a kind of command.
     """

@@ -20,7 +20,7 @@ from typing import Any, Final
 from kvshim.admin.status import NOT_COUNTED, BackupReport, MemberStatus, MemberView, NodeStatus
 from kvshim.backup.layout.times import format_time
 from kvshim.base.types import KeyRange, LeaseID
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION, FORMAT_VERSION
 from kvshim.cluster.operator.status_values import with_diagnosis
 from kvshim.cluster.upkeep.times_file import TimeNote, TimesFile
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT
@@ -319,7 +319,7 @@ def _status(start_ms: int, revision: int, size: int) -> NodeStatus:
         revision=revision,
         applied_index=revision,
         commit_index=revision,
-        cluster_version=FORMAT_VERSION,
+        cluster_version=AUTOMATIC_VERSION,
         program_version=FORMAT_VERSION,
         db_bytes=size,
         db_bytes_in_use=size,

@@ -10,7 +10,7 @@ import pytest
 
 from kvshim.base.errors import ClusterTooOld
 from kvshim.base.requests import put_of
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.cluster.membership import cluster_version as module
 from kvshim.cluster.membership.cluster_version import ClusterVersion, VersionRaiser
 from kvshim.cluster.membership.members import MemberRegistry
@@ -106,10 +106,10 @@ class Raising:
 @pytest.mark.parametrize(
     ("announced", "proposed"),
     [
-        ({2: FORMAT_VERSION, 3: FORMAT_VERSION}, [FORMAT_VERSION]),
-        ({2: FORMAT_VERSION + 1, 3: FORMAT_VERSION + 2}, [FORMAT_VERSION]),
-        ({2: FORMAT_VERSION, 3: 1}, []),
-        ({2: FORMAT_VERSION}, []),
+        ({2: AUTOMATIC_VERSION, 3: AUTOMATIC_VERSION}, [AUTOMATIC_VERSION]),
+        ({2: AUTOMATIC_VERSION + 1, 3: AUTOMATIC_VERSION + 2}, [AUTOMATIC_VERSION]),
+        ({2: AUTOMATIC_VERSION, 3: 1}, []),
+        ({2: AUTOMATIC_VERSION}, []),
         ({}, []),
     ],
     ids=["all", "newer than this one", "a learner is older", "one is away", "all are"],
@@ -123,9 +123,9 @@ async def test_cluster_version_is_raised_to_what_all_members_announce(
 
 
 async def test_cluster_version_is_raised_once_by_the_leader() -> None:
-    node = Raising({2: FORMAT_VERSION, 3: FORMAT_VERSION})
+    node = Raising({2: AUTOMATIC_VERSION, 3: AUTOMATIC_VERSION})
     node.leadership.observe(2, 2)
     assert await node.run() == []
     node.leadership.observe(1, 3)
-    assert await node.run() == [FORMAT_VERSION]
-    assert await node.run() == [FORMAT_VERSION]
+    assert await node.run() == [AUTOMATIC_VERSION]
+    assert await node.run() == [AUTOMATIC_VERSION]

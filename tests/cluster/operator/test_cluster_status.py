@@ -14,7 +14,7 @@ from kvshim.admin.calls import Empty
 from kvshim.admin.status import Cause, Severity
 from kvshim.base.errors import ClusterHasNoLeader, StorageError
 from kvshim.base.json_values import to_json
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import MemberCalls
@@ -122,7 +122,7 @@ class FakeMember:
             proposals=cast(Any, SimpleNamespace(list_alarms=self.write)),
             reader=cast(Any, SimpleNamespace(confirmed=lambda: self.read())),  # noqa: PLW0108 - replaced
             registry=registry,
-            version=ClusterVersion(FORMAT_VERSION),
+            version=ClusterVersion(AUTOMATIC_VERSION),
             alarms=Alarms((), ME),
             limit_hits=cast(Any, None),
             logger=cast(Any, None),

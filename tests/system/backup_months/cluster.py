@@ -1,6 +1,6 @@
 """A cluster without Raft: an entry is applied at once, and reaches every connected member's log."""
 
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.config.model import RetentionFlags
 from kvshim.pb.etcd.rpc_pb2 import PutRequest
 from kvshim.pb.kvshim.command_pb2 import Command
@@ -20,7 +20,7 @@ KEYS = 5
 class Cluster:
     """Begins with the one member in `store`. `life` is its model."""
 
-    version = FORMAT_VERSION
+    version = AUTOMATIC_VERSION
 
     def __init__(self, world, life, store, *, flags=NO_FLAGS, secret=None, offset_ms=0):
         self.world, self.life, self.store = world, life, store

@@ -12,7 +12,7 @@ from kvshim.backup.destination.blocking_calls import BlockingCalls
 from kvshim.backup.layout import encryption
 from kvshim.backup.layout.times import format_moment
 from kvshim.backup.sending import configured_destination
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.config.url import parse_url
 from kvshim.node.startup import recovery, restored_member
 from kvshim.pb.kvshim.member_pb2 import Member as StoredMember
@@ -124,7 +124,7 @@ class World:
     def found(self, cluster_id, **member):
         store = Store(Backend.open(self.new_directory() / "kv.db"))
         with store.write() as batch:
-            batch.raise_format_version(FORMAT_VERSION)
+            batch.raise_format_version(AUTOMATIC_VERSION)
             store_cluster(batch, cluster_id)
             store_founding(batch, secrets.randbits(64))
             store_members(batch, [StoredMember(id=1)])

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import pytest
 
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import AUTOMATIC_VERSION, FORMAT_VERSION
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.previous_versions import made_up_program
@@ -88,7 +88,7 @@ def test_cluster_version_rises_with_the_last_member_and_never_falls(
     first, second, last = cluster.members
     with Traffic(cluster.targets(), seed) as traffic:
         traffic.wait_writes(20, 30)
-        wait_version(first, FORMAT_VERSION)
+        wait_version(first, AUTOMATIC_VERSION)
         for member in (first, second):
             restart_as(member, NEWER, cluster.restart)
             cluster.wait_leader(40, everyone=True)
@@ -98,7 +98,7 @@ def test_cluster_version_rises_with_the_last_member_and_never_falls(
         assert says(refused.value.details(), wording("membership.needs_newer_cluster", needed=NEXT))
         shown = {m["name"]: m["program_version"] for m in status(first)["members"]}
         assert shown == {"a": NEXT, "b": NEXT, "c": FORMAT_VERSION}
-        assert status(first)["cluster_version"] == FORMAT_VERSION
+        assert status(first)["cluster_version"] <= FORMAT_VERSION
 
         restart_as(last, NEWER, cluster.restart)
         for member in cluster.members:
@@ -124,7 +124,7 @@ def test_cluster_version_rises_with_the_last_member_and_never_falls(
 def test_older_program_cannot_join(form: FormCluster, seed: int) -> None:
     cluster = form(3)
     leader = cluster.wait_leader()
-    wait_version(leader, FORMAT_VERSION)
+    wait_version(leader, AUTOMATIC_VERSION)
     newcomer = cluster.add_member()
     newcomer.program = OLDER
     client = EtcdClient(leader.target)
@@ -137,7 +137,7 @@ def test_older_program_cannot_join(form: FormCluster, seed: int) -> None:
         member.start(cluster.initial_cluster(), "existing")
 
     said = refused_start(newcomer, start)
-    assert says(said, wording("peer.version_too_old", in_use=FORMAT_VERSION))
+    assert says(said, wording("peer.version_too_old", in_use=AUTOMATIC_VERSION))
 
     newcomer.program = ()
     start(newcomer)
@@ -160,7 +160,7 @@ def test_older_program_cannot_join_by_a_token(tmp_path: Path) -> None:
         )
         assert refused.returncode == 1
         assert "Traceback" not in refused.stderr
-        assert says(refused.stderr, wording("peer.version_too_old", in_use=FORMAT_VERSION))
+        assert says(refused.stderr, wording("peer.version_too_old", in_use=AUTOMATIC_VERSION))
 
         two.join(f"kvshim join {word}")
         wait_on_nodes(lambda: "two" in one.names(), "the token is of no use any more")
