@@ -39,6 +39,8 @@ class MockS3:
     """Code and message by name."""
     checksums: str = "optional"
     """Or "required", as with Object Lock, or "refused"."""
+    conditions: str = "obeyed"
+    """Or "ignored", or "refused"."""
     ranges: str = "obeyed"
     """Or "ignored", "status 200", "no header" or "short"."""
     silence: threading.Event | None = None
@@ -162,11 +164,21 @@ class _Handler(BaseHTTPRequestHandler):
             return self.refuse(501, "NotImplemented")
         if checksum and base64.b64decode(checksum) != hashlib.sha256(self.body).digest():
             return self.refuse(400, "BadDigest")
+        if "If-None-Match" in self.headers and self.s3.conditions != "ignored":
+            return self.put_if_absent()
         if "partNumber" in self.query:
             self.s3.parts[int(self.query["partNumber"])] = self.body
         else:
             self.s3.files[self.name] = self.body
         return self.answer(200, **({_CHECKSUM: checksum} if checksum else {}))
+
+    def put_if_absent(self):
+        if self.s3.conditions == "refused":
+            return self.refuse(501, "NotImplemented")
+        with _COUNTING:
+            exists = self.name in self.s3.files
+            self.s3.files.setdefault(self.name, self.body)
+        return self.refuse(412, "PreconditionFailed") if exists else self.answer(200)
 
     def on_post(self):
         self.s3.files[self.name] = b"".join(part for _, part in sorted(self.s3.parts.items()))

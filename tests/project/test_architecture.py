@@ -29,6 +29,7 @@ LAYERS = [
     "serving.api",
     "notifications",
     "backup",
+    "backup.ballots",
     "backup.sending",
     "backup.work",
     "backup.restore",

@@ -12,8 +12,8 @@ import os
 import secrets
 import time
 from bisect import bisect_left, bisect_right
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -210,18 +210,8 @@ class Folder:
     ) -> _T:
         if seconds is None:
             seconds = SECONDS_MAX + size / BYTES_PER_SECOND_MIN
-        try:
+        with folder_errors(self.path):
             return await self._calls.run(work, seconds)
-        except CallTimeout:
-            raise DestinationError(
-                f"{self.path} is not responding: check that its server is reachable"
-            ) from None
-        except OSError as error:
-            reason = _ADVICE.get(error.errno or 0, error.strerror or error)
-            if isinstance(error, FileNotFoundError):
-                reason = f"{error.filename} does not exist"
-            kind = LostFile if error.errno in _LOST else DestinationError
-            raise kind(f"cannot use {self.path}: {reason}") from error
 
     # -- on a thread
 
@@ -338,6 +328,29 @@ def _with_estimated_sizes(top: Path, folder: str, names: list[str]) -> list[Stor
     return _with_sizes(top, folder, names)
 
 
+@contextmanager
+def folder_errors(path: Path) -> Iterator[None]:
+    """Raise the errors of `BlockingCalls` on a destination as `DestinationError`."""
+    try:
+        yield
+    except CallTimeout:
+        raise DestinationError(
+            f"{path} is not responding: check that its server is reachable"
+        ) from None
+    except OSError as error:
+        reason = _ADVICE.get(error.errno or 0, error.strerror or error)
+        if isinstance(error, FileNotFoundError):
+            reason = f"{error.filename} does not exist"
+        kind = LostFile if error.errno in _LOST else DestinationError
+        raise kind(f"cannot use {path}: {reason}") from error
+
+
+def not_a_directory(path: Path) -> DestinationError:
+    return DestinationError(
+        f"{path} is not a directory: create it, or mount the backup volume there"
+    )
+
+
 def unmounted(path: Path) -> DestinationError:
     """The error for a previously used folder that has lost its id file."""
     return DestinationError(
@@ -349,9 +362,7 @@ def unmounted(path: Path) -> DestinationError:
 def _read_or_create_id(path: Path) -> str:
     """The id of a folder; empty if it is read-only and has none, like some copies of backups."""
     if not path.is_dir():
-        raise DestinationError(
-            f"{path} is not a directory: create it, or mount the backup volume there"
-        )
+        raise not_a_directory(path)
     file = path / ID_NAME
     try:
         with created(file) as made:

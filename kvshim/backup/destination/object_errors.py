@@ -164,6 +164,11 @@ def was_refused(error: Exception) -> bool:
     return was_about_one_file(error) or "invalid DeleteObjects response" in str(error)
 
 
+def was_unsupported(error: Exception) -> bool:
+    """Could a request that `was_refused` have had a header that the server does not support?"""
+    return _status(error) in ("400", "501")
+
+
 def was_about_one_file(error: Exception) -> bool:
     """Did the server run a bulk delete, and report a failure for one file?"""
     return _CODE_OF_FILE.search(str(error)) is not None

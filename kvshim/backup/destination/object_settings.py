@@ -112,6 +112,12 @@ def client_of(environ: Mapping[str, str], cloud: Cloud) -> dict[str, bool | byte
     return options
 
 
+def endpoint_host(environ: Mapping[str, str], cloud: Cloud) -> str:
+    """The host that the variables name; empty for the cloud's own."""
+    url = next((environ[name] for name in cloud.endpoints if name in environ), "")
+    return re.sub(r"^\w+://\[?|]?(:\d+)?(/.*)?$", "", url)
+
+
 def has_identity(environ: Mapping[str, str], cloud: Cloud) -> bool:
     """Do the variables contain credentials? If not, the instance metadata service is queried."""
     return any(name in environ for name in cloud.identity)

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 import obstore
+from obstore.exceptions import AlreadyExistsError
 
 from kvshim.backup.destination.batched_delete import delete_in_batches
 from kvshim.backup.destination.destinations import (
@@ -38,6 +39,7 @@ from kvshim.backup.destination.object_errors import (
     was_about_one_file,
     was_interrupted,
     was_refused,
+    was_unsupported,
 )
 from kvshim.backup.destination.object_listing import ObjectListing
 from kvshim.backup.destination.object_settings import CLOUDS, has_identity
@@ -87,11 +89,29 @@ class ObjectStore:
     def id(self) -> str:
         return redacted_url(self._url)
 
-    async def put(self, name: str, data: bytes) -> None:
+    async def put(self, name: str, data: bytes, repeats: int = _REPEATS) -> None:
         def send() -> Awaitable[object]:
             return obstore.put_async(self._clients.small, name, data, use_multipart=False)
 
-        await self._upload(lambda: self._call(send))
+        await self._upload(lambda: self._call(send, repeats=repeats))
+
+    async def create(self, name: str, data: bytes) -> bool:
+        """Write a small file; False if it exists. Not atomic on every server, and not repeated."""
+
+        async def send() -> bool:
+            with suppress(AlreadyExistsError):
+                await obstore.put_async(self._clients.small, name, data, mode="create")
+                return True
+            return False
+
+        try:
+            return await self._upload(lambda: self._call(send, repeats=0))
+        except _Refused as refusal:
+            if not was_unsupported(refusal.error):
+                raise
+        if is_new := not await self.exists(name):
+            await self.put(name, data, repeats=0)
+        return is_new
 
     async def put_file(self, name: str, path: Path) -> None:
         """Retry the upload once if the server has lost its parts.
@@ -116,14 +136,14 @@ class ObjectStore:
         except _PartsLost:
             await self._upload(upload)
 
-    async def _upload(self, upload: Callable[[], Awaitable[object]]) -> None:
+    async def _upload(self, upload: Callable[[], Awaitable[_T]]) -> _T:
         try:
-            await upload()
+            return await upload()
         except _Refused as refusal:
             if not wants_checksum(refusal.error):
                 raise
             await asyncio.to_thread(self._clients.add_checksums)
-            await upload()
+            return await upload()
 
     async def get(self, name: str) -> bytes:
         async def read() -> bytes:
@@ -248,7 +268,7 @@ class ObjectStore:
     ) -> _T:
         """Run a request, and retry it if the connection breaks.
 
-        All requests made here are idempotent, which the library does not know: it gives up when a
+        Most requests made here are idempotent, which the library does not know: it gives up when a
         server closes an idle connection just as it is reused.
         """
         interruption: ConnectionInterrupted | None = None

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 from importlib import import_module
 
 from kvshim.backup.destination.destinations import (
@@ -21,17 +23,24 @@ async def open_destination(url: str, known_id: str = "") -> Destination:
     With `known_id`, also raises if the destination has changed, as after a disk was unmounted.
     """
     if url.startswith(OBJECT_STORES):
-        try:
+        with needing_library(url):
             await asyncio.to_thread(import_module, "kvshim.backup.destination.object_store")
             from kvshim.backup.destination.object_store import ObjectStore
-        except ImportError:
-            raise DestinationError(
-                f"{redacted_url(url)} needs a library that is missing: {install_advice('backup')}"
-            ) from None
         return await ObjectStore.open(url)
     from kvshim.backup.destination.folder import Folder
 
     return await Folder.open(path_of(url), known_id)
+
+
+@contextmanager
+def needing_library(url: str) -> Iterator[None]:
+    """Raise a failed import as `DestinationError`."""
+    try:
+        yield
+    except ImportError:
+        raise DestinationError(
+            f"{redacted_url(url)} needs a library that is missing: {install_advice('backup')}"
+        ) from None
 
 
 async def open_to_read(url: str) -> Destination:

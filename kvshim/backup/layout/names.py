@@ -16,6 +16,7 @@ so a listing is sorted by entry. Times are UTC, in milliseconds.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final, Self
@@ -142,6 +143,19 @@ class TimelineName:
 def cluster_folder(cluster_id: int) -> str:
     """The folder of a cluster."""
     return f"{cluster_id:016x}/"
+
+
+def ballot_box_folder(cluster_id: int, founding_id: int) -> str:
+    """The folder of a cluster's ballots. It is outside all folders that hold backups."""
+    return f"tie-breaker/{cluster_id:016x}-{founding_id:016x}/"
+
+
+def ballot_folder(ballot: int) -> str:
+    return f"{ballot:016x}/"
+
+
+def ballots_named(folders: Iterable[str]) -> list[int]:
+    return sorted({int(name, 16) for name in folders if re.fullmatch("[0-9a-f]{16}", name)})
 
 
 def cluster_named(folder: str) -> int | None:

@@ -1,0 +1,1 @@
+"""The tie-breaker's ballots, in a folder or an object store."""

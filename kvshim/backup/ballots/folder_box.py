@@ -1,0 +1,231 @@
+"""Ballots in a folder on a network share. Event loop; each file system call runs on a thread.
+
+NFS clients cache names, missing ones too, but ask the server about whatever is opened. So each
+folder of a path is opened in turn, and a file is overwritten in place: after a rename, the other
+machine could still read the old file. A partly overwritten ticket is not valid, which is safe.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import stat
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from errno import EINVAL, EMLINK, ENOSYS, ENOTEMPTY, ENOTSUP, EPERM
+from pathlib import Path
+from typing import Final, TypeVar
+
+from kvshim.backup.ballots.locality import is_local_device
+from kvshim.backup.destination.blocking_calls import BlockingCalls
+from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.destination.folder import ID_NAME, folder_errors, not_a_directory, unmounted
+from kvshim.backup.layout.names import ballot_folder, ballots_named
+from kvshim.base.threads import start_thread
+from kvshim.cluster.tie_breaker.ballots import CLAIM, BallotBox, BallotFiles
+
+_T = TypeVar("_T")
+
+SECONDS_MAX: Final = 8.0
+"""A call that takes longer still wakes the server's disks for the next attempt."""
+
+
+class FolderBallotBox(BallotBox):
+    """The ballots in `folder`, which is relative to the destination at `path`."""
+
+    def __init__(self, path: Path, folder: str, data_dir: Path) -> None:
+        self._path, self._folder, self._data_dir = path, folder, data_dir
+        self._calls = BlockingCalls()
+
+    async def is_local(self) -> bool:
+        def query(handles: ExitStack) -> bool:
+            device = os.fstat(self._mounted(handles)).st_dev
+            if device == self._data_dir.stat().st_dev:
+                raise DestinationError(
+                    f"{self._path} is on the same disk as the data directory: mount a share of a "
+                    "third machine there, or set --backup-to to an object store"
+                )
+            return is_local_device(device)
+
+        return await self.call(query)
+
+    async def add(self, ballot: int) -> None:
+        def create(handles: ExitStack) -> None:
+            parent = self._mounted(handles)
+            for name in Path(self._folder, ballot_folder(ballot)).parts:
+                with suppress(FileExistsError):
+                    os.mkdir(name, 0o700, dir_fd=parent)
+                child = _descend(handles, parent, name)
+                _inherit_access(child, parent, 0o2777)
+                _sync_folder(parent)
+                parent = child
+
+        await self.call(create)
+
+    @asynccontextmanager
+    async def open(self, ballot: int) -> AsyncIterator[BallotFiles]:
+        files = _OpenBallot(self)
+        try:
+            await files.open(self._path, self._folder + ballot_folder(ballot))
+            yield files
+        finally:
+            start_thread(files.close, "backup folder")
+
+    async def ballots(self) -> list[int]:
+        def query(handles: ExitStack) -> list[str]:
+            with suppress(FileNotFoundError):
+                return os.listdir(_descend(handles, self._mounted(handles), self._folder))
+            return []
+
+        return ballots_named(await self.call(query))
+
+    async def delete(self, ballot: int) -> None:
+        def remove(handles: ExitStack) -> None:
+            with suppress(FileNotFoundError):
+                box = _descend(handles, self._mounted(handles), self._folder)
+                folder = _descend(handles, box, ballot_folder(ballot))
+                for name in sorted(os.listdir(folder), key=lambda name: name == CLAIM):
+                    with suppress(FileNotFoundError, IsADirectoryError):  # a NAS adds its index
+                        os.unlink(name, dir_fd=folder)
+                _sync_folder(folder)
+                with _ignoring(ENOTEMPTY):  # a check was under way; the next renewal deletes it
+                    os.rmdir(ballot_folder(ballot), dir_fd=box)
+
+        await self.call(remove)
+
+    async def call(self, work: Callable[[ExitStack], _T]) -> _T:
+        """Run `work` on a thread, and close its handles there."""
+
+        def run() -> _T:
+            with ExitStack() as handles:
+                return work(handles)
+
+        with folder_errors(self._path):
+            return await self._calls.run(run, SECONDS_MAX)
+
+    def _mounted(self, handles: ExitStack) -> int:
+        """Open the destination, unless it is a bare mount point."""
+        if not self._path.is_dir():
+            raise not_a_directory(self._path)
+        top = _open(handles, None, self._path, os.O_DIRECTORY)
+        try:
+            os.stat(ID_NAME, dir_fd=top)
+        except FileNotFoundError:
+            raise unmounted(self._path) from None
+        return top
+
+
+class _OpenBallot(BallotFiles):
+    def __init__(self, box: FolderBallotBox) -> None:
+        self._box = box
+        self._handles: ExitStack | None = ExitStack()
+        self._folder: int | None = None
+        self._lock = threading.Lock()
+        """Keeps the handle open for a call that has timed out: its number would be reused."""
+
+    async def open(self, path: Path, folder: str) -> None:
+        def find(_: ExitStack) -> None:
+            with self._lock, suppress(FileNotFoundError):
+                if self._handles is not None:
+                    top = _open(self._handles, None, path, os.O_DIRECTORY)
+                    self._folder = _descend(self._handles, top, folder)
+
+        await self._box.call(find)
+
+    def close(self) -> None:
+        with self._lock, suppress(OSError), self._handles or ExitStack():
+            self._handles = self._folder = None
+
+    async def read(self, name: str) -> bytes | None:
+        def read(handles: ExitStack, folder: int) -> bytes | None:
+            with suppress(FileNotFoundError):
+                return os.read(_open(handles, folder, name, os.O_RDONLY), 4096)
+            return None
+
+        return None if self._folder is None else await self._call(read)
+
+    async def create(self, name: str, data: bytes) -> bool:
+        return await self._call(lambda _, folder: _create(folder, name, data))
+
+    async def overwrite(self, name: str, data: bytes) -> None:
+        def write(_: ExitStack, folder: int) -> None:
+            _write(folder, name, data, os.O_CREAT)
+            _sync_folder(folder)
+
+        await self._call(write)
+
+    async def _call(self, work: Callable[[ExitStack, int], _T]) -> _T:
+        def run(handles: ExitStack) -> _T:
+            with self._lock, suppress(FileNotFoundError):
+                if self._folder is not None:
+                    return work(handles, self._folder)
+            raise DestinationError(
+                "the ballot's folder is missing: check that the backup destination is mounted"
+            )
+
+        return await self._box.call(run)
+
+
+def _create(folder: int, name: str, data: bytes) -> bool:
+    """Links a synced draft if the share has hard links: a crash can leave a new file empty."""
+    draft = f"draft-{secrets.token_hex(8)}"
+    try:
+        _write(folder, draft, data, os.O_CREAT | os.O_EXCL)
+        with _ignoring(EPERM, ENOTSUP, ENOSYS, EMLINK, EINVAL):
+            os.link(draft, name, src_dir_fd=folder, dst_dir_fd=folder)
+            return True
+        _write(folder, name, data, os.O_CREAT | os.O_EXCL)
+    except FileExistsError:
+        return False
+    finally:
+        with suppress(OSError):
+            os.unlink(draft, dir_fd=folder)
+        _sync_folder(folder)
+    return True
+
+
+def _write(folder: int, name: str, data: bytes, flags: int) -> None:
+    with ExitStack() as handles:
+        handle = _open(handles, folder, name, os.O_WRONLY | flags)
+        _inherit_access(handle, folder, 0o666)
+        with os.fdopen(handle, "wb", closefd=False) as file:
+            file.write(data)
+            file.truncate()
+        os.fsync(handle)
+
+
+def _open(handles: ExitStack, parent: int | None, name: str | Path, flags: int) -> int:
+    """Follows no link inside the destination, where other machines can write."""
+    handle = os.open(name, flags if parent is None else flags | os.O_NOFOLLOW, 0o600, dir_fd=parent)
+    handles.callback(os.close, handle)
+    return handle
+
+
+def _descend(handles: ExitStack, parent: int, folder: str) -> int:
+    for name in Path(folder).parts:
+        parent = _open(handles, parent, name, os.O_DIRECTORY)
+    return parent
+
+
+def _inherit_access(handle: int, parent: int, bits: int) -> None:
+    """The nodes may run as different users. Whoever may replace a file anyway may write it."""
+    about = os.fstat(parent)
+    if not about.st_mode & stat.S_ISVTX:
+        with suppress(OSError):  # it is the other user's, or the share has no owners
+            os.fchmod(handle, (about.st_mode | stat.S_IRWXU) & bits)
+            os.fchown(handle, -1 if os.geteuid() else about.st_uid, about.st_gid)
+
+
+def _sync_folder(folder: int) -> None:
+    with _ignoring(EINVAL, ENOTSUP):  # some shares leave that to their server
+        os.fsync(folder)
+
+
+@contextmanager
+def _ignoring(*codes: int) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in codes:
+            raise

@@ -1,0 +1,42 @@
+"""Does this machine serve the destination? Then both would fail together. Functions block."""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+MOUNTS: Final = Path("/proc/self/mountinfo")
+
+_SHARED: Final = r"nfs4?|cifs|smb3|ceph|lustre|gfs2|ocfs2|9p|virtiofs|vboxsf|fuse(\..*)?"
+"""Types of file systems that another machine may serve."""
+
+
+def is_local_device(device: int) -> bool:
+    """Looks up the device, not a path: a bind mount in a container has that of its source."""
+    if not MOUNTS.exists():
+        return False  # only Linux tells
+    for line in MOUNTS.read_text(errors="replace").splitlines():
+        mount, _, source = line.partition(" - ")
+        is_same = mount.split()[2:3] == [f"{os.major(device)}:{os.minor(device)}"]
+        if is_same and re.fullmatch(_SHARED, source.split()[0]):
+            server = re.search(r"[ ,]addr=([^,]+)", source)
+            return server is not None and is_local_host(server[1])
+    return True
+
+
+def is_local_host(host: str) -> bool:
+    """Sends nothing to the host. A bind alone would accept any address with `ip_nonlocal_bind`,
+    which is common beside keepalived."""
+    with suppress(OSError, UnicodeError):  # a proxy may know the name
+        for family, kind, _, _, address in socket.getaddrinfo(host, 9, type=socket.SOCK_DGRAM):
+            with suppress(OSError), socket.socket(family, kind) as probe:
+                if family == socket.AF_INET:  # IPv6 prefers the same address by itself
+                    probe.bind((address[0], 0))
+                probe.connect(address)
+                if probe.getsockname()[0] == probe.getpeername()[0]:
+                    return True
+    return False

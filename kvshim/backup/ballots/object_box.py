@@ -1,0 +1,86 @@
+"""Ballots in an object store. Event loop."""
+
+from __future__ import annotations
+
+import os
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import TYPE_CHECKING, Final
+
+from kvshim.backup.ballots.locality import is_local_host
+from kvshim.backup.destination.blocking_calls import BlockingCalls, CallTimeout
+from kvshim.backup.destination.destinations import DestinationError, LostFile
+from kvshim.backup.destination.object_clients import RequestTimes
+from kvshim.backup.destination.object_settings import CLOUDS, endpoint_host
+from kvshim.backup.destination.object_store import ObjectStore
+from kvshim.backup.layout.names import ballot_folder, ballots_named
+from kvshim.cluster.tie_breaker.ballots import CLAIM, BallotBox, BallotFiles
+
+if TYPE_CHECKING:
+    from obstore.store import ClientConfig, RetryConfig
+
+_IDLE: Final = timedelta(seconds=1)
+"""A connection is reused only this long: a router may have dropped an older one without notice."""
+
+
+class _SingleAttempt(RequestTimes):
+    def client(self, seconds: float) -> ClientConfig:
+        limit = timedelta(seconds=seconds)
+        return {"timeout": limit, "connect_timeout": limit, "pool_idle_timeout": _IDLE}
+
+    def retries(self, seconds: float) -> RetryConfig:
+        return {**super().retries(seconds), "max_retries": 0}
+
+
+TIMES: Final = _SingleAttempt(small=8.0)
+"""The failed node may have been the first name server, which costs a new connection 5 s."""
+
+
+class ObjectBallotBox(BallotBox):
+    """`store` must have been opened with `TIMES`."""
+
+    def __init__(self, store: ObjectStore, folder: str) -> None:
+        self._store, self._folder = store, folder
+        self._calls = BlockingCalls()
+
+    async def is_local(self) -> bool:
+        host = endpoint_host(os.environ, CLOUDS[self._store.id.partition(":")[0]])
+        try:
+            return bool(host) and await self._calls.run(lambda: is_local_host(host), TIMES.small)
+        except (CallTimeout, OSError):
+            raise DestinationError(f"cannot resolve {host} in time: check DNS") from None
+
+    async def add(self, ballot: int) -> None:
+        """An object store has no folders."""
+
+    def open(self, ballot: int) -> nullcontext[BallotFiles]:
+        return nullcontext(_BallotObjects(self._store, self._folder + ballot_folder(ballot)))
+
+    async def ballots(self) -> list[int]:
+        """Lists files, since some servers keep listing a folder that has become empty."""
+        files = await self._store.files(self._folder)
+        return ballots_named(file.name.split("/")[-2] for file in files)
+
+    async def delete(self, ballot: int) -> None:
+        folder = self._folder + ballot_folder(ballot)
+        names = {file.name for file in await self._store.files(folder)}
+        await self._store.delete(sorted(names - {folder + CLAIM}))
+        await self._store.delete(names & {folder + CLAIM})
+
+
+@dataclass(frozen=True, slots=True)
+class _BallotObjects(BallotFiles):
+    store: ObjectStore
+    folder: str
+
+    async def read(self, name: str) -> bytes | None:
+        with suppress(LostFile):
+            return await self.store.get(self.folder + name)
+        return None
+
+    async def create(self, name: str, data: bytes) -> bool:
+        return await self.store.create(self.folder + name, data)
+
+    async def overwrite(self, name: str, data: bytes) -> None:
+        await self.store.put(self.folder + name, data, repeats=0)
