@@ -26,6 +26,8 @@ class Profile(Enum):
 
 
 PROFILES_WITH_FAILURES = (Profile.MIXED, Profile.CHURN, Profile.MOVES)
+MEMBER_CHANGES = tuple(kind for kind in ChangeKind if kind <= ChangeKind.REMOVE)
+"""Another kind here would change the run of every seed."""
 
 
 @dataclass(slots=True)
@@ -236,7 +238,7 @@ class Failures:
         leader = self.leader()
         if leader is None:
             return
-        kind = self.world.random.choice(list(ChangeKind))
+        kind = self.world.random.choice(MEMBER_CHANGES)
         member = MemberId(self.world.random.choice(sorted(self.members)))
         if member in leader.removed():
             return

@@ -68,6 +68,9 @@ class Report:
 class Simulation:
     """A run; see the module."""
 
+    voter_counts: tuple[int, ...] = (1, 2, 3, 3, 3, 3, 4, 5, 5)
+    spare_counts: tuple[int, ...] = (0, 1, 2)
+
     def __init__(
         self,
         seed: int,
@@ -102,8 +105,8 @@ class Simulation:
             self.failures.churn_us = random.choice((5_000, 20_000, 60_000))
         elif profile is Profile.CALM:
             self.clients.pause_us = (50_000, 500_000)
-        voters = random.choice((1, 2, 3, 3, 3, 3, 4, 5, 5))
-        spares = random.choice((0, 1, 2))
+        voters = random.choice(self.voter_counts)
+        spares = random.choice(self.spare_counts)
         learners = random.choice((0, spares))
         old = voters + learners
         self.membership = Membership.of(range(1, voters + 1), range(voters + 1, old + 1))
@@ -146,7 +149,8 @@ class Simulation:
             if self.failures.profile is not Profile.CALM:
                 failures_us = WHOLE_TROUBLE_US
         self.world.run_until(failures_us)
-        self.failures.mend()
+        self._end_failures()
+        failures_us = self.world.now_us
         self.clients.pause_us = (5_000, 120_000)
         if self.full_stack is not None:
             self.world.run_until(failures_us + PEACE_US - 4_500_000)
@@ -177,6 +181,9 @@ class Simulation:
             self.files,
             sum(member.disk.full_stops for member in self.members.values()),
         )
+
+    def _end_failures(self) -> None:
+        self.failures.mend()
 
     def _ask_members_only(self) -> None:
         """Let clients call only the cluster's members, so that they get answers."""
