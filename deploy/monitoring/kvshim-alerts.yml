@@ -45,6 +45,20 @@ groups:
         annotations:
           summary: "The backup destination of {{ $labels.job }} contains backups of another cluster with the same cluster ID"
           description: "Either a second site uses the same destination, or this cluster has lost its data. Check with `kvshim backup list`."
+      - alert: KvshimOneCopy
+        expr: max by (job) (kvshim_tie_breaker_state{state="alone"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "One voter of {{ $labels.job }} continues alone, so new writes may have one copy"
+          description: "Keep it running, and bring back its partner. Run `kvshim status` to see the cause."
+      - alert: KvshimTieBreakerNotReady
+        expr: max by (job) (kvshim_tie_breaker_state{state="not-ready"}) > 0 unless max by (job) (kvshim_tie_breaker_state{state="alone"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The tie-breaker of {{ $labels.job }} is not ready, so no voter may fail"
+          description: "Do not stop or restart a voter. Run `kvshim status` to see the cause."
       - alert: KvshimDiskNearlyFull
         expr: kvshim_disk_free_bytes < 536870912 and kvshim_disk_free_bytes < kvshim_disk_size_bytes / 4
         for: 1m

@@ -55,7 +55,14 @@ class Empty:
     """A request or a reply without values."""
 
 
-STATUS: Final = AdminCall("status", Empty, NodeStatus)
+@dataclass(frozen=True, slots=True)
+class StatusRequest:
+    """A periodic caller `reuses_check` of the tie-breaker, since a bucket charges for requests."""
+
+    reuses_check: Annotated[bool | None, OMIT_NONE] = None
+
+
+STATUS: Final = AdminCall("status", StatusRequest, NodeStatus)
 
 
 @dataclass(frozen=True, slots=True)

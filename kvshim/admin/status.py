@@ -31,6 +31,15 @@ class Severity(StrEnum):
     INFO = "info"
 
 
+class PairMode(StrEnum):
+    """What the tie-breaker does, once it is turned on."""
+
+    READY = "ready"
+    NOT_READY = "not-ready"
+    ALONE = "alone"
+    UNUSED = "unused"
+
+
 @dataclass(frozen=True, slots=True)
 class Cause:
     """One problem: `text` describes it, `advice` says what to do. Neither ends in a full stop.
@@ -168,6 +177,7 @@ class MemberView:
     alarms: Annotated[Sequence[Alarm] | None, OMIT_NONE] = None
     wanted: RoleNumbers
     backups: Annotated[Sequence[BackupReport] | None, OMIT_NONE] = None
+    tie_breaker: Annotated[PairMode | None, OMIT_NONE] = None
     members: Sequence[MemberStatus]
     quorum: QuorumStatus
 

@@ -19,7 +19,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 
-from kvshim.admin.calls import STATUS, Empty
+from kvshim.admin.calls import STATUS, StatusRequest
 from kvshim.base.text import shell
 from kvshim.cli import systemd
 from kvshim.cli.admin_options import node_at
@@ -285,7 +285,9 @@ def _wait_for_start(data_dir: Path) -> _Start:
 def _needs_others(data_dir: Path) -> bool:
     """True if the node is running, and its cluster has other members."""
     try:
-        return len(node_at(data_dir).call(STATUS, Empty()).view.members) > 1
+        return (
+            len(node_at(data_dir).call(STATUS, StatusRequest(reuses_check=True)).view.members) > 1
+        )
     except AdminError as error:
         return str(error).startswith(NOT_BEGUN)
 

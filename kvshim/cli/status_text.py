@@ -16,6 +16,7 @@ from kvshim.admin.status import (
     MemberSummary,
     MemberView,
     NodeStatus,
+    PairMode,
     Severity,
     Status,
     View,
@@ -38,6 +39,13 @@ STYLES: Final = {
 }
 
 _NO_RESTORE_POINT: Final = "latest restore point unknown; `kvshim backup list` looks it up"
+
+_TIE_BREAKER: Final = {
+    PairMode.READY: "ready",
+    PairMode.NOT_READY: "not ready",
+    PairMode.ALONE: "won by one voter, which continues alone",
+    PairMode.UNUSED: "unused until there are exactly two voters",
+}
 
 _REACHED = {True: "yes", False: "no", None: "not asked"}
 _LABELS = {Severity.CRITICAL: "Problem", Severity.WARNING: "Warning", Severity.INFO: "Note"}
@@ -79,8 +87,10 @@ def _are_front_ends(view: View) -> bool:
 
 
 def _may_fail(view: View) -> str:
-    """Number of failures tolerated; members that were not asked may add to it."""
+    """Number of failures tolerated; members not asked, or an unseen tie-breaker, may add to it."""
     unknown = any(member.role == "voter" and member.reached is None for member in view.members)
+    if isinstance(view, ClientView) and not _are_front_ends(view):
+        unknown |= view.quorum.voters_reached == view.quorum.voters == 2
     return f"{view.quorum.failures_tolerated} {'or more ' if unknown else ''}may fail"
 
 
@@ -141,6 +151,8 @@ def _stores(view: ClientView) -> Iterator[str]:
 def _node_details(status: NodeStatus) -> Iterator[str]:
     view = status.view
     yield from _versions(view)
+    if view.tie_breaker:
+        yield f"Tie-breaker (experimental): {_TIE_BREAKER[view.tie_breaker]}"
     yield _store(view, "Store")
     if status.certificates:
         listed = (f"{each.kind} until {each.not_after or '?'}" for each in status.certificates)

@@ -40,6 +40,11 @@ class ServerMetrics:
             "etcd_server_leader_changes_seen_total",
             "Number of leader changes that this member has seen.",
         )
+        self.tie_breaker = lazy.gauges(
+            "kvshim_tie_breaker_state",
+            "1 for the tie-breaker's current state, else 0; only reported while it is turned on.",
+            ("state",),
+        )
         self.certificates = lazy.gauges(
             "kvshim_certificate_expiration_timestamp_seconds",
             "Unix time at which this member's certificate expires; 0 if it cannot be read.",

@@ -14,7 +14,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
-from kvshim.admin.calls import STATUS, Empty
+from kvshim.admin.calls import STATUS, StatusRequest
 from kvshim.admin.status import FRONT_END, NodeStatus
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress
@@ -247,7 +247,9 @@ class _Machine:
         return _ok(f"kvshim and {self._found.name} start at boot.")
 
     def _status(self) -> NodeStatus:
-        return AdminClient(self._data_dir / SOCKET_NAME, _CALL_SECONDS_MAX).call(STATUS, Empty())
+        return AdminClient(self._data_dir / SOCKET_NAME, _CALL_SECONDS_MAX).call(
+            STATUS, StatusRequest()
+        )
 
     def _kubectl(self, *arguments: str) -> None:
         found = self._found

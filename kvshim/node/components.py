@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, TypeAlias
 
-from kvshim.admin.calls import ROLES, Empty
+from kvshim.admin.calls import ROLES, StatusRequest
 from kvshim.backup.component import Backups
 from kvshim.backup.layout.names import REHEARSAL
 from kvshim.base.component import Component
@@ -40,6 +40,7 @@ from kvshim.cluster.membership.removal import MemberRemoval
 from kvshim.cluster.operator.admin_socket import AdminServer
 from kvshim.cluster.operator.client_expiry import ClientExpiry
 from kvshim.cluster.operator.component import Operator
+from kvshim.cluster.operator.pair_watch import PairWatch
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.cluster.proposals.own_proposals import OwnProposals
 from kvshim.cluster.proposals.proposer import Proposer
@@ -133,6 +134,7 @@ class Components:
             self.integrity,
             self.membership,
             self.tie_breaker,
+            self.operator.pair,
             self.joining,
             self.upkeep,
             self.backups,
@@ -420,13 +422,15 @@ def _assemble(core: _Core) -> Components:
         context, peers, machine, outage, lambda: membership.dataless.forwards, wake=log_move_changed
     )
     client_expiry = ClientExpiry(config.name, context.registry.own_id, context.logger)
-    notifications = Notifications(context, peers.calls, lambda: operator.status.admin(Empty()))
+    periodic = StatusRequest(reuses_check=True)
+    notifications = Notifications(context, peers.calls, lambda: operator.status.admin(periodic))
     operator: Operator = Operator(
         context,
         peers,
         membership,
         outage,
         backups,
+        pair=PairWatch(context, tie_breaker),
         disk_times=partial(_disk_times, core),
         reporters=(
             move.causes,

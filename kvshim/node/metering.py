@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
+from kvshim.admin.status import PairMode
 from kvshim.base.types import KeyRange
 from kvshim.base.version import ETCD_VERSION, etcd_cluster_version
 from kvshim.cluster.joining.certificate_expiry import expiries
@@ -45,6 +46,11 @@ def _wire_server(parts: Components) -> None:
         known = leadership.has_leader or (dataless.was_forwarding and dataless.leader_id != 0)
         return float(known and own_log.obstacle() is None)
 
+    def tie_breaker() -> Values:
+        mode = parts.operator.pair.last_mode
+        return {(each.value,): each is mode for each in PairMode if mode}
+
+    server.tie_breaker.read_all_from(tie_breaker)
     server.has_leader.read_from(has_leader)
     server.is_leader.read_from(lambda: float(leadership.leads))
     server.is_learner.read_from(

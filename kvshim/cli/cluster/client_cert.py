@@ -14,7 +14,7 @@ from typing import Final
 
 import click
 
-from kvshim.admin.calls import STATUS, Empty
+from kvshim.admin.calls import STATUS, StatusRequest
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import printable_json, shell
 from kvshim.cli.admin_options import (
@@ -96,7 +96,11 @@ def _authority(pki: Pki, data_dir: Path) -> ClientAuthority:
 def _servers(data_dir: Path) -> list[str]:
     """The members' client addresses with TLS; empty if no local node runs."""
     try:
-        members = node_at(data_dir, _ASK_SECONDS_MAX).call(STATUS, Empty()).view.members
+        members = (
+            node_at(data_dir, _ASK_SECONDS_MAX)
+            .call(STATUS, StatusRequest(reuses_check=True))
+            .view.members
+        )
     except KvshimError:
         return []
     urls = [url for member in members for url in member.client_urls]

@@ -6,12 +6,13 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import count
 from pathlib import Path
 from typing import Final, NoReturn
 
 import click
 
-from kvshim.admin.calls import STATUS, Empty
+from kvshim.admin.calls import STATUS, StatusRequest
 from kvshim.admin.status import NOT_DIAGNOSED, NodeStatus, Status
 from kvshim.base.json_values import to_json
 from kvshim.base.text import shell, utc
@@ -130,7 +131,8 @@ def _open_source(
     """A function that asks the local node or the endpoints. The function raises `NoAnswer`."""
     if not endpoints:
         data_dir = data_dir_to_read(data_dir)
-        yield lambda: ask_node(data_dir)
+        refreshes = count()
+        yield lambda: ask_node(data_dir, reuses_check=next(refreshes) > 0)
         return
     from kvshim.inspection.endpoint_status import Credentials, Endpoints, ask_cluster
 
@@ -142,9 +144,9 @@ def _open_source(
         yield lambda: ask_cluster(connections, endpoints, whole_cluster=whole_cluster)
 
 
-def ask_node(data_dir: Path) -> NodeStatus:
+def ask_node(data_dir: Path, *, reuses_check: bool = False) -> NodeStatus:
     """The local node's status, with a diagnosis. Raises `AdminError`."""
-    found = node_at(data_dir, STATUS_SECONDS_MAX).call(STATUS, Empty())
+    found = node_at(data_dir, STATUS_SECONDS_MAX).call(STATUS, StatusRequest(reuses_check or None))
     if found.health is not NOT_DIAGNOSED:
         return found
     # The node runs an older version, which does not diagnose the cluster.

@@ -58,7 +58,9 @@ def _ui(*, port: int, where: Where, secrets: Secrets) -> NoReturn:
     It listens on loopback only, prints a link that works once, and runs until Ctrl-C. For a remote
     node, it also prints the ssh command that forwards its port.
     """
-    ask_status = None if where.data_dir is None else partial(ask_node, where.data_dir)
+    ask_status = (
+        None if where.data_dir is None else partial(ask_node, where.data_dir, reuses_check=True)
+    )
     _serve(port, where, secrets, ask_status, is_demo=False)
 
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Final, Self
 
+from kvshim.admin.status import PairMode
 from kvshim.base.text import printable, shell
+from kvshim.cluster.tie_breaker.reports import PairState
 from kvshim.store.backend.disk_reserve import DiskUsage
 
 LAG_ENTRIES_MAX: Final = 5_000
@@ -113,17 +115,32 @@ class ClusterFacts:
     """The member that has tried the read and the write, if it is known."""
     tolerated_max: int | None = None
     """A limit on the failures tolerated that the state of single members does not show."""
+    pair_mode: PairMode | None = None
+    pair: PairState = field(default_factory=lambda: PairState(()))
+    is_remote: bool = False
+    """True if the facts come from etcd's API, which does not show a tie-breaker."""
+
+    @property
+    def quorum(self) -> Quorum:
+        """The winner of a tie-breaker needs no other voter."""
+        counted = Quorum.of(self.members)
+        is_alone = counted.voters == 2 and self.pair_mode is PairMode.ALONE
+        return replace(counted, majority=1, is_alone=True) if is_alone else counted
 
     @property
     def failures_tolerated(self) -> int:
         """How many more voters are known to be dispensable."""
-        counted = Quorum.of(self.members).failures_tolerated if self.reads and self.writes else 0
+        if not self.reads or not self.writes:
+            return 0
+        quorum = self.quorum
+        is_ready = self.pair_mode is PairMode.READY and quorum.in_sync == quorum.voters == 2
+        counted = 1 if is_ready else quorum.failures_tolerated
         return counted if self.tolerated_max is None else min(counted, self.tolerated_max)
 
     @property
     def needs_bad_links(self) -> bool:
         """True if a write could be committed, but only over the links of `behind_bad_links`."""
-        bad, majority = self.behind_bad_links, Quorum.of(self.members).majority
+        bad, majority = self.behind_bad_links, self.quorum.majority
         alive = {m.id for m in self.members if m.votes and (m.reached or m.id in bad)}
         return self.observer_id in bad or len(alive - bad) < majority <= len(alive)
 
@@ -144,6 +161,7 @@ class Quorum:
     reached: int
     in_sync: int
     """Voters that are reachable and caught up."""
+    is_alone: bool = False
 
     @classmethod
     def of(cls, members: Iterable[MemberFacts]) -> Self:
@@ -158,7 +176,7 @@ class Quorum:
     @property
     def failures_tolerated(self) -> int:
         """A lower bound on how many more voters can fail without losing quorum."""
-        return max(0, self.in_sync - self.majority)
+        return 0 if self.is_alone else max(0, self.in_sync - self.majority)
 
 
 def member_argument(name: str, member_id: int) -> str:

@@ -21,6 +21,7 @@ from kvshim.cluster.operator.member_causes import crash_loop
 from kvshim.cluster.operator.membership_calls import handlers_without_ca, with_causes
 from kvshim.cluster.operator.newcomers import Newcomers
 from kvshim.cluster.operator.outage import Outage
+from kvshim.cluster.operator.pair_watch import PairWatch
 from kvshim.cluster.operator.self_check import SelfCheck
 from kvshim.cluster.operator.status import ClusterStatus, Reporter
 from kvshim.cluster.operator.survey import ClusterSurvey
@@ -54,6 +55,7 @@ class Operator:
         outage: Outage,
         backups: BackupReports,
         *,
+        pair: PairWatch,
         disk_times: Callable[[], DiskTimes],
         reporters: Iterable[Reporter],
     ) -> None:
@@ -63,6 +65,7 @@ class Operator:
         """
         self._context = context
         self._peers = peers
+        self.pair = pair
         newcomers = Newcomers(context.registry.members, time.monotonic)
         context.registry.listeners.append(newcomers.update)
         reporters = (
@@ -84,6 +87,7 @@ class Operator:
             reporters,
             backups.reports,
             survey=ClusterSurvey(context, peers, disk_times),
+            pair=pair,
         )
         peers.calls.answer(STATUS, self.status.handle)
         LeaderChangeLog(context.leadership, context.logger, self.status.leaderless)

@@ -21,12 +21,12 @@ from kvshim.cluster.operator.cluster_facts import (
 )
 from kvshim.cluster.operator.leader_causes import (
     missing_voters,
-    no_leader,
     was_recovered,
     with_last_resort,
 )
 from kvshim.cluster.operator.link_causes import HELD_UP, LINK_CODES, with_link_advice
 from kvshim.cluster.operator.member_causes import CRASH_LOOP, NODE_WAITS, REFUSES_LEADER
+from kvshim.cluster.operator.pair_causes import one_copy, tie_breaker_causes, why_no_leader
 from kvshim.cluster.operator.tls_causes import tls_causes
 
 ONE_WAY: Final = "one-way"
@@ -111,7 +111,7 @@ def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
     if facts.on_front_ends:
         yield from _writer_causes(facts)
         return
-    quorum = Quorum.of(facts.members)
+    quorum = facts.quorum
     if not facts.writes and facts.needs_bad_links:
         yield HELD_UP
     elif not facts.reads:
@@ -131,24 +131,26 @@ def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
             "tolerate more failures than shown",
             "list all of them in --endpoints, or pass --cluster",
         )
+    elif quorum.is_alone:
+        yield one_copy(facts, _missing_advice(facts))
     elif quorum.failures_tolerated == 0 and any(map(_is_missing, facts.members)):
         yield Cause(
             "last-majority",
             Severity.WARNING,
             "the cluster will lose quorum if one more voter fails",
-            _bring_back(facts.members)
-            + _replace_lost(facts.members)
-            + _if_data_lost(facts, filter(_is_missing, facts.members)),
+            _missing_advice(facts),
         )
+    if facts.reads:
+        yield from tie_breaker_causes(facts)
     yield from _voter_count_causes(facts, quorum)
 
 
 def _reads_fail(facts: ClusterFacts) -> Cause:
     """Why a linearizable read is not answered."""
-    quorum = Quorum.of(facts.members)
+    quorum = facts.quorum
     leader = next((m for m in facts.members if m.id == facts.leader_id), None)
     if leader is None or quorum.reached + quorum.not_asked < quorum.majority:
-        return no_leader(facts.members)
+        return why_no_leader(facts.members, facts.pair)
     text = f"the leader, {leader.display_name}, is not responding"
     advice = (
         f"check whether {leader.display_name} is overloaded, stopped or partitioned from the "
@@ -173,12 +175,17 @@ def _writer_causes(facts: ClusterFacts) -> Iterator[Cause]:
 
 def _voter_count_causes(facts: ClusterFacts, quorum: Quorum) -> Iterator[Cause]:
     """Advice about how many voters the cluster has."""
+    advice = "add a third node" + ("" if facts.pair_mode else ", or see docs/two-nodes.md")
     if quorum.voters == 2:
         text = "a cluster of two voters tolerates no failures"
-        yield Cause("two-voters", Severity.INFO, text, "add a third node")
+        if facts.is_remote:
+            text += " unless it has a tie-breaker, which --endpoints cannot see"
+            advice = "run `kvshim status` on a node, or add a third node"
+        if not facts.pair_mode:
+            yield Cause("two-voters", Severity.INFO, text, advice)
     elif quorum.voters == 1 and len(facts.members) == 2 and facts.voters_wanted > 1:
         text = "only one of the two nodes is a voter, so writes stop if it fails"
-        yield Cause("one-voter", Severity.INFO, text, "add a third node")
+        yield Cause("one-voter", Severity.INFO, text, advice)
     elif quorum.voters % 2 == 0 and quorum.voters:
         text = f"{quorum.voters} voters tolerate no more failures than {quorum.voters - 1}"
         yield Cause("even-voters", Severity.INFO, text, "use an odd number of voters")
@@ -300,6 +307,11 @@ def certificate(member: str, member_id: int, text: str) -> Cause:
 def _is_missing(member: MemberFacts) -> bool:
     """A voter that is merely impaired needs no bringing back: its own cause has the advice."""
     return member.votes and not replace(member, is_impaired=False).in_sync
+
+
+def _missing_advice(facts: ClusterFacts) -> str:
+    if_lost = _if_data_lost(facts, filter(_is_missing, facts.members))
+    return _bring_back(facts.members) + _replace_lost(facts.members) + if_lost
 
 
 def _bring_back(members: Sequence[MemberFacts]) -> str:

@@ -15,7 +15,8 @@ from kvshim.cluster.operator.tls_causes import tls_causes
 
 _LAST_RESORT: Final = "last-resort"
 _COMPARE: Final = "stop this node and run `kvshim recover` to find the newest data"
-_RECOVER: Final = f"if a majority of voters is permanently lost, {_COMPARE}"
+IF_MAJORITY_LOST: Final = "if a majority of voters is permanently lost"
+_RECOVER: Final = f"{IF_MAJORITY_LOST}, {_COMPARE}"
 
 
 def last_resort(advice: str, member_id: int) -> Cause:

@@ -23,7 +23,7 @@ HELD_UP: Final = Cause(
     "check the links between the members",
 )
 
-_GUESS_THAT_IT_IS_DOWN: Final = ("no-quorum", "last-majority")
+_GUESS_THAT_IT_IS_DOWN: Final = ("no-quorum", "last-majority", "one-copy")
 
 
 def link_causes(

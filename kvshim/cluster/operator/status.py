@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, TypeAlias
 
-from kvshim.admin.calls import Empty
+from kvshim.admin.calls import StatusRequest
 from kvshim.admin.status import (
     NOT_COUNTED,
     BackupReport,
@@ -24,6 +24,7 @@ from kvshim.admin.status import (
     MemberStatus,
     MemberView,
     NodeStatus,
+    PairMode,
     PeerReport,
     Severity,
 )
@@ -47,6 +48,7 @@ from kvshim.cluster.operator.member_causes import (
     not_reported,
     not_storing,
 )
+from kvshim.cluster.operator.pair_watch import REUSE_SECONDS, PairWatch
 from kvshim.cluster.operator.status_values import (
     alarm_values,
     reaches_majority,
@@ -129,6 +131,7 @@ class ClusterStatus:
         backups: Callable[[], Sequence[BackupReport]],
         *,
         survey: ClusterSurvey,
+        pair: PairWatch,
     ) -> None:
         """`backups` returns the reports of the members that run with --backup-to; only the leader
         has them.
@@ -139,15 +142,19 @@ class ClusterStatus:
         self._reporters = (*reporters, self._certificate_causes)
         self._backups = backups
         self._survey = survey
+        self._pair = pair
         self._on_front_ends = bool(context.config.datastore_endpoint)
         self._has_own_ca = Pki.of(context.data_dir).exists()
         self._now = asyncio.get_running_loop().time
 
-    async def admin(self, _request: Empty) -> NodeStatus:
+    async def admin(self, request: StatusRequest) -> NodeStatus:
         """The operator's call: this member's view, completed by those of the others."""
         deadline, survey = self._now() + TOTAL_SECONDS_MAX, self._survey
         disks = await survey.disks()
-        probe, clocks = await asyncio.gather(self._probe(disks), survey.clocks())
+        age_seconds_max = REUSE_SECONDS if request.reuses_check else 0.0
+        probe, clocks, pair = await asyncio.gather(
+            self._probe(disks), survey.clocks(), self._pair.survey(age_seconds_max)
+        )
         leaders = self._view() if probe.leaders is None else probe.leaders.view
         unheard = {m.id for m in leaders.members if m.reached} - probe.answers.keys()
         own, measured = self._reported(), [*clocks, *disk_causes(disks)]
@@ -157,7 +164,7 @@ class ClusterStatus:
             survey.ask(unheard, STATUS, ""),
         )
         answers = {**probe.answers, **more}
-        view = here = self._view()
+        view = here = replace(self._view(), tie_breaker=self._pair.mode(pair))
         if proof is not None or probe.leaders is not None:
             view = _with_leaders_view(here, leaders if proof is None else proof.view)
         reported = [*measured, *self._merged(probe, own, answers), *links]
@@ -183,6 +190,7 @@ class ClusterStatus:
             failing=failing,
             is_proved=is_proved,
             has_own_ca=self._has_own_ca,
+            pair=pair,
         )
 
     async def handle(self, request: str) -> PeerReport:
@@ -203,7 +211,7 @@ class ClusterStatus:
 
     def why_leaderless(self) -> Cause:
         """Why the cluster has no leader; only valid while it has none."""
-        return why_leaderless(self._members())
+        return why_leaderless(self._members(), self._pair.last)
 
     async def obstacle(self, *, proposes: bool) -> Cause | None:
         """Why no change can be committed, or with `proposes` why this member cannot propose one;
@@ -217,7 +225,7 @@ class ClusterStatus:
 
     async def worst_cause(self) -> Cause | None:
         """The most severe cause; None if there is none."""
-        causes = (await self.admin(Empty())).health.causes
+        causes = (await self.admin(StatusRequest(reuses_check=True))).health.causes
         return causes[0] if causes else None
 
     async def _probe(self, disks: Sequence[DiskFacts]) -> _Probe:
@@ -383,6 +391,7 @@ class ClusterStatus:
             alarms=alarm_values(self._membership.alarms()),
             wanted=wanted,
             backups=self._backups(),
+            tie_breaker=self._pair.mode(self._pair.last),
             members=self._members(),
             quorum=NOT_COUNTED,
         )
@@ -426,6 +435,8 @@ class ClusterStatus:
 
 def _with_leaders_view(own: MemberView, leaders: MemberView) -> MemberView:
     """The values about the cluster come from the leader, since this member may be a spare."""
+    # Only this member's own survey is fresh enough to show that a pair is ready.
+    is_decided = leaders.tie_breaker in (None, PairMode.ALONE, PairMode.UNUSED)
     return replace(
         own,
         leader_id=leaders.leader_id,
@@ -434,6 +445,7 @@ def _with_leaders_view(own: MemberView, leaders: MemberView) -> MemberView:
         alarms=own.alarms if leaders.alarms is None else leaders.alarms,
         wanted=leaders.wanted,
         backups=own.backups if leaders.backups is None else leaders.backups,
+        tie_breaker=leaders.tie_breaker if is_decided else own.tie_breaker or PairMode.NOT_READY,
         members=leaders.members,
     )
 

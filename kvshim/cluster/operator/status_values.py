@@ -31,9 +31,10 @@ from kvshim.cluster.operator.diagnosis import (
     quorum_causes,
 )
 from kvshim.cluster.operator.disk_causes import with_disk_state
-from kvshim.cluster.operator.leader_causes import no_leader
 from kvshim.cluster.operator.link_causes import FAULTY_LINK_CODES, LINK_CODES
 from kvshim.cluster.operator.member_causes import impairments
+from kvshim.cluster.operator.pair_causes import why_no_leader
+from kvshim.cluster.tie_breaker.reports import PairState
 from kvshim.cluster.upkeep.alarms import alarm_name
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
@@ -51,6 +52,7 @@ def with_diagnosis(
     failing: Iterable[int] = (),
     is_proved: bool = True,
     has_own_ca: bool = False,
+    pair: PairState | None = None,
 ) -> _Status:
     """`status` with its health and the state of its quorum.
 
@@ -69,6 +71,7 @@ def with_diagnosis(
             for member in facts.members
         ],
         has_own_ca=has_own_ca,
+        pair=pair or facts.pair,
         tolerated_max=None if is_proved else 0,
         stores=[store for store in map(_store, stores) if store is not None],
         behind_bad_links=frozenset(
@@ -104,13 +107,13 @@ def reaches_majority(members: Iterable[MemberSummary]) -> bool:
     return quorum.reached >= quorum.majority
 
 
-def why_leaderless(members: Iterable[MemberSummary]) -> Cause:
+def why_leaderless(members: Iterable[MemberSummary], pair: PairState) -> Cause:
     """Why these members have no leader."""
-    return no_leader([_member(member) for member in members])
+    return why_no_leader([_member(member) for member in members], pair)
 
 
 def _quorum(facts: ClusterFacts, explanations: Sequence[Cause] = ()) -> QuorumStatus:
-    quorum = Quorum.of(facts.members)
+    quorum = facts.quorum
     return QuorumStatus(
         voters=quorum.voters,
         majority=quorum.majority,
@@ -130,8 +133,13 @@ def _facts(view: View, *, reads: bool, writes: bool) -> ClusterFacts:
         revision=view.revision or 0,
     )
     if isinstance(view, ClientView):
-        return facts
-    return replace(facts, voters_wanted=view.wanted.voters, observer_id=view.member_id)
+        return replace(facts, is_remote=True)
+    return replace(
+        facts,
+        voters_wanted=view.wanted.voters,
+        observer_id=view.member_id,
+        pair_mode=view.tie_breaker,
+    )
 
 
 def _member(member: MemberSummary) -> MemberFacts:

@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import pytest
 
-from kvshim.admin.calls import Empty
+from kvshim.admin.calls import StatusRequest
 from kvshim.admin.status import Cause, Severity
 from kvshim.base.errors import ClusterHasNoLeader, StorageError
 from kvshim.base.json_values import to_json
@@ -19,12 +19,16 @@ from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import MemberCalls
 from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.cluster.operator import pair_watch
 from kvshim.cluster.operator import status as status_module
 from kvshim.cluster.operator.cluster_facts import DiskFacts
 from kvshim.cluster.operator.link_causes import link_causes
+from kvshim.cluster.operator.pair_watch import PairWatch
 from kvshim.cluster.operator.status import TRY, ClusterStatus
 from kvshim.cluster.operator.survey import ClusterSurvey
 from kvshim.cluster.proposals.leadership import Leadership
+from kvshim.cluster.tie_breaker.ballots import BallotState
+from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, BallotCheck, PairState, VoterReport
 from kvshim.cluster.upkeep.alarms import Alarms
 from kvshim.config import LoadedConfig, load
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -53,6 +57,22 @@ class FakeSurvey(ClusterSurvey):
         return []
 
 
+class FakeTieBreaker:
+    """Off, until a test sets `enabled`."""
+
+    def __init__(self) -> None:
+        self.pair, self.voters, self.ballots = self, [ME, OTHER], ()
+        self.enabled = self.is_alone = self.hangs = False
+        self.ages: list[float] = []
+
+    async def status(self, age_seconds_max: float) -> PairState:
+        self.ages.append(age_seconds_max)
+        if self.hangs:
+            await asyncio.Event().wait()
+        check = BallotCheck((7,), BallotState.OPEN)
+        return PairState([VoterReport(m, "", "", check) for m in self.voters if self.enabled])
+
+
 class LeadersLog(Log):
     """Its followers are `lag` entries behind, or `stuck` at an index."""
 
@@ -75,9 +95,10 @@ class LeadersLog(Log):
 class FakeMember:
     """One of three voters. The `others` answer its calls, unless `views` has their answer."""
 
-    def __init__(self, own_id: int = ME) -> None:
+    def __init__(self, own_id: int = ME, voters: int = 3) -> None:
         self.log = LeadersLog(own_id)
         self.reached = {ME, OTHER, THIRD}
+        self.tie_breaker = FakeTieBreaker()
         self.views: dict[int, dict[str, Any]] = {}
         self.others: dict[int, FakeMember] = {}
         self.silent: set[int] = set()
@@ -94,7 +115,7 @@ class FakeMember:
             transport=SimpleNamespace(status=lambda: {THIRD: UNREACHED}),
             calls=MemberCalls(cast(Any, self), own_id, lambda: self.log.leader_id),
         )
-        context = self._context(MemberRegistry(own_id, members, cast(Any, None)))
+        context = self._context(MemberRegistry(own_id, members[:voters], cast(Any, None)))
         self.status = ClusterStatus(
             context,
             cast(Any, peers),
@@ -102,6 +123,7 @@ class FakeMember:
             reporters=[lambda: self.reported],
             backups=tuple,
             survey=FakeSurvey(context, peers, self),
+            pair=PairWatch(context, cast(Any, self.tie_breaker)),
         )
 
     def _context(self, registry: MemberRegistry) -> MemberContext:
@@ -152,7 +174,7 @@ class FakeMember:
 
     async def found(self) -> SimpleNamespace:
         """The answer, with the codes of its causes."""
-        found = to_json(await self.status.admin(Empty()))
+        found = to_json(await self.status.admin(StatusRequest()))
         return SimpleNamespace(**found, codes=[cause["code"] for cause in found["causes"]])
 
 
@@ -407,3 +429,46 @@ async def test_status_does_not_promise_an_election_while_a_voter_refuses_its_lea
     member.reported.append(refusal := Cause("refuses-leader", Severity.WARNING, "a", "choose", ME))
     found = await member.found()
     assert (found.codes[0], found.causes[0]["advice"]) == ("no-leader", refusal.sentence)
+
+
+def leader_of_pair() -> FakeMember:
+    node = FakeMember(voters=2)
+    node.tie_breaker.enabled = True
+    node.log.lead(ME)
+    return node
+
+
+async def test_only_the_operators_status_checks_the_destination_again() -> None:
+    node = leader_of_pair()
+    found = await node.found()
+    assert (found.quorum["failures_tolerated"], found.tie_breaker, found.codes) == (1, "ready", [])
+    await node.status.admin(StatusRequest(reuses_check=True))
+    await node.view_for_others()
+    node.status.why_leaderless()
+    fresh, periodic = node.tie_breaker.ages
+    assert fresh == 0 < CHECK_SECONDS < periodic
+
+
+async def test_status_does_not_trust_an_earlier_check_while_the_destination_hangs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(pair_watch, "SURVEY_SECONDS_MAX", 0.01)
+    node = leader_of_pair()
+    await node.found()
+    node.tie_breaker.hangs = True
+    found = await node.found()
+    assert (found.can_write, found.quorum["failures_tolerated"]) == (True, 0)
+    assert found.codes == ["tie-breaker"]
+
+
+async def test_win_after_the_survey_counts_on_the_follower_too() -> None:
+    leader, node = leader_of_pair(), FakeMember(OTHER, voters=2)
+    node.others[ME] = leader
+    node.log.lead(ME)
+    node.tie_breaker.enabled = leader.tie_breaker.is_alone = True
+    found = await node.found()
+    assert (found.quorum["failures_tolerated"], found.codes) == (0, ["one-copy"])
+
+
+async def test_status_without_a_tie_breaker_has_no_key_for_it() -> None:
+    assert not hasattr(await FakeMember().found(), "tie_breaker")

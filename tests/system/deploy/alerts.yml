@@ -64,6 +64,21 @@ tests:
           - {labels: '{alertname="KvshimClientCertificateExpires"}', value: 1}
           - {labels: '{alertname="KvshimWalPinned"}', value: 1}
           - {labels: '{alertname="KvshimStalls"}', value: 1}
+  - name: pairs
+    interval: 1m
+    input_series:
+      - {series: 'kvshim_tie_breaker_state{job="rebooting",instance="a",state="alone"}', values: '0x7 1x2'}
+      - {series: 'kvshim_tie_breaker_state{job="rebooting",instance="a",state="not-ready"}', values: '0x10'}
+      - {series: 'kvshim_tie_breaker_state{job="apart",instance="a",state="alone"}', values: '1x10'}
+      - {series: 'kvshim_tie_breaker_state{job="apart",instance="b",state="not-ready"}', values: '1x10'}
+      - {series: 'kvshim_tie_breaker_state{job="no-share",instance="a",state="alone"}', values: '0x10'}
+      - {series: 'kvshim_tie_breaker_state{job="no-share",instance="a",state="not-ready"}', values: '1x10'}
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="KvshimOneCopy",job="apart"}', value: 1}
+          - {labels: '{alertname="KvshimTieBreakerNotReady",job="no-share"}', value: 1}
   - name: no proof for hours
     interval: 1m
     input_series:

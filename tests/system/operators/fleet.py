@@ -37,8 +37,11 @@ SETTLE_SECONDS_MAX = 120.0
 class Fleet:
     """The machines a, b, c and so on. The first three become the voters."""
 
-    def __init__(self, directory: Path, size: int, program: Sequence[str], inbox: Receiver) -> None:
+    def __init__(
+        self, directory: Path, size: int, program: Sequence[str], inbox: Receiver, backups: Path
+    ) -> None:
         self.inbox = inbox
+        self.backups = backups
         self.clients, self.record = Clients(), Record()
         self.typed: list[str] = []
         """The machine of each command."""
@@ -47,7 +50,7 @@ class Fleet:
         self._bin.mkdir()
         (self._bin / "kvshim").write_text(f'#!/bin/sh\nexec {shlex.join(program)} "$@"\n')
         (self._bin / "kvshim").chmod(0o755)
-        (backups := directory / "nas").mkdir()
+        backups.mkdir(exist_ok=True)
         flags = [f"--backup-to={backups}", "--backup-send-interval=1s", *inbox.flags("5s")]
         for name in "abcde"[:size]:
             client, peer, metrics = free_ports(3)
@@ -119,7 +122,8 @@ class Fleet:
             found = self.status(node)
             if not found.get("healthy") or not all(each["reached"] for each in found["members"]):
                 return False
-            return found["quorum"]["failures_tolerated"] == (len(nodes) >= 3)
+            enough = 2 if "tie_breaker" in found else 3
+            return found["quorum"]["failures_tolerated"] == (len(nodes) >= enough)
 
         wait_until(
             lambda: all(map(is_healthy, nodes)),
@@ -171,9 +175,13 @@ class Fleet:
 
 
 @contextmanager
-def formed_fleet(directory: Path, size: int, program: Sequence[str] = ()) -> Iterator[Fleet]:
+def formed_fleet(
+    directory: Path, size: int, program: Sequence[str] = (), backups: Path | None = None
+) -> Iterator[Fleet]:
     with Receiver(directory) as inbox:
-        fleet = Fleet(directory, size, program or [str(KVSHIM)], inbox)
+        fleet = Fleet(
+            directory, size, program or [str(KVSHIM)], inbox, backups or directory / "nas"
+        )
         try:
             fleet.form()
             yield fleet

@@ -43,7 +43,7 @@ def live_through(day: BadDay, fleet: Fleet) -> Outcome:
         every=0.5,
     )
     seconds = time.monotonic() - began
-    _test_prediction(fleet, status, harmed)
+    check_prediction(fleet, status, harmed)
     fleet.wait_healthy(fleet.nodes)
     for node in fleet.nodes:
         fleet.require_everything(node)
@@ -56,7 +56,7 @@ def _boldest_status(fleet: Fleet) -> dict[str, Any] | None:
     return max(found, key=lambda each: each["quorum"]["failures_tolerated"], default=None)
 
 
-def _test_prediction(fleet: Fleet, status: dict[str, Any], harmed: Sequence[Service]) -> None:
+def check_prediction(fleet: Fleet, status: dict[str, Any], harmed: Sequence[Service]) -> None:
     """Kill healthy voters, so that the cluster depends on the harmed ones."""
     members, may_fail = status["members"], status["quorum"]["failures_tolerated"]
     voters = [fleet.node(each["name"]) for each in members if each["role"] == "voter"]
@@ -72,7 +72,7 @@ def _test_prediction(fleet: Fleet, status: dict[str, Any], harmed: Sequence[Serv
 def _wait_for_advice(fleet: Fleet, harmed: Sequence[Service]) -> Received:
     def advice() -> Received | None:
         if status := _boldest_status(fleet):
-            _test_prediction(fleet, status, harmed)
+            check_prediction(fleet, status, harmed)
         return next((m for m in fleet.inbox.of("problem") if COMMAND.search(m.body)), None)
 
     fleet.inbox.messages.clear()  # of machines that were switched off to harm them

@@ -6,6 +6,10 @@ import { ago, bytes, count, plural } from "./format.js";
 
 const ANSWER_MS = 30_000; // a tunnel that hangs must not leave the last verdict standing
 
+const TIE_BREAKER = {
+  ready: ", with the tie-breaker", "not-ready": ", tie-breaker not ready", alone: ", one continues alone",
+};
+
 let drawn = "";
 
 export async function showHealth(about) {
@@ -69,7 +73,7 @@ function voters(status) {
   const lamps = status.members.filter((each) => ["voter", "front end"].includes(each.role));
   return tile(hasFrontEnds(status) ? "Front ends" : "Voters",
     [`${reached} of ${voters}`, h("span.dots", null, lamps.map(lamp))],
-    `${tolerated || "none"} may fail`);
+    `${tolerated || "none"} may fail${TIE_BREAKER[status.tie_breaker] ?? ""}`);
 }
 
 function size({ db_bytes_in_use: used, quota_bytes: quota }) {

@@ -1,0 +1,80 @@
+"""The diagnosis of two voters with a tie-breaker. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from kvshim.admin.status import Cause, PairMode, Severity
+from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
+from kvshim.cluster.operator.leader_causes import IF_MAJORITY_LOST, no_leader
+from kvshim.cluster.tie_breaker.ballots import BallotState
+from kvshim.cluster.tie_breaker.claimant import STARTED_SECONDS
+from kvshim.cluster.tie_breaker.reports import PairState
+
+_MISSING: Final = "the ticket of {} is missing at the backup destination"
+
+
+def one_copy(facts: ClusterFacts, bring_back: str) -> Cause:
+    """One voter has won. `bring_back` is the advice for a partner that is unreachable."""
+    won = next((each.member_id for each in facts.pair.reports if each.is_alone), facts.leader_id)
+    winner, other = sorted((m for m in facts.members if m.votes), key=lambda m: m.id != won)
+    name, partner = winner.display_name, other.display_name
+    if other.reached:
+        text = f"{name} continues alone until {partner} can take over: new writes may have one copy"
+        advice = f"keep {name} running; the pair renews its tie-breaker automatically"
+    else:
+        text = f"{partner} is unreachable, so {name} continues alone: new writes have one copy"
+        advice = f"keep {name} running, and {bring_back}"
+    return Cause("one-copy", Severity.WARNING, text, advice, other.id)
+
+
+def tie_breaker_causes(facts: ClusterFacts) -> Iterator[Cause]:
+    """Why the tie-breaker of a cluster that serves could not decide now."""
+    reports, mode = facts.pair.reports, facts.pair_mode
+    reasons = (
+        facts.pair.problem,
+        *(each.renewal_failure for each in reports),
+        *(_MISSING.format(r.name) for r in reports if r.check.state is BallotState.MISSING),
+    )
+    reason = next(filter(None, reasons), "")
+    advice = "fix that before you stop or restart a voter; kvshim keeps retrying"
+    if not reason and mode is PairMode.NOT_READY:
+        reason = "it is being renewed" if len(reports) == 2 else "a voter's check is overdue"
+        advice = "keep both voters running; if this lasts, check their logs and the destination"
+    if reason and mode in (PairMode.NOT_READY, PairMode.ALONE):
+        text = f"the tie-breaker is not ready: {reason}"
+        yield Cause("tie-breaker", Severity.WARNING, text, advice)
+
+
+def why_no_leader(members: Sequence[MemberFacts], pair: PairState) -> Cause:
+    """Like `no_leader`. For a pair, it says why the remaining voter does not continue alone."""
+    cause, voters = no_leader(members), {m.id: m for m in members if m.votes}
+    reports = [r for r in pair.reports if r.member_id in voters and voters[r.member_id].reached]
+    is_recovered = any(member.recovered_into for member in members)
+    if cause.code != "no-quorum" or len(voters) != 2 or not reports or is_recovered:
+        return cause
+    own = min(reports, key=lambda each: voters[each.member_id].awaits_refill)
+    other = next(voter for voter in voters.values() if voter.id != own.member_id)
+    partner, state = other.display_name, own.check.state
+    advice = cause.advice.replace(IF_MAJORITY_LOST, f"only if {partner} is permanently lost")
+    if state is BallotState.LOST:
+        reason = (
+            f"it has won the tie-breaker and continued alone; `kvshim recover` on {own.name} would "
+            f"lose what {partner} has written since"
+        )
+    elif own.obstacle or not own.check.ballots:
+        reason = f"{own.name} cannot take over: {own.obstacle or 'the tie-breaker was not ready'}"
+    elif state in (BallotState.UNKNOWN, BallotState.MISSING):
+        problem = PairState([own]).problem or _MISSING.format(own.name)
+        reason = f"it may have continued alone; {problem}"
+        advice = f"check that the backup destination is mounted or reachable; otherwise {advice}"
+    else:
+        reason = f"{own.name} is about to claim the tie-breaker"
+        advice = (
+            f"wait a few seconds, or {STARTED_SECONDS:.0f} s if {own.name} has just started; if it "
+            "takes longer, check its log"
+        )
+    absent = "has a damaged Raft log" if other.reached else "is unreachable"
+    return replace(cause, text=f"no leader: {partner} {absent}, and {reason}", advice=advice)
