@@ -129,3 +129,8 @@ async def test_cluster_version_is_raised_once_by_the_leader() -> None:
     node.leadership.observe(1, 3)
     assert await node.run() == [AUTOMATIC_VERSION]
     assert await node.run() == [AUTOMATIC_VERSION]
+
+
+async def test_version_that_needs_an_opt_in_does_not_slow_down_other_commands() -> None:
+    gate = ClusterVersion(AUTOMATIC_VERSION)
+    assert not Proposer(cast("Any", Log()), 1, 10_000, 5.0, gate=gate).must_wait

@@ -404,3 +404,19 @@ async def test_leader_clears_the_nospace_alarm_of_a_spare_alone():
     assert full == {1, 2, 4}
     running.cancel()
     leadership.stop()
+
+
+@pytest.mark.parametrize(
+    ("standbys", "lost", "present", "expected"),
+    [
+        ("", set(), {1, 2}, None),
+        ("", {2}, {1}, None),
+        (".", set(), {1, 2, 3}, Step(3, VOTER)),
+        (".", set(), {1, 3}, None),
+        (".", {2}, {1, 3}, Step(2, STANDBY)),
+    ],
+)
+def test_pair_with_a_tie_breaker_changes_only_for_a_standby(standbys, lost, present, expected):
+    members, ready = list(cluster("..", standbys).members.values()), present - {1, 2}
+    facts = {"ready": ready, "lost": lost, "present": present}
+    assert next_step(members, 1, wanted=RoleNumbers(), has_tie_breaker=True, **facts) == expected

@@ -1,0 +1,194 @@
+"""A pair's setting and members: on, off, growing, shrinking and replacing."""
+
+import re
+import shlex
+
+import pytest
+
+from tests.support.messages import says, wording
+from tests.support.waiting import wait_until
+from tests.system.cluster.clients import client
+from tests.system.cluster.joined_nodes import command, error_of, wait_on_nodes
+from tests.system.cluster.member_changes import add_learner, member_id_of, promote, remove
+from tests.system.pair.pair import JoinedPair, data_of, shared_folder, status_of
+
+nightly = pytest.mark.nightly(part="clusters")
+ON, OFF = (("roles", "--tie-breaker", value) for value in ("backups", "none"))
+
+
+def wait_voters(pair, member, count):
+    wait_on_nodes(lambda: status_of(member)["quorum"]["voters"] == count, pair.log_tails)
+
+
+def wait_ballots(pair, count):
+    def ballots():
+        return [each for each in pair.destination.glob("tie-breaker/*/*") if each.is_dir()]
+
+    wait_until(lambda: len(ballots()) == count, 30, pair.log_tails, ignoring=OSError)
+
+
+def fail_over(pair, lost, survivor):
+    """Kill a voter once status allows it. The other must continue, with the last write."""
+    wait_voters(pair, survivor, 2)
+    pair.wait_tolerates(1)
+    with client(lost.target) as etcd:
+        revision = etcd.put(b"last", lost.name.encode()).header.revision
+    lost.kill()
+    pair.wait_writable(survivor)
+    with client(survivor.target) as etcd:
+        assert etcd.range(b"last").kvs[0].mod_revision == revision
+
+
+def leave(pair, member):
+    wait_until(lambda: not member.running, 30, pair.log_tails)
+    member.kill()
+
+
+def test_joined_pair_is_turned_on_replaces_a_dead_node_and_is_turned_off(form_pair):
+    pair = form_pair(kind=JoinedPair)
+    first, second = pair.members
+    assert "tie-breaker" not in command("roles", *data_of(first))
+    assert says(command(*ON, *data_of(second)), wording("roles.no_way_back"))
+    assert status_of(first)["cluster_version"] == 10
+
+    fail_over(pair, first, second)
+    third = pair.add_member()
+    pair.join(third, second, f"--replace={first.name}")
+    wait_voters(pair, third, 2)
+    pair.wait_tolerates(1)
+    wait_ballots(pair, 1)
+
+    command(*OFF, *data_of(third))
+    wait_voters(pair, second, 1)
+    wait_ballots(pair, 0)
+    pair.wait_writable(third)
+
+
+@nightly
+def test_joined_cluster_grows_from_one_to_three_and_back(form_pair):
+    pair = form_pair(kind=JoinedPair, count=1)
+    (first,) = pair.members
+    pair.turn_on()
+    pair.join(second := pair.add_member(), first)
+    fail_over(pair, first, second)
+    pair.restart(first)
+    pair.wait_tolerates(1)
+
+    pair.join(third := pair.add_member(), first)
+    wait_voters(pair, first, 3)
+    wait_ballots(pair, 0)
+
+    command("remove-node", second.name, *data_of(first))
+    leave(pair, second)
+    fail_over(pair, first, third)
+    pair.restart(first)
+    pair.wait_tolerates(1)
+
+    pair.move_leader(third)
+    command("remove-node", third.name, *data_of(first))
+    leave(pair, third)
+    pair.wait_writable(first)
+    wait_ballots(pair, 0)
+
+
+@nightly
+def test_member_calls_of_kubeadm_grow_and_shrink_a_pair(pair):
+    first, second = pair.members
+
+    def add(through):
+        new = pair.add_member()
+        with client(through.target) as etcd:
+            new_id = add_learner(etcd, new)
+            new.start(
+                pair.initial_cluster([*(m for m in pair.members if m.running), new]), "existing"
+            )
+            wait_until(new.status, 60, pair.log_tails)
+            promote(etcd, new_id)
+        return new
+
+    third = add(pair.leader_and_follower()[1])
+    wait_ballots(pair, 0)
+    with client(first.target) as etcd:
+        remove(etcd, member_id_of(second))
+    leave(pair, second)
+
+    dead = member_id_of(first)
+    fail_over(pair, first, third)
+    with client(third.target) as etcd:
+        remove(etcd, dead)
+    fourth = add(third)
+    pair.wait_tolerates(1)
+
+    with client(fourth.target) as etcd:
+        remove(etcd, member_id_of(third))
+    leave(pair, third)
+    pair.wait_writable(fourth)
+
+
+@nightly
+def test_new_node_takes_the_vote_of_a_lost_one(form_pair):
+    pair = form_pair("--replace-after=3s", kind=JoinedPair)
+    first, second = pair.members
+    pair.turn_on()
+    fail_over(pair, first, second)
+    pair.join(third := pair.add_member(), second)
+    fail_over(pair, second, third)
+
+
+@nightly
+def test_turning_off_leaves_one_voter_when_the_joiner_leads(form_pair):
+    pair = form_pair(kind=JoinedPair)
+    first, second = pair.members
+    pair.turn_on()
+    assert says(error_of("roles", "--voters=1", *data_of(first)), wording("roles.one_voter"))
+    pair.move_leader(second)
+    command(*OFF, *data_of(first))
+    wait_voters(pair, first, 1)
+    pair.turn_on()
+    fail_over(pair, first, second)
+
+
+@nightly
+def test_winner_refuses_changes_that_would_stop_it(pair):
+    winner, lost = pair.leader_and_follower()
+    fail_over(pair, lost, winner)
+    error_of("remove-node", winner.name, *data_of(winner))
+    (advised,) = re.findall("`kvshim (.*?)`", error_of(*OFF, *data_of(winner)))
+    pair.wait_writable(winner)
+
+    command(*shlex.split(advised), *data_of(winner))
+    command(*OFF, *data_of(winner))
+    winner.stop()
+    pair.restart(winner)
+    pair.wait_writable(winner)
+
+
+def refusal_of(pair):
+    """Turning it on fails, and leaves the way back to 0.3.0 open."""
+    leader = pair.wait_leader()
+    wait_on_nodes(lambda: status_of(leader)["cluster_version"] == 9, pair.log_tails)
+    error = error_of(*ON, *data_of(leader))
+    assert status_of(leader)["cluster_version"] == 9
+    assert "tie-breaker" not in command("roles", *data_of(leader))
+    wait_ballots(pair, 0)
+    return error
+
+
+def test_destination_on_the_data_disk_is_refused(form_pair, tmp_path):
+    (tmp_path / "backups").mkdir()
+    error = refusal_of(form_pair(destination=tmp_path / "backups"))
+    assert says(error, wording("roles.unusable_destination"), str(tmp_path / "backups"))
+
+
+@nightly
+@pytest.mark.parametrize("cause", ["other_destination", "no_destination"])
+def test_partner_without_the_same_destination_is_refused(form_pair, cause):
+    with shared_folder() as other:
+
+        def prepare(member):
+            if member.name == "b":
+                kept = [each for each in member.flags if not each.startswith("--backup-to")]
+                member.flags = [*kept, *[f"--backup-to={other}"] * (cause == "other_destination")]
+
+        pair = form_pair(prepare=prepare)
+        assert says(refusal_of(pair), wording(f"roles.{cause}"))
