@@ -29,6 +29,9 @@ REPEAT_SECONDS: Final = 10.0
 
 RETRY_SECONDS: Final = 1.0
 
+RECOVERED: Final = "its partner was recovered into a new cluster"
+"""The only obstacle that also ends a win: two clusters would accept writes."""
+
 
 class Claimant:
     """`obstacle` says why this member could not serve: its win would lock out a healthy partner."""
@@ -93,7 +96,7 @@ class Claimant:
         is_due, self._partner_stops = self._partner_stops or self.is_alone, False
         if not self._pair.ballots or not self._pair.partner:
             return None
-        if not is_due:
+        if not is_due and not self._has_inherited_ballot():
             delay = 0.0 if self._leadership.has_leader else await self._delay()
             if self._leadership.has_leader:
                 return None
@@ -107,6 +110,11 @@ class Claimant:
         if self.is_alone and not was_alone:
             self._context.logger.warn(LogEvent.CONTINUING_ALONE)
         return REPEAT_SECONDS if self.is_alone else RETRY_SECONDS
+
+    def _has_inherited_ballot(self) -> bool:
+        """Was this member elected alone, and has then committed its predecessor's opening?"""
+        is_silent = (self._pair.partner, 0) in self._context.log.status().matches
+        return is_silent and self._pair.ballots[0] in self._won()
 
     async def _delay(self) -> float:
         leadership = self._leadership
@@ -122,8 +130,12 @@ class Claimant:
         """Returns why it failed. Oldest first: the loser of one ballot must not take the next."""
         ballots, partner = self._pair.ballots, self._pair.partner
         self._results = {b: result for b, result in self._results.items() if b in ballots}
+        if self._obstacle() == RECOVERED:
+            self._results = dict.fromkeys(ballots, BallotState.LOST)
+            self._report_won(frozenset())
+            return RECOVERED
         for ballot in ballots:
-            if obstacle := self._obstacle():
+            if (obstacle := self._obstacle()) and not await self._is_own(ballot):
                 return obstacle
             try:
                 state = await self._claim(ballot, partner)
@@ -131,9 +143,17 @@ class Claimant:
                 return str(error)
             if state is BallotState.LOST:
                 return "the other voter has claimed it"
-            if state is BallotState.MISSING:
+            if ballot not in self._won():
                 return "this member's ticket is missing at the backup destination"
         return ""
+
+    async def _is_own(self, ballot: int) -> bool:
+        """Then the partner is locked out anyway, and this member does what a sole voter can."""
+        if self._context.log.status().awaits_refill:
+            return False
+        if ballot in self._won():
+            return True
+        return (await self._pair.check_now((ballot,))).state is BallotState.CLAIMED
 
     async def _claim(self, ballot: int, partner: int) -> BallotState:
         before = self._results.setdefault(ballot, BallotState.UNKNOWN)

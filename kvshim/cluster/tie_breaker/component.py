@@ -15,7 +15,7 @@ from kvshim.base.component import first_of
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.tie_breaker.ballots import BallotBox, BallotState
-from kvshim.cluster.tie_breaker.claimant import Claimant
+from kvshim.cluster.tie_breaker.claimant import RECOVERED, Claimant
 from kvshim.cluster.tie_breaker.pair import PairView
 from kvshim.cluster.tie_breaker.renewal import Renewal
 from kvshim.cluster.tie_breaker.reports import (
@@ -128,7 +128,7 @@ class TieBreaker:
 
     def _obstacle(self) -> str:
         if any(link.recovered_into for link in self._peers.transport.status().values()):
-            return "its partner was recovered into a new cluster"
+            return RECOVERED
         return self._not_running or self._damage()
 
 

@@ -18,7 +18,7 @@ from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.tie_breaker.ballots import BallotState, issue
 from kvshim.cluster.tie_breaker.pair import PairView
-from kvshim.cluster.tie_breaker.reports import PairState, ReportRequest
+from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState, ReportRequest
 from kvshim.logs import LogEvent
 from kvshim.store.apply.versions import TIE_BREAKER_VERSION
 from raft.types import ChangeKind, MemberId
@@ -54,7 +54,8 @@ class Renewal:
         self._ballots, self._changed_at = pair.ballots, self._now()
         self._settled: tuple[int, ...] | None = None
         """The ballots that were open when all others were last deleted."""
-        self._open_after = 0.0
+        self._announced: tuple[int, ...] = ()
+        self._open_after = self._settle_after = 0.0
         self.failure = ""
         """Why the last attempt to open a ballot failed."""
         self._wake = asyncio.Event()
@@ -67,7 +68,7 @@ class Renewal:
             self._wake.clear()
             if await self.step():
                 continue
-            has_work = self._pair.enabled or self._ballots or self._settled
+            has_work = self._pair.enabled or self._ballots or self._settled or self._settle_after
             if self._context.leadership.leads and has_work:
                 await next_tick(STEP_SECONDS, self._wake.wait)
             else:
@@ -135,7 +136,8 @@ class Renewal:
         if self._pair.enabled and (is_spent or is_old or not ballots):
             return not found.destination_problem and await self._open(partner)
         self.failure = ""
-        if found.is_ready and ballots != self._settled:
+        if found.is_ready and ballots != self._announced:
+            self._announced = ballots
             self._context.logger.info(LogEvent.TIE_BREAKER_READY)
         if found.is_ready or not ballots:
             await self._settle(ballots)
@@ -199,7 +201,9 @@ class Renewal:
 
     async def _settle(self, ballots: tuple[int, ...]) -> None:
         """Delete the other ballots, so that no older copy of a member can win one."""
-        if ballots == self._settled or self._context.config.backup is None:
+        if ballots == self._settled or self._now() < self._settle_after:
+            return
+        if self._context.config.backup is None:
             return
         try:
             box = await self._pair.box()
@@ -210,4 +214,6 @@ class Renewal:
                     await box.delete(ballot)
         except (KvshimError, OSError) as error:
             self._context.logger.warn(LogEvent.RENEWAL_FAILED, reason=str(error))
-        self._settled = ballots
+            self._settle_after = self._now() + CHECK_SECONDS
+        else:
+            self._settled = ballots
