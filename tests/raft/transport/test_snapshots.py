@@ -24,7 +24,7 @@ from tests.support.messages import pattern, wording
 from tests.support.waiting import async_wait_until
 
 ONE, TWO = MemberId(1), MemberId(2)
-META = SnapshotMeta(Index(77), Term(4), Membership.of([1, 3], [2]))
+META = SnapshotMeta(Index(77), Term(4), Membership.of([1, 3], [2], [(1 << 64) - 1, 7]))
 
 
 def a_file(path: Path, size: int) -> Path:

@@ -141,6 +141,7 @@ class Simulation:
     def _run(self) -> Report:
         for _, member in sorted(self.members.items()):
             member.start()
+        self._prepare()
         self.clients.start(CLIENTS)
         self.failures.start()
         failures_us = FAILURES_US[self.failures.profile]
@@ -148,7 +149,7 @@ class Simulation:
             self.full_stack.start()
             if self.failures.profile is not Profile.CALM:
                 failures_us = WHOLE_TROUBLE_US
-        self.world.run_until(failures_us)
+        self.world.run_until(self.world.now_us + failures_us)
         self._end_failures()
         failures_us = self.world.now_us
         self.clients.pause_us = (5_000, 120_000)
@@ -181,6 +182,9 @@ class Simulation:
             self.files,
             sum(member.disk.full_stops for member in self.members.values()),
         )
+
+    def _prepare(self) -> None:
+        """Runs before the clients and the failures start."""
 
     def _end_failures(self) -> None:
         self.failures.mend()
