@@ -314,7 +314,7 @@ def _dispatcher(
         lambda: store.backend.bytes_in_use,
         context.proposals,
         config.max_request_bytes,
-        disk_is_critical=lambda: disk.is_critical and context.registry.is_sole_voter,
+        disk_is_critical=lambda: disk.is_critical and context.registry.is_indispensable,
     )
     quota.observe(context.alarms.own_nospace)
     budget = WatchBudget(config.max_watch_bytes, context.limit_hits)

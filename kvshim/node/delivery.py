@@ -111,6 +111,6 @@ class OutcomeDispatcher:
                 change.member,
                 revision,
                 alone=len(members) == 1,
-                disk=self.disk.usage if is_own and self.members.is_sole_voter else None,
+                disk=self.disk.usage if is_own and self.members.is_indispensable else None,
             )
             self.reports.alarm_changed(change, cause.advice)

@@ -84,6 +84,8 @@ class MemberRegistry:
         self._changed = Notifier()
         self.connections: Callable[[], PeerConnections] = lambda: PeerConnections(own_id)
         """Returns the members that this one reaches; the transport sets it."""
+        self.has_won: Callable[[], bool] = bool
+        """Does this voter of two continue alone? The tie-breaker sets it."""
         self.promotions_total = 0
         self.promotions_refused: Counter[str] = Counter()
         """By the error that the client gets."""
@@ -107,6 +109,11 @@ class MemberRegistry:
     def is_sole_voter(self) -> bool:
         """Is this member the only voter, without which nothing can be written?"""
         return [voter.id for voter in self._voters()] == [self.own_id]
+
+    @property
+    def is_indispensable(self) -> bool:
+        """Is this member the sole voter, or the winner of a tie-breaker?"""
+        return self.is_sole_voter or self.has_won()
 
     def refuses_clients(self) -> bool:
         """Is this member a learner as in etcd? One that came by `kvshim join` serves all calls."""
@@ -256,6 +263,11 @@ class MemberRegistry:
 
     def _check_remove_node(self, asked: Member) -> None:
         member = self.find(asked.id)
+        if member.id == self.own_id and self.has_won():
+            raise MemberRefused(
+                "cannot remove this member while it continues alone: bring back its partner, and "
+                "wait until `kvshim status` says that 1 may fail"
+            )
         if self._strict and not member.learner:
             has_standby = any(m.learner and m.managed for m in self._members)
             check_remove_node(self._voters(), member, self.connections(), has_standby=has_standby)

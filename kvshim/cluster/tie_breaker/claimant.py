@@ -135,7 +135,7 @@ class Claimant:
             self._report_won(frozenset())
             return RECOVERED
         for ballot in ballots:
-            if (obstacle := self._obstacle()) and not await self._is_own(ballot):
+            if (obstacle := self._obstacle()) and not await self._is_own(ballots[0]):
                 return obstacle
             try:
                 state = await self._claim(ballot, partner)

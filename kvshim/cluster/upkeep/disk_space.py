@@ -1,7 +1,8 @@
 """Free space on the disk that holds the data: the operator is warned before a write fails.
 
-A member whose disk is full stops, and the other members continue without it. A sole voter has no
-other members, so it refuses writes while there is still space to delete and compact. Event loop.
+A member whose disk is full stops, and the other members continue without it. They cannot without a
+sole voter or a tie-breaker's winner, so that refuses writes while there is still space to delete
+and compact. Event loop.
 """
 
 from __future__ import annotations

@@ -149,10 +149,14 @@ def test_turning_off_leaves_one_voter_when_the_joiner_leads(form_pair):
 
 
 @nightly
-def test_winner_refuses_changes_that_would_stop_it(pair):
+def test_winner_refuses_changes_that_would_stop_it(form_pair):
+    pair = form_pair(kind=JoinedPair)
+    pair.turn_on()
     winner, lost = pair.leader_and_follower()
     fail_over(pair, lost, winner)
-    error_of("remove-node", winner.name, *data_of(winner))
+    assert says(
+        error_of("remove-node", winner.name, *data_of(winner)), wording("roles.winner_stays")
+    )
     (advised,) = re.findall("`kvshim (.*?)`", error_of(*OFF, *data_of(winner)))
     pair.wait_writable(winner)
 
