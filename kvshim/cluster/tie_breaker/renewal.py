@@ -139,7 +139,7 @@ class Renewal:
         if found.is_ready and ballots != self._announced:
             self._announced = ballots
             self._context.logger.info(LogEvent.TIE_BREAKER_READY)
-        if found.is_ready or not ballots:
+        if not found.destination_problem or not ballots:
             await self._settle(ballots)
         return False
 
