@@ -186,14 +186,15 @@ def s3_admin(port: int) -> Any:
 
 
 def _make_signed_s3_bucket(port: int) -> None:
-    """SeaweedFS listens before it can store files."""
+    """SeaweedFS listens before it can store files, and stalls for up to 15 s after the first."""
     client = s3_admin(port)
     client.create_bucket(Bucket=BUCKET)
-    wait_until(
-        lambda: client.put_object(Bucket=BUCKET, Key="ready", Body=b"ready"),
-        READY_SECONDS_MAX,
-        ignoring=ClientError,
-    )
+    for _ in range(2):
+        wait_until(
+            lambda: client.put_object(Bucket=BUCKET, Key="ready", Body=b"ready"),
+            READY_SECONDS_MAX,
+            ignoring=ClientError,
+        )
 
 
 def _rclone(port: int, directory: Path) -> list[str]:
