@@ -24,6 +24,7 @@ from kvshim.cluster.operator.admin_socket import AdminClient
 from tests.backup.generated_backups import T0, Writer
 from tests.backup.memory_destination import MemoryDestination
 from tests.support.backups import CLUSTER, Source
+from tests.support.ballot_boxes import box_at, claim_as, issued
 from tests.support.messages import pattern, says, wording
 
 SECRET = "a passphrase of some length"
@@ -81,6 +82,31 @@ def test_list_shows_restorable_times_copies_and_gaps(
     found = json.loads("".join(output_of(capsys, "list", str(backups), "-o", "json")))
     assert found["restore_default"] == "c1"
     assert [each["start"] for each in found["clusters"][0]["periods"]] == [begin, again]
+
+
+@pytest.mark.parametrize("has_backups", [True, False])
+def test_commands_ignore_the_ballots_of_a_pair(
+    place: Path, has_backups: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def results() -> list[object]:
+        commands = (
+            ["backup", "list", str(place)],
+            ["backup", "list", str(place.parent)],
+            ["backup", "verify", str(place)],
+            ["restore", "--from", str(place), "--dry-run"],
+            ["du", "--from", str(place)],
+        )
+        found = [(main(each), "".join(capsys.readouterr())) for each in commands]
+        return [(code, re.sub(r"\([^(]* ago\)", "", text)) for code, text in found]
+
+    if not has_backups:
+        shutil.rmtree(place / cluster_folder(CLUSTER))
+    before = results()
+    box = asyncio.run(issued(asyncio.run(box_at(place))))
+    assert results() == before
+    main(["backup", "prune", str(place), "--cluster", "c1", "--yes", "--force"])
+    assert not list(place.rglob("*.zst"))
+    assert asyncio.run(claim_as(1, box)) == "claimed"
 
 
 def test_list_offers_only_single_moments_where_changes_have_expired(

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import os
 import secrets
+import shutil
 import stat
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
-from errno import EINVAL, EMLINK, ENOSYS, ENOTEMPTY, ENOTSUP, EPERM
+from errno import EINVAL, EMLINK, ENOSYS, ENOTSUP, EPERM
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -23,7 +24,7 @@ from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.destination.folder import ID_NAME, folder_errors, not_a_directory, unmounted
 from kvshim.backup.layout.names import ballot_folder, ballots_named
 from kvshim.base.threads import start_thread
-from kvshim.cluster.tie_breaker.ballots import CLAIM, BallotBox, BallotFiles
+from kvshim.cluster.tie_breaker.ballots import CLAIM, VOID, BallotBox, BallotFiles
 
 _T = TypeVar("_T")
 
@@ -85,12 +86,12 @@ class FolderBallotBox(BallotBox):
             with suppress(FileNotFoundError):
                 box = _descend(handles, self._mounted(handles), self._folder)
                 folder = _descend(handles, box, ballot_folder(ballot))
-                for name in sorted(os.listdir(folder), key=lambda name: name == CLAIM):
+                for name in set(os.listdir(folder)) - {CLAIM}:
                     with suppress(FileNotFoundError, IsADirectoryError):  # a NAS adds its index
                         os.unlink(name, dir_fd=folder)
                 _sync_folder(folder)
-                with _ignoring(ENOTEMPTY):  # a check was under way; the next renewal deletes it
-                    os.rmdir(ballot_folder(ballot), dir_fd=box)
+                # A check may have added a file meanwhile; then the next renewal deletes the rest.
+                shutil.rmtree(ballot_folder(ballot), ignore_errors=True, dir_fd=box)
 
         await self.call(remove)
 
@@ -151,7 +152,10 @@ class _OpenBallot(BallotFiles):
     async def overwrite(self, name: str, data: bytes) -> None:
         def write(_: ExitStack, folder: int) -> None:
             _write(folder, name, data, os.O_CREAT)
-            _sync_folder(folder)
+            if data == VOID:
+                _sync_folder(folder)
+            else:  # a check must fail where a claim would, such as on a full disk
+                _create(folder, name, data)
 
         await self._call(write)
 
@@ -188,10 +192,11 @@ def _create(folder: int, name: str, data: bytes) -> bool:
 def _write(folder: int, name: str, data: bytes, flags: int) -> None:
     with ExitStack() as handles:
         handle = _open(handles, folder, name, os.O_WRONLY | flags)
+        if os.fstat(handle).st_size > len(data):  # some FUSE clients lack ftruncate
+            handle = _open(handles, folder, name, os.O_WRONLY | os.O_TRUNC)
         _inherit_access(handle, folder, 0o666)
         with os.fdopen(handle, "wb", closefd=False) as file:
             file.write(data)
-            file.truncate()
         os.fsync(handle)
 
 
@@ -210,10 +215,13 @@ def _descend(handles: ExitStack, parent: int, folder: str) -> int:
 
 def _inherit_access(handle: int, parent: int, bits: int) -> None:
     """The nodes may run as different users. Whoever may replace a file anyway may write it."""
-    about = os.fstat(parent)
-    if not about.st_mode & stat.S_ISVTX:
-        with suppress(OSError):  # it is the other user's, or the share has no owners
+    own, about = os.fstat(handle), os.fstat(parent)
+    if about.st_mode & stat.S_ISVTX:
+        return
+    with suppress(OSError):  # it is the other user's, or the share has no owners
+        if about.st_mode & ~own.st_mode & 0o022:  # a needless chmod can damage a share's ACLs
             os.fchmod(handle, (about.st_mode | stat.S_IRWXU) & bits)
+        if (own.st_uid, own.st_gid) != (about.st_uid, about.st_gid):
             os.fchown(handle, -1 if os.geteuid() else about.st_uid, about.st_gid)
 
 

@@ -32,6 +32,7 @@ _NO_PARTS: Final = (
 )
 _CLOCK: Final = "rejected the request because of clock skew: correct this machine's clock"
 _FULL: Final = "is full: free up space or raise its quota"
+_IMMUTABLE: Final = "does not allow overwriting files: use a {bucket} without a retention policy"
 _BUSY: Final = "is overloaded or unavailable: try again later"
 
 _BY_CODE: Final = {
@@ -196,6 +197,8 @@ def describe_error(error: Exception, cloud: Cloud) -> str:
     code = _code(error)
     status = _status(error)
     message = _BY_CODE.get(code) or _BY_STATUS.get(status)
+    if re.search(_LOCKED, text):
+        message = _IMMUTABLE
     if message is None and status.startswith("5"):
         message = _BUSY
     if message is None:
