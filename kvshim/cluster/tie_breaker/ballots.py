@@ -31,7 +31,7 @@ class BallotState(StrEnum):
 class BallotFiles(Protocol):
     """One ballot's folder. Each method has a short timeout, and raises `KvshimError`.
 
-    A write is atomic, is durable when it returns, is never repeated, and creates no folder.
+    A write is durable when it returns, is never repeated, and creates no folder. It may be torn.
     """
 
     async def read(self, name: str) -> bytes | None:

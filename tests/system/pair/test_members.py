@@ -181,18 +181,20 @@ def refusal_of(pair):
 def test_destination_on_the_data_disk_is_refused(form_pair, tmp_path):
     (tmp_path / "backups").mkdir()
     error = refusal_of(form_pair(destination=tmp_path / "backups"))
-    assert says(error, wording("roles.unusable_destination"), str(tmp_path / "backups"))
+    assert says(error, wording("roles.unusable_destination"))
+    assert str(tmp_path / "backups") in error
 
 
 @nightly
-@pytest.mark.parametrize("cause", ["other_destination", "no_destination"])
-def test_partner_without_the_same_destination_is_refused(form_pair, cause):
+@pytest.mark.parametrize("has_own", [True, False])
+def test_partner_without_the_same_destination_is_refused(form_pair, has_own):
     with shared_folder() as other:
 
         def prepare(member):
             if member.name == "b":
                 kept = [each for each in member.flags if not each.startswith("--backup-to")]
-                member.flags = [*kept, *[f"--backup-to={other}"] * (cause == "other_destination")]
+                member.flags = [*kept, *[f"--backup-to={other}"] * has_own]
 
         pair = form_pair(prepare=prepare)
-        assert says(refusal_of(pair), wording(f"roles.{cause}"))
+        cause = wording("roles.other_destination") if has_own else wording("roles.no_destination")
+        assert says(refusal_of(pair), cause)
