@@ -53,13 +53,13 @@ class PairWatch:
         pair, own_id = self._tie_breaker.pair, self._context.registry.own_id
         if not pair.enabled and not pair.ballots:
             return None
+        cannot_open = any(each.renewal_failure for each in found.reports)
         if len(pair.voters) != 2:
-            cannot_form = any(each.renewal_failure for each in found.reports)
-            return PairMode.NOT_READY if cannot_form else PairMode.UNUSED
+            return PairMode.NOT_READY if cannot_open else PairMode.UNUSED
         others = (each.is_alone for each in found.reports if each.member_id != own_id)
         if self._tie_breaker.is_alone or any(others):
             return PairMode.ALONE
-        is_ready = found.is_ready and self._context.leadership.has_leader
+        is_ready = found.is_ready and not cannot_open and self._context.leadership.has_leader
         return PairMode.READY if is_ready else PairMode.NOT_READY
 
     def _note_mode(self) -> None:

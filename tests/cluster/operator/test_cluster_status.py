@@ -63,6 +63,7 @@ class FakeTieBreaker:
     def __init__(self) -> None:
         self.pair, self.voters, self.ballots = self, [ME, OTHER], ()
         self.enabled = self.is_alone = self.hangs = False
+        self.failure = ""
         self.ages: list[float] = []
 
     async def status(self, age_seconds_max: float) -> PairState:
@@ -70,7 +71,13 @@ class FakeTieBreaker:
         if self.hangs:
             await asyncio.Event().wait()
         check = BallotCheck((7,), BallotState.OPEN)
-        return PairState([VoterReport(m, "", "", check) for m in self.voters if self.enabled])
+        return PairState(
+            [
+                VoterReport(m, "", "", check, renewal_failure=self.failure)
+                for m in self.voters
+                if self.enabled
+            ]
+        )
 
 
 class LeadersLog(Log):
@@ -459,6 +466,13 @@ async def test_status_does_not_trust_an_earlier_check_while_the_destination_hang
     found = await node.found()
     assert (found.can_write, found.quorum["failures_tolerated"]) == (True, 0)
     assert found.codes == ["tie-breaker"]
+
+
+async def test_pair_that_cannot_create_a_ballot_is_not_trusted_to_create_a_claim() -> None:
+    node = leader_of_pair()
+    node.tie_breaker.failure = "out of inodes"
+    found = await node.found()
+    assert (found.quorum["failures_tolerated"], found.codes) == (0, ["tie-breaker"])
 
 
 async def test_win_after_the_survey_counts_on_the_follower_too() -> None:

@@ -6,7 +6,6 @@ import sys
 
 import pytest
 
-from kvshim.logs import LogEvent
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
 from tests.system.operators.fleet import SETTLE_SECONDS_MAX, formed_fleet
@@ -64,7 +63,9 @@ def wait_for_reason(fleet, node, reason):
 @pytest.mark.long
 def test_status_predicts_failovers_after_deleted_ballots_and_a_return(fleet):
     a, b = fleet.nodes
-    for ticket in fleet.backups.glob("tie-breaker/*/*/ticket-*"):
+    tickets = list(fleet.backups.glob("tie-breaker/*/*/ticket-*"))
+    assert tickets
+    for ticket in tickets:
         ticket.unlink(missing_ok=True)
     depend_on(fleet, a)
     depend_on(fleet, b)
@@ -79,8 +80,8 @@ def test_lost_destination_is_a_warning_until_it_returns(fleet):
         assert "tie-breaker" in causes(status)
         assert (metric(node), node.page("/readyz")[0]) == (["not-ready"], 200)
     fleet.run(fleet.nodes[0], "kvshim status --check; test $? = 5")
-    fleet.inbox.wait("problem", "tie-breaker")
-    assert says(str(fleet.inbox.messages), wording("diagnosis.tie_breaker_not_ready"))
+    warning = wording("diagnosis.tie_breaker_not_ready")
+    eventually(fleet, lambda: any(says(each.body, warning) for each in fleet.inbox.of("problem")))
     fleet.backups.unlink()
     away.rename(fleet.backups)
     depend_on(fleet, fleet.nodes[1])
@@ -140,10 +141,9 @@ def test_node_that_starts_alone_only_has_to_wait(fleet):
 
 @pytest.mark.parametrize("program", [(sys.executable, "-c", RENEWS_OFTEN)], ids=["renews-often"])
 def test_routine_renewals_show_nowhere(fleet):
-    def renewals():
-        return sum(node.log.read_text().count(LogEvent.TIE_BREAKER_READY) for node in fleet.nodes)
-
-    while renewals() < 10:
+    (folder,), ballots = fleet.backups.glob("tie-breaker/*"), set()
+    while len(ballots) < 10:
+        ballots.update(folder.iterdir())
         for node in fleet.nodes:
             status = fleet.status(node)
             assert (may_fail(status), metric(node)) == (1, ["ready"]), status["causes"]
