@@ -72,7 +72,9 @@ def _status(answers: Sequence[EndpointAnswer]) -> RemoteStatus:
         raise NoAnswer(f"no endpoint responded: {reasons}")
     ((cluster_id, _),) = Counter(answer.cluster_id for answer in alive).most_common(1)
     own = [answer for answer in alive if answer.cluster_id == cluster_id]
-    newest = max(own, key=lambda a: (a.reads, a.status.raftTerm, a.status.raftIndex))
+    newest = max(
+        own, key=lambda a: (a.reads, bool(a.members), a.status.raftTerm, a.status.raftIndex)
+    )
     status = newest.status
     names = {member.ID: member.name for member in newest.members}
     endpoints = [_endpoint(answer, names) for answer in answers]

@@ -7,12 +7,14 @@ from dataclasses import replace
 
 import pytest
 
+from kvshim.cli.status_text import headline
 from kvshim.inspection.endpoint_status import ask_cluster
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.transport.client.grpcio_endpoints import EndpointAnswer
 from tests.support.messages import says, wording
 
 HERE = "http://127.0.0.1:2379"
+THERE = "http://127.0.0.1:22379"
 
 
 def members(*urls: str) -> list[rpc_pb2.Member]:
@@ -86,3 +88,23 @@ def test_status_endpoints_count_only_voters_that_wrote(code: str) -> None:
 
     assert found.view.quorum.failures_tolerated == 0
     assert found.health.causes[-1].code == code
+
+
+def test_status_endpoints_leave_open_whether_two_voters_have_a_tie_breaker() -> None:
+    known = members(HERE, THERE)
+    connections = Answering(answer(HERE, 1, known), answer(THERE, 2, known))
+
+    found = ask_cluster(connections, [HERE], whole_cluster=True)  # type: ignore[arg-type]
+
+    assert found.health.healthy
+    assert says(headline(found), wording("status.failures_tolerated", count=0, or_more="or more "))
+
+
+def test_status_endpoints_list_the_members_although_a_learner_is_ahead_of_a_stale_voter() -> None:
+    stale, learner = answer(HERE, 1, members(HERE, "http://127.0.0.1:1")), answer(THERE, 3, ())
+    learner.status.raftIndex += 1
+    connections = Answering(*(replace(a, reads=False, writes=False) for a in (stale, learner)))
+
+    found = ask_cluster(connections, [HERE, THERE], whole_cluster=False)  # type: ignore[arg-type]
+
+    assert found.view.quorum.voters == 2

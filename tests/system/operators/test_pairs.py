@@ -119,6 +119,7 @@ def test_stale_node_says_why_it_waits(fleet):
     b.launch()
     wait_for_reason(fleet, b, wording("diagnosis.tie_breaker_lost", name="b", winner="a"))
     fleet.run(b, "kvshim status; test $? = 3")
+    fleet.inbox.wait("problem", "`kvshim recover` on b")
     shutil.rmtree(fleet.backups / "tie-breaker")
     wait_for_reason(fleet, b, wording("diagnosis.ticket_missing", name="b"))
     a.launch()
