@@ -175,7 +175,7 @@ def _writer_causes(facts: ClusterFacts) -> Iterator[Cause]:
 
 def _voter_count_causes(facts: ClusterFacts, quorum: Quorum) -> Iterator[Cause]:
     """Advice about how many voters the cluster has."""
-    advice = "add a third node" + ("" if facts.pair_mode else ", or see docs/two-nodes.md")
+    advice = "add a third node" if facts.pair_mode else "add a third node, or see docs/two-nodes.md"
     if quorum.voters == 2:
         text = "a cluster of two voters tolerates no failures"
         if facts.is_remote:
