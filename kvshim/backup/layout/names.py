@@ -22,6 +22,7 @@ from datetime import UTC, datetime
 from typing import Final, Self
 
 FULL_BACKUPS: Final = "copies/"
+BALLOT_BOXES: Final = "tie-breaker/"
 CHANGES: Final = "changes/"
 KEYS: Final = "keys/"
 PREDECESSOR: Final = "restored-from"
@@ -147,7 +148,7 @@ def cluster_folder(cluster_id: int) -> str:
 
 def ballot_box_folder(cluster_id: int, founding_id: int) -> str:
     """The folder of a cluster's ballots. It is outside all folders that hold backups."""
-    return f"tie-breaker/{cluster_id:016x}-{founding_id:016x}/"
+    return f"{BALLOT_BOXES}{cluster_id:016x}-{founding_id:016x}/"
 
 
 def ballot_folder(ballot: int) -> str:

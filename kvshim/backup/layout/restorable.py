@@ -28,6 +28,8 @@ class Restorable:
     """The file that `kvshim backup dismiss` creates for it."""
     contents: str = ""
     """How much it holds, in words; empty if that is unknown."""
+    surplus: str = ""
+    """See `Candidate.surplus`."""
 
     @classmethod
     def of(cls, history: History) -> Self:
@@ -51,4 +53,5 @@ class Restorable:
             machine,
             [*options, "--cluster", self.label, *["--allow-missing"] * self.has_gap],
             is_fork,
+            surplus=self.surplus,
         )

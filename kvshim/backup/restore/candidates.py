@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvshim.backup.destination.destinations import Destination, DestinationError
@@ -17,6 +17,7 @@ from kvshim.backup.layout.encryption import KeyFileError, Keyring, read_secrets
 from kvshim.backup.layout.histories import History, not_replaced, read_histories, relatives
 from kvshim.backup.layout.position import PART_BYTES, read_following
 from kvshim.backup.layout.restorable import Restorable
+from kvshim.backup.layout.times import format_time
 from raft.core.types import Compacted
 from raft.interface import Index, LogError
 from raft.storage.log_reader import read_after
@@ -33,11 +34,12 @@ class OwnHistory:
 
 
 async def find_backups(
-    url: str, key_file: str, own: OwnHistory, *, has_data: bool
+    url: str, key_file: str, own: OwnHistory, *, has_data: bool, after: int = 0
 ) -> list[tuple[Restorable, bool]]:
     """The histories that matter to a node, and whether each is a fork. Raises `KvshimError`.
 
-    Unrelated clusters count only for a node that has neither data nor backups.
+    Unrelated clusters count only for a node that has neither data nor backups. With `after`, the
+    node's own history says what it holds after that entry.
     """
     destination = await open_to_read(url)
     found = [each for each in await read_histories(destination) if each.restorable_timelines]
@@ -49,10 +51,22 @@ async def find_backups(
     latest = max(same, key=lambda each: each.timelines[-1].name)
     others = not_replaced(list(dict.fromkeys([*same, *relatives(latest, found)])), found)
     forks = [each for each in others if each is not latest and not each.is_dismissed]
+    head = replace(Restorable.of(latest), surplus=await _surplus(destination, latest, after))
     return [
-        (Restorable.of(latest), await _differs(destination, latest, own, key_file)),
+        (head, await _differs(destination, latest, own, key_file)),
         *((Restorable.of(each), True) for each in forks),
     ]
+
+
+async def _surplus(destination: Destination, history: History, after: int) -> str:
+    """By the names of files, which need no key. Some entries do not raise the revision."""
+    last, end_ms = history.latest.end
+    if not 0 < after < last.index:
+        return ""
+    files = (await catalog.with_changes(destination, history.latest, after, after)).changes
+    first = next((each for each in files if each.first <= after + 1 <= each.last.index), None)
+    since = f"from {format_time(first.time_ms)} " if first else ""
+    return f"up to {last.index - after} revisions, backed up {since}until {format_time(end_ms)}"
 
 
 def _may_be_own(history: History, own: OwnHistory) -> bool:

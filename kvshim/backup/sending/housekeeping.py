@@ -15,6 +15,7 @@ from kvshim.backup.layout.position import Position
 from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.sending.host import NotCaughtUp
 from kvshim.backup.sending.left_behind import left_behind
+from kvshim.backup.sending.old_ballots import delete_old_ballots
 from kvshim.backup.sending.progress import (
     RETRY_SECONDS,
     RETRY_SECONDS_MAX,
@@ -152,6 +153,8 @@ class Housekeeping:
                 waits = bool(retention.unpublished)
                 self._unpublished_since = (self._unpublished_since or now) if waits else None
                 await self._survey(dry_run=False)
+                destination = await progress.destination.open()
+                await delete_old_ballots(destination, self._host.predecessors())
                 self._failure = ""
         except NotCaughtUp:
             self._surveyed_at = now - SURVEY_SECONDS + min(RETRY_SECONDS, SURVEY_SECONDS)

@@ -160,7 +160,7 @@ class MemberHost:
 
     async def rolled_back(self, lost_revision: int) -> None:
         context = self._context
-        if not context.registry.is_sole_voter:
+        if not (context.registry.is_sole_voter or self.log_status().membership.ballots):
             return
         await self.caught_up()
         present = context.store.revision

@@ -11,8 +11,10 @@ from kvshim.base.errors import os_errors_as
 from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
+from kvshim.cluster.operator.newest_data import PARTNER_MAY_BE_AHEAD
 from kvshim.node.startup.offline_export import ExportError, complete_store, write_snapshot
 from kvshim.store.backend.datadir import DataDir, InUse
+from kvshim.store.backend.member_file import read_member
 
 
 @click_command("export")
@@ -39,3 +41,5 @@ def run(file: Path, data_dir: Path) -> None:
     ):
         length, revision = write_snapshot(store, file, advance)
     say(f"Wrote {file}: {length} bytes, revision {revision}.")
+    if (note := read_member(data_dir)) and note.has_ballots:
+        say(f"Warning: {PARTNER_MAY_BE_AHEAD}. Export from the node that served clients last.")

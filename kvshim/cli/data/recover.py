@@ -27,7 +27,7 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
-from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, DataComparison
+from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, AFTER_A_PAIR, DataComparison
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config.service_variables import service_data_dir, service_variables
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
@@ -125,6 +125,8 @@ def run(
             confirm()
         backups = backup_dir or data_dir / BACKUPS_NAME
         recover(directory, found, backups, _print_wrapped, new_ca=new_ca)
+    if compared.is_pair or found.has_tie_breaker:
+        say(*AFTER_A_PAIR)
     _print_next_steps(data_dir, has_own_ca=found.has_own_ca, others=bool(found.others))
 
 

@@ -56,6 +56,7 @@ from kvshim.cli.data.restore_steps import (
 from kvshim.cli.output import say
 from kvshim.cli.progress import SuccessiveBars
 from kvshim.cluster.membership.own_address import peer_url
+from kvshim.cluster.operator.newest_data import AFTER_A_PAIR
 from kvshim.config.environment import given_variables
 from kvshim.config.joiner_flags import advertised
 from kvshim.config.own_host import own_host
@@ -269,5 +270,7 @@ async def _make_member(
     say_restored(plan, choice, made.rebuilt)
     if not new.rehearsal:
         warn_if_alive(plan)
+        if made.old.had_tie_breaker:
+            say(*AFTER_A_PAIR)
     say(*new_cluster_lines(made))
     return made

@@ -199,6 +199,8 @@ class Divergence:
     async def _confirm(self, request: CompareRequest) -> StoreComparison:
         """Compare, and clear the alarm of a repaired member if it is equal to the others."""
         found, voters = await self.compare(), self._voters()
+        if request.member == self._registry.own_id and self._log.status().membership.ballots:
+            voters -= found.unknown  # a winner that is alone is its own majority
         if request.automatic and 2 * len(found.equal & voters) <= len(voters):
             return replace(found, equal=frozenset())
         if request.member in found.equal:

@@ -57,7 +57,7 @@ class Resync:
         sources: CopySources,
     ) -> None:
         self._context = context
-        self._calls, self._transport = peers.calls, peers.transport
+        self._calls, self._transport, self._reached = peers.calls, peers.transport, peers.reached
         self._machine = machine
         self._log = log
         self._sources = sources
@@ -159,6 +159,9 @@ class Resync:
 
     async def _hand_over_leadership(self) -> None:
         """Resign if this member leads, and wait until another member does."""
+        pair, own = self._log.status().membership, self._context.registry.own_id
+        if pair.ballots and not (pair.voters - {own}) & self._reached():
+            raise RepairError("cannot copy the partner's store: it is unreachable")
         try:
             async with asyncio.timeout(LEADER_SECONDS_MAX):
                 while self._leadership.leads or not self._leadership.has_leader:

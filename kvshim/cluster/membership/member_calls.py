@@ -182,6 +182,8 @@ class LogEndReply:
     is_service: bool
     contradicts: bool
     """The log has another entry in that place. A checksum would help to guess a stored value."""
+    leads_pair: bool = False
+    """It leads with a tie-breaker. If its partner is stopped, it has won that."""
 
 
 LOG_END: Final = MemberCall(

@@ -15,6 +15,16 @@ from kvshim.base.text import shell
 
 ACCEPT_LOSS: Final = "--accept-data-loss"
 
+PARTNER_MAY_BE_AHEAD: Final = (
+    "this node's partner may have won the tie-breaker, and accepted writes without it"
+)
+AFTER_A_PAIR: Final = (
+    "The new cluster has no tie-breaker. Once it has two members, turn that on again with"
+    " `kvshim roles --tie-breaker backups`.",
+    "If it replaces the old cluster, stop the old members and keep them stopped: even one of them"
+    " could continue alone (split brain).",
+)
+
 
 class End(NamedTuple):
     """The last entry of some data. Within one history, a greater end is newer (Raft, 5.4.1)."""
@@ -66,6 +76,8 @@ class Candidate:
     """Later entries may have existed, of which no trace is left."""
     needs_new_flags: bool = False
     """The node cannot start on the result with its old flags."""
+    surplus: str = ""
+    """What it has beyond this node's data, in revisions and time; empty if that is unknown."""
 
     def step(self, *, accepts_loss: bool = False) -> str:
         """The clause with the complete command."""
@@ -99,6 +111,10 @@ class DataComparison:
     can_start: bool = False
     """This node's data is intact, and with it the cluster has a quorum."""
     is_sole_voter: bool = False
+    is_pair: bool = False
+    """With a tie-breaker. A voter that provably has every write needs no recovery."""
+    may_win: bool = False
+    """This voter of a pair, or its running partner, is intact."""
 
     @property
     def choices(self) -> list[Candidate]:
@@ -132,7 +148,10 @@ class DataComparison:
             parts.append("what only the other histories have")
         if not parts and one.may_lack_more:
             return "may lose the latest writes"
-        return f"loses {' and '.join(parts) or 'no write that is known here'}"
+        text = f"loses {' and '.join(parts) or 'no write that is known here'}"
+        if one.origin is Origin.THIS_NODE and (surplus := self.choices[0].surplus):
+            return f"{text} ({surplus}), and any later writes"
+        return text
 
     def lines(self) -> Iterator[str]:
         """Each candidate, with its loss and its command."""
@@ -152,12 +171,18 @@ class DataComparison:
             return self._with_unchecked("there is nothing to recover: start this node")
         if self.rejoin:
             return f"replace this member, since the others have a quorum: {self.rejoin}"
-        if not self.silent:
-            return self.last_resort()
-        return (
-            f"start {', '.join(self.silent)}, which may have newer data, and try again; if they "
-            f"are permanently lost, {self.last_resort()}"
-        )
+        text = self.last_resort()
+        if self.silent:
+            text = (
+                f"start {', '.join(self.silent)}, which may have newer data, and try again; if "
+                f"they are permanently lost, {text}"
+            )
+        intact = Origin.MEMBER if self.running else Origin.THIS_NODE
+        is_newest = any(one.origin is intact and not self.ahead_of(one) for one in self.candidates)
+        if self.may_win and is_newest:
+            first = "try again in a minute" if self.running else "start this node"
+            return f"{first}, since a voter that has every write continues alone; otherwise {text}"
+        return text
 
     def last_resort(self) -> str:
         """How to make a new cluster from the data that is left."""
@@ -169,6 +194,9 @@ class DataComparison:
             text = f"{stop}continue from {steps[0]}"
         else:
             text = f"{stop}choose one of these histories, which differ: {'; or '.join(steps)}"
+        for each in self.candidates:
+            if self.is_pair and each.origin is Origin.THIS_NODE and each not in self.choices:
+                text += f"; recovering {each.title} instead {self.loss(each)}"
         return self._with_unchecked(text)
 
     def _start_loses_nothing(self) -> bool:
@@ -179,7 +207,7 @@ class DataComparison:
         )
 
     def _step(self, one: Candidate) -> str:
-        return one.step(accepts_loss=bool(self.ahead_of(one)))
+        return one.step(accepts_loss=self.is_pair or bool(self.ahead_of(one)))
 
     def _with_unchecked(self, text: str) -> str:
         return "; but ".join([text, *self.unchecked])

@@ -18,6 +18,7 @@ from kvshim.admin.calls import MOVE, AdminHandler, Empty, MoveRequest
 from kvshim.admin.status import Cause
 from kvshim.base.errors import KvshimError, LogMoveRefused, RequestError
 from kvshim.base.lazy import install_advice
+from kvshim.base.text import shell
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import (
     LOG_MOVE_BEGIN,
@@ -36,6 +37,7 @@ from kvshim.node.startup.moved_log import as_front_end, forget_move, record_move
 from kvshim.pb.kvshim.command_pb2 import LogMoveRequest, LogMoveResponse
 from kvshim.store.apply.commands import Command
 from kvshim.store.apply.machine import ApplyMachine
+from kvshim.store.apply.members import tie_breaker_of
 from raft.interface import LogError, NoLeader
 from raft.transport import CallRefused
 
@@ -377,6 +379,12 @@ class LogMove(Mover):
 
     async def _check(self, address: str) -> None:
         """Answer `LOG_MOVE_CHECK`. Raises `LogMoveRefused`."""
+        with self._context.store.read_short() as view:
+            tie_breaker = tie_breaker_of(view)
+        if tie_breaker.enabled or tie_breaker.ballots:
+            here = shell(self._context.data_dir.absolute())
+            command = f"kvshim roles --tie-breaker none --data-dir {here}"
+            raise LogMoveRefused(f"front ends have no tie-breaker: first run `{command}` there")
         try:
             as_front_end(self._context.config, address)
             database = await _open_database(address)

@@ -8,14 +8,16 @@ from pathlib import Path
 
 from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
 from kvshim.base.errors import KvshimError
-from kvshim.cluster.operator.newest_data import Origin
+from kvshim.cluster.operator.newest_data import AFTER_A_PAIR, PARTNER_MAY_BE_AHEAD, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.node.importing.importer import Importer
+from kvshim.node.importing.options import ImportChecks
 from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.data_survey import compare_now
 from kvshim.node.startup.local_data import read_local
 from kvshim.node.startup.offline_member import check_log_beside
 from kvshim.store.apply import backup_retention
+from kvshim.store.apply.members import tie_breaker_of
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import CACHE, read_member
@@ -46,6 +48,8 @@ def load_own_store(source: Path, importer: Importer) -> None:
     with store.read() as view:
         predecessors = predecessors_after(view, int(time.time() * 1000))
         retention = view.meta(backup_retention.META_NAME)
+        if tie_breaker_of(view).enabled and importer.options.checks is not ImportChecks.NONE:
+            importer.notes += AFTER_A_PAIR
     with importer.options.progress("Checking") as advance:
         load_saved_store(store, lambda done: advance(done, versions))
     with store.write() as batch:
@@ -69,5 +73,5 @@ def newer_data_warnings(source: Path) -> list[str]:
         if any(map(found.ahead_of, own)):
             advice = found.advice()
             return [f"{source} is not the newest data. Instead of using this import, {advice}"]
-        return list(found.unchecked)
+        return [*found.unchecked, *[PARTNER_MAY_BE_AHEAD] * found.is_pair]
     return []

@@ -19,7 +19,7 @@ from kvshim.cluster.membership.joined import JOINED_NAME, Joined
 from kvshim.node.startup.recovery_plan import RecoveryPlan
 from kvshim.pki.files import Pki
 from kvshim.store.apply.auth import load_auth
-from kvshim.store.apply.members import cluster_of, members_of, removed_of
+from kvshim.store.apply.members import cluster_of, members_of, removed_of, tie_breaker_of
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MemberNote, read_member
@@ -59,6 +59,7 @@ class StoreSummary:
     """Empty before bootstrap, and in stores of versions that supported only one member."""
     removed: frozenset[int] = frozenset()
     voters: frozenset[int] = frozenset()
+    has_tie_breaker: bool = False
 
     @property
     def is_empty(self) -> bool:
@@ -102,6 +103,14 @@ class DataDirFacts:
     certificate: Owner | None = None
     holds_ca_key: bool = False
     """Only voters and the member that bootstrapped the cluster hold it."""
+
+    @property
+    def is_pair(self) -> bool:
+        """May one of two voters have continued alone? A ballot opens soon after the setting."""
+        return self.note.has_ballots or any(
+            isinstance(store, StoreSummary) and store.has_tie_breaker and len(store.voters) == 2
+            for store in self.stores.values()
+        )
 
     def with_damage(self, damage: LogDamaged) -> DataDirFacts:
         """These facts, plus the damage found by reading the whole log."""
@@ -200,6 +209,7 @@ def _summarize_store(path: Path, options: BackendOptions) -> StoreSummary:
                 members=frozenset(member.id for member in members),
                 removed=removed_of(view),
                 voters=frozenset(member.id for member in members if not member.learner),
+                has_tie_breaker=tie_breaker_of(view).enabled,
             )
 
         applied_index, applied_term, found = read_store_state(session, summarize_view)

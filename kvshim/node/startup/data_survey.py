@@ -88,11 +88,12 @@ async def compare(
     members = _listed(ours) or local.members
     voters = {each.id for each in members if not each.learner}
     voting = voters & {each.peer.id for each in ours if not (each.log and each.log.awaits_refill)}
-    has_quorum = 2 * len(voting) > len(voters)
+    has_winner = any(each.log and each.log.leads_pair for each in ours if each.peer.id in voting)
+    has_quorum = has_winner or 2 * len(voting) > len(voters)
     return DataComparison(
         [
             *(
-                replace(each, may_lack_more=not local.knows_end)
+                replace(each, may_lack_more=local.is_pair or not local.knows_end)
                 for each in (*_own(local, here), *backups.candidates)
             ),
             *_others(local, ours),
@@ -106,6 +107,8 @@ async def compare(
         else "",
         can_start=local.can_start and 2 * len(voters & {*voting, local.member_id}) > len(voters),
         is_sole_voter=voters == {local.member_id},
+        is_pair=local.is_pair or has_winner,
+        may_win=local.is_pair and (local.can_start or bool(voting)),
     )
 
 
@@ -168,7 +171,14 @@ def _others(local: LocalData, answers: Sequence[MemberAnswer]) -> Iterator[Candi
             )
             is_fork = is_fork or each.log.contradicts
             title = f"member {each.name}"
-            yield Candidate(Origin.MEMBER, title, end, _machine(each), is_fork=is_fork)
+            yield Candidate(
+                Origin.MEMBER,
+                title,
+                end,
+                _machine(each),
+                is_fork=is_fork,
+                may_lack_more=local.is_pair,
+            )
 
 
 def _machine(answer: MemberAnswer) -> Machine:
@@ -212,7 +222,11 @@ async def _backups(local: LocalData, setup: NodeSetup, here: Machine) -> DataCom
     try:
         async with asyncio.timeout(SECONDS_MAX):
             found = await find_backups(
-                setup.backup_to, setup.backup_key_file, local.history, has_data=has_data
+                setup.backup_to,
+                setup.backup_key_file,
+                local.history,
+                has_data=has_data,
+                after=local.end.entry if local.is_pair and local.end else 0,
             )
     except (KvshimError, OSError) as error:
         reason = str(error) or f"no answer within {SECONDS_MAX:g} seconds"

@@ -44,6 +44,8 @@ class LocalData:
     store: Path | None = None
     """An intact store, which is used if the log is not."""
     can_start: bool = False
+    is_pair: bool = False
+    """See `DataDirFacts.is_pair`."""
 
 
 def read_local(facts: DataDirFacts) -> LocalData:
@@ -57,6 +59,7 @@ def read_local(facts: DataDirFacts) -> LocalData:
         _remembered_members(facts),
         reached=max(note.commit_index, log.commit_index if log else 0),
         knows_end=not note.running or bool(log and not log.damage and not note.lost_wal),
+        is_pair=facts.is_pair,
     )
     stores = {
         generation: store
@@ -110,7 +113,9 @@ def _with_log(local: LocalData, facts: DataDirFacts) -> LocalData:
     assert log is not None
     is_sole_voter = all(each.learner or each.id == log.member_id for each in local.members)
     known = max(log.commit_index, applied.entry if applied else 0)
-    committed = log.last_index if is_sole_voter else min(known, log.last_index)
+    committed = (
+        log.last_index if is_sole_voter and not local.is_pair else min(known, log.last_index)
+    )
     history = replace(local.history, committed=committed, log_path=None if log.damage else path)
     local = replace(local, history=history, reached=max(local.reached, committed))
     if (

@@ -18,7 +18,7 @@ from kvshim.config.url import parse_url
 from kvshim.node.startup.log_damage import salvage_for
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
-from kvshim.store.apply.members import members_of
+from kvshim.store.apply.members import members_of, tie_breaker_of
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MemberNote, read_member
@@ -57,6 +57,7 @@ class OfflineMember:
     """True if the cluster has its own CA, as clusters that use `kvshim join` do."""
     damage: str = ""
     """What is wrong with the log, if it may have lost entries. The indexes refer to the rest."""
+    has_tie_breaker: bool = False
 
     @property
     def uncertain_entries(self) -> int:
@@ -85,7 +86,7 @@ def read_offline_member(data_dir: DataDir) -> OfflineMember:
             damage = "The log was damaged, and has not been restored from a leader"
         check_log_matches_store(data_dir.raft_path, log.first_index, log.last_index, store)
         with store.read() as view:
-            members = members_of(view)
+            members, tie_breaker = members_of(view), tie_breaker_of(view)
         own = next((member for member in members if member.id == log.member_id), None)
         if own is None:
             raise RecoverError(
@@ -104,6 +105,7 @@ def read_offline_member(data_dir: DataDir) -> OfflineMember:
             generation=log.generation,
             has_own_ca=Pki.of(data_dir.path).exists(),
             damage=damage,
+            has_tie_breaker=tie_breaker.enabled,
         )
 
 

@@ -111,6 +111,7 @@ class QuorumAdvice:
             self._machine.data_dir,
             self._machine.is_service,
             asked is not None and not may_differ and not asked.agrees(committed),
+            context.leadership.leads and bool(status.membership.ballots),
         )
 
     async def _compare(self) -> str:
@@ -137,6 +138,7 @@ class QuorumAdvice:
                 reached=committed,
                 end=End(log.term, log.index) if log.index else None,
                 is_recoverable=bool(log.index),
+                is_pair=bool(context.log.status().membership.ballots),
             )
             found = await compare(local, self._setup, self._peers.transport, context.config.name)
         except (KvshimError, CallRefused, OSError, ImportError):

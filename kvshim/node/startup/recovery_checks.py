@@ -5,7 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvshim.base.errors import DataLost, StartupError
-from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, DataComparison, End, Origin
+from kvshim.cluster.operator.newest_data import (
+    ACCEPT_LOSS,
+    PARTNER_MAY_BE_AHEAD,
+    DataComparison,
+    End,
+    Origin,
+)
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.local_data import LocalData, read_local
 from kvshim.node.startup.offline_member import OfflineMember, RecoverError, read_offline_member
@@ -68,10 +74,16 @@ def refuse_if_behind(compared: DataComparison) -> None:
             f"this node lacks data of {' and '.join(each.title for each in ahead)}, so nothing was "
             f"changed. Pass {ACCEPT_LOSS} to discard that data; otherwise {compared.advice()}"
         )
+    if compared.is_pair:
+        raise RecoverError(
+            f"{PARTNER_MAY_BE_AHEAD}, so nothing was changed. Pass {ACCEPT_LOSS} to discard any "
+            f"such writes; otherwise {compared.advice()}"
+        )
 
 
 def is_sole_member(facts: DataDirFacts, found: OfflineMember) -> bool:
     """True if this voter is the only member and no log move is pending: quorum cannot be lost."""
     if found.damage:
         return False  # the revisions of lost writes must not be used again
-    return not found.others and not found.member.learner and not facts.note.move
+    has_others = found.others or facts.is_pair
+    return not has_others and not found.member.learner and not facts.note.move

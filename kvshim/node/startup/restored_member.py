@@ -35,7 +35,13 @@ from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 from kvshim.store.apply import backup_retention, role_numbers
 from kvshim.store.apply.join_tokens import apply_token_add
-from kvshim.store.apply.members import members_of, store_cluster, store_founding, store_members
+from kvshim.store.apply.members import (
+    members_of,
+    store_cluster,
+    store_founding,
+    store_members,
+    tie_breaker_of,
+)
 from kvshim.store.backend.datadir import FIRST_GENERATION, DataDir
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.member_file import REHEARSED, RESTORED, MemberNote, write_member
@@ -72,6 +78,7 @@ class OldCluster:
     members: Sequence[Member] = ()
     retention: RetentionFlags = _NO_RETENTION
     bytes_in_use: int = 0
+    had_tie_breaker: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,12 +158,12 @@ def mark_rehearsal(store: Store) -> None:
 def _old_cluster(store: Store) -> OldCluster:
     with store.read() as view:
         kept = BackupRetention.FromString(view.meta(backup_retention.META_NAME) or b"")
-        members = members_of(view)
+        members, enabled = members_of(view), tie_breaker_of(view).enabled
     retention = RetentionFlags(
         kept.keep_ms if kept.HasField("keep_ms") else None,
         kept.keep_daily_ms if kept.HasField("keep_daily_ms") else None,
     )
-    return OldCluster(members, retention, store.backend.sizes().db_bytes_in_use)
+    return OldCluster(members, retention, store.backend.sizes().db_bytes_in_use, enabled)
 
 
 def _forget_cluster(batch: WriteBatch) -> None:

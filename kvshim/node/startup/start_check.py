@@ -129,7 +129,7 @@ def _refuse_damage_without_refill(
     facts: DataDirFacts, log: LogSummary, store: StoreSummary
 ) -> None:
     """Raise `StartupError` if the log is damaged, and no leader can be elected to refill it."""
-    is_sole_voter = store.voters == {log.member_id}
+    is_sole_voter = store.voters == {log.member_id} and not facts.is_pair
     if not log.damage and not (log.awaits_refill and is_sole_voter):
         return
     finding = log.damage or f"the log in {facts.path} was damaged, and its repair did not finish"
@@ -137,7 +137,7 @@ def _refuse_damage_without_refill(
         refuse_damaged_log(facts, finding)
     if is_sole_voter:
         refuse_damaged_log(facts, f"{finding}; acknowledged writes may be lost")
-    if log.member_id in store.voters and len(store.voters) == 2:
+    if log.member_id in store.voters and len(store.voters) == 2 and not facts.is_pair:
         raise DataLost(
             f"{finding}; this member cannot vote safely, and the other voter has no quorum without "
             f"it: {_UNDO}"

@@ -24,7 +24,9 @@ from kvshim.store.apply.members import (
     store_cluster,
     store_founding,
     store_members,
+    tie_breaker_of,
 )
+from kvshim.store.apply.versions import TIE_BREAKER_VERSION
 from kvshim.store.backend.backend import Backend, BackendOptions
 from kvshim.store.backend.datadir import DataDir, remove_other_generations
 from kvshim.store.backend.files import wal_of
@@ -133,11 +135,16 @@ class Storage:
         change_member(self.data_dir.path, change)
 
     def record_peers(self, members: Sequence[Member]) -> None:
-        """Record the other members' addresses, for a start that has lost the store."""
+        """Record the other members' addresses and the ballots, for a start without them."""
         peers = {each.id: tuple(each.peer_urls) for each in members}
         peers.pop(self.log.member_id, None)
         with suppress(StartupError, StorageError):  # the next change or start tries again
             change_member(self.data_dir.path, lambda note: replace(note, peers=peers))
+            with self.store.read_short() as view:
+                if view.format_version < TIE_BREAKER_VERSION:
+                    return
+                has_ballots = bool(tie_breaker_of(view).ballots)
+            change_member(self.data_dir.path, lambda note: replace(note, has_ballots=has_ballots))
 
     def record_stop(self) -> None:
         """Record a clean stop, if both databases are closed and their WALs are empty."""

@@ -54,6 +54,8 @@ class MemberNote:
     """The addresses that the other members have for this one (--initial-advertise-peer-urls)."""
     peers: Mapping[int, tuple[str, ...]] | None = None
     """The other members' addresses by id, for a start without the store; None if unknown."""
+    has_ballots: bool = False
+    """Two voters with a tie-breaker, as last applied. After a crash the store may be older."""
     running: bool = False
     """Set while both WAL files exist, cleared by a clean stop."""
     lost_wal: str = ""
@@ -162,7 +164,8 @@ def _encode(name: str, value: object) -> object:
 
 def _omitted(note: MemberNote) -> list[str]:
     """The fields that do not apply to this member."""
-    names = [name for name in ("setup", "certificate_ranks") if not getattr(note, name)]
+    optional = "setup", "certificate_ranks", "has_ballots"
+    names = [name for name in optional if not getattr(note, name)]
     if note.peers is None:
         names.append("peers")
     if not note.moves_to:

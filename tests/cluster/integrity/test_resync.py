@@ -10,6 +10,7 @@ from kvshim.base.errors import StorageError
 from kvshim.cluster.integrity import copy_sources, resync
 from kvshim.cluster.integrity.store_sharing import OtherHistory
 from raft.transport import PeerTransport, Traffic
+from raft.types import Membership
 
 
 @pytest.mark.parametrize("arrives", [True, False])
@@ -25,6 +26,7 @@ async def test_repair_times_out_only_without_a_transfer(monkeypatch, arrives: bo
         peers.transport
     )
     log = Mock(adopt_store=lambda _: asyncio.sleep(2 if arrives else 60))
+    log.status().membership.ballots = ()
     repair = resync.Resync(context, peers, Mock(), log, Mock())
     with nullcontext() if arrives else pytest.raises(resync.RepairError):
         await repair.run("asked")
@@ -49,16 +51,19 @@ async def test_backups_are_not_used_if_a_standby_disputes_the_log(
     assert rebuild.called is uses_backups
 
 
+@pytest.mark.parametrize("ballots", [(), (7,)], ids=["no leader", "no partner"])
 async def test_backups_stand_in_for_the_leader_if_allowed_and_not_tried_just_now(
-    tmp_path, monkeypatch
+    tmp_path, monkeypatch, ballots
 ):
-    monkeypatch.setattr(resync, "LEADER_SECONDS_MAX", 0)
+    monkeypatch.setattr(resync, "LEADER_SECONDS_MAX", None if ballots else 0)
     monkeypatch.setattr(copy_sources, "replay_log", Mock())
     context = Mock(data_dir=tmp_path, leadership=Mock(leads=False, has_leader=False))
     context.registry.is_sole_voter = False
     rebuild = AsyncMock(side_effect=[None, StorageError("the share is away")])
     sources = copy_sources.CopySources(context, Mock(), Mock(), AsyncMock(), rebuild)
-    repair = resync.Resync(context, Mock(), Mock(), Mock(), sources)
+    log = Mock()
+    log.status().membership = Membership.of((1, 2), (), ballots)
+    repair = resync.Resync(context, Mock(reached=set), Mock(), log, sources)
     with pytest.raises(resync.RepairError):
         await repair.run("it differs")
     await repair.run("a bad page", or_backups=True)

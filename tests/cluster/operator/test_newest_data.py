@@ -14,6 +14,8 @@ from kvshim.cluster.operator.newest_data import (
     Origin,
     have_forked,
 )
+from kvshim.node.startup.offline_member import RecoverError
+from kvshim.node.startup.recovery_checks import refuse_if_behind
 from tests.node.startup.data_dirs import config_of
 from tests.support.advice import commands_in
 from tests.support.messages import says, wording
@@ -67,3 +69,17 @@ def test_command_stops_and_starts_the_service_only_for_its_directory(tmp_path, m
     (command,) = advised(replace(OWN, machine=setup.machine(tmp_path)))
     assert command.split(" && ")[::2] == ["systemctl stop kvshim", "systemctl start kvshim"]
     assert not setup.machine(tmp_path / "copy").is_service
+
+
+def test_pair_is_recovered_only_with_consent_and_after_its_chance_to_win():
+    facts = {"is_pair": True, "may_win": True, "silent": ["b"]}
+    alone = DataComparison([OWN], **facts)
+    assert says(alone.advice(), wording("recover.may_win"))
+    assert commands_in(alone.advice()) == [f"{HERE} --accept-data-loss"]
+    with pytest.raises(RecoverError, match=wording("recover.partner_may_be_ahead")):
+        refuse_if_behind(alone)
+
+    stale = DataComparison([OWN, replace(BACKUPS, surplus="ten revisions")], **facts).advice()
+    assert not says(stale, wording("recover.may_win"))
+    assert commands_in(stale) == [RESTORE]
+    assert "ten revisions" in stale

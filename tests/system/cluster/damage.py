@@ -35,6 +35,13 @@ def put_all(member: Member) -> None:
             client.put(key, b"value of " + key)
 
 
+def flip_a_bit_of_the_last_write(member: Member) -> None:
+    file = member.data_dir / "raft.db-entries"
+    content = bytearray(file.read_bytes())
+    content[content.index(b"value of " + KEYS[-1])] ^= 1
+    file.write_bytes(content)
+
+
 def keys_at(member: Member) -> list[bytes]:
     with closing(EtcdClient(member.target)) as client:
         return [pair.key for pair in client.range(b"key-", range_end=b"key.").kvs]

@@ -19,6 +19,7 @@ from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.damage import (
     KEYS,
     MANY_ELECTIONS_SECONDS,
+    flip_a_bit_of_the_last_write,
     formed,
     keys_at,
     put_all,
@@ -28,13 +29,6 @@ from tests.system.cluster.damage import (
 from tests.system.cluster.member import Member
 
 REVISIONS_SKIPPED = 1_000_000_000
-
-
-def flip_a_bit_of_the_last_write(member: Member) -> None:
-    file = member.data_dir / "raft.db-entries"
-    content = bytearray(file.read_bytes())
-    content[content.index(b"value of " + KEYS[-1])] ^= 1
-    file.write_bytes(content)
 
 
 def tear_a_write(member: Member) -> None:

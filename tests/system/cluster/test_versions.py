@@ -98,7 +98,7 @@ def test_cluster_version_rises_with_the_last_member_and_never_falls(
         assert says(refused.value.details(), wording("membership.needs_newer_cluster", needed=NEXT))
         shown = {m["name"]: m["program_version"] for m in status(first)["members"]}
         assert shown == {"a": NEXT, "b": NEXT, "c": FORMAT_VERSION}
-        assert status(first)["cluster_version"] <= FORMAT_VERSION
+        assert status(first)["cluster_version"] in (AUTOMATIC_VERSION, FORMAT_VERSION)  # by leader
 
         restart_as(last, NEWER, cluster.restart)
         for member in cluster.members:

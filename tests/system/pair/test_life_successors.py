@@ -1,0 +1,120 @@
+"""What follows a pair: recover, restore, import, export, a move, and an older version."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from kvshim.base.version import AUTOMATIC_VERSION
+from kvshim.logs import LogEvent
+from tests.support.advice import commands_in, paste
+from tests.support.messages import says, wording
+from tests.support.previous_versions import RELEASES, Previous
+from tests.support.waiting import wait_until
+from tests.system.cluster.damage import KEYS, keys_at
+from tests.system.cluster.joined_nodes import command, error_of, run
+from tests.system.cluster.member import Member
+from tests.system.cluster.repairs import lines, store_of
+from tests.system.cluster.versions import previous, set_version
+from tests.system.pair.conftest import FormPair
+from tests.system.pair.life import advice_of, winner_and_stale
+from tests.system.pair.pair import SECONDS_MAX, Pair, data_of, status_of
+
+__all__ = ["previous"]
+
+nightly = pytest.mark.nightly(part="clusters")
+RECOVER = "recover", "--from-this-node", "--yes"
+MAY_BE_AHEAD = wording("recover.partner_may_be_ahead")
+AFTER_A_PAIR = wording("recover.after_a_pair")
+
+
+def check_locked_out(pair: Pair, share: Path, successor: Member, old: Member) -> None:
+    """The old node cannot win, even if it does not hear of its successor."""
+    wait_until(lambda: not list(share.rglob("ticket-*")), SECONDS_MAX, successor.tail)
+    successor.stop()
+    before = len(lines(old, LogEvent.CLAIM_FAILED))
+    pair.restart(old)
+    wait_until(lambda: lines(old, LogEvent.CLAIM_FAILED)[before:], SECONDS_MAX, old.tail)
+    assert pair.leader() is None
+
+
+@nightly
+def test_stale_node_names_its_loss_and_is_restored_as_advised(pair: Pair, share: Path) -> None:
+    winner, stale = winner_and_stale(pair)
+    winner.kill()
+    command("backup", "verify", "--all", str(share))
+    assert KEYS[-1].decode() in command("history", "--from", str(share), "--prefix", "key-")
+
+    pair.restart(stale)
+    advice = advice_of(stale, "--replace")
+    assert says(advice, wording("recover.surplus", since="from …"))
+    stale.stop()
+    assert says(error_of(*RECOVER, *data_of(stale)), wording("recover.behind"))
+    assert says(paste(*commands_in(advice)), AFTER_A_PAIR)
+
+    pair.restart(stale)
+    pair.wait_writable(stale)
+    assert keys_at(stale) == KEYS
+    check_locked_out(pair, share, stale, winner)
+
+
+@nightly
+def test_recovery_of_a_voter_needs_consent_even_without_evidence(
+    pair: Pair, share: Path, tmp_path: Path
+) -> None:
+    winner, stale = pair.leader_and_follower()
+    stale.stop()
+    refusal = error_of(*RECOVER, *data_of(stale))
+    assert says(refusal, wording("recover.start_instead"))
+    pair.wait_writable(winner)
+    winner.kill()
+    share.rename(share.with_name("away"))
+
+    assert says(command("export", str(tmp_path / "snapshot"), *data_of(stale)), MAY_BE_AHEAD)
+    done = run("import", str(store_of(stale)), "--data-dir", str(tmp_path / "imported"))
+    assert says(done.stdout + done.stderr, MAY_BE_AHEAD)
+    assert says(done.stdout, AFTER_A_PAIR)
+    refusal = error_of(*RECOVER, *data_of(stale))
+    assert says(refusal, MAY_BE_AHEAD)
+    assert says(refusal, wording("recover.may_win"))
+    assert says(paste(*commands_in(refusal)), AFTER_A_PAIR)
+
+    pair.restart(stale)
+    pair.wait_writable(stale)
+    share.with_name("away").rename(share)
+    check_locked_out(pair, share, stale, winner)
+
+
+@nightly
+def test_move_to_postgresql_waits_until_the_tie_breaker_is_off(pair: Pair, tmp_path: Path) -> None:
+    move = "move", f"--to=postgresql:///none?host={tmp_path}", *data_of(pair.members[0])
+    paste(*commands_in(error_of(*move)))
+    wait_until(lambda: "tie-breaker" not in error_of(*move), SECONDS_MAX)
+
+
+@pytest.mark.parametrize("previous", [RELEASES["0.3.0"]], ids=["0.3.0"], indirect=True)
+def test_only_turning_it_on_closes_the_way_back(form_pair: FormPair, previous: Previous) -> None:
+    pair = form_pair()
+    new, old = pair.members
+    wait_until(lambda: status_of(old)["cluster_version"] == AUTOMATIC_VERSION, SECONDS_MAX)
+    assert "Cluster version" not in run("status", *data_of(old), code=None).stdout
+
+    def restart_as(version: Previous | None) -> None:
+        old.stop()
+        set_version(old, version)
+        pair.restart(old)
+
+    restart_as(previous)
+    pair.wait_writable(old)
+    unsupported = wording("membership.tie_breaker_unsupported", name=old.name)
+    turn_on = "roles", "--tie-breaker", "backups", *data_of(new)
+    wait_until(lambda: says(error_of(*turn_on), unsupported), SECONDS_MAX)
+    assert status_of(new)["cluster_version"] == AUTOMATIC_VERSION
+
+    restart_as(None)
+    pair.wait_writable(old)
+    pair.turn_on()
+    restart_as(previous)
+    assert old.wait_exit(SECONDS_MAX) == 1
+    assert says(old.tail(), wording("store.format_too_new", version=10, known=9))
