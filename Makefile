@@ -80,7 +80,7 @@ TESTS ?=
 FIRST ?= $(SEED)
 CUTS ?= 200
 
-STORIES := stacked stacked-upgrade stacked-recovery migration external external-recovery front-ends
+STORIES := stacked stacked-upgrade stacked-recovery pair migration external external-recovery front-ends
 STORY ?= $(STORIES)
 PARTS := seeds simulation clusters databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))

@@ -14,7 +14,7 @@ KUBERNETES = "1.34.3"
 PACKAGES = (
     *("systemd-sysv", "dbus", "iproute2", "iptables", "procps", "kmod", "busybox-static"),
     *("containerd", "runc", "containernetworking-plugins"),
-    *("python3", "openssl", "curl", "ca-certificates"),
+    *("python3", "openssl", "curl", "ca-certificates", "keepalived"),
 )
 MASKED = (
     *(f"systemd-{name}.service" for name in ("sysctl", "modules-load", "binfmt", "pstore")),

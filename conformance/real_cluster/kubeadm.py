@@ -8,6 +8,10 @@ from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import Node
 from conformance.real_cluster.releases import Release
 
+SHARE = {"/mnt/nas": "/mnt/shared"}
+KEY = "/etc/kubernetes/pki/etcd/backup.key"
+PATCHES = "--patches /etc/kubernetes/patches"
+
 REAL_ETCD = """
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
@@ -35,14 +39,14 @@ def init(lab: Lab, node: Node, cluster_yaml: str) -> None:
     documents = [CLUSTER | yaml.safe_load(cluster_yaml), INIT | {"skipPhases": ["addon"]}, KUBELET]
     node.write("kubeadm.yaml", yaml.safe_dump_all(documents))
     node.follow("kubeadm-init")
-    _finish(node)
+    finish(node)
     lab.start_ledger(node.read("/etc/kubernetes/admin.conf"))
 
 
 def join(lab: Lab, node: Node, by: Node | None = None) -> None:
     """Make the node a control plane, with a token from `by`, or from node-1."""
     node.run((by or lab[1]).follow("kubeadm-print-join-command"), 900)
-    _finish(node)
+    finish(node)
 
 
 def stacked(lab: Lab, release: Release, count: int = 3) -> list[Node]:
@@ -55,6 +59,27 @@ def stacked(lab: Lab, release: Release, count: int = 3) -> list[Node]:
     for node in nodes:
         node.follow("kubeadm-check")
     return nodes
+
+
+def turn_on_backups(lab: Lab) -> None:
+    """On a cluster that has only node-1."""
+    node = lab[1]
+    node.follow("stacked-backup-key", SHARE)
+    lab.notes["key"] = node.read(KEY)
+    node.follow("stacked-backup-patch")
+    node.follow("stacked-backup-settings", SHARE)
+    node.follow("stacked-backup-apply")
+    node.follow("kubeadm-check")
+    node.follow("stacked-backup-verify")
+
+
+def join_with_backups(lab: Lab, node: Node, by: Node) -> None:
+    node.import_image(lab.current)
+    node.run(f"install -D -m 600 /dev/stdin {KEY}", input=lab.notes["key"])
+    node.follow("stacked-backup-patch")
+    node.run(f"{by.follow('kubeadm-print-join-command').strip()} {PATCHES}", 900)
+    node.follow("kubeadm-check")
+    node.follow("stacked-backup-verify")
 
 
 def wait_ready(*nodes: Node) -> None:
@@ -74,7 +99,7 @@ def etcd_log(node: Node) -> str:
     return "".join(line.split(" ", 3)[3] for line in lines.splitlines(keepends=True))
 
 
-def _finish(node: Node) -> None:
+def finish(node: Node) -> None:
     """Let the node run pods. kubeadm does not sync its files, which a power cut would lose."""
     wait_ready(node)
     node.wait(f"""kubectl patch node {node.name} -p '{{"spec": {{"taints": []}}}}'""")

@@ -13,10 +13,6 @@ from conformance.real_cluster.node import Node
 from kvshim.logs import LogEvent
 from tests.support.waiting import wait_until
 
-SHARE = {"/mnt/nas": "/mnt/shared"}
-KEY = "/etc/kubernetes/pki/etcd/backup.key"
-PATCHES = "--patches /etc/kubernetes/patches"
-
 LOSS_SECONDS_MAX = 30
 """Three times what docs/backups.md promises, since the nodes share one busy machine."""
 
@@ -30,17 +26,6 @@ OF_A_BUSY_MACHINE = {
 
 def install(lab):
     kubeadm.stacked(lab, lab.current, count=1)
-
-
-def turn_on_backups(lab):
-    node = lab[1]
-    node.follow("stacked-backup-key", SHARE)
-    lab.notes["key"] = node.read(KEY)
-    node.follow("stacked-backup-patch")
-    node.follow("stacked-backup-settings", SHARE)
-    node.follow("stacked-backup-apply")
-    node.follow("kubeadm-check")
-    node.follow("stacked-backup-verify")
 
 
 def upgrade_without_the_patch(lab):
@@ -57,7 +42,7 @@ def upgrade_without_the_patch(lab):
 
 def join_two(lab):
     for node in lab.add(2, 3):
-        join(lab, node, by=lab[1])
+        kubeadm.join_with_backups(lab, node, by=lab[1])
 
 
 def runbook(lab):
@@ -100,7 +85,7 @@ def restore_to_a_time(lab):
     lab.ledger.allow_loss(since=moment - 6)  # docs/restoring.md: exact to 6 s at worst
     stopped.install_etcd_run(lab, first)
     when = {"TIME": datetime.fromtimestamp(moment, UTC).isoformat()}
-    first.follow("stacked-restore-time", SHARE | when)
+    first.follow("stacked-restore-time", kubeadm.SHARE | when)
     first.follow("stacked-start-first")
     first.follow("kubeadm-check")
     for node in others:
@@ -120,7 +105,7 @@ def restore_on_new_machines(lab):
     node.import_image(lab.current)
     stopped.install_etcd_run(lab, node)
     node.run("cp /mnt/shared/cluster-keys.tar.gz .")
-    node.follow("stacked-restore-new", SHARE)
+    node.follow("stacked-restore-new", kubeadm.SHARE)
     node.follow("kubeadm-check")
     node.follow("stacked-delete-nodes")
 
@@ -143,17 +128,8 @@ def lose_the_majority(lab):
     survivor.follow("stacked-start-first")
     survivor.follow("kubeadm-check")
     survivor.follow("stacked-delete-nodes", {"node-2": "node-1", "node-3": "node-2"})
-    join(lab, *lab.add(1), by=survivor)
+    kubeadm.join_with_backups(lab, *lab.add(1), by=survivor)
     require_voters_and_backups(lab)
-
-
-def join(lab, node, by):
-    node.import_image(lab.current)
-    node.run(f"install -D -m 600 /dev/stdin {KEY}", input=lab.notes["key"])
-    node.follow("stacked-backup-patch")
-    node.run(f"{by.follow('kubeadm-print-join-command').strip()} {PATCHES}", 900)
-    node.follow("kubeadm-check")
-    node.follow("stacked-backup-verify")
 
 
 def status(node):
@@ -188,7 +164,7 @@ def at(line):
 def test_stacked_recovery(story):
     story.run(
         install,
-        turn_on_backups,
+        kubeadm.turn_on_backups,
         upgrade_without_the_patch,
         join_two,
         runbook,
