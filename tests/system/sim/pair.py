@@ -61,6 +61,8 @@ class PairSimulation(Simulation):
         """By the index of each committed entry."""
         self._winners: dict[int, int] = {}
         self._memories: dict[tuple[int, int], Memory] = {}
+        self._growth_attempts = 0
+        """A third voter needs several in a row, since the first ones close the ballots."""
         self._recklessness = self.world.random.choice((0.02, 0.1, 0.3))
         self.safety.on_commit = partial(self._on_commit, self.safety.on_commit)
         for number in self.members:
@@ -119,7 +121,12 @@ class PairSimulation(Simulation):
 
     def _renew(self, leader: Member) -> None:
         now = leader.replica.membership
-        if self._is_reckless():
+        if self._growth_attempts and not self.failures.stopped:
+            self._growth_attempts -= 1
+            kind = ChangeKind.PROMOTE if now.learners else ChangeKind.ADD_VOTER
+            for third in set(self.members) - now.voters - leader.removed():
+                self._propose(leader, kind, third)
+        elif self._is_reckless():
             self._change_recklessly(leader)
         elif has_caught_up(leader.replica, _partner(leader)):
             if len(now.ballots) > 1:
@@ -132,6 +139,8 @@ class PairSimulation(Simulation):
         kind = choice((ChangeKind.CLOSE_BALLOT, ChangeKind.PROMOTE, ChangeKind.DEMOTE))
         if not now.ballots or self.world.chance(0.3):
             self._open(leader)
+        elif kind is ChangeKind.PROMOTE:
+            self._growth_attempts = 6
         else:
             ids = now.ballots if kind is ChangeKind.CLOSE_BALLOT else now.members
             self._propose(leader, kind, choice(ids))
@@ -148,7 +157,7 @@ class PairSimulation(Simulation):
         self._run_steps(leader, ballot, ballots.issue(FILES, voters), done)
 
     def _form_pair(self, leader: Member) -> None:
-        now = leader.replica.membership
+        now, self._growth_attempts = leader.replica.membership, 0
         other = self.world.random.choice(sorted(set(self.members) - leader.removed() - {leader.id}))
         if len(now.voters) > 2:
             self._propose(leader, ChangeKind.DEMOTE, other)
