@@ -256,3 +256,13 @@ async def test_inherited_ballot_needs_no_second_election(pair, leader, follower)
     assert await within(5, lambda: follower.leadership.leads)
     assert await follower.writes(0.5)
     assert len(follower.ballots) == 2
+
+
+@catches(bugs.obstacle_stops_the_winner)
+@on_a_pair
+async def test_winner_with_a_full_disk_claims_the_next_ballot(pair, leader, follower):
+    await follower.kill()
+    assert await leader.writes(5)
+    leader.damage = "its disk is full"
+    open_second_ballot(pair)
+    assert await leader.writes(5)

@@ -221,3 +221,12 @@ def test_pair_becomes_ready_after_any_failures_and_then_tolerates_one(seed: int)
         await outlive(*random.sample(voters, 2))
 
     on_a_pair(run)()
+
+
+@on_a_pair
+async def test_closed_ballot_is_deleted_although_a_disk_is_full(pair, leader, follower):
+    (old,), follower.damage = leader.ballots, "its disk is full"
+    pair.skip(HOUR)
+    await sleep(5)
+    assert old not in leader.ballots
+    assert old not in pair.folders
