@@ -228,8 +228,9 @@ class FullStackMember:
 
     def removed(self) -> frozenset[int]:
         """Members that were removed permanently."""
-        with self.store.read() as view:
+        with self._living(), self.store.read() as view:
             return removed_of(view)
+        return frozenset()  # the read had to commit, and a full disk has stopped the member
 
     def keep_log(self, entries: int) -> None:
         """Set how many applied entries the log keeps."""
