@@ -84,7 +84,7 @@ class MemberRegistry:
         self._changed = Notifier()
         self.connections: Callable[[], PeerConnections] = lambda: PeerConnections(own_id)
         """Returns the members that this one reaches; the transport sets it."""
-        self.has_won: Callable[[], bool] = bool
+        self.has_won = False
         """Does this voter of two continue alone? The tie-breaker sets it."""
         self.promotions_total = 0
         self.promotions_refused: Counter[str] = Counter()
@@ -113,7 +113,7 @@ class MemberRegistry:
     @property
     def is_indispensable(self) -> bool:
         """Is this member the sole voter, or the winner of a tie-breaker?"""
-        return self.is_sole_voter or self.has_won()
+        return self.is_sole_voter or self.has_won
 
     def refuses_clients(self) -> bool:
         """Is this member a learner as in etcd? One that came by `kvshim join` serves all calls."""
@@ -263,7 +263,7 @@ class MemberRegistry:
 
     def _check_remove_node(self, asked: Member) -> None:
         member = self.find(asked.id)
-        if member.id == self.own_id and self.has_won():
+        if member.id == self.own_id and self.has_won:
             raise MemberRefused(
                 "cannot remove this member while it continues alone: bring back its partner, and "
                 "wait until `kvshim status` says that 1 may fail"

@@ -74,6 +74,7 @@ class Claimant:
         while True:
             self._wake.clear()
             seconds = await self._step()
+            self._context.registry.has_won = self.is_alone
             self._stepped.notify()
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):

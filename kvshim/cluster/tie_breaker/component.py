@@ -54,7 +54,6 @@ class TieBreaker:
         self.pair = PairView(context, hooks.open_box)
         self.renewal = Renewal(context, peers, self.pair, self._survey)
         self._claimant = Claimant(context, self.pair, self._obstacle, hooks.report_won)
-        context.registry.has_won = lambda: self.is_alone
         peers.calls.answer(VOTER_REPORT, self.report)
         peers.calls.answer(PARTNER_STOPS, self._claimant.on_partner_stops)
 
