@@ -45,4 +45,4 @@ def test_no_file_has_its_own_polling_helper_or_datastore():
 
 def test_the_check_finds_the_originals():
     found = [copy for name in OWNERS for copy in copies((REPOSITORY / name).read_text())]
-    assert found == ["wait_until", "Datastore"]
+    assert found == ["wait_until", "within", "Datastore"]

@@ -81,6 +81,17 @@ async def async_wait_until(
         await asyncio.sleep(pause)
 
 
+async def within(seconds: float, holds: Callable[[], object], *, every: float = 0.025) -> bool:
+    """Does it hold within this time? For virtual time: it reads only the event loop's clock."""
+    now = asyncio.get_running_loop().time
+    deadline = now() + seconds
+    while not holds():
+        if now() > deadline:
+            return False
+        await asyncio.sleep(every)
+    return True
+
+
 class _Wait:
     """The clock and the failure message of one wait."""
 

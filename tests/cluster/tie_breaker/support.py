@@ -22,6 +22,7 @@ from raft.core import ChangeKind, ConfChange, Proposal
 from raft.core.messages import Message
 from raft.interface import LogStatus, ProposalDropped
 from tests.raft.core.cluster import Cluster
+from tests.support.waiting import within
 from tests.system.backup_months.virtual_time import VirtualLoop
 from tests.system.sim.destination import Folder, Request
 
@@ -32,15 +33,6 @@ REQUEST_SECONDS = 0.002
 
 def now() -> float:
     return asyncio.get_running_loop().time()
-
-
-async def within(seconds: float, holds: Callable[[], object]) -> bool:
-    deadline = now() + seconds
-    while not holds():
-        if now() > deadline:
-            return False
-        await asyncio.sleep(TICK_SECONDS / 4)
-    return True
 
 
 class Sent(NamedTuple):

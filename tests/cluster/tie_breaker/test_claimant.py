@@ -8,8 +8,9 @@ from copy import deepcopy
 from kvshim.cluster.tie_breaker import ballots
 from raft.core.types import UNKNOWN_TERM
 from tests.cluster.tie_breaker import bugs
-from tests.cluster.tie_breaker.support import now, on_a_pair, within
+from tests.cluster.tie_breaker.support import now, on_a_pair
 from tests.support.planted import catches
+from tests.support.waiting import within
 from tests.system.sim.destination import FILES, complete
 
 

@@ -10,9 +10,10 @@ import pytest
 from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID
 from raft.core import ChangeKind
 from tests.cluster.tie_breaker import bugs
-from tests.cluster.tie_breaker.support import on_a_pair, within
+from tests.cluster.tie_breaker.support import on_a_pair
 from tests.support.planted import catches
 from tests.support.seeds import seeds
+from tests.support.waiting import within
 
 HOUR = 3600
 
