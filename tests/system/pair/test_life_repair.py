@@ -45,8 +45,9 @@ def test_damaged_log_is_refilled_although_the_store_knows_no_ballot(
     damaged = pair.members[0]
     pair.wait_writable(damaged)
     image = image_of(damaged)
-    pair.turn_on()
     put_all(damaged)
+    pair.turn_on()
+    pair.wait_tolerates(1)
     damaged.kill()
     roll_back(damaged, image, "kv-*.db*")
     flip_a_bit_of_the_last_write(damaged)
