@@ -73,24 +73,25 @@ SEEDS ?= 5000
 SEED ?=
 export TEST_SEED = $(SEED)
 FRESH_SEED := $(or $(SEED),$(strip $(shell od -An -N3 -tu4 /dev/urandom)))
-test-all differential fuzz soak-wal soak-cluster power-cuts operators: SEED := $(FRESH_SEED)
+test-all differential fuzz soak-wal soak-cluster power-cuts pair-faults operators: SEED := $(FRESH_SEED)
 REQUESTS ?= 200000
 TESTS ?=
 # An older name of SEED in `make soak`.
 FIRST ?= $(SEED)
 CUTS ?= 200
+FAULTS ?= 100
 
 STORIES := stacked stacked-upgrade stacked-recovery pair migration external external-recovery front-ends
 STORY ?= $(STORIES)
 PARTS := seeds simulation clusters databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))
-PARTS += conformance undo suites users browser
+PARTS += conformance pairs undo suites users browser
 PARTS += $(addprefix real-cluster-,$(STORIES))
 PART ?= $(PARTS)
 
 .DEFAULT_GOAL := help
 .PHONY: demo-undo kubernetes-types surface released-stores other-python
-.PHONY: help-all
+.PHONY: help-all pair-faults bench-pair
 .PHONY: help setup run run-cluster fmt lint type proto compatibility lock demo-ha demo-backup demo-install
 .PHONY: clean test test-long conformance test-all test-parts coverage suites users differential
 .PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators many versions wheel deb
@@ -302,6 +303,11 @@ $(addprefix part/python-,$(TESTED_PYTHONS)): part/python-%: build/pythons/%/.set
 part/conformance: $(CONFORMANCE_SETUP) $(TESTED) programs
 	$(call in_turn,$(AS_TESTED) $(PYTEST) conformance,nightly(part="conformance"),--no-loadscope-reorder)
 
+part/pairs: $(CONFORMANCE_SETUP) $(TESTED)
+	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="pairs")' $(WORKERS)
+	$(AS_TESTED) $(PYTEST) conformance -m 'nightly(part="pairs")' -q
+	$(MAKE) --no-print-directory pair-faults FAULTS=20
+
 part/undo: $(CONFORMANCE_SETUP) $(TESTED)
 	$(BIN)/python conformance/build.py etcdctl
 	$(AS_TESTED) $(PYTEST) conformance -m 'nightly(part="undo")' -q
@@ -358,6 +364,10 @@ soak-cluster: $(SETUP) $(TESTED) ## inject faults into real clusters, ten minute
 
 power-cuts: $(SETUP) $(TESTED) ## cut the power of real clusters under load (needs root and xfsprogs): make power-cuts CUTS=200 SEED=7
 	$(AS_TESTED) $(BIN)/python -m tests.system.real_cuts.many --cuts $(CUTS) --jobs $(JOBS) --seed $(SEED)
+
+pair-faults: $(CONFORMANCE_SETUP) $(TESTED) ## inject faults into real pairs, on a folder and on SeaweedFS (needs root and micromamba): make pair-faults FAULTS=100 SEED=7
+	$(AS_TESTED) $(BIN)/python -m conformance.pair folder --faults $(FAULTS) --seed $(SEED)
+	$(AS_TESTED) $(BIN)/python -m conformance.pair seaweedfs --faults $(FAULTS) --seed $(SEED)
 
 operators: $(SETUP) $(TESTED) ## simulate random operator mistakes on real clusters, ten minutes per kind: make operators SECONDS=3600
 	$(AS_TESTED) $(PYTEST) tests/system/operators/test_operators.py --operators-seconds $(SECONDS) -n $(JOBS) -q
@@ -438,6 +448,9 @@ bench-hour: $(SETUP) $(TESTED) ## run 300 writes/s and a compaction a minute for
 
 bench-ha: $(SETUP) $(TESTED) ## benchmark three members against etcd: failover, shutdown, throughput and joining
 	$(AS_TESTED) $(BIN)/python -m bench.ha --join-objects 200000
+
+bench-pair: $(SETUP) $(TESTED) ## compare the writes of a pair with a tie-breaker with those of three members (2 minutes)
+	$(AS_TESTED) $(BIN)/python -m bench.pair
 
 bench-backups: $(SETUP) $(TESTED) ## measure the cost of a day, a week and a year of backups for a node, list and restore (6 minutes)
 	$(AS_TESTED) $(BIN)/python -m bench.backup_age

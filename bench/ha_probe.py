@@ -52,11 +52,11 @@ class Probe:
 
     def wait(self, count: int, since: float, seconds: float) -> None:
         """Wait for `count` responses to writes started after `since`. Raises AssertionError."""
-        wait_until(
-            lambda: sum(begin >= since for begin, _ in self._seen()) >= count,
-            seconds,
-            f"fewer than {count} writes",
-        )
+        wait_until(lambda: self.answered(since) >= count, seconds, f"fewer than {count} writes")
+
+    def answered(self, since: float) -> int:
+        """Return the number of acknowledged writes that were started after `since`."""
+        return sum(begin >= since for begin, _ in self._seen())
 
     def longest_gap(self, since: float, until: float) -> float:
         """Return the longest time without an acknowledged write in the interval, in seconds."""

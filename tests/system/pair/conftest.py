@@ -7,11 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.system.cluster.cluster import NetworkKind
-from tests.system.cluster.conftest import cuttable_network
 from tests.system.cluster.member import Member
+from tests.system.cluster.namespaces import permitted
 from tests.system.pair.pair import Pair, shared_folder
-
-__all__ = ["cuttable_network"]
 
 TEST_SECONDS_MAX = 300.0
 FormPair = Callable[..., Pair]
@@ -23,6 +21,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.timeout(TEST_SECONDS_MAX))
             if not item.get_closest_marker("nightly"):
                 item.add_marker(pytest.mark.long)
+
+
+@pytest.fixture(scope="session")
+def cuttable_network() -> NetworkKind:
+    """Proxies do not suffice: after some seconds, members dial each other's own ports."""
+    if not permitted():
+        pytest.skip("needs network namespaces")
+    return NetworkKind.NAMESPACES
 
 
 @pytest.fixture
