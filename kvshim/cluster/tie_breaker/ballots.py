@@ -73,15 +73,23 @@ async def issue(files: BallotFiles, voters: Iterable[int]) -> None:
         await files.create(_ticket(voter), VALID)
 
 
-async def inspect(files: BallotFiles, own: int) -> BallotState:
-    """Could this voter win? Tries a write too, and changes nothing that a claim reads."""
+async def inspect(files: BallotFiles, own: int, mark: int = 0) -> BallotState:
+    """Could this voter win? Writes its `mark` too, and changes nothing that a claim reads."""
     if (state := await _read_ticket(files, own)) is not BallotState.OPEN:
         return state
     claimed = await files.read(CLAIM)
     if claimed not in (None, _name(own)):
         return BallotState.LOST
-    await files.overwrite(f"check-{own:x}", _name(own))
+    await files.overwrite(f"check-{own:x}", b"%x\n" % mark)
     return BallotState.OPEN if claimed is None else BallotState.CLAIMED
+
+
+async def read_mark(files: BallotFiles, voter: int) -> int:
+    """The mark of this voter's last check; 0 if there is none."""
+    try:
+        return int(await files.read(f"check-{voter:x}") or b"", 16)
+    except ValueError:
+        return 0
 
 
 async def claim(files: BallotFiles, own: int, other: int) -> BallotState:

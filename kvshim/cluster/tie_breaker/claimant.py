@@ -30,7 +30,8 @@ REPEAT_SECONDS: Final = 10.0
 RETRY_SECONDS: Final = 1.0
 
 RECOVERED: Final = "its partner was recovered into a new cluster"
-"""The only obstacle that also ends a win: two clusters would accept writes."""
+FORKED: Final = "its partner leads with different data"
+"""These two obstacles also end a win, since both nodes would accept writes."""
 
 
 class Claimant:
@@ -131,10 +132,10 @@ class Claimant:
         """Returns why it failed. Oldest first: the loser of one ballot must not take the next."""
         ballots, partner = self._pair.ballots, self._pair.partner
         self._results = {b: result for b, result in self._results.items() if b in ballots}
-        if self._obstacle() == RECOVERED:
+        if (obstacle := self._obstacle()) in (RECOVERED, FORKED):
             self._results = dict.fromkeys(ballots, BallotState.LOST)
             self._report_won(frozenset())
-            return RECOVERED
+            return obstacle
         for ballot in ballots:
             if (obstacle := self._obstacle()) and not await self._is_own(ballots[0]):
                 return obstacle
@@ -154,7 +155,7 @@ class Claimant:
             return False
         if ballot in self._won():
             return True
-        return (await self._pair.check_now((ballot,))).state is BallotState.CLAIMED
+        return (await self._pair.check(RETRY_SECONDS)).state is BallotState.CLAIMED
 
     async def _claim(self, ballot: int, partner: int) -> BallotState:
         before = self._results.setdefault(ballot, BallotState.UNKNOWN)

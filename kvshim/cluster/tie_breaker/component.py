@@ -15,7 +15,7 @@ from kvshim.base.component import first_of
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.tie_breaker.ballots import BallotBox, BallotState
-from kvshim.cluster.tie_breaker.claimant import RECOVERED, Claimant
+from kvshim.cluster.tie_breaker.claimant import FORKED, RECOVERED, Claimant
 from kvshim.cluster.tie_breaker.pair import PairView
 from kvshim.cluster.tie_breaker.renewal import Renewal
 from kvshim.cluster.tie_breaker.reports import (
@@ -116,6 +116,8 @@ class TieBreaker:
         )
 
     async def _survey(self, members: Sequence[int], request: ReportRequest) -> PairState:
+        """Both voters of a pair get here every few seconds, through `status`."""
+
         async def ask(member: int) -> VoterReport | None:
             if member == self._context.registry.own_id:
                 return await self.report(request)
@@ -124,11 +126,17 @@ class TieBreaker:
                     return await self._peers.calls.ask(member, VOTER_REPORT, request)
             return None
 
-        return PairState([each for each in await asyncio.gather(*map(ask, members)) if each])
+        found = PairState([each for each in await asyncio.gather(*map(ask, members)) if each])
+        for each in found.reports:
+            if found.is_split and each.member_id == self._context.registry.own_id:
+                await self.pair.discard_copy(each.check)
+        return found
 
     def _obstacle(self) -> str:
         if any(link.recovered_into for link in self._peers.transport.status().values()):
             return RECOVERED
+        if not self._not_running and self._context.log.status().refusal:
+            return FORKED
         return self._not_running or self._damage()
 
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from itertools import count
 from math import inf
 from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import MemberContext
-from kvshim.cluster.tie_breaker.ballots import BallotBox, BallotState, inspect
+from kvshim.cluster.tie_breaker.ballots import BallotBox, BallotState, inspect, read_mark
 from kvshim.cluster.tie_breaker.reports import BallotCheck
 from kvshim.pb.kvshim.member_pb2 import TieBreakerState
 from kvshim.store.apply.members import tie_breaker_of
@@ -35,6 +37,9 @@ class PairView:
         self._now = asyncio.get_running_loop().time
         self._state, self._is_outdated = TieBreakerState(), True
         self._check, self._checked_at = BallotCheck((), BallotState.UNKNOWN), -inf
+        self._marks = count(int.from_bytes(os.urandom(8)))
+        self._checking = asyncio.Lock()
+        """Marks must be written in order. Callers that wait share the result."""
         context.registry.listeners.append(self._on_members)
         context.leadership.on_change(self.forget_check)
 
@@ -71,24 +76,36 @@ class PairView:
         if self._check.state in (BallotState.UNKNOWN, BallotState.MISSING):
             age_seconds_max = min(age_seconds_max, RECHECK_SECONDS)
         oldest = self._now() - age_seconds_max
-        while self._check.ballots != self.ballots or self._checked_at < oldest:
-            self._check = await self.check_now(self.ballots)
-            self._checked_at = self._now()
+        async with self._checking:
+            while self._check.ballots != self.ballots or self._checked_at < oldest:
+                self._check = await self.check_now(self.ballots, next(self._marks))
+                self._checked_at = self._now()
         return self._check
 
-    async def check_now(self, ballots: tuple[int, ...]) -> BallotCheck:
-        states = [BallotState.OPEN]
+    async def check_now(self, ballots: tuple[int, ...], mark: int = 0) -> BallotCheck:
+        """Check these ballots, which need not be open."""
+        states, seen = [BallotState.OPEN], 0
         try:
             box = await self.box()
             async with asyncio.timeout(ANSWER_SECONDS * max(1, len(ballots))):
                 is_local = await box.is_local()
                 for ballot in ballots:
                     async with box.open(ballot) as files:
-                        states.append(await inspect(files, self._context.registry.own_id))
+                        states.append(await inspect(files, self._context.registry.own_id, mark))
+                        seen = await read_mark(files, self.partner) if mark else 0
         except (KvshimError, OSError) as error:
             failure = str(error) or f"it did not answer within {ANSWER_SECONDS:.0f} s"
             return BallotCheck(ballots, BallotState.UNKNOWN, failure)
-        return BallotCheck(ballots, max(states, key=list(BallotState).index), is_local=is_local)
+        worst = max(states, key=list(BallotState).index)
+        return BallotCheck(ballots, worst, "", is_local, mark, seen)
+
+    async def discard_copy(self, check: BallotCheck) -> None:
+        """Each voter could win its own copy of a ballot. Deleting one is always safe."""
+        if check.state is BallotState.OPEN:
+            with suppress(KvshimError, OSError):
+                for ballot in check.ballots:
+                    await (await self.box()).delete(ballot)
+                self.forget_check()
 
     def _on_members(self, _members: object) -> None:
         self._is_outdated = True

@@ -12,6 +12,10 @@ from kvshim.cluster.tie_breaker.ballots import BallotState
 CHECK_SECONDS: Final = 60.0
 """How often each voter checks the destination."""
 
+_SPLIT: Final = (
+    "the voters see different copies of the backup destination: give both the same share or bucket"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class ReportRequest:
@@ -32,6 +36,13 @@ class BallotCheck:
     """Why the state is UNKNOWN."""
     is_local: bool = False
     """True if the member's machine serves the destination."""
+    mark: int = 0
+    """What it wrote into the newest ballot: a counter that begins at a random number."""
+    seen: int = 0
+    """The partner's mark, read after that."""
+
+    def has_seen(self, other: BallotCheck) -> bool:
+        return 0 <= self.seen - other.mark < 1 << 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +76,15 @@ class PairState:
         return has_ballots and is_open and not self.problem
 
     @property
+    def is_split(self) -> bool:
+        """Does each have its own copy of a ballot? Otherwise the later check saw the earlier."""
+        written = (BallotState.OPEN, BallotState.CLAIMED)
+        match [each.check for each in self.reports if each.check.state in written]:
+            case [one, other] if one.mark and one.ballots and one.ballots == other.ballots:
+                return not one.has_seen(other) and not other.has_seen(one)
+        return False
+
+    @property
     def problem(self) -> str:
         """Why even a new ballot would not make the pair ready; empty if nothing is known."""
         obstacles = (f"{r.name} cannot take over: {r.obstacle}" for r in self.reports if r.obstacle)
@@ -82,7 +102,7 @@ class PairState:
                     f"the backup destination is on the machine of {each.name}, and would fail with "
                     "it: set --backup-to to a share or a bucket on a third machine"
                 )
-        return ""
+        return _SPLIT if self.is_split else ""
 
 
 VOTER_REPORT: Final = MemberCall(

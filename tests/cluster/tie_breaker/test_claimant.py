@@ -267,3 +267,14 @@ async def test_winner_with_a_full_disk_claims_the_next_ballot(pair, leader, foll
     leader.damage = "its disk is full"
     open_second_ballot(pair)
     assert await leader.writes(5)
+
+
+@on_a_pair
+async def test_two_winners_do_not_both_continue_when_they_meet(pair, leader, follower):
+    follower.box.folders, pair.is_linked = deepcopy(pair.folders), False
+    for voter in (leader, follower) * 3:
+        assert await voter.writes(8)
+    pair.is_linked = True
+    await sleep(5)
+    assert not (leader.tie_breaker.is_alone and follower.tie_breaker.is_alone)
+    assert not (await leader.writes(5) and await follower.writes(5))

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from asyncio import sleep
+from asyncio import gather, sleep
+from copy import deepcopy
 from random import Random
 
 import pytest
@@ -231,3 +232,38 @@ async def test_closed_ballot_is_deleted_although_a_disk_is_full(pair, leader, fo
     await sleep(5)
     assert old not in leader.ballots
     assert old not in pair.folders
+
+
+@on_a_pair
+async def test_copy_of_the_destination_is_noticed_and_gives_no_second_winner(
+    pair, leader, follower
+):
+    follower.box.folders = deepcopy(pair.folders)
+    await sleep(125)
+    assert not (await leader.tie_breaker.status()).is_ready
+    pair.is_linked = False
+    assert not (await leader.writes(8) and await follower.writes(8))
+
+    pair.is_linked, leader.box.folders = True, follower.box.folders
+    await sleep(20)
+    assert (await leader.tie_breaker.status(0)).is_ready
+
+
+@on_a_pair
+async def test_fresh_status_notices_a_copy_of_the_destination(pair, leader, follower):
+    both = [each.tie_breaker.status(0) for each in (leader, follower, leader)]
+    assert all(each.is_ready for each in await gather(*both))
+    follower.box.folders = deepcopy(pair.folders)
+    await sleep(0.1)
+    assert not (await leader.tie_breaker.status(0)).is_ready
+
+
+@on_a_pair
+async def test_loser_that_returns_with_an_older_copy_cannot_win_it(pair, leader, follower):
+    follower.box.folders = deepcopy(pair.folders)
+    await outlive(leader, follower)
+    await sleep(3)
+    await follower.tie_breaker.status()
+    pair.is_linked = False
+    assert await leader.writes(1)
+    assert not await follower.writes(10)
