@@ -32,7 +32,7 @@ from kvshim.cluster.leases.lessor import Lessor
 from kvshim.cluster.leases.proposals import LeaseProposals
 from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.membership.component import ClusterMembership
-from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.log_handle import LogHandle
 from kvshim.cluster.membership.peer_times import PeerTimes
 from kvshim.cluster.membership.peers import Peers
@@ -421,7 +421,7 @@ def _assemble(core: _Core) -> Components:
     move = LogMove(
         context, peers, machine, outage, lambda: membership.dataless.forwards, wake=log_move_changed
     )
-    client_expiry = ClientExpiry(config.name, context.registry.own_id, context.logger)
+    client_expiry = ClientExpiry(own_name(context), context.registry.own_id, context.logger)
     periodic = StatusRequest(reuses_check=True)
     notifications = Notifications(context, peers.calls, lambda: operator.status.admin(periodic))
     operator: Operator = Operator(

@@ -10,7 +10,7 @@ from typing import Final
 
 from kvshim.admin.status import Cause, Severity
 from kvshim.base.shortage import report_shortage
-from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.context import MemberContext, own_name
 
 SHOWN_SECONDS: Final = 3.0
 """Several attempts long, so that the cause stays for as long as they fail."""
@@ -36,6 +36,6 @@ class PostponedInstall:
         """The cause for `kvshim status`, while the member waits."""
         if self._loop.time() >= self._shown_until:
             return []
-        text = f"{self._context.config.name} cannot install a snapshot: {self._reason}"
+        text = f"{own_name(self._context)} cannot install a snapshot: {self._reason}"
         advice = "check its limits on tasks and open files, and its data directory's permissions"
         return [Cause("shortage", Severity.WARNING, text, advice, self._context.registry.own_id)]

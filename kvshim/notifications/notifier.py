@@ -19,7 +19,7 @@ from kvshim.admin.calls import NotifyTestReply
 from kvshim.admin.status import NOT_DIAGNOSED, Cause, NodeStatus, Severity
 from kvshim.base.component import first_of
 from kvshim.base.periodic import next_tick
-from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.member_calls import MemberCalls
 from kvshim.config.model import NotifyConfig
 from kvshim.logs import LogEvent
@@ -80,7 +80,7 @@ class ClusterNotifier:
 
     def causes(self) -> Sequence[Cause]:
         """Why messages or heartbeats cannot be sent."""
-        own_id, name, found = self._context.registry.own_id, self._context.config.name, []
+        own_id, name, found = self._context.registry.own_id, own_name(self._context), []
         if self._outbox is not None and self._outbox.failures:
             text = f"{name} cannot send notifications: {'; '.join(self._outbox.failures)}"
             found.append(Cause("notify-failed", Severity.WARNING, text, _ADVICE, own_id))

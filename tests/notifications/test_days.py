@@ -49,7 +49,9 @@ class Site:
                 config=Fake(name=f"m{member}", notify=config),
                 data_dir=data_dir,
                 cluster_id=7,
-                registry=Fake(own_id=member, members=[Fake(id=m, name=f"m{m}") for m in IDS]),
+                registry=Fake(
+                    own_id=member, own=None, members=[Fake(id=m, name=f"m{m}") for m in IDS]
+                ),
                 leadership=AsyncMock(),
                 logger=self.logger,
             )

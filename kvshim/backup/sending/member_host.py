@@ -28,7 +28,7 @@ from kvshim.base.json_values import from_json
 from kvshim.cluster.integrity.content_hash import ContentHash
 from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.integrity.store_check import check_store
-from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.integrity_messages import (
     HashReply,
     HashRequest,
@@ -176,7 +176,7 @@ class MemberHost:
         """The warning about backups that this cluster has left behind."""
         context, members = self._context, self._context.registry.members
         setup = NodeSetup.of(context.config)
-        name = context.config.name if len(members) > 1 else ""
+        name = own_name(context) if len(members) > 1 else ""
         machine = replace(setup.machine(context.data_dir), name=name)
         urls = [url for each in members if each.id == self.member_id for url in each.peer_urls]
         return warning(other, self, machine, setup.restore_options(context.data_dir, urls))

@@ -42,3 +42,9 @@ class MemberContext:
     limit_hits: LimitHits
     logger: Logger
     served: ServedCertificates = field(default_factory=ServedCertificates)
+
+
+def own_name(context: MemberContext) -> str:
+    """The name by which the cluster lists this member. One that joined need not have `--name`."""
+    own = context.registry.own
+    return (own.name if own is not None else "") or context.config.name

@@ -16,7 +16,7 @@ from urllib.parse import unquote
 
 from kvshim.admin.status import Cause, Severity
 from kvshim.base.errors import StartupError
-from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.operator.member_causes import FILES_LOST, REPAIRING, refuses_leader
 from kvshim.config import Config
 from kvshim.pki.certificates import PkiError
@@ -55,8 +55,7 @@ class SelfCheck:
 
     def causes(self) -> Iterator[Cause]:
         """The causes for `kvshim status`."""
-        own = self._context.registry.own
-        name = (own.name if own is not None else "") or self._context.config.name
+        name = own_name(self._context)
         if refusal := self._context.log.status().refusal:
             yield refuses_leader(name, self._id, refusal)
         yield from self._repairs(name)

@@ -18,7 +18,7 @@ from kvshim.admin.status import Cause
 from kvshim.backup.layout.names import EntryName
 from kvshim.backup.layout.position import entry_in
 from kvshim.base.errors import KvshimError
-from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.joined import Peer
 from kvshim.cluster.membership.member_calls import LOG_END, LogEndReply, LogEndRequest
 from kvshim.cluster.membership.peers import Peers
@@ -140,7 +140,7 @@ class QuorumAdvice:
                 is_recoverable=bool(log.index),
                 is_pair=bool(context.log.status().membership.ballots),
             )
-            found = await compare(local, self._setup, self._peers.transport, context.config.name)
+            found = await compare(local, self._setup, self._peers.transport, own_name(context))
         except (KvshimError, CallRefused, OSError, ImportError):
             return ""
         except Exception as error:  # a bug in advice must not stop a member that has no quorum
