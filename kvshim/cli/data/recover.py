@@ -27,7 +27,7 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
-from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, AFTER_A_PAIR, DataComparison
+from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, AFTER_A_PAIR, DataComparison, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config.service_variables import service_data_dir, service_variables
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
@@ -121,6 +121,8 @@ def run(
         ca = why_new_ca(Pki.of(data_dir), requested=new_ca) if found.has_own_ca else ""
         for line in (*_description(found), *_consequences(found, ca), *_loss_lines(facts)):
             _print_wrapped(line)
+        if any(c.origin is Origin.THIS_NODE and compared.ahead_of(c) for c in compared.candidates):
+            say("Warning: newer data exists.", *compared.lines())
         if not yes:
             confirm()
         backups = backup_dir or data_dir / BACKUPS_NAME

@@ -40,6 +40,11 @@ def tie_breaker_causes(facts: ClusterFacts) -> Iterator[Cause]:
     )
     reason = next(filter(None, reasons), "")
     advice = "fix that before you stop or restart a voter; kvshim keeps retrying"
+    for absent in (m for m in facts.members if m.votes and not m.reached):
+        advice = (
+            f"do not restart the remaining voter until that is fixed, {absent.display_name} is "
+            f"back, or you have run `kvshim remove-node {absent.id:x}`"
+        )
     if not reason and mode is PairMode.NOT_READY:
         reason = "it is being renewed" if len(reports) == 2 else "a voter's check is overdue"
         advice = "keep both voters running; if this lasts, check their logs and the destination"
@@ -53,6 +58,9 @@ def why_no_leader(members: Sequence[MemberFacts], pair: PairState) -> Cause:
     cause, voters = no_leader(members), {m.id: m for m in members if m.votes}
     reports = [r for r in pair.reports if r.member_id in voters and voters[r.member_id].reached]
     is_recovered = any(member.recovered_into for member in members)
+    if is_recovered and any(each.check.state is not BallotState.LOST for each in reports):
+        keep = "copy this node's data directory, which may hold writes that the new cluster lacks"
+        return replace(cause, advice=f"first {keep}; {cause.advice}")
     if cause.code != "no-quorum" or len(voters) != 2 or not reports or is_recovered:
         return cause
     own = min(reports, key=lambda each: voters[each.member_id].awaits_refill)
@@ -69,7 +77,10 @@ def why_no_leader(members: Sequence[MemberFacts], pair: PairState) -> Cause:
     elif state in (BallotState.UNKNOWN, BallotState.MISSING):
         problem = PairState([own]).problem or _MISSING.format(own.name)
         reason = f"it may have continued alone; {problem}"
-        advice = f"check that the backup destination is mounted or reachable; otherwise {advice}"
+        advice = (
+            "check that the backup destination is mounted or reachable, and keep this node stopped "
+            f"if it was removed or its cluster was restored; otherwise {advice}"
+        )
     else:
         reason = f"{own.name} is about to claim the tie-breaker"
         advice = (

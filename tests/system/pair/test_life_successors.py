@@ -13,7 +13,7 @@ from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, Previous
 from tests.support.waiting import wait_until
 from tests.system.cluster.damage import KEYS, keys_at
-from tests.system.cluster.joined_nodes import command, error_of, run
+from tests.system.cluster.joined_nodes import command, error_of, run, wait_on_nodes
 from tests.system.cluster.member import Member
 from tests.system.cluster.repairs import lines, store_of
 from tests.system.cluster.versions import previous, set_version
@@ -57,6 +57,20 @@ def test_stale_node_names_its_loss_and_is_restored_as_advised(pair: Pair, share:
     pair.wait_writable(stale)
     assert keys_at(stale) == KEYS
     check_locked_out(pair, share, stale, winner)
+
+
+@nightly
+def test_recovery_of_the_stale_node_points_to_the_newer_data(pair: Pair) -> None:
+    winner, stale = winner_and_stale(pair)
+    winner.kill()
+    output = command(*RECOVER, "--accept-data-loss", *data_of(stale))
+    assert says(output, wording("recover.newer_data"))
+
+    pair.restart(stale)
+    pair.wait_writable(stale)
+    pair.restart(winner)
+    keep = wording("diagnosis.keep_winners_data")
+    wait_on_nodes(lambda: says(status_of(winner)["causes"][0]["advice"], keep), winner.tail)
 
 
 @nightly

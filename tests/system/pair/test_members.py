@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 
 import pytest
 
@@ -10,7 +11,7 @@ from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import command, error_of, wait_on_nodes
 from tests.system.cluster.member_changes import add_learner, member_id_of, promote, remove
-from tests.system.pair.pair import JoinedPair, data_of, shared_folder, status_of
+from tests.system.pair.pair import JoinedPair, data_of, failures_tolerated, shared_folder, status_of
 
 nightly = pytest.mark.nightly(part="clusters")
 ON, OFF = (("roles", "--tie-breaker", value) for value in ("backups", "none"))
@@ -165,6 +166,63 @@ def test_winner_refuses_changes_that_would_stop_it(form_pair):
     winner.stop()
     pair.restart(winner)
     pair.wait_writable(winner)
+
+
+@nightly
+def test_advice_names_a_joined_node_that_was_restarted_without_its_name(form_pair):
+    pair = form_pair(kind=JoinedPair)
+    stale, winner = pair.members
+    pair.turn_on()
+    fail_over(pair, stale, winner)
+    winner.stop()
+    pair.destination.rename(pair.destination.with_name("unmounted"))
+    pair.destination.mkdir()
+    winner.spawn([w for w in winner.command() if not w.startswith("--name")], winner.environment)
+
+    def named():
+        return re.findall(r"--accept-data-loss` on (\w+)", str(status_of(winner)["causes"]))
+
+    wait_on_nodes(named, winner.tail)
+    assert set(named()) == {winner.name}
+
+
+@nightly
+def test_winner_without_its_ticket_survives_a_restart_as_advised(pair):
+    winner, lost = pair.leader_and_follower()
+    fail_over(pair, lost, winner)
+    for ticket in pair.destination.rglob("ticket-*"):
+        ticket.unlink()
+    (cause,) = (each for each in status_of(winner)["causes"] if each["code"] == "tie-breaker")
+    (advised,) = re.findall("`kvshim (.*?)`", cause["advice"])
+    command(*shlex.split(advised), *data_of(winner))
+    winner.stop()
+    pair.restart(winner)
+    pair.wait_writable(winner)
+
+
+@nightly
+def test_share_that_is_moved_one_node_at_a_time_is_not_ready_in_between(form_pair, share):
+    def prepare(member):
+        share.with_name(member.name).symlink_to(share)
+        member.flags = [*member.flags, f"--backup-to={share.with_name(member.name)}"]
+
+    pair = form_pair(prepare=prepare)
+    pair.turn_on()
+    first, second = pair.members
+    for member in pair.members:
+        member.pause()
+    copy = shutil.copytree(share, share.with_name("copy"))
+    for member in pair.members:
+        member.resume()
+
+    def remount(member):
+        share.with_name("new").symlink_to(copy)
+        share.with_name("new").replace(share.with_name(member.name))
+
+    remount(first)
+    assert [failures_tolerated(each) for each in pair.members] == [0, 0]
+    remount(second)
+    fail_over(pair, first, second)
 
 
 def refusal_of(pair):
