@@ -104,6 +104,7 @@ class JoinedPair(Pair):
         self.wait_leader(START_SECONDS_MAX)
         for member in others:
             self.join(member, first)
+        wait_until(self._all_hold_data, SECONDS_MAX, self.log_tails, every=0.1)
         return self.wait_leader(everyone=True)
 
     def join(self, member: Member, through: Member, *flags: str) -> None:
@@ -116,6 +117,11 @@ class JoinedPair(Pair):
         urls = [f"--{kind}-peer-urls={member.peer_url}" for kind in ("listen", "initial-advertise")]
         member.spawn([*words[:at], *joins, *words[at:], *urls], member.environment)
         self.wait_writable(member)
+
+    def _all_hold_data(self) -> bool:
+        """Until a member does, another one answers its clients."""
+        ids = {status.header.member_id for each in self.members if (status := each.status())}
+        return len(ids) == len(self.members)
 
     def _new_member(self, name: str) -> Member:
         plain = super()._new_member(name)
