@@ -48,6 +48,7 @@ def run(voters: int | None, standbys: int | None, tie_breaker: str | None, data_
         say(
             "Both nodes vote, and either may fail."
             if found.has_two_voters
-            else "It takes effect whenever the cluster has two nodes."
+            else "It is unused until there are exactly two voters. A second node gets its vote "
+            "automatically after `kvshim join`, and otherwise by `etcdctl member promote`."
         )
         say("The cluster version is now 10: there is no way back to kvshim 0.3.0.")

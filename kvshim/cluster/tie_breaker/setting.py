@@ -17,10 +17,11 @@ from kvshim.pb.kvshim.member_pb2 import MembersResponse, TieBreakerRequest
 from kvshim.store.apply.commands import Command
 from kvshim.store.apply.versions import TIE_BREAKER_VERSION
 
-CONNECT_SECONDS: Final = 5.0
-"""A script may turn it on right after a join or a restart."""
+TRIAL_SECONDS: Final = 5.0
+"""A failed trial is repeated this long: a script may run it right after a join or a restart."""
 
 EFFECT_SECONDS: Final = 15.0
+RETRY_SECONDS: Final = 0.5
 POLL_SECONDS: Final = 0.1
 
 
@@ -68,9 +69,7 @@ class TieBreakerSetting:
                     "or --tie-breaker none"
                 )
         if wanted:
-            await self._check_members()
-            trial = await self._tie_breaker.renewal.prepare([m.id for m in self._registry.holders])
-            await (await pair.box()).delete(trial)
+            await self._try_everywhere()
         elif wanted is not None and pair.ballots:
             for absent in set(pair.voters) - self._peers.reached():
                 raise KvshimError(
@@ -78,13 +77,24 @@ class TieBreakerSetting:
                     f"not connected: start it, or run `kvshim remove-node {absent:x}`"
                 )
 
-    async def _check_members(self) -> None:
+    async def _try_everywhere(self) -> None:
         if self._context.config.datastore_endpoint:
             raise KvshimError("front ends need no tie-breaker: any one of them can continue alone")
-        with suppress(TimeoutError):
-            async with asyncio.timeout(CONNECT_SECONDS):
-                while not self._is_connected():  # noqa: ASYNC110
-                    await asyncio.sleep(POLL_SECONDS)
+        now = asyncio.get_running_loop().time
+        until = now() + TRIAL_SECONDS
+        while True:
+            try:
+                self._check_members()
+                holders = [each.id for each in self._registry.holders]
+                trial = await self._tie_breaker.renewal.prepare(holders)
+            except KvshimError:
+                if now() >= until:
+                    raise
+                await asyncio.sleep(RETRY_SECONDS)
+            else:
+                return await (await self._pair.box()).delete(trial)
+
+    def _check_members(self) -> None:
         versions = {**self._peers.announced(), self._registry.own_id: TIE_BREAKER_VERSION}
         for member in self._registry.members:
             name = member.name or f"{member.id:x}"
@@ -93,10 +103,6 @@ class TieBreakerSetting:
                 raise KvshimError(f"{name} is not connected: start or remove it, and {advice}")
             if versions[member.id] < TIE_BREAKER_VERSION:
                 raise KvshimError(f"{name} does not support a tie-breaker: upgrade kvshim there")
-
-    def _is_connected(self) -> bool:
-        others = {each.id for each in self._registry.members} - {self._registry.own_id}
-        return others <= self._peers.announced().keys() & self._peers.reached()
 
     async def _wait_for_effect(self) -> None:
         """The leader opens or closes the ballots."""
