@@ -11,6 +11,7 @@ from tests.support.waiting import wait_until
 
 FLOATING = "10.0.0.100"
 ENDPOINT = f"{FLOATING}:6443"
+WRITE_LOCALLY = 'timeout 10 kubectl -s "https://$(hostname):6443" create configmap "at-$(date +%N)"'
 
 DEPLOYMENT = """
 apiVersion: apps/v1
@@ -62,12 +63,10 @@ def break_the_link(lab):
     """Both still reach the share and the clients, and each keepalived finds itself alone."""
     began = time.time()
     isolate(lab, "on")
-    winner = wait_until(lambda: only(lab, "curl -fks -m 5 https://127.0.0.1:6443/readyz"), 120)
+    winner = wait_until(lambda: only(lab, WRITE_LOCALLY), 120, every=1)
     wait_until(lambda: only(lab, f"ip address | grep -F {FLOATING}") is winner, 120, every=1)
     assert_continues_alone(lab, winner, began)
-    [loser] = set(lab.nodes) - {winner}
-    own_server = f"--server https://{loser.address}:6443 --request-timeout 10s"
-    assert not loser.succeeds(f"kubectl {own_server} create configmap split-brain")
+    assert only(lab, WRITE_LOCALLY) is winner
     isolate(lab, "off")
     assert_either_may_fail(lab)
 
@@ -93,6 +92,18 @@ def rely_on_the_new_node(lab):
     cut_power(lab, lab[1], survivor=lab[2])
 
 
+def upgrade(lab):
+    """To the same image under a higher tag, since no earlier release has a tie-breaker."""
+    image, tag = "localhost/kvshim/etcd", "1.99.0"
+    lab[1].follow("kubeadm-set-tag", {"0.4.0": tag})
+    for node in lab.nodes:
+        member = node.run("pgrep -x etcd")
+        node.run(f"ctr -n k8s.io images tag {image}:{lab.current.version} {image}:{tag}")
+        node.follow("stacked-backup-apply")
+        assert_either_may_fail(lab)
+        assert node.run("pgrep -x etcd") != member
+
+
 def reset_running_node(lab):
     lab[1].follow("kubeadm-reset")
     lab.destroy(lab[1])
@@ -105,7 +116,7 @@ def test_pair(story):
     story.run(
         *(install, join_second, turn_on_tie_breaker),
         *(cut_power_of_first, cut_power_of_second, break_the_link, cut_power_of_both),
-        *(replace_lost_node, rely_on_the_new_node, reset_running_node),
+        *(replace_lost_node, rely_on_the_new_node, upgrade, reset_running_node),
     )
 
 
