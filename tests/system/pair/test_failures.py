@@ -18,7 +18,7 @@ from tests.system.cluster.member import Member
 from tests.system.pair.conftest import FormPair
 from tests.system.pair.faults import FILE_SYSTEM, Fault, cut_power, on_loop_disks, repair, strike
 from tests.system.pair.load import Pauses, checked_load, serves, until_logged
-from tests.system.pair.pair import SECONDS_MAX, JoinedPair, Pair, failures_tolerated
+from tests.system.pair.pair import SECONDS_MAX, Pair, failures_tolerated
 from tests.system.real_cuts.disk import why_unavailable
 
 NIGHTLY = pytest.mark.nightly(part="pairs")
@@ -41,9 +41,7 @@ def victim_and_survivor(pair: Pair, role: str) -> tuple[Member, Member]:
     return victim, pair.other(victim)
 
 
-def test_leader_dies_and_returns_without_a_command(form_pair: FormPair, seed: int) -> None:
-    pair = form_pair(kind=JoinedPair)
-    pair.turn_on()
+def test_leader_dies_and_returns_without_a_command(pair: Pair, seed: int) -> None:
     with checked_load(pair, seed) as traffic:
         victim, survivor = victim_and_survivor(pair, "leader")
         with Pauses(pair) as pauses:
