@@ -10,7 +10,7 @@ import pytest
 from conformance.backup.relay import ConnectionFault, relay_to
 from conformance.backup.stores import EACH_KIND, NIGHTLY
 from kvshim.backup.destination.destinations import DestinationError
-from kvshim.cluster.tie_breaker.ballots import BallotState
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from tests.support.ballot_boxes import (
     box_at,
     check_life_of_ballot,

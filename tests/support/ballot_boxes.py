@@ -9,7 +9,8 @@ from pathlib import Path
 
 from kvshim.backup.ballots.opening import open_ballot_box
 from kvshim.backup.destination.destinations import DestinationError
-from kvshim.cluster.tie_breaker.ballots import BallotBox, BallotState, claim, inspect, issue
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
+from kvshim.cluster.tie_breaker.ballots import BallotBox, claim, inspect, issue
 
 BALLOT = 0xFEDCBA9876543210
 BALLOT_FOLDER = "tie-breaker/00000000000000c1-00000000000000f1/fedcba9876543210"

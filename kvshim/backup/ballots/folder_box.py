@@ -25,6 +25,7 @@ from kvshim.backup.destination.folder import ID_NAME, folder_errors, not_a_direc
 from kvshim.backup.layout.names import ballot_folder, ballots_named
 from kvshim.base.threads import start_thread
 from kvshim.cluster.tie_breaker.ballots import CLAIM, VOID, BallotBox, BallotFiles
+from raft.fsync import sync_file
 
 _T = TypeVar("_T")
 
@@ -197,7 +198,7 @@ def _write(folder: int, name: str, data: bytes, flags: int) -> None:
         _inherit_access(handle, folder, 0o666)
         with os.fdopen(handle, "wb", closefd=False) as file:
             file.write(data)
-        os.fsync(handle)
+        sync_file(handle)
 
 
 def _open(handles: ExitStack, parent: int | None, name: str | Path, flags: int) -> int:
@@ -227,7 +228,7 @@ def _inherit_access(handle: int, parent: int, bits: int) -> None:
 
 def _sync_folder(folder: int) -> None:
     with _ignoring(EINVAL, ENOTSUP):  # some shares leave that to their server
-        os.fsync(folder)
+        sync_file(folder)
 
 
 @contextmanager

@@ -32,6 +32,7 @@ from kvshim.cluster.membership.integrity_messages import (
     StoreHashes,
     StoreRequest,
 )
+from kvshim.cluster.membership.tie_breaker_messages import ReportRequest, VoterReport
 from kvshim.pb.etcd import rpc_pb2 as etcd
 from kvshim.pb.kvshim import join_pb2, member_pb2
 from raft.transport import PeerTransport
@@ -79,7 +80,7 @@ def _to_json(value: Mapping[str, Any]) -> bytes:
     return json.dumps(value).encode()
 
 
-def report_codec(kind: type[_T]) -> Codec[_T]:
+def _report(kind: type[_T]) -> Codec[_T]:
     """A dataclass as a JSON object."""
     return Codec(
         lambda value: _to_json(to_json(value)), lambda data: from_json(kind, _json_object(data))
@@ -187,7 +188,7 @@ class LogEndReply:
 
 
 LOG_END: Final = MemberCall(
-    "log-end", report_codec(LogEndRequest), report_codec(LogEndReply), Callers.ANYBODY
+    "log-end", _report(LogEndRequest), _report(LogEndReply), Callers.ANYBODY
 )
 """For finding the newest data. The caller may have lost its identity (docs/adr/0044)."""
 
@@ -199,7 +200,7 @@ FOLLOW: Final = MemberCall(
 RUNS_TWICE: Final = MemberCall("runs-twice", TEXT, NOTHING)
 """A second process runs on a copy of the called member's data, at this address."""
 
-STATUS: Final = MemberCall("status", TEXT, report_codec(PeerReport))
+STATUS: Final = MemberCall("status", TEXT, _report(PeerReport))
 """What `kvshim status` shows, as the called member sees it."""
 
 DISK_TIMES: Final = MemberCall("disk-times", NOTHING, _protobuf(member_pb2.DiskTimes))
@@ -269,33 +270,39 @@ LEASE_TTL: Final = MemberCall(
 
 # -- store consistency
 
-HASHES: Final = MemberCall("hashes-1", report_codec(Empty), _report_or_none(StoreHashes))
+HASHES: Final = MemberCall("hashes-1", _report(Empty), _report_or_none(StoreHashes))
 """None while the store is being replaced. The number is the version of segment hashing."""
 
-CONTENT_HASH: Final = MemberCall(
-    "content-hash", report_codec(HashRequest), _report_or_none(HashReply)
-)
+CONTENT_HASH: Final = MemberCall("content-hash", _report(HashRequest), _report_or_none(HashReply))
 """The hash of all that a member holds at a revision; None until it is ready."""
 
-COMPARE: Final = MemberCall("compare", report_codec(CompareRequest), _report_or_none(CompareReply))
+COMPARE: Final = MemberCall("compare", _report(CompareRequest), _report_or_none(CompareReply))
 """A repaired member asks the leader whether it matches the others; None until that is known."""
 
 REPAIR: Final = MemberCall(
-    "repair", report_codec(RepairRequest), Codec(_encode_or_empty, _decode_repair_outcome)
+    "repair", _report(RepairRequest), Codec(_encode_or_empty, _decode_repair_outcome)
 )
 """The called member replaces its store; None until it has a result."""
 
-SEND_STORE: Final = MemberCall("send-store", report_codec(StoreRequest), report_codec(Empty))
+SEND_STORE: Final = MemberCall("send-store", _report(StoreRequest), _report(Empty))
 """A member asks the leader for its store, which then arrives as a snapshot does."""
 
-SHARE_STORE: Final = MemberCall("share-store", report_codec(StoreRequest), report_codec(Empty))
+SHARE_STORE: Final = MemberCall("share-store", _report(StoreRequest), _report(Empty))
 """The same of a member that need not lead."""
 
-APPLIED_ENTRIES: Final = MemberCall("applied-entries", NUMBER, report_codec(AppliedEntries))
+APPLIED_ENTRIES: Final = MemberCall("applied-entries", NUMBER, _report(AppliedEntries))
 """Shows whether the called member's store is of the caller's history."""
 
 DISCARD_CACHE: Final = MemberCall("discard-cache", TEXT, NOTHING)
 """A front end rebuilds its store, for this reason."""
+
+# -- two voters with a tie-breaker
+
+VOTER_REPORT: Final = MemberCall("tie-breaker/report", _report(ReportRequest), _report(VoterReport))
+"""Could the called member continue alone?"""
+
+PARTNER_STOPS: Final = MemberCall("tie-breaker/stops", NOTHING, NOTHING)
+"""The caller is stopping. The reply comes when the called member has tried to claim."""
 
 # -- backups
 
@@ -304,9 +311,7 @@ BACKUP_ASSIGNMENT: Final = MemberCall(
 )
 """A member with --backup-to asks the leader whether it may send."""
 
-BACKUP_HASH: Final = MemberCall(
-    "backup-hash", report_codec(HashRequest), _report_or_none(HashReply)
-)
+BACKUP_HASH: Final = MemberCall("backup-hash", _report(HashRequest), _report_or_none(HashReply))
 """Like `CONTENT_HASH`, for verifying a backup: the two do not block each other."""
 
 # -- moving the log to PostgreSQL

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Final
 
 from kvshim.admin.status import Cause, PairMode, Severity
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
 from kvshim.cluster.operator.leader_causes import IF_MAJORITY_LOST, no_leader
-from kvshim.cluster.tie_breaker.ballots import BallotState
 from kvshim.cluster.tie_breaker.claimant import STARTED_SECONDS
 from kvshim.cluster.tie_breaker.reports import PairState
 

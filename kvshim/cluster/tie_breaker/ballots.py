@@ -8,24 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager
-from enum import StrEnum
 from typing import Final, Protocol
+
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
 
 CLAIM: Final = "claim"
 VALID: Final = b"valid\n"
 VOID: Final = b"void\n"
-
-
-class BallotState(StrEnum):
-    """A ballot as one voter sees it, from best to worst."""
-
-    OPEN = "open"
-    CLAIMED = "claimed"
-    """By this voter."""
-    UNKNOWN = "unknown"
-    """The destination did not answer."""
-    MISSING = "missing"
-    LOST = "lost"
 
 
 class BallotFiles(Protocol):

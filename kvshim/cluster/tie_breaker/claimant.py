@@ -12,7 +12,8 @@ from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import MemberContext
-from kvshim.cluster.tie_breaker.ballots import BallotState, claim
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
+from kvshim.cluster.tie_breaker.ballots import claim
 from kvshim.cluster.tie_breaker.pair import PairView
 from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS
 from kvshim.logs import LogEvent

@@ -13,19 +13,14 @@ from typing import Final
 
 from kvshim.base.component import first_of
 from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.member_calls import PARTNER_STOPS, VOTER_REPORT
 from kvshim.cluster.membership.peers import Peers
-from kvshim.cluster.tie_breaker.ballots import BallotBox, BallotState
+from kvshim.cluster.membership.tie_breaker_messages import BallotState, ReportRequest, VoterReport
+from kvshim.cluster.tie_breaker.ballots import BallotBox
 from kvshim.cluster.tie_breaker.claimant import FORKED, RECOVERED, Claimant
 from kvshim.cluster.tie_breaker.pair import PairView
 from kvshim.cluster.tie_breaker.renewal import Renewal
-from kvshim.cluster.tie_breaker.reports import (
-    CHECK_SECONDS,
-    PARTNER_STOPS,
-    VOTER_REPORT,
-    PairState,
-    ReportRequest,
-    VoterReport,
-)
+from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState
 from raft.interface import LogError
 from raft.transport import CallRefused
 

@@ -12,8 +12,8 @@ from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import MemberContext
-from kvshim.cluster.tie_breaker.ballots import BallotBox, BallotState, inspect, read_mark
-from kvshim.cluster.tie_breaker.reports import BallotCheck
+from kvshim.cluster.membership.tie_breaker_messages import BallotCheck, BallotState
+from kvshim.cluster.tie_breaker.ballots import BallotBox, inspect, read_mark
 from kvshim.pb.kvshim.member_pb2 import TieBreakerState
 from kvshim.store.apply.members import tie_breaker_of
 from kvshim.store.apply.versions import TIE_BREAKER_VERSION

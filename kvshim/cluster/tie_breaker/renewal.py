@@ -16,9 +16,10 @@ from kvshim.base.errors import KvshimError, MemberRefused, RequestError
 from kvshim.base.periodic import next_tick
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.peers import Peers
-from kvshim.cluster.tie_breaker.ballots import BallotState, issue
+from kvshim.cluster.membership.tie_breaker_messages import BallotState, ReportRequest
+from kvshim.cluster.tie_breaker.ballots import issue
 from kvshim.cluster.tie_breaker.pair import PairView
-from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState, ReportRequest
+from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState
 from kvshim.logs import LogEvent
 from kvshim.store.apply.versions import TIE_BREAKER_VERSION
 from raft.types import ChangeKind, MemberId
@@ -121,7 +122,7 @@ class Renewal:
     async def _keep_pair(self, partner: int, ballots: tuple[int, ...]) -> bool:
         if partner not in self._peers.reached():
             return False
-        found = await self._survey((self._registry.own_id, partner), ReportRequest())
+        found = await self._survey((self._registry.own_id, partner), ReportRequest(CHECK_SECONDS))
         if len(found.reports) < 2 or ballots != self._pair.ballots:
             return False
         own, other = (each.check for each in found.reports)

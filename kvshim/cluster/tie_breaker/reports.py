@@ -1,4 +1,4 @@
-"""What the voters of a pair tell each other, and `kvshim status`. Pure values."""
+"""Whether a pair is ready, by its voters' reports. Pure."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kvshim.cluster.membership.member_calls import NOTHING, MemberCall, report_codec
-from kvshim.cluster.tie_breaker.ballots import BallotState
+from kvshim.cluster.membership.tie_breaker_messages import BallotState, VoterReport
 
 CHECK_SECONDS: Final = 60.0
 """How often each voter checks the destination."""
@@ -15,50 +14,6 @@ CHECK_SECONDS: Final = 60.0
 _SPLIT: Final = (
     "the voters see different copies of the backup destination: give both the same share or bucket"
 )
-
-
-@dataclass(frozen=True, slots=True)
-class ReportRequest:
-    """Asks about the open ballots, or about a `trial` ballot that is not open."""
-
-    age_seconds_max: float = CHECK_SECONDS
-    trial: int = 0
-
-
-@dataclass(frozen=True, slots=True)
-class BallotCheck:
-    """What a member has found at the destination."""
-
-    ballots: tuple[int, ...]
-    state: BallotState
-    """The worst state of these ballots."""
-    failure: str = ""
-    """Why the state is UNKNOWN."""
-    is_local: bool = False
-    """True if the member's machine serves the destination."""
-    mark: int = 0
-    """What it wrote into the newest ballot: a counter that begins at a random number."""
-    seen: int = 0
-    """The partner's mark, read after that."""
-
-    def has_seen(self, other: BallotCheck) -> bool:
-        return 0 <= self.seen - other.mark < 1 << 32
-
-
-@dataclass(frozen=True, slots=True)
-class VoterReport:
-    """Whether a member could continue alone."""
-
-    member_id: int
-    name: str
-    machine: str
-    check: BallotCheck
-    obstacle: str = ""
-    """Why it would not claim, as a clause such as "its disk is full"."""
-    is_alone: bool = False
-    """True if it has won all open ballots."""
-    renewal_failure: str = ""
-    """On the leader: why it cannot open a new ballot."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,11 +58,3 @@ class PairState:
                     "it: set --backup-to to a share or a bucket on a third machine"
                 )
         return _SPLIT if self.is_split else ""
-
-
-VOTER_REPORT: Final = MemberCall(
-    "tie-breaker/report", report_codec(ReportRequest), report_codec(VoterReport)
-)
-
-PARTNER_STOPS: Final = MemberCall("tie-breaker/stops", NOTHING, NOTHING)
-"""The caller is stopping. The reply comes when the called member has tried to claim."""

@@ -382,8 +382,8 @@ class LogMove(Mover):
         with self._context.store.read_short() as view:
             tie_breaker = tie_breaker_of(view)
         if tie_breaker.enabled or tie_breaker.ballots:
-            here = shell(self._context.data_dir.absolute())
-            command = f"kvshim roles --tie-breaker none --data-dir {here}"
+            here = self._context.data_dir.absolute()
+            command = f"kvshim roles --tie-breaker none --data-dir {shell(here)}"
             raise LogMoveRefused(f"front ends have no tie-breaker: first run `{command}` there")
         try:
             as_front_end(self._context.config, address)

@@ -17,7 +17,8 @@ import pytest
 from kvshim.backup.ballots import folder_box
 from kvshim.backup.destination import folder
 from kvshim.backup.destination.destinations import DestinationError
-from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID, BallotState, inspect
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
+from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID, inspect
 from tests.support.ballot_boxes import (
     BALLOT,
     BALLOT_FOLDER,

@@ -9,7 +9,8 @@ import pytest
 
 from kvshim.backup.ballots import object_box
 from kvshim.backup.destination.destinations import DeleteRefused, DestinationError
-from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID, BallotState
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
+from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID
 from tests.backup.mock_s3 import URL, mock_s3
 from tests.support.ballot_boxes import (
     BALLOT,

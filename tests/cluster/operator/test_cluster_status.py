@@ -19,6 +19,7 @@ from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import MemberCalls
 from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.cluster.membership.tie_breaker_messages import BallotCheck, BallotState, VoterReport
 from kvshim.cluster.operator import pair_watch
 from kvshim.cluster.operator import status as status_module
 from kvshim.cluster.operator.cluster_facts import DiskFacts
@@ -27,8 +28,7 @@ from kvshim.cluster.operator.pair_watch import PairWatch
 from kvshim.cluster.operator.status import TRY, ClusterStatus
 from kvshim.cluster.operator.survey import ClusterSurvey
 from kvshim.cluster.proposals.leadership import Leadership
-from kvshim.cluster.tie_breaker.ballots import BallotState
-from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, BallotCheck, PairState, VoterReport
+from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState
 from kvshim.cluster.upkeep.alarms import Alarms
 from kvshim.config import LoadedConfig, load
 from kvshim.pb.kvshim.member_pb2 import Member

@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from kvshim.admin.status import PairMode
+from kvshim.cluster.membership.tie_breaker_messages import BallotCheck, BallotState, VoterReport
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
 from kvshim.cluster.operator.diagnosis import diagnose
-from kvshim.cluster.tie_breaker.ballots import BallotState
-from kvshim.cluster.tie_breaker.reports import BallotCheck, PairState, VoterReport
+from kvshim.cluster.tie_breaker.reports import PairState
 from tests.support.messages import says, wording
 
 A = MemberFacts(1, "a", votes=True, reached=True)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from kvshim.base.errors import KvshimError
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from kvshim.cluster.tie_breaker import claimant, renewal
-from kvshim.cluster.tie_breaker.ballots import BallotState
 from kvshim.cluster.tie_breaker.claimant import Claimant
 from kvshim.cluster.tie_breaker.component import TieBreaker
 from kvshim.cluster.tie_breaker.pair import PairView

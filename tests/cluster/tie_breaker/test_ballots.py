@@ -7,8 +7,9 @@ from contextlib import suppress
 import pytest
 
 from kvshim.base.errors import KvshimError
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from kvshim.cluster.tie_breaker import ballots
-from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID, BallotState
+from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID
 from tests.cluster.tie_breaker import interleavings
 from tests.cluster.tie_breaker.interleavings import Fault, explore
 from tests.support.planted import Patch, catches

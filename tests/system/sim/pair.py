@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from kvshim.cluster.tie_breaker import ballots
-from kvshim.cluster.tie_breaker.ballots import BallotState
 from raft.core import ChangeKind, ConfChange, Entry, EntryKind, MemberId, Role
 from raft.core.membership import has_caught_up
 from raft.core.messages import InstallSnapshot, Message
