@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause, PairMode, Severity
 from kvshim.cluster.operator.alarm_causes import alarm_causes, store_causes
 from kvshim.cluster.operator.cluster_facts import (
     LAG_ENTRIES_MAX,
@@ -185,6 +185,9 @@ def _voter_count_causes(facts: ClusterFacts, quorum: Quorum) -> Iterator[Cause]:
             yield Cause("two-voters", Severity.INFO, text, advice)
     elif quorum.voters == 1 and len(facts.members) == 2 and facts.voters_wanted > 1:
         text = "only one of the two nodes is a voter, so writes stop if it fails"
+        if facts.pair_mode is PairMode.UNUSED and not facts.has_own_ca:
+            learner = next(member for member in facts.members if not member.votes)
+            advice = f"run `etcdctl member promote {learner.id:x}`"
         yield Cause("one-voter", Severity.INFO, text, advice)
     elif quorum.voters % 2 == 0 and quorum.voters:
         text = f"{quorum.voters} voters tolerate no more failures than {quorum.voters - 1}"

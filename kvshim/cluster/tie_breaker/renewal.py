@@ -135,7 +135,10 @@ class Renewal:
         is_spent = bool({own.state, other.state} - {BallotState.OPEN, BallotState.UNKNOWN})
         is_old = self._now() - self._changed_at > BALLOT_SECONDS
         if self._pair.enabled and (is_spent or is_old or not ballots):
-            return not found.destination_problem and await self._open(partner)
+            if not found.destination_problem:
+                return await self._open(partner)
+            self._note_failure(found.destination_problem)
+            return False
         self.failure = ""
         if found.is_ready and ballots != self._announced:
             self._announced = ballots
@@ -160,15 +163,18 @@ class Renewal:
         try:
             ballot = await self.prepare((self._registry.own_id, partner))
         except (KvshimError, OSError) as error:
-            if not self.failure:
-                self._context.logger.warn(LogEvent.RENEWAL_FAILED, reason=str(error))
             self._open_after = self._now() + (RETRY_SECONDS if self.failure else 0)
-            self.failure = str(error)
+            self._note_failure(str(error))
             return False
         if self._registry.is_sole_voter:
             await self._registry.promote(partner)
         await self._change(ChangeKind.OPEN_BALLOT, ballot, partner)
         return True
+
+    def _note_failure(self, reason: str) -> None:
+        if not self.failure:
+            self._context.logger.warn(LogEvent.RENEWAL_FAILED, reason=reason)
+        self.failure = reason
 
     async def _close(self, partner: int, ballot: int) -> bool:
         if not await self._keeps_up(partner):

@@ -177,7 +177,8 @@ def bootstrapped(own: Founder, data_dir: Path) -> str:
     """The error message for a member that has run before and finds an empty disk."""
     return (
         f"member {own.member_id:x} has already been bootstrapped, but {data_dir} contains none of "
-        "its data: mount its disk. If the data is lost, run `etcdctl member remove "
+        "its data: mount its disk. If the data is lost and the others have no quorum, their status "
+        "says what to do. Otherwise run `etcdctl member remove "
         f"{own.member_id:x}` and `etcdctl member add {shell(own.name)} "
         f"--peer-urls={shell(','.join(own.urls))}`, then start this node with "
         "--initial-cluster-state=existing"

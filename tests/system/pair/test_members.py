@@ -104,6 +104,8 @@ def test_member_calls_of_kubeadm_grow_and_shrink_a_pair(pair):
                 pair.initial_cluster([*(m for m in pair.members if m.running), new]), "existing"
             )
             wait_until(new.status, 60, pair.log_tails)
+            if status_of(through)["quorum"]["voters"] == 1:
+                assert f"`etcdctl member promote {new_id:x}`" in str(status_of(through)["causes"])
             promote(etcd, new_id)
         return new
 
