@@ -21,7 +21,7 @@ from kvshim.cluster.tie_breaker.claimant import FORKED, RECOVERED, Claimant
 from kvshim.cluster.tie_breaker.pair import PairView
 from kvshim.cluster.tie_breaker.renewal import Renewal
 from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState
-from raft.interface import LogError
+from raft.interface import LogError, MemberId
 from raft.transport import CallRefused
 
 STOP_SECONDS: Final = 1.5
@@ -128,7 +128,8 @@ class TieBreaker:
         return found
 
     def _obstacle(self) -> str:
-        if any(link.recovered_into for link in self._peers.transport.status().values()):
+        link = self._peers.transport.status().get(MemberId(self.pair.partner))
+        if link is not None and link.recovered_into:
             return RECOVERED
         if not self._not_running and self._context.log.status().refusal:
             return FORKED

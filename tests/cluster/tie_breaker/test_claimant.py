@@ -278,3 +278,12 @@ async def test_two_winners_do_not_both_continue_when_they_meet(pair, leader, fol
     await sleep(5)
     assert not (leader.tie_breaker.is_alone and follower.tie_breaker.is_alone)
     assert not (await leader.writes(5) and await follower.writes(5))
+
+
+@on_a_pair
+async def test_recovery_of_a_learner_does_not_stop_a_claim(pair, leader, follower):
+    learner = deepcopy(leader.link)
+    learner.recovered_into = 7
+    leader.transport.status = lambda: {2: leader.link, 3: learner}
+    await follower.kill()
+    assert await leader.writes(5)
