@@ -33,7 +33,7 @@ from kvshim.base.text import utc
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.cluster.joining.certificate_expiry import Expiry, expiries, warnings
 from kvshim.cluster.membership.component import ClusterMembership
-from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.member_calls import STATUS
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.cluster_facts import DiskFacts
@@ -339,7 +339,7 @@ class ClusterStatus:
         return found, [*warnings(found), *(each.failure for each in served if each.failure)]
 
     def _certificate_causes(self) -> list[Cause]:
-        name, own_id = self._name or self._context.config.name, self._context.registry.own_id
+        name, own_id = own_name(self._context), self._context.registry.own_id
         return [certificate(name, own_id, text) for text in self._certificates()[1]]
 
     @property

@@ -69,14 +69,14 @@ async def inspect(files: BallotFiles, own: int, mark: int = 0) -> BallotState:
     claimed = await files.read(CLAIM)
     if claimed not in (None, _name(own)):
         return BallotState.LOST
-    await files.overwrite(f"check-{own:x}", b"%x\n" % mark)
+    await files.overwrite(_check(own), b"%x\n" % mark)
     return BallotState.OPEN if claimed is None else BallotState.CLAIMED
 
 
 async def read_mark(files: BallotFiles, voter: int) -> int:
     """The mark of this voter's last check; 0 if there is none."""
     try:
-        return int(await files.read(f"check-{voter:x}") or b"", 16)
+        return int(await files.read(_check(voter)) or b"", 16)
     except ValueError:
         return 0
 
@@ -103,6 +103,10 @@ async def _read_ticket(files: BallotFiles, own: int) -> BallotState:
 
 def _ticket(voter: int) -> str:
     return f"ticket-{voter:x}"
+
+
+def _check(voter: int) -> str:
+    return f"check-{voter:x}"
 
 
 def _name(voter: int) -> bytes:
