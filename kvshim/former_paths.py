@@ -1,4 +1,4 @@
-"""Keeps the module paths of 0.3.0 importing, as the same modules as their present paths.
+"""Keeps the module paths of releases importing, as the same modules as their present paths.
 
 `kvshim/__init__.py` loads this when an import finds no file, so a node never does.
 """
@@ -14,7 +14,7 @@ from typing import Final
 
 _MOVED_INTO: Final = {
     "kvshim.backup.destination": (
-        "batched_delete blocking_calls data_disk destinations folder local_files object_clients"
+        "batched_delete data_disk destinations folder local_files object_clients"
         " object_errors object_listing object_settings object_store opening"
     ),
     "kvshim.backup.layout": (
@@ -52,6 +52,9 @@ _MOVED_INTO: Final = {
 """For each package, the modules and packages that were in its parent."""
 
 MOVED: Final = {
+    "kvshim.backup.blocking_calls": "kvshim.base.blocking_calls",
+    "kvshim.backup.destination.blocking_calls": "kvshim.base.blocking_calls",
+    "kvshim.backup.work.child": "kvshim.base.child",
     "kvshim.cli.service_variables": "kvshim.config.service_variables",
     "kvshim.cli.import_endpoint": "kvshim.node.importing.endpoint",
     "kvshim.cli.local_nodes": "kvshim.cluster.operator.local_nodes",

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import NotifyTestReply
-from kvshim.backup.work.child import running_child
+from kvshim.base.child import running_child
 from kvshim.base.child_process import python_command, python_replaced
 from kvshim.base.json_values import to_json
 from kvshim.base.lazy import install_advice

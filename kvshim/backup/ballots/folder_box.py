@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from kvshim.backup.ballots.locality import is_local_device
-from kvshim.backup.destination.blocking_calls import BlockingCalls
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.destination.folder import ID_NAME, folder_errors, not_a_directory, unmounted
 from kvshim.backup.layout.names import ballot_folder, ballots_named
+from kvshim.base.blocking_calls import BlockingCalls
 from kvshim.base.threads import start_thread
 from kvshim.cluster.tie_breaker.ballots import CLAIM, VOID, BallotBox, BallotFiles
 from raft.fsync import sync_file

@@ -9,12 +9,12 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Final
 
 from kvshim.backup.ballots.locality import is_local_host
-from kvshim.backup.destination.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.backup.destination.destinations import DestinationError, LostFile
 from kvshim.backup.destination.object_clients import RequestTimes
 from kvshim.backup.destination.object_settings import CLOUDS, endpoint_host
 from kvshim.backup.destination.object_store import ObjectStore
 from kvshim.backup.layout.names import ballot_folder, ballots_named
+from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.cluster.tie_breaker.ballots import CLAIM, BallotBox, BallotFiles
 
 if TYPE_CHECKING:

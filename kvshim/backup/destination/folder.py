@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import BinaryIO, Final, Self, TypeVar
 
 from kvshim.backup.destination.batched_delete import delete_in_batches
-from kvshim.backup.destination.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.backup.destination.destinations import (
     PAGE_FILES,
     DeleteRefused,
@@ -30,6 +29,7 @@ from kvshim.backup.destination.destinations import (
     StoredFile,
 )
 from kvshim.backup.destination.local_files import created, received, size_of
+from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.files import rename_unsynced, sync
 from kvshim.base.text import shell
 from kvshim.store.backend.disk_reserve import disk_usage

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from kvshim.backup.destination.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.backup.destination.data_disk import DataDisk
 from kvshim.backup.destination.destinations import Destination, DestinationError, redacted_url
 from kvshim.backup.destination.folder import SECONDS_MAX
 from kvshim.backup.destination.opening import open_destination
 from kvshim.backup.layout.encryption import Cipher, KeyFileError, Keyring, read_secrets
 from kvshim.backup.sending.host import BackupHost
+from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.config import BackupConfig
 from kvshim.logs import LogEvent
 

@@ -10,9 +10,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from kvshim.backup.destination.blocking_calls import BlockingCalls
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.names import EntryName
+from kvshim.base.blocking_calls import BlockingCalls
 from kvshim.cluster.membership.integrity_messages import HashReply
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database

@@ -15,7 +15,6 @@ from typing import Annotated, TypeAlias
 
 from kvshim.backup.layout.markers import HistoryId
 from kvshim.backup.layout.names import EntryName, FullBackupName
-from kvshim.backup.work.child import Child, running_child
 from kvshim.backup.work.job_reports import (
     Failed,
     JobReport,
@@ -23,6 +22,7 @@ from kvshim.backup.work.job_reports import (
     OnReport,
     decode_report,
 )
+from kvshim.base.child import Child, running_child
 from kvshim.base.child_process import python_command, python_replaced
 from kvshim.base.json_values import Key, from_json, to_json
 

@@ -16,10 +16,10 @@ from pathlib import Path
 import pytest
 
 from kvshim.backup.destination import folder as module
-from kvshim.backup.destination.blocking_calls import HANGING_MAX
 from kvshim.backup.destination.destinations import DeleteRefused, DestinationError
 from kvshim.backup.destination.folder import DRAFTS, ID_NAME, Folder
 from kvshim.backup.destination.opening import open_destination
+from kvshim.base.blocking_calls import HANGING_MAX
 from tests.support.messages import pattern, says, wording
 from tests.support.waiting import async_wait_until
 

@@ -8,10 +8,10 @@ from contextlib import closing
 from itertools import count
 from types import SimpleNamespace
 
-from kvshim.backup.destination.blocking_calls import BlockingCalls
 from kvshim.backup.layout import encryption
 from kvshim.backup.layout.times import format_moment
 from kvshim.backup.sending import configured_destination
+from kvshim.base.blocking_calls import BlockingCalls
 from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.config.url import parse_url
 from kvshim.node.startup import recovery, restored_member
