@@ -8,13 +8,14 @@ from conformance.real_cluster.blocks import block
 from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import Node
 from conformance.real_cluster.releases import Release
+from kvshim import __version__
 from tests.support.waiting import wait_until
 
 
 def install_package(node: Node, release: Release) -> None:
     """The first line of the installation, which is all that a further machine runs."""
     node.receive(release)
-    node.run(block("package-install", {"0.4.0": release.version}).splitlines()[0])
+    node.run(block("package-install", {__version__: release.version}).splitlines()[0])
 
 
 def printed_commands(output: str, beginning: str) -> list[str]:

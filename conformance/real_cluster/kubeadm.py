@@ -7,6 +7,7 @@ from conformance.real_cluster.images import VERSIONS
 from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import Node
 from conformance.real_cluster.releases import Release
+from kvshim import __version__
 
 SHARE = {"/mnt/nas": "/mnt/shared"}
 KEY = "/etc/kubernetes/pki/etcd/backup.key"
@@ -53,7 +54,7 @@ def stacked(lab: Lab, release: Release, count: int = 3) -> list[Node]:
     """A new cluster with kvshim as its stacked etcd."""
     first, *others = nodes = lab.add(*range(1, count + 1))
     lab.each(nodes, lambda node: node.import_image(release))
-    init(lab, first, block("kubeadm-config", {"0.4.0": release.version}))
+    init(lab, first, block("kubeadm-config", {__version__: release.version}))
     for node in others:
         join(lab, node)
     for node in nodes:

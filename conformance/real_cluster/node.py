@@ -17,6 +17,7 @@ from conformance.real_cluster import cgroups, host
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.network import NUMBERS, OUTSIDE, Network, address_of, pods_of
 from conformance.real_cluster.releases import Release
+from kvshim import __version__
 from tests.support.waiting import wait_until
 from tests.system.real_cuts.disk import FS_IOC_SHUTDOWN, NO_LOG_FLUSH
 
@@ -105,7 +106,7 @@ class Node:
 
     def import_image(self, release: Release) -> None:
         self.receive(release)
-        self.follow("kubeadm-import-image", {"0.4.0": release.version})
+        self.follow("kubeadm-import-image", {__version__: release.version})
 
     # -- Power
 

@@ -9,9 +9,8 @@ import pytest
 
 from conformance.real_cluster import host
 from tests.support.datastore import BUILD_DIR, REPOSITORY
-from tests.support.previous_versions import RELEASES
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
 
-PREVIOUS = "0.2.0"
 IMAGE = "kvshim_*_amd64.oci.tar"
 PACKAGE = "kvshim_*_amd64.deb"
 
@@ -52,18 +51,15 @@ def current() -> Release:
 
 
 def previous() -> Release:
-    return Release(host.cached(f"kvshim-{PREVIOUS}", _build_previous))
+    return Release(host.cached(f"kvshim-{PREVIOUS_RELEASE}", _build_previous))
 
 
 def _build_previous(into: Path) -> None:
-    """In a clone, by that commit's own `make deb`, and its `make image` without arm64."""
+    """In a clone, by that commit's own Makefile."""
     without_make = {name: value for name, value in os.environ.items() if "MAKE" not in name}
     with tempfile.TemporaryDirectory(dir=into) as clone:
         host.run("git", "clone", "--quiet", "--shared", "--no-checkout", REPOSITORY, clone)
-        host.run("git", "-C", clone, "checkout", "--quiet", RELEASES[PREVIOUS])
-        host.run("make", "-C", clone, "deb", env=without_make)
-        [wheel] = Path(clone, "build/release").glob("*.whl")
-        image = ["-m", "scripts.image", "--native", "--wheel", wheel, "--into", wheel.parent]
-        host.run(Path(clone, ".venv/bin/python"), *image, cwd=clone)
+        host.run("git", "-C", clone, "checkout", "--quiet", RELEASES[PREVIOUS_RELEASE])
+        host.run("make", "-C", clone, "deb", "image", env=without_make)
         for file in Release(Path(clone, "build/release")).files:
             file.rename(into / file.name)

@@ -4,10 +4,11 @@ from collections.abc import Sequence
 
 from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import Node
+from kvshim import __version__
 
 
 def install_etcd_run(lab: Lab, node: Node) -> None:
-    node.follow("stacked-etcd-run", {"0.4.0": lab.current.version})
+    node.follow("stacked-etcd-run", {__version__: lab.current.version})
 
 
 def stop_api_servers(lab: Lab, nodes: Sequence[Node]) -> None:

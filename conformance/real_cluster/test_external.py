@@ -7,10 +7,10 @@ import pytest
 from conformance.real_cluster import external, kubeadm
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.node import CommandFailed, Node
-from kvshim.base.version import AUTOMATIC_VERSION, FORMAT_VERSION
+from kvshim import __version__
+from kvshim.base.version import AUTOMATIC_VERSION
+from kvshim.logs import LogEvent
 from tests.support.waiting import wait_until
-
-PREVIOUS_FORMAT = 7
 
 BREAK_PACKAGE = """
 dpkg-deb --raw-extract kvshim_*.deb broken
@@ -23,7 +23,7 @@ rm -r broken
 def install(lab):
     first, *others = lab.add(1, 2, 3)
     first.receive(lab.previous)
-    first.follow("package-install", {"0.4.0": lab.previous.version})
+    first.follow("package-install", {__version__: lab.previous.version})
     kubeadm.init(lab, first, block("external-config"))
     for node in others:
         external.install_package(node, lab.previous)
@@ -36,17 +36,17 @@ def join_two(lab):
     external.check_cluster(lab)
 
 
-def versions(node):
-    """The cluster's version, and that of the program that this member runs."""
-    status = external.status(node)
-    return status["cluster_version"], status["program_version"]
+def assert_runs(node, release):
+    """By the log, since the installed program need not be the one that runs."""
+    starts = node.run(f"journalctl -u kvshim -o cat | grep -F '{LogEvent.STARTING}'")
+    assert release.version in starts.splitlines()[-1]
 
 
 def upgrade_member(lab, node):
     node.receive(lab.current)
-    node.follow("package-upgrade", {"0.4.0": lab.current.version})
+    node.follow("package-upgrade", {__version__: lab.current.version})
     node.follow("package-check")
-    assert versions(node)[1] == FORMAT_VERSION
+    assert_runs(node, lab.current)
 
 
 def failed_upgrade(lab):
@@ -55,7 +55,7 @@ def failed_upgrade(lab):
     lab.ledger.wait_for_write()
     lab[2].receive(lab.current)
     lab[2].run(BREAK_PACKAGE)
-    lab[2].follow("package-upgrade", {"0.4.0": lab.current.version})
+    lab[2].follow("package-upgrade", {__version__: lab.current.version})
     with pytest.raises(CommandFailed):
         lab[2].follow("package-check", {"300": "15"})
 
@@ -63,16 +63,16 @@ def failed_upgrade(lab):
 def rollback(lab):
     for node in (lab[2], lab[1]):
         node.receive(lab.previous)
-        node.follow("package-rollback", {"0.3.0": lab.previous.version})
+        node.follow("package-rollback")
         node.wait("kvshim status")
-        assert versions(node) == (PREVIOUS_FORMAT, PREVIOUS_FORMAT)
+        assert_runs(node, lab.previous)
     external.check_cluster(lab)
 
 
 def upgrade(lab):
     for node in lab.nodes:
         upgrade_member(lab, node)
-    wait_until(lambda: versions(lab[1])[0] == AUTOMATIC_VERSION, 60, every=1)
+    wait_until(lambda: external.status(lab[1])["cluster_version"] == AUTOMATIC_VERSION, 60, every=1)
     assert "Compiled: yes" in lab[1].run("kvshim version")
     external.check_cluster(lab)
 

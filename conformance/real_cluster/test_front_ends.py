@@ -248,17 +248,11 @@ def test_front_ends(story):
 
 
 def install_previous(lab):
-    """0.2.0 takes no URL from a file, and refuses `existing` with an empty cache."""
     node = lab[1]
     node.import_image(lab.previous)
-    user, password, rest = re.fullmatch(r"(.*):(\w+)(@.*)\n", node.read("url")).groups()
-    node.run(f"{KUBECTL} create secret generic old --from-literal=PGPASSWORD={password}")
     deployment = yaml.safe_load(node.read("kubernetes/deployment.yaml"))
     (container,) = deployment["spec"]["template"]["spec"]["containers"]
     container["image"] = f"localhost/kvshim:{lab.previous.version}"
-    container["args"][0] = f"--datastore-endpoint={user}{rest}"
-    container["envFrom"] = [{"secretRef": {"name": "old"}}]
-    container["env"][0] = {"name": "ETCD_INITIAL_CLUSTER_STATE", "value": "new"}
     node.write("kubernetes/deployment.yaml", yaml.safe_dump(deployment))
     node.follow("front-ends-apply")
     settle(lab, 3)
@@ -276,13 +270,14 @@ def failed_upgrade(lab):
 
 def upgrade(lab):
     node = lab[1]
-    assert hosted.status(node)["cluster_version"] < AUTOMATIC_VERSION
+    assert lab.previous.version in node.run(f"{KUBECTL} exec service/kvshim -- kvshim version")
     revision = hosted.status(node)["revision"]
     with no_failed_requests(lab):
         shutil.copytree(hosted.MANIFESTS, node.path("kubernetes"), dirs_exist_ok=True)
         node.follow("front-ends-apply")
         pods = settle(lab, 3)
-    wait_until(lambda: hosted.status(node)["cluster_version"] == AUTOMATIC_VERSION, 60, every=2)
+    assert lab.current.version in node.run(f"{KUBECTL} exec service/kvshim -- kvshim version")
+    assert hosted.status(node)["cluster_version"] == AUTOMATIC_VERSION
     assert hosted.status(node)["revision"] < revision + 1_000_000, "the revision was raised"
     for pod in pods:
         assert LogEvent.HISTORY_LOST not in node.run(f"{KUBECTL} logs {name_of(pod)}")

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from conformance.real_cluster import kubeadm, stopped
+from kvshim import __version__
 
 PKI = "/etc/kubernetes/pki"
 TLS = f"--cacert {PKI}/etcd/ca.crt --cert {PKI}/etcd/server.crt --key {PKI}/etcd/server.key"
@@ -26,7 +27,7 @@ def migrate(lab):
     lab.each(lab.nodes, lambda node: node.import_image(lab.current))
     for node in lab.nodes:
         stopped.install_etcd_run(lab, node)
-    first.follow("migration-configure", {"0.4.0": lab.current.version})
+    first.follow("migration-configure", {__version__: lab.current.version})
     stop_with_snapshot(lab)
     first.follow("migration-import")
     first.follow("migration-start")

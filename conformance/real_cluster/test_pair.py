@@ -7,6 +7,7 @@ import pytest
 from conformance.real_cluster import kubeadm, stopped
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.node import Node
+from kvshim import __version__
 from tests.support.waiting import wait_until
 
 FLOATING = "10.0.0.100"
@@ -34,7 +35,7 @@ def install(lab):
     [node] = lab.add(1)
     node.follow("pair-floating-address")
     node.import_image(lab.current)
-    values = {"0.4.0": lab.current.version, "cp:6443": ENDPOINT}
+    values = {__version__: lab.current.version, "cp:6443": ENDPOINT}
     kubeadm.init(lab, node, block("kubeadm-config", values))
     node.follow("kubeadm-check")
     kubeadm.turn_on_backups(lab)
@@ -95,7 +96,7 @@ def rely_on_the_new_node(lab):
 def upgrade(lab):
     """To the same image under a higher tag, since no earlier release has a tie-breaker."""
     image, tag = "localhost/kvshim/etcd", "1.99.0"
-    lab[1].follow("kubeadm-set-tag", {"0.4.0": tag})
+    lab[1].follow("kubeadm-set-tag", {__version__: tag})
     for node in lab.nodes:
         member = node.run("pgrep -x etcd")
         node.run(f"ctr -n k8s.io images tag {image}:{lab.current.version} {image}:{tag}")

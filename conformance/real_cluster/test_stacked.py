@@ -9,6 +9,7 @@ from conformance.real_cluster import kubeadm
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.images import VERSIONS
 from conformance.real_cluster.node import CommandFailed, Node
+from kvshim import __version__
 from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.logs import LogEvent
 
@@ -27,7 +28,7 @@ def install(lab):
 def install_previous(lab):
     [node] = lab.add(1)
     node.import_image(lab.previous)
-    kubeadm.init(lab, node, block("kubeadm-config", {"0.4.0": lab.previous.version}))
+    kubeadm.init(lab, node, block("kubeadm-config", {__version__: lab.previous.version}))
     node.follow("kubeadm-check")
 
 
@@ -60,7 +61,7 @@ def failed_upgrade(lab):
 
 def roll_back(lab):
     set_tag(lab, lab.previous)
-    lab[1].follow("kubeadm-roll-back-node", {"0.2.0": lab.previous.version})
+    lab[1].follow("kubeadm-roll-back-node")
     lab[1].follow("kubeadm-check")
     assert_voters(lab, lab.previous)
 
@@ -73,7 +74,7 @@ def upgrade(lab):
         upgrade_node(node, lab.current)
     assert_voters(lab, lab.current)
     after = status(lab[1])
-    assert before < after["cluster_version"] == AUTOMATIC_VERSION
+    assert before == after["cluster_version"] == AUTOMATIC_VERSION
 
 
 def upgrade_kubernetes(lab):
@@ -184,7 +185,7 @@ def join(lab, node, release):
 
 
 def set_tag(lab, release):
-    lab[1].follow("kubeadm-set-tag", {"0.4.0": release.version})
+    lab[1].follow("kubeadm-set-tag", {__version__: release.version})
 
 
 def upgrade_node(node, release):

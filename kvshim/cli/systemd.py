@@ -42,8 +42,9 @@ _START: Final = re.compile(r'^ExecStart=("[^"\n]*"|\S+)$', re.MULTILINE)
 _RELEASED_UNITS: Final = (
     "2494d58786a6efccfdc6a9fd2958a67e270b224498a5573133f61287222860f8",
     "750ba5cdfc4a53dce94aefc1cb4dcc710ad43f91145fe59ccd975f2d6dbf1300",
+    "b928ff7a9a76e33c3a3d478630eed12ae1738e0d9899374c64f7dc261d988772",
 )
-"""The `_digest` of each earlier release's unit (0.2.0, 0.3.0), to tell it from an edited one."""
+"""The `_digest` of each earlier release's unit since 0.2.0, to tell it from an edited one."""
 
 _MESSAGE_PREFIX: Final = "kvshim: "
 """Prefix of the error messages that kvshim prints."""

@@ -1,4 +1,4 @@
-"""Front ends of the last release and of this version serve one log during a rolling upgrade."""
+"""Front ends of a release and of this version serve one log during a rolling upgrade."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ from tests.system.released.store_sets import FOLDER, load_dump, stores_in
 
 pytestmark = pytest.mark.skipif(find_programs() is None, reason=NO_POSTGRES)
 
-STORE = next(store for store in stores_in(FOLDER) if store.name == "1540d24-postgres")
+DUMPS = [store for store in stores_in(FOLDER) if store.kind == "dump"]
 WRITES = 20
 
 
 @pytest.fixture
-def released(tmp_path: Path) -> tuple[str, ...]:
-    """The command that runs 0.2.0."""
+def released(release: str, tmp_path: Path) -> tuple[str, ...]:
+    """The command that runs the release."""
     try:
-        version = previous_version(tmp_path, RELEASES["0.2.0"])
+        version = previous_version(tmp_path, RELEASES[release])
     except NoHistory as reason:
         pytest.skip(str(reason))
     return "env", *(f"{n}={v}" for n, v in version.environment.items()), *version.program
@@ -59,10 +59,12 @@ def upgrade(end: FrontEnd) -> None:
 
 
 @pytest.mark.nightly(part="databases")
+@pytest.mark.parametrize("release", list(RELEASES)[1:])  # the first had no front ends
 def test_mixed_front_ends_serve_the_released_database(
-    released: tuple[str, ...], tmp_path: Path, seed: int
+    release: str, released: tuple[str, ...], tmp_path: Path, seed: int
 ) -> None:
-    database = load_dump(STORE)
+    (store,) = (each for each in DUMPS if RELEASES[release].startswith(each.name.split("-")[0]))
+    database = load_dump(store)
     one, two = ends = [
         FrontEnd(Kind.FRONT_END, tmp_path / name, name=name, database=database, program=released)
         for name in ("one", "two")
@@ -71,7 +73,7 @@ def test_mixed_front_ends_serve_the_released_database(
         stack.enter_context(one)  # it raises the revision, since the dump is from another server
         stack.enter_context(two)
         with closing(Client(one, "root")) as root:
-            assert STORE.facts["state"].items() <= state_of(root).items()
+            assert store.facts["state"].items() <= state_of(root).items()
             root.auth(pb.AuthDisableRequest(), "AuthDisable")
         stored = one.client.list_prefix(b"/registry")
         first = stored.header.revision + 1

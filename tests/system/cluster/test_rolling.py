@@ -10,6 +10,7 @@ import pytest
 from kvshim.base.version import FORMAT_VERSION
 from tests.support.previous_versions import (
     LAST_COMMIT,
+    PREVIOUS_RELEASE,
     RELEASES,
     Previous,
 )
@@ -75,7 +76,7 @@ def check_failures(traffic: Traffic, stops: int, oldest: int = FORMAT_VERSION) -
         pytest.param(
             commit,
             id=name,
-            marks=() if name == list(RELEASES)[-1] else pytest.mark.nightly(part="clusters"),
+            marks=() if name == PREVIOUS_RELEASE else pytest.mark.nightly(part="clusters"),
         )
         for name, commit in {"last-commit": LAST_COMMIT, **RELEASES}.items()
     ],

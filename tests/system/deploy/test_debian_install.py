@@ -10,7 +10,7 @@ import pytest
 from scripts.targets import DEBIAN_SUITES, MACHINES
 from tests.support.datastore import BUILD_DIR, REPOSITORY
 from tests.support.debian import Debian, debian, succeed
-from tests.support.previous_versions import RELEASES
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
 from tests.system.deploy import built
 
 pytestmark = pytest.mark.timeout(1800)
@@ -74,15 +74,16 @@ def packages(tmp_path_factory):
 
 @pytest.fixture
 def released_package(tmp_path):
-    """That of 0.2.0, built by its own script."""
-    kept = BUILD_DIR / "releases/kvshim_0.2.0_amd64.deb"
+    """That of the last release, built by its own script, but not compiled."""
+    kept = BUILD_DIR / f"releases/kvshim_{PREVIOUS_RELEASE}_amd64.deb"
     if not kept.exists():
-        sources = tmp_path / "0.2.0"
+        sources = tmp_path / PREVIOUS_RELEASE
         succeed("git", "clone", "--quiet", "--shared", "--no-checkout", REPOSITORY, sources)
-        succeed("git", "checkout", "--quiet", RELEASES["0.2.0"], cwd=sources)
+        succeed("git", "checkout", "--quiet", RELEASES[PREVIOUS_RELEASE], cwd=sources)
         succeed(sys.executable, "-m", "build", "--no-isolation", "--wheel", cwd=sources)
         (wheel,) = sources.glob("dist/*.whl")
-        succeed(sys.executable, "scripts/deb.py", "--wheel", wheel, "--into=dist", cwd=sources)
+        build = ["-m", "scripts.deb", "--pure", "--architecture=amd64", "--python=3.11"]
+        succeed(sys.executable, *build, "--wheel", wheel, "--into=dist", cwd=sources)
         kept.parent.mkdir(exist_ok=True)
         shutil.move(sources / "dist" / kept.name, kept)
     return kept
@@ -108,7 +109,7 @@ def test_package_installs_serves_and_is_removed(python, architecture, packages, 
 
 
 @pytest.mark.nightly(part="debian")
-def test_package_survives_upgrades_from_0_2_0_and_to_debian_13(
+def test_package_survives_upgrades_from_the_last_release_and_to_debian_13(
     packages, released_package, tmp_path
 ):
     with debian("bookworm", "amd64", tmp_path) as system:

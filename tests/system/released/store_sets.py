@@ -8,8 +8,10 @@ from __future__ import annotations
 import gzip
 import json
 import re
+import shutil
 import subprocess
 import tarfile
+import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
@@ -22,8 +24,16 @@ from kvshim.logs import LogEvent
 from tests.support.databases import new_database
 from tests.support.ports import free_ports
 from tests.support.postgres import find_programs
+from tests.support.waiting import wait_until
+from tests.system.pair.pair import MEMORY
 from tests.system.released.contents import Client, assert_serves
-from tests.system.released.nodes import PEER_PORTS, Node, Version, holding_peer_ports
+from tests.system.released.nodes import (
+    PEER_PORTS,
+    SECONDS_MAX,
+    Node,
+    Version,
+    holding_peer_ports,
+)
 
 FOLDER = Path(__file__).with_name("stores")
 RESTORED_REVISION_MIN = 1_000_000_000
@@ -53,7 +63,12 @@ class Store:
 
     def check(self, directory: Path) -> None:
         """Open it with the version under test, in an empty directory."""
-        checks = {"members": _check_members, "backups": _check_backups, "dump": _check_dump}
+        checks = {
+            "members": _check_members,
+            "pair": _check_pair,
+            "backups": _check_backups,
+            "dump": _check_dump,
+        }
         checks[self.kind](self, directory)
 
     def private_data(self) -> list[str]:
@@ -129,6 +144,34 @@ def _check_members(store: Store, directory: Path) -> None:
         nodes = today.start_cluster(dict(zip(names, ports, strict=True)))
         assert_serves(nodes, store.facts["state"])
         nodes[0].stop()
+
+
+def _check_pair(store: Store, directory: Path) -> None:
+    """Both members serve. Then one fails, and the other wins the stored ballot."""
+    store.unpack(directory)
+    ports = dict(zip(store.facts["members"], PEER_PORTS, strict=False))
+    with (
+        holding_peer_ports(),
+        tempfile.TemporaryDirectory(dir=MEMORY) as other_file_system,
+        Version(directory) as today,
+    ):
+        share = shutil.move(directory / store.facts["destination"], other_file_system)
+        (ballot,) = Path(share).glob("tie-breaker/*/*")
+        failing, survivor = nodes = today.start_cluster(ports, f"--backup-to={share}")
+        assert_serves(nodes, store.facts["state"])
+
+        def failures_tolerated() -> int:
+            status = today.run("status", "-o", "json", f"--data-dir={survivor.name}")
+            return json.loads(status.stdout)["quorum"]["failures_tolerated"]
+
+        wait_until(failures_tolerated, SECONDS_MAX, survivor.tail, every=1)
+        with closing(Client(failing)) as client:
+            revision = client.put(b"before the failover").header.revision
+        failing.kill()
+        with closing(Client(survivor.ready())) as client:
+            assert client.put(b"after the failover").header.revision == revision + 1
+        assert (ballot / "claim").exists()
+        survivor.stop()
 
 
 def _check_backups(store: Store, directory: Path) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.ports import free_ports
-from tests.support.previous_versions import RELEASES, NoHistory
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, NoHistory
 from tests.support.waiting import wait_until
 from tests.system.released.contents import (
     Client,
@@ -41,7 +41,7 @@ def voters(node: Node) -> dict[str, int]:
 @pytest.mark.parametrize(
     "commit",
     [
-        pytest.param(commit, id=name, marks=() if name == list(RELEASES)[-1] else NIGHTLY)
+        pytest.param(commit, id=name, marks=() if name == PREVIOUS_RELEASE else NIGHTLY)
         for name, commit in RELEASES.items()
     ],
 )

@@ -49,7 +49,7 @@ def test_private_key_in_a_store_is_found(tmp_path: Path):
     assert found == ["one/pki/ca.key: b'PRIVATE KEY'"]
 
 
-@pytest.mark.parametrize("name", [name for name in STORES if STORES[name].kind == "members"])
+@pytest.mark.parametrize("name", [name for name in STORES if "members" in STORES[name].facts])
 def test_each_released_member_has_all_data_in_its_own_files(name: str, tmp_path: Path):
     """A running member could hide a loss by taking the leader's store."""
     store = STORES[name]

@@ -9,7 +9,12 @@ from tests.support.previous_versions import RELEASES
 from tests.system.released import surface
 from tests.system.released.surface import UNRELEASED, broken_promises, recorded
 
-DIGESTS = {"0.1.0": "daa8d4206d9943b0", "0.2.0": "0c013c44d680cfe4", "0.3.0": "6973bb925bd6443b"}
+DIGESTS = {
+    "0.1.0": "daa8d4206d9943b0",
+    "0.2.0": "0c013c44d680cfe4",
+    "0.3.0": "6973bb925bd6443b",
+    "0.4.0": "3ffacdddc4ad4281",
+}
 """Of each release's lines. A lost fact is brought back or corrected below, never deleted."""
 
 _HEALTH = "`etcd_server_health_success` and `etcd_server_health_failures` are counters"

@@ -1,0 +1,41 @@
+"""The manual installs this version, and rolls back to the last release."""
+
+import re
+import tomllib
+
+import pytest
+
+from conformance.real_cluster.blocks import MARKED, block
+from kvshim import __version__
+from tests.support.datastore import REPOSITORY
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
+
+ROLLBACKS = ("package-rollback", "kubeadm-roll-back-node")
+VERSION = r"\d+\.\d+\.\d+"
+INSTALLED = re.compile(rf"(?:kvshim[_:-]|kvshim==|kvshim/etcd:|imageTag: )({VERSION})")
+
+
+def test_changelog_has_this_version_and_then_every_release():
+    project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
+    assert project["version"] == __version__
+    headings = re.findall(r"(?m)^## (.*)", (REPOSITORY / "CHANGELOG.md").read_text())
+    assert headings == [f"{__version__}, not released yet", *reversed(RELEASES)]
+
+
+@pytest.mark.parametrize("name", ROLLBACKS)
+def test_rollback_installs_the_last_release(name):
+    assert set(re.findall(VERSION, block(name))) == {PREVIOUS_RELEASE}
+
+
+def test_every_other_command_and_manifest_installs_this_version():
+    def unless_rollback(marked):
+        return "" if marked["words"] in ROLLBACKS else marked[0]
+
+    outdated = [
+        f"{path.relative_to(REPOSITORY)}: {found[0]}"
+        for pattern in ("README.md", "docs/*.md", "deploy/**/*.y*ml")
+        for path in REPOSITORY.glob(pattern)
+        for found in INSTALLED.finditer(MARKED.sub(unless_rollback, path.read_text()))
+        if found[1] != __version__
+    ]
+    assert outdated == []
