@@ -27,6 +27,7 @@ from raft.member import Member
 from raft.options import NodeHooks, NodeOptions
 from raft.pending_reads import PendingReads
 from raft.proposal_retries import ProposalRetries
+from raft.slow_leader import SlowLeader
 from raft.stalls import Stalls
 from raft.storage.log_storage import LogStorage
 from raft.storage.wal_checkpointer import WalCheckpointer
@@ -84,6 +85,7 @@ class RaftEngine:
         )
         self._heartbeat_seconds = heartbeat_seconds
         self.stalls = Stalls(member.core, options)
+        self._slow_leader = SlowLeader(member.core, self.stalls.followers, options)
         self._stall_timer: asyncio.TimerHandle | None = None
         # The user of the core holds this lock: the raft thread unless it sleeps, or the event loop.
         self._core_lock = threading.Lock()
@@ -277,8 +279,11 @@ class RaftEngine:
     def _work(self) -> None:
         member = self.member
         self._note_applied()
+        self._slow_leader.judge(time.monotonic())
         commands = self.mailbox.take()
         now = time.monotonic()
+        if (ended := self._slow_leader.outcome(now)) is not None:
+            self._hooks.on_slow_leadership(ended)
         self._ticks.advance(now)
         retries = self._retries
         if now >= self._retry_at:
@@ -317,6 +322,7 @@ class RaftEngine:
 
     def _note_fsync(self, seconds: float) -> None:
         self.stalls.wrote(time.monotonic(), seconds)
+        self._slow_leader.wrote(seconds)
         self._hooks.on_fsync(seconds)
         if seconds > self._options.slow_fsync_seconds:
             self._hooks.on_slow_fsync(seconds)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from math import inf
 from typing import Protocol
 
 from raft.core.messages import Message
-from raft.interface import LogError
+from raft.interface import LogError, MemberId
 from raft.member import RetentionOptions
 
 
@@ -19,6 +20,18 @@ class Messenger(Protocol):
 
     def send(self, messages: Sequence[Message]) -> Sequence[Message]:
         """Send or lose each message, without waiting. Return those that were certainly not sent."""
+
+
+@dataclass(frozen=True, slots=True)
+class SlowLeadership:
+    """A leadership that a slow disk has ended."""
+
+    write_seconds: float
+    """How long the leader's last write took."""
+    others_seconds: float
+    """How long a quorum of the other voters took."""
+    successor: MemberId
+    """The voter that was asked to take over; 0 if none was, and the others held an election."""
 
 
 def _ignore(*_: object) -> None:
@@ -55,6 +68,8 @@ class NodeHooks:
     on_rollback: Callable[[str], LogError | None] = _ignore
     """Gets how the member learned that it has lost entries, once it has recorded that it may not
     vote. The log fails with the error that this returns; without one, it is refilled."""
+    on_slow_leadership: Callable[[SlowLeadership], None] = _ignore
+    """This member no longer leads, because its disk was slower than those of the others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +96,8 @@ class NodeOptions:
     retention: RetentionOptions = field(default_factory=RetentionOptions)
     stuck_seconds: float = 10.0
     """A leader gives way after its entries have made no progress for this long."""
+    slow_leader_seconds: float = inf
+    """A leader whose writes take this long hands over, if the other voters are much faster."""
 
     @property
     def election_seconds(self) -> float:

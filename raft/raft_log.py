@@ -150,22 +150,30 @@ class RaftLog:
         await self._engine.stop()
 
     async def resign(self) -> None:
-        """Transfer leadership to the most up-to-date voter, if this member leads.
+        """Transfer leadership to the most up-to-date voter, a fast one if several are level.
 
         So a graceful stop costs writers a transfer and no election. Returns when another member
         leads and this one has refused the commands forwarded to it meanwhile, which are proposed
-        there then; or when the transfer has failed.
+        there then; when the transfer has failed; or at once if this member does not lead.
         """
         status = self._status
         voters = status.membership.voters
-        others = [(index, member) for member, index in status.matches if member in voters]
+        others = [
+            (index, self._is_fast(member), member)
+            for member, index in status.matches
+            if member in voters
+        ]
         if not status.leads or not others:
             return
         try:
-            await self.transfer_leadership(max(others)[1])
+            await self.transfer_leadership(max(others)[2])
         except (NoLeader, ProposalDropped, TimeoutError):
             return
         await asyncio.sleep(self._options.heartbeat_ticks * self._options.tick_seconds)
+
+    def _is_fast(self, member: MemberId) -> bool:
+        seconds = self._engine.stalls.followers.sustained_seconds(member, time.monotonic())
+        return seconds < self._options.slow_leader_seconds
 
     def upgrade_storage(self, version: int = FORMAT_VERSION) -> None:
         """Have the storage use this format (`raft.storage.format`), which older binaries refuse.
@@ -366,6 +374,7 @@ class RaftLog:
     def received(self, messages: Sequence[Message]) -> None:
         """Messages have arrived from a peer."""
         engine = self._engine
+        engine.stalls.followers.received(messages, time.monotonic())
         for message in messages:
             if not _is_quick(message):
                 engine.mailbox.put(partial(engine.step, messages))
@@ -521,6 +530,7 @@ class RaftLog:
             messages.extend(self._outbox.popleft())
         if not messages:
             return
+        self._engine.stalls.followers.sent(messages, time.monotonic())
         for message in transport.send(messages):
             if isinstance(message, Forward):
                 self._engine.mailbox.put(partial(self.forwards_refused, [message.sequence]))

@@ -2,8 +2,8 @@
 
 The raft thread sends nothing during a write, so its peers cannot tell a slow disk from a dead
 member. During such a stall the event loop sends a leader's heartbeats and a follower's answers on
-its behalf. It stops when the stall is much longer than recent ones: the disk hangs then, and
-another member must take over.
+its behalf. It stops when the stall is much longer than recent ones, or than the writes of a
+leader's followers: the disk hangs then, and another member must take over.
 
 These messages commit nothing and confirm no read, so safety does not depend on them. No clock and
 no I/O; all times are seconds of one clock.
@@ -18,9 +18,13 @@ from raft.core import Node
 from raft.core.messages import Heartbeat, HeartbeatResponse, Message
 from raft.options import NodeOptions
 from raft.types import Index, MemberId, Membership, Term
+from raft.write_times import FollowerTimes
 
 TOLERATED_ELECTIONS_MIN: Final = 2
 """Even a disk that was always fast may stall for this many election timeouts."""
+
+TOLERATED_ELECTIONS_BESIDE_FAST: Final = 4
+"""A leader may stall for no more election timeouts than this if the other voters are fast."""
 
 TOLERATED_FACTOR: Final = 4
 """Stalls may be this many times the longest recent one, since a write may take several syncs."""
@@ -37,10 +41,12 @@ class Stalls:
 
     def __init__(self, core: Node, options: NodeOptions) -> None:
         self._core = core
+        self.followers = FollowerTimes()
         self._id: MemberId = core.status().member_id
         self._tick_seconds = options.tick_seconds
         self._is_enabled = options.election_stretch_max > 1
         self._seconds_min = TOLERATED_ELECTIONS_MIN * options.election_seconds
+        self._seconds_beside_fast = TOLERATED_ELECTIONS_BESIDE_FAST * options.election_seconds
         self._seconds_max = options.election_stretch_max * options.election_seconds
         # The event loop reads these without the core's lock, so each is replaced as a whole.
         self._since: float | None = None
@@ -108,6 +114,8 @@ class Stalls:
         if leadership is None or not self._is_tolerated(now):
             return []
         term, membership = leadership
+        if self._holds_up_others(membership, now):
+            return []
         others = [member for member in membership.members if member != self._id]
         return [Heartbeat(self._id, to, term, Index(0), 0, quiet=True) for to in others]
 
@@ -120,6 +128,12 @@ class Stalls:
             for m in messages
             if isinstance(m, Heartbeat)
         ]
+
+    def _holds_up_others(self, membership: Membership, now: float) -> bool:
+        """Would the others do much better alone? A worsening disk earns no patience then."""
+        others_seconds = self.followers.quorum_seconds(membership, now)
+        limit = max(self._seconds_beside_fast, TOLERATED_FACTOR * others_seconds)
+        return self.seconds(now) >= limit
 
     def _is_tolerated(self, now: float) -> bool:
         return self._is_enabled and self._tick_seconds <= self.seconds(now) < self.tolerated_seconds

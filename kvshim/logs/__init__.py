@@ -67,6 +67,7 @@ class LogEvent(StrEnum):
 
     SLOW_FSYNC = "slow fdatasync"
     SLOW_DISK = "slow disk"
+    SLOW_LEADER = "stepped down: the disk is slower than those of the other voters"
     DISK_HANGS = "disk does not finish a write"
     SLOW_APPLY = "apply request took too long"
     SLOW_REQUEST = "request took too long"

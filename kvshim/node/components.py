@@ -511,6 +511,7 @@ def _disk_times(core: _Core) -> DiskTimes:
         write_seconds=core.reports.slow_disk.recent_seconds,
         stalled_seconds=core.own_log.stalled_seconds(),
         awaits_refill=core.own_log.awaits_refill(),
+        replaced=core.reports.slow_disk.replaced(),
     )
 
 
@@ -573,4 +574,5 @@ def _hooks(
         on_conflict=reports.log_conflict,
         on_refilled=reports.log_refilled,
         on_gave_way=reports.gave_way,
+        on_slow_leadership=reports.slow_leadership,
     )

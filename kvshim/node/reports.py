@@ -16,6 +16,7 @@ from kvshim.node.slow_disk import SlowDisk
 from kvshim.store.apply.hooks import BatchTiming
 from kvshim.store.apply.outcome import AlarmChanged
 from kvshim.store.mvcc.scrub import Damage
+from raft.options import SlowLeadership
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +65,16 @@ class Reports:
             member_id=self.member_id,
             disk=self.disk,
             waited_seconds=round(seconds, 1),
+        )
+
+    def slow_leadership(self, ended: SlowLeadership) -> None:
+        """A slow disk has cost this member its leadership; log thread."""
+        self.slow_disk.note_lost_leadership(ended)
+        self.logger.warn(
+            LogEvent.SLOW_LEADER,
+            disk=self.disk,
+            write_seconds=round(ended.write_seconds, 3),
+            others_seconds=round(ended.others_seconds, 3),
         )
 
     def log_conflict(self, reason: str) -> None:

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from typing import Final
 
 from kvshim.cluster.operator.cluster_facts import SLOW_WRITE_SECONDS
+from kvshim.pb.kvshim.member_pb2 import SlowLeaderReplaced
+from raft.options import SlowLeadership
 
 WRITES: Final = 50
 """The median is over this many writes, so that single spikes of a good disk do not count."""
@@ -24,6 +26,9 @@ RECENT_WRITES: Final = 5
 PAUSE_SECONDS: Final = 60.0
 """The minimum time between two reports."""
 
+REPLACED_SHOWN_SECONDS: Final = 24 * 3600.0
+"""`kvshim status` says for this long that the disk has cost this member its leadership."""
+
 
 class SlowDisk:
     """Gets the duration of each write, and reports periodically if most are slow."""
@@ -34,11 +39,30 @@ class SlowDisk:
         self._recent: deque[float] = deque([0.0] * RECENT_WRITES, RECENT_WRITES)
         self._not_before = now()
         self.newest_seconds = 0.0
+        self._lost_leadership: tuple[float, SlowLeadership] | None = None
 
     @property
     def recent_seconds(self) -> float:
         """The median of the last few writes. Any thread."""
         return sorted(self._recent)[RECENT_WRITES // 2]
+
+    def note_lost_leadership(self, ended: SlowLeadership) -> None:
+        """The disk has cost this member its leadership."""
+        self._lost_leadership = self._now(), ended
+
+    def replaced(self) -> SlowLeaderReplaced | None:
+        """The last time that the disk cost this member its leadership, if recent. Any thread."""
+        if self._lost_leadership is None:
+            return None
+        lost_at, ended = self._lost_leadership
+        seconds_ago = self._now() - lost_at
+        if seconds_ago > REPLACED_SHOWN_SECONDS:
+            return None
+        return SlowLeaderReplaced(
+            seconds_ago=seconds_ago,
+            write_seconds=ended.write_seconds,
+            others_seconds=ended.others_seconds,
+        )
 
     def slow_median(self, seconds: float) -> float | None:
         """Add a write; returns the median of the last ones if it is due for a report."""

@@ -9,6 +9,7 @@ from typing import Final, Self
 from kvshim.admin.status import PairMode
 from kvshim.base.text import printable, shell
 from kvshim.cluster.tie_breaker.reports import PairState
+from kvshim.pb.kvshim.member_pb2 import SlowLeaderReplaced
 from kvshim.store.backend.disk_reserve import DiskUsage
 
 LAG_ENTRIES_MAX: Final = 5_000
@@ -84,6 +85,8 @@ class DiskFacts:
     stalled_seconds: float
     awaits_refill: bool = False
     """True if its log was damaged, and has not been restored from a leader yet."""
+    replaced: SlowLeaderReplaced | None = None
+    """Set if the disk has recently cost the member its leadership."""
 
     @property
     def is_slow(self) -> bool:

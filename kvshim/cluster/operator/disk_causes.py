@@ -8,6 +8,7 @@ from typing import Final
 
 from kvshim.admin.status import Cause, Severity
 from kvshim.cluster.operator.cluster_facts import DiskFacts, MemberFacts
+from kvshim.pb.kvshim.member_pb2 import SlowLeaderReplaced
 from raft.stalls import HANG_SECONDS
 
 WRITE_WARN_SECONDS: Final = 0.5
@@ -39,6 +40,19 @@ def disk_causes(disks: Iterable[DiskFacts]) -> Iterator[Cause]:
             text = f"the disk of {disk.member} is slow: a write takes {took}"
             advice = "move its data directory to a faster disk, or move other load off this one"
             yield Cause("slow-disk", severity, text, advice, disk.member_id)
+        if disk.replaced is not None:
+            yield _leader_replaced(disk, disk.replaced)
+
+
+def _leader_replaced(disk: DiskFacts, replaced: SlowLeaderReplaced) -> Cause:
+    minutes = replaced.seconds_ago // 60
+    when = f"{minutes:.0f} min ago" if minutes else "less than a minute ago"
+    own, others = replaced.write_seconds * 1000, replaced.others_seconds * 1000
+    text = (
+        f"{disk.member} gave up leadership {when} because its disk was slow: a write took "
+        f"{own:.0f} ms there, and {others:.0f} ms on the other voters"
+    )
+    return Cause("slow-leader-replaced", Severity.INFO, text, _CHECK_DISK, disk.member_id)
 
 
 def with_disk_state(member: MemberFacts, causes: Iterable[Cause]) -> MemberFacts:

@@ -78,7 +78,14 @@ class ClusterSurvey:
         asked = self._peers.reached() & {m.id for m in self._context.registry.holders}
         answers = await self._gather(asked, DISK_TIMES, self._disk_times, DISK_SECONDS_MAX)
         return [
-            DiskFacts(member, name, disk.write_seconds, disk.stalled_seconds, disk.awaits_refill)
+            DiskFacts(
+                member,
+                name,
+                disk.write_seconds,
+                disk.stalled_seconds,
+                disk.awaits_refill,
+                replaced=disk.replaced if disk.HasField("replaced") else None,
+            )
             for member, name, disk in answers
         ]
 

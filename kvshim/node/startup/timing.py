@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
+from kvshim.cluster.operator.cluster_facts import SLOW_WRITE_SECONDS
 from raft.member import RetentionOptions
 from raft.options import NodeOptions
 from raft.transport import TransportOptions
@@ -53,6 +54,7 @@ def node_options(
         election_ticks=round(raft_election_ms(heartbeat_ms, election_ms, given=given) / tick_ms),
         election_stretch_max=1 if given else ELECTION_STRETCH_MAX,
         retention=retention,
+        slow_leader_seconds=SLOW_WRITE_SECONDS,
     )
 
 

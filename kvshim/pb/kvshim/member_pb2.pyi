@@ -135,14 +135,26 @@ class MembersResponse(_message.Message):
     def __init__(self, members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class DiskTimes(_message.Message):
-    __slots__ = ("write_seconds", "stalled_seconds", "awaits_refill")
+    __slots__ = ("write_seconds", "stalled_seconds", "awaits_refill", "replaced")
     WRITE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     STALLED_SECONDS_FIELD_NUMBER: _ClassVar[int]
     AWAITS_REFILL_FIELD_NUMBER: _ClassVar[int]
+    REPLACED_FIELD_NUMBER: _ClassVar[int]
     write_seconds: float
     stalled_seconds: float
     awaits_refill: bool
-    def __init__(self, write_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., awaits_refill: _Optional[bool] = ...) -> None: ...
+    replaced: SlowLeaderReplaced
+    def __init__(self, write_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., awaits_refill: _Optional[bool] = ..., replaced: _Optional[_Union[SlowLeaderReplaced, _Mapping]] = ...) -> None: ...
+
+class SlowLeaderReplaced(_message.Message):
+    __slots__ = ("seconds_ago", "write_seconds", "others_seconds")
+    SECONDS_AGO_FIELD_NUMBER: _ClassVar[int]
+    WRITE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    OTHERS_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    seconds_ago: float
+    write_seconds: float
+    others_seconds: float
+    def __init__(self, seconds_ago: _Optional[float] = ..., write_seconds: _Optional[float] = ..., others_seconds: _Optional[float] = ...) -> None: ...
 
 class RenewLeasesRequest(_message.Message):
     __slots__ = ("leases",)

@@ -147,6 +147,25 @@ def test_slow_disks_are_named_and_a_hanging_leader_is_replaced(form: FormCluster
     assert re.match(pattern(wording("diagnosis.disk_hangs", member=leader.name)), hangs)
 
 
+def test_leader_with_the_slowest_disk_hands_over_and_status_says_so(form: FormCluster) -> None:
+    cluster = form(3, prepare=adjustable)
+    slow, healthy = cluster.wait_leader(), cluster.followers()
+    set_disk(slow, 800)
+
+    def has_handed_over() -> bool:
+        write_at_each(healthy)  # none of them may fail
+        return bool(log_lines(slow, LogEvent.SLOW_LEADER))
+
+    wait_until(has_handed_over, 60, cluster.log_tails)
+    successor = cluster.wait_leader(other_than=slow, everyone=True)
+    (text,) = wait_until(lambda: causes(successor, "slow-leader-replaced"), 60)
+    assert text.startswith(f"{slow.name} ")
+
+    set_disk(slow, 5_000)
+    write_at_each(healthy * 20)
+    assert cluster.wait_leader() is successor
+
+
 def test_explicit_election_timeout_does_not_wait_for_a_slow_leader(form: FormCluster) -> None:
     cluster = form(3, "--election-timeout=500", prepare=adjustable)
     leader = cluster.wait_leader()

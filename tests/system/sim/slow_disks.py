@@ -6,6 +6,7 @@ counts the time, and `Stalls` speaks for the member meanwhile.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
@@ -13,10 +14,12 @@ from kvshim.node.startup.timing import node_options
 from raft.core import CoreOptions, HardState, MemberId, Membership, Node, Role
 from raft.core.messages import Message
 from raft.interface import Index, Term
-from raft.options import NodeOptions
+from raft.options import NodeOptions, SlowLeadership
+from raft.slow_leader import SlowLeader
 from raft.stalls import Stalls
 from raft.tick_scheduler import TickScheduler
 from tests.raft.core.memory_log import MemoryLog
+from tests.support.seeds import seeds
 from tests.system.sim.clients import Clients
 from tests.system.sim.disk import MemoryDisk
 from tests.system.sim.machine import Registers
@@ -30,6 +33,9 @@ FIXED = node_options(100, 500, given=True)
 """`--election-timeout=500`, which is also how version 0.2 behaves by default."""
 
 STEP_US = 10_000
+FAST = 0.001
+HANGS = 3600.0
+SEEDS = seeds(int(os.environ.get("SLOW_SEEDS", "2")))
 
 
 @dataclass(slots=True)
@@ -40,6 +46,8 @@ class BlockingMember(Member):
     _inbox: list[Callable[[Node], None]] = field(default_factory=list)
     _ticks: TickScheduler = field(init=False)
     _stalls: Stalls = field(init=False)
+    _slow_leader: SlowLeader = field(init=False)
+    ended: list[SlowLeadership] = field(default_factory=list)
     _write_began: float = 0.0
 
     @property
@@ -52,6 +60,7 @@ class BlockingMember(Member):
         self._inbox.clear()
         self._ticks = TickScheduler(self.node, self.timing.tick_seconds, self._now)
         self._stalls = Stalls(self.node, self.timing)
+        self._slow_leader = SlowLeader(self.node, self._stalls.followers, self.timing)
         self._later(0, self._stand_in)
 
     def run(self, action: Callable[[Node], None]) -> None:
@@ -65,6 +74,7 @@ class BlockingMember(Member):
             node.step(message)
 
         if self.up:
+            self._stalls.followers.received([message], self._now)
             for answer in self._stalls.answers([message], self._now):
                 self.network.send(answer)
             self.run(step)
@@ -84,10 +94,13 @@ class BlockingMember(Member):
         if self.node is None or self.disk.writing or self._pumping:
             return
         self._stalls.begin(self._now)
+        self._slow_leader.judge(self._now)
         inbox, self._inbox = self._inbox, []
         for action in inbox:
             action(self.node)
             self.safety.stepped(self.id, self.life, self.replica)
+        if ended := self._slow_leader.outcome(self._now):
+            self.ended.append(ended)
         self._ticks.advance(self._now)
         self._stalls.inputs_taken(self._now)
         self._finish()
@@ -103,7 +116,9 @@ class BlockingMember(Member):
     def _pump(self) -> None:
         self._pumping = True
         while self.node is not None and self.node.has_ready() and not self.disk.writing:
-            self._handle(self.node.ready())
+            ready = self.node.ready()
+            self._stalls.followers.sent(ready.messages, self._now)
+            self._handle(ready)
         self._pumping = False
 
     def _write(self) -> None:
@@ -115,6 +130,7 @@ class BlockingMember(Member):
 
     def _end_write(self, count: int) -> None:
         self._stalls.wrote(self._now, self._now - self._write_began)
+        self._slow_leader.wrote(self._now - self._write_began)
         self._written(*self.disk.finish(count))
         self._finish()
 
@@ -163,6 +179,16 @@ class SlowCluster:
 
     def set_disk(self, member: BlockingMember, seconds: float) -> None:
         member.speed.write_us = (seconds * 1e6, seconds * 1.05e6)
+
+    def delay_one_write(self, member: BlockingMember, seconds: float) -> None:
+        """Run until the member has begun a write that takes this long."""
+        usual = member.speed.write_us
+        while member.disk.writing:
+            self.run(FAST)
+        self.set_disk(member, seconds)
+        while not member.disk.writing:
+            self.run(STEP_US / 1e6)
+        member.speed.write_us = usual
 
     def others(self, member: BlockingMember) -> list[BlockingMember]:
         return [other for other in self.members.values() if other is not member]

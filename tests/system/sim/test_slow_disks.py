@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import os
+from dataclasses import replace
+from math import inf
 
 import pytest
 
 from raft.stalls import WINDOW_SECONDS
-from tests.support.seeds import seeds
-from tests.system.sim.slow_disks import ADAPTIVE, FIXED, SlowCluster
+from tests.system.sim.slow_disks import ADAPTIVE, FAST, FIXED, HANGS, SEEDS, SlowCluster
 
 pytestmark = pytest.mark.seeded
-
-SEEDS = seeds(int(os.environ.get("SLOW_SEEDS", "2")))
-FAST = 0.001
-HANGS = 3600.0
 
 
 @pytest.mark.parametrize(
@@ -39,13 +35,19 @@ def test_slow_disks_elect_a_leader_keep_it_and_replace_it(disks: list[float], se
         cluster.check_steady(cluster.wait_leader(seconds_max), 15)
 
 
-@pytest.mark.parametrize("whose", ["leader", "followers"])
+@pytest.mark.parametrize("whose", ["all", "followers", "leader and follower"])
 def test_disks_that_turn_slow_cost_no_election(whose: str):
     for seed in SEEDS:
         cluster = SlowCluster(seed, [FAST] * 3)
         leader = cluster.wait_leader(3)
+        first, second = cluster.others(leader)
+        slow = {
+            "all": [leader, first, second],
+            "followers": [first, second],
+            "leader and follower": [leader, first],
+        }
         for seconds in (0.7, 2.0):
-            for member in [leader] if whose == "leader" else cluster.others(leader):
+            for member in slow[whose]:
                 cluster.set_disk(member, seconds)
             cluster.check_steady(leader, 15)
 
@@ -110,8 +112,9 @@ def test_explicit_election_timeout_is_obeyed():
 
 @pytest.mark.parametrize("old", [1, 2])
 def test_members_with_fixed_timeouts_follow_a_slow_leader(old: int):
+    never_hands_over = replace(ADAPTIVE, slow_leader_seconds=inf)
     for seed in SEEDS:
-        cluster = SlowCluster(seed, [FAST] * 3, [ADAPTIVE] * (3 - old) + [FIXED] * old)
+        cluster = SlowCluster(seed, [FAST] * 3, [never_hands_over] * (3 - old) + [FIXED] * old)
         new = cluster.members[1]
         new.run(lambda node: node.campaign())
         assert cluster.wait_leader(0.4) is new
