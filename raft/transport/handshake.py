@@ -110,8 +110,6 @@ async def dial_handshake(
     if not OLDEST_VERSION <= answer.version <= NEWEST_VERSION:
         raise HandshakeRefused(f"the peer uses unsupported protocol version {answer.version}")
     reason = mismatch or options.formats.refusal(other.format_version)
-    if reason is None and options.is_removed(other.member_id):
-        reason = _removed(other)
     if reason is not None:
         raise HandshakeRefused(reason)
     return other
@@ -140,24 +138,26 @@ async def accept_handshake(
     )
     version = min(NEWEST_VERSION, hello.newest_version)
     reason = _refusal(hello, other, version, me) or options.formats.refusal(announced)
-    if reason is None and other.member_id != NON_MEMBER:
+    is_removed = _is_removed(connection, other, options)
+    if reason is None and other.member_id != NON_MEMBER and not is_removed:
         reason = options.authorize(connection.certificate, other)
     answer = pb.HelloAnswer(format_version=options.formats.newest)
-    if reason is None:  # the identity of the other side is verified
+    if reason is None:  # the other side is verified, or is about to be refused as removed
         answer.version, answer.cluster_id, answer.member_id = version, me.cluster_id, me.member_id
         answer.run_id = me.run_id
         if (own := options.founding.own()) is not None:
             answer.founding_id = own
         if (founding := _founding_mismatch(hello, other.member_id, options)) is not None:
             reason = founding
-        elif options.is_removed(other.member_id):
+        elif is_removed:
             reason, answer.removed = _removed(other), True
         elif (refusal := runs.refusal(other, address)) is not None:
             reason, answer.runs_twice = refusal.reason, refusal.permanent
     elif other.member_id != NON_MEMBER and other.cluster_id != me.cluster_id:
         answer.cluster_id, answer.member_id = me.cluster_id, me.member_id
         if hello.target_id == me.member_id:
-            answer.removed = _was_recovered_without(connection, other, options)
+            # A recovery keeps this member's id, and counts all others as removed.
+            answer.removed = is_removed
     answer.refusal = reason or ""
     connection.write(frame(FrameKind.HELLO_ANSWER, answer.SerializeToString()))
     if reason is not None:
@@ -178,22 +178,22 @@ def _identity_mismatch(
         return _other_cluster(other.cluster_id, me)
     if target not in (NON_MEMBER, other.member_id):
         return f"expected member {target:x} at this address, but found member {other.member_id:x}"
+    if options.is_removed(other.member_id):
+        return _removed(other)
     if connection.encrypted and me.member_id != NON_MEMBER:
         # A joining node has checked the server's certificate against the CA that its token names.
         return options.authorize(connection.certificate, other)
     return None
 
 
-def _was_recovered_without(
-    connection: FrameConnection, other: Hello, options: TransportOptions
-) -> bool:
-    """Whether this member, which `other` dialled, was recovered into a new cluster without `other`.
+def _is_removed(connection: FrameConnection, other: Hello, options: TransportOptions) -> bool:
+    """Whether to tell the dialling side that it was removed.
 
-    The recovery keeps the member's id and counts all others as removed.
+    Any certificate that TLS has verified will do, since a removed member cannot renew its own.
     """
-    if options.authorize(connection.certificate, other) is not None:
+    if other.member_id == NON_MEMBER or not options.is_removed(other.member_id):
         return False
-    return options.is_removed(other.member_id)
+    return connection.certificate is not None or options.authorize(None, other) is None
 
 
 def _is_dialled_member(

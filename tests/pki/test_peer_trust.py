@@ -94,7 +94,7 @@ async def test_removed_member_is_refused_in_1970(site):
     second = await site.add()
     await site.first.remove(second.member_id)
     site.shared.now = 20
-    await assert_refused(second, site.first, wording("certificate.outside_dates_unlisted"))
+    await assert_refused(second, site.first, wording("peer.member_removed"))
 
 
 async def test_certificate_of_another_ca_is_refused_for_a_listed_member(site, tmp_path):

@@ -82,3 +82,12 @@ async def test_a_removal_reported_by_another_member_is_ignored(tmp_path: Path, l
         one.transport.set_peers({TWO: [url]})
         await one.notes.until(lambda: one.notes.failures)
         assert one.notes.removals == []
+
+
+async def test_a_removal_reported_by_a_removed_member_is_ignored(tmp_path: Path):
+    answer = pb.HelloAnswer(refusal="go", removed=True, version=1, cluster_id=CLUSTER, member_id=1)
+    two = await host(2, tmp_path, is_removed=removed)
+    async with hosts(two), answering(answer) as url:
+        with pytest.raises(CallRefused):
+            await two.transport.call(url, "anything", b"", 5)
+        assert two.notes.removals == []

@@ -135,6 +135,20 @@ def test_standby_renews_after_years_and_its_replaced_key_needs_a_token(nodes):
     wait_for(writes, standby)
 
 
+def test_removed_member_with_an_expired_certificate_learns_of_its_removal(nodes):
+    voter, removed, _ = nodes
+    form(voter, removed)
+    stop(removed)
+    command("remove-node", removed.name, f"--data-dir={voter.data}")
+    for node in (voter, removed):
+        node.shift_clock(3 * YEAR)
+
+    removed.start()
+
+    assert removed.wait_exit(40) == 0
+    assert LogEvent.MEMBER_REMOVED in removed.log.read_text()
+
+
 @pytest.mark.nightly(part="clusters")
 def test_node_joins_after_a_first_start_in_1970_without_a_restart(nodes):
     first, second, _ = nodes
