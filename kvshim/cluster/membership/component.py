@@ -58,7 +58,7 @@ class ClusterMembership(LocalMember):
         )
         self.roles = Roles(context, peers, self.wanted_numbers, now)
         self.dataless = DatalessMember(context, peers.calls, self, now)
-        spares = SpareRegistry(
+        self._spares = spares = SpareRegistry(
             context.store,
             context.registry,
             context.leadership,
@@ -72,7 +72,11 @@ class ClusterMembership(LocalMember):
     async def run(self) -> None:
         """Assign roles and find members, until cancelled. Ends as `Peers.run` does."""
         await first_of(
-            self._peers.run(), self.roles.run(), self.dataless.run(), self.version_raiser.run()
+            self._peers.run(),
+            self.roles.run(),
+            self.dataless.run(),
+            self.version_raiser.run(),
+            self._spares.run(),
         )
 
     async def publish_attributes(self) -> None:
@@ -138,6 +142,9 @@ class ClusterMembership(LocalMember):
         own_id = self._context.registry.own_id
         with self._context.store.read_short() as view:
             return any(m.id == own_id and not m.spare for m in members_of(view))
+
+    def holders(self) -> Sequence[Member]:
+        return self._peers.holders()
 
     def attributes(self) -> MemberAttributesRequest:
         config, joined = self._context.config, self._joined

@@ -43,7 +43,7 @@ FORWARD_SECONDS: Final = 5.0
 
 
 class LocalMember(Protocol):
-    """This member's own attributes and stored state."""
+    """This member's own attributes and stored state, and whom it can ask."""
 
     def attributes(self) -> MemberAttributesRequest:
         """Its name and addresses."""
@@ -51,6 +51,10 @@ class LocalMember(Protocol):
 
     def has_data(self) -> bool:
         """Does the store say that this member holds the data?"""
+        ...
+
+    def holders(self) -> Sequence[Member]:
+        """The members that get the log, as far as it knows them."""
         ...
 
     async def remember(self, members: Sequence[Member]) -> None:
@@ -132,7 +136,7 @@ class DatalessMember:
         def order(member: Member) -> bytes:
             return hashlib.sha256(f"{own_id:x} {member.id:x}".encode()).digest()
 
-        others = (m for m in self._registry.holders if m.id != own_id)
+        others = (m for m in self._local.holders() if m.id != own_id)
         return sorted(others, key=order)
 
     def _notify_of_change(self) -> None:

@@ -1,9 +1,9 @@
 """The addresses at which this member dials the others, also after they have moved.
 
 The replicated list gives the addresses. If a member does not answer there, this one tries those
-that the member announces, and those in `--initial-cluster`, for the case that all members have
-moved at once. An address is used only after the member itself has answered there. The leader then
-changes the list, if the member announces that it has moved
+that the member announces, those that other members list, and those in `--initial-cluster`, for the
+case that all members have moved at once. An address is used only after the member itself has
+answered there. The leader then changes the list, if the member announces that it has moved
 (`kvshim.cluster.membership.own_address`). Event loop.
 
 The list refuses a URL that another member has, and one command changes one member. So a member that
@@ -32,6 +32,9 @@ from raft.interface import LogError, MemberId
 from raft.transport import Announcement, PeerTransport
 
 RETRY_SECONDS: Final = 1.0
+
+UNLISTED_MAX: Final = 16
+"""Keep the announcements of this many members that are not listed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +70,7 @@ class PeerAddresses:
             dict(config.initial_cluster) if config.initial_cluster_given else {}
         )
         self._announced: dict[int, _Announced] = {}
+        self._suggested: dict[int, set[str]] = {}
         self._found: dict[int, str] = {}
         self._wake = asyncio.Event()
         leadership.on_change(self.check)
@@ -77,15 +81,40 @@ class PeerAddresses:
         listed, found = tuple(member.peer_urls), self._found.get(member.id)
         return listed if found is None or found in listed else (found, *listed)
 
+    def all_known(self, members: Iterable[Member]) -> set[str]:
+        """Every address at which another member may answer, also one that is not listed."""
+        own = self._registry.own or Member()
+        unverified: list[str | Url] = [url for urls in self._hints.values() for url in urls]
+        unverified += (
+            url for latest in self._announced.values() for url in latest.announcement.urls
+        )
+        known = {url for candidate in unverified for url in usable([candidate], own)}
+        for member in members:
+            known.update(self.of(member), usable(self._suggested.get(member.id, ()), member))
+        return known.difference(self._own.announcement().urls)
+
     def announces(self, member_id: int, announcement: Announcement) -> None:
-        """A member has connected, and announced its addresses."""
+        """A member has connected, and announced its addresses. It may be listed only later."""
         latest = self._announced.get(member_id)
-        if latest is not None and latest.announcement == announcement:
+        if latest is not None and latest.listed and latest.announcement == announcement:
             return
-        for member in self._registry.members:
-            if member.id == member_id:
-                self._announced[member_id] = _Announced(announcement, frozenset(member.peer_urls))
-                self.check()
+        listed = {member.id: member.peer_urls for member in self._registry.members}
+        self._announced[member_id] = _Announced(announcement, frozenset(listed.get(member_id, ())))
+        unlisted = [member for member in self._announced if member not in listed]
+        for member in unlisted[:-UNLISTED_MAX]:
+            del self._announced[member]
+        self.check()
+
+    def suggest(self, member_id: int, urls: Iterable[str]) -> None:
+        """Another member lists this one at these addresses; its list may be newer or older."""
+        self._suggested.setdefault(member_id, set()).update(urls)
+        self.check()
+
+    def answered_at(self, member_id: int, url: str) -> None:
+        """Dial a member where it has just answered, unless it is connected."""
+        if member_id not in self._reached() and self._found.get(member_id) != url:
+            self._found[member_id] = url
+            self._on_found()
 
     def check(self) -> None:
         """Check at once whether a member must be searched for."""
@@ -113,12 +142,11 @@ class PeerAddresses:
         latest = self._announced.get(member.id)
         announced = latest.announcement.urls if latest is not None else ()
         urls = [*usable(announced, member), *usable(self._hints.get(member.name, ()), member)]
+        urls += usable(self._suggested.get(member.id, ()), member)
         candidates = [url for url in dict.fromkeys(urls) if url not in member.peer_urls]
         for url in candidates:
             if await _answers(verifier, member, url):
-                if self._found.get(member.id) != url:
-                    self._found[member.id] = url
-                    self._on_found()
+                self.answered_at(member.id, url)
                 break
         return bool(candidates)
 

@@ -103,7 +103,7 @@ class Peers:
         self.calls = MemberCalls(self.transport, registry.own_id, self.leader_id)
         self.calls.answer(CLUSTER_INFO, self._cluster_info)
         self.calls.answer(RUNS_TWICE, self.duplicates.handle)
-        self._newer = NewerMembers(context, self.calls)
+        self._newer = NewerMembers(context, self, self._addresses, removal)
         registry.listeners.append(self.set_members)
         registry.connections = self.connections
         context.proposer.connected_since = self.connected_since
@@ -164,9 +164,7 @@ class Peers:
             self._removal.run(),
             self.duplicates.run(),
             self._addresses.run(self.transport),
-            self._newer.run(
-                lambda: self.connections().since, lambda: self.set_members(self._registry.members)
-            ),
+            self._newer.run(),
         )
 
     async def stop(self) -> None:
@@ -177,6 +175,11 @@ class Peers:
     def leader_id(self) -> int:
         """The leader, from the log or, on a spare, from other members; 0 for none."""
         return self._context.leadership.leader_id or self._reported_leader()
+
+    def holders(self) -> list[Member]:
+        """The members that get the log, including voters that only other members list."""
+        members = self._newer.added_to(self._registry.members)
+        return [member for member in members if not member.spare]
 
     async def ping(self, member: int) -> None:
         """Return when a member has answered a call. Raises `OSError`, `CallRefused`, `LogError`."""

@@ -11,9 +11,11 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 from kvshim.base.errors import RequestError
+from kvshim.base.periodic import next_tick
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.pb.kvshim.member_pb2 import FollowAnswer, FollowRequest, MemberAttributesRequest
@@ -30,6 +32,7 @@ ABSENT_SECONDS: Final = 3.0
 """A spare that has not polled for this long is absent."""
 CALL_BACK_SECONDS: Final = 30.0
 """How long an answered call is valid. Spares without one are called at each poll."""
+CALL_ABSENT_SECONDS: Final = 5.0
 STATE_BYTES: Final = 16
 
 
@@ -64,6 +67,23 @@ class SpareRegistry:
         self._changed = Notifier()
         registry.listeners.append(lambda _: self._changed.notify())
         leadership.on_change(self._changed.notify)
+
+    async def run(self) -> None:
+        """As leader, call the absent spares, until cancelled.
+
+        Nobody else connects to a spare. If all members that it knew have left or moved, this call
+        gives it an address to ask (ADR 0054).
+        """
+        while True:
+            await self._leadership.wait_until_leading()
+            await asyncio.gather(*map(self._call_absent, self._spares() - self.present()))
+            if not self._spares():
+                await self._registry.changed()
+            await next_tick(CALL_ABSENT_SECONDS)
+
+    async def _call_absent(self, member: int) -> None:
+        with suppress(OSError, CallRefused, LogError):
+            await self._call(member)
 
     def present(self) -> set[int]:
         """Members that are polling, or have just polled."""

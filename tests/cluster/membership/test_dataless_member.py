@@ -74,6 +74,7 @@ class World:
         local = SimpleNamespace(
             attributes=lambda: MemberAttributesRequest(id=OWN, name="me"),
             has_data=lambda: self.has_data,
+            holders=lambda: self.registry.holders,
             remember=remember,
         )
         calls = MemberCalls(self.others, OWN, lambda: 0)

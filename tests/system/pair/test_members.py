@@ -258,3 +258,19 @@ def test_partner_without_the_same_destination_is_refused(form_pair, has_own):
         pair = form_pair(prepare=prepare)
         cause = wording("roles.other_destination") if has_own else wording("roles.no_destination")
         assert says(refusal_of(pair), cause)
+
+
+@nightly
+def test_absent_partner_follows_a_node_that_joined_the_winner(form_pair):
+    pair = form_pair(kind=JoinedPair)
+    absent, winner = pair.members
+    pair.turn_on()
+    fail_over(pair, absent, winner)
+    pair.join(third := pair.add_member(), winner)
+    wait_voters(pair, third, 3)
+    pair.wait_writable(third)
+    winner.kill()
+
+    pair.restart(absent)
+
+    pair.wait_writable(absent)
