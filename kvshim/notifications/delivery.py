@@ -33,6 +33,20 @@ class SendResult:
     failures: Sequence[str]
 
 
+@dataclass(slots=True, repr=False)
+class Delivered:
+    """Who has one message. Each attempt skips those, and adds to them."""
+
+    urls: set[str] = field(default_factory=set)
+    receipts: dict[str, list[str]] = field(default_factory=dict)
+    """By URL, what its single targets have taken (`apprise_line`)."""
+
+    @property
+    def to_anyone(self) -> bool:
+        """Whether the message counts as sent."""
+        return bool(self.urls or self.receipts)
+
+
 @dataclass(frozen=True, slots=True)
 class Recipients:
     """A file of URLs, which is read again for each message."""
@@ -45,8 +59,15 @@ class Recipients:
         """Raises `UrlFileError`."""
         return await asyncio.to_thread(read_urls, self.path)
 
-    async def send(self, message: Message | None, skip: Collection[str] = ()) -> SendResult:
+    async def send(
+        self,
+        message: Message | None,
+        delivered: Delivered | None = None,
+        skip: Collection[str] = (),
+    ) -> SendResult:
         """Try each URL that is not in `skip`. Without a message, only check that they are valid."""
+        delivered = delivered or Delivered()
+        skip = delivered.urls.union(skip)
         try:
             lines = {url: line for url, line in (await self.urls()).items() if url not in skip}
         except UrlFileError as error:
@@ -54,15 +75,20 @@ class Recipients:
         if not self.is_heartbeat and find_spec("apprise") is None:
             missing = f"the library apprise is not installed: {install_advice('notify')}"
             return SendResult({}, [python_replaced() or missing])
-        failures = await self._run_worker(list(lines), message)
+        failures = await self._run_worker(list(lines), message, delivered.receipts)
+        delivered.urls.update(url for url in lines if not failures[url])
         return SendResult(
             {url: line for url, line in lines.items() if not failures[url]},
             [f"line {lines[url]} of {self.path}: {why}" for url, why in failures.items() if why],
         )
 
-    async def _run_worker(self, urls: Sequence[str], message: Message | None) -> dict[str, str]:
+    async def _run_worker(
+        self, urls: Sequence[str], message: Message | None, receipts: dict[str, list[str]]
+    ) -> dict[str, str]:
+        """Returns each URL's failure, which is empty after a success. Adds to `receipts`."""
         job = {
             "urls": urls,
+            "receipts": receipts,
             "heartbeat": self.is_heartbeat,
             "seconds": self.seconds_max,
             "message": to_json(message) if message else None,
@@ -76,8 +102,12 @@ class Recipients:
                 asyncio.timeout(self.seconds_max),
             ):
                 while len(results) < len(urls) and (line := await child.stdout.readline()):
-                    with suppress(ValueError, TypeError):  # a library printed something
-                        results.update([json.loads(line)])
+                    with suppress(ValueError):  # a library printed something
+                        match json.loads(line):
+                            case [int(position), "receipt", str(receipt)]:
+                                receipts.setdefault(urls[position], []).append(receipt)
+                            case [int(position), str(failure)]:
+                                results[position] = failure
         except TimeoutError:
             otherwise = "the server did not answer in time"
         except OSError as error:

@@ -1,6 +1,6 @@
 """Sends a running member's messages, and retries them with growing pauses. Event loop.
 
-A message counts as sent when one URL has taken it, and waits here for the others. One that no URL
+A message counts as sent when one target has taken it, and waits here for the others. One that none
 has taken stays due in the schedule instead, so that another member can send it.
 """
 
@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from kvshim.notifications.delivery import Recipients
+from kvshim.notifications.delivery import Delivered, Recipients
 from kvshim.notifications.messages import Message
 from kvshim.notifications.url_files import UrlFileError
 
@@ -26,7 +26,7 @@ class MessageOutbox:
         self._urls: Mapping[str, int] = {}
         self._invalid: Sequence[str] = ()
         self._undelivered: Sequence[str] = ()
-        self._backlog: deque[tuple[Message, set[str]]] = deque(maxlen=BACKLOG_MAX)
+        self._backlog: deque[tuple[Message, Delivered]] = deque(maxlen=BACKLOG_MAX)
         self._reaches_nobody = False
         self._pause_rounds = 0
         self._rounds_left = 0
@@ -61,32 +61,32 @@ class MessageOutbox:
         self._invalid = (await self._recipients.send(None)).failures
 
     async def send(self, message: Message) -> bool:
-        """True if a URL has taken the message."""
-        outcome = await self._recipients.send(message)
-        self._undelivered, self._reaches_nobody = outcome.failures, not outcome.reached
+        """True if a target has taken the message."""
+        delivered = Delivered()
+        outcome = await self._recipients.send(message, delivered)
+        self._undelivered, self._reaches_nobody = outcome.failures, not delivered.to_anyone
         if outcome.failures:
             self._pause()
-            if outcome.reached:
-                self._backlog.append((message, set(outcome.reached)))
-        return bool(outcome.reached)
+            if delivered.to_anyone:
+                self._backlog.append((message, delivered))
+        return delivered.to_anyone
 
     async def retry(self, trial: Message) -> None:
         """Send the backlog. If another member has sent what failed here, try `trial` instead."""
         if self._rounds_left or not self._urls:
             return
         if self._undelivered and not self._backlog:
-            self._backlog.append((trial, set()))
+            self._backlog.append((trial, Delivered()))
         failed: set[str] = set()  # each URL gets its messages in order, and fails once a round
         failures: list[str] = []
-        for message, reached in list(self._backlog):
-            if self._urls.keys() - reached - failed:
-                outcome = await self._recipients.send(message, reached | failed)
-                reached.update(outcome.reached)
-                failed |= self._urls.keys() - reached
-                failures += outcome.failures
-            if self._urls.keys() <= reached:
-                self._backlog.remove((message, reached))
-        self._undelivered = failures
+        for message, delivered in list(self._backlog):
+            if self._urls.keys() - delivered.urls - failed:
+                failures += (await self._recipients.send(message, delivered, failed)).failures
+                # A URL with a target that works is also tried with the later messages.
+                failed |= self._urls.keys() - delivered.urls - delivered.receipts.keys()
+            if self._urls.keys() <= delivered.urls:
+                self._backlog.remove((message, delivered))
+        self._undelivered = list(dict.fromkeys(failures))
         if self.failures:
             self._pause()
         else:

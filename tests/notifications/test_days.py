@@ -70,7 +70,7 @@ class Site:
         self.causes = causes
         await asyncio.sleep(seconds)
 
-    async def deliver(self, urls, message):
+    async def deliver(self, urls, message, _receipts):
         if message is None:
             return dict.fromkeys(urls, "")
         await asyncio.sleep(2)

@@ -1,18 +1,21 @@
 """Real nodes send to a server on loopback."""
 
 import json
+import re
 import socket
+import ssl
 import subprocess
 
 import pytest
 
 from kvshim.logs import LogEvent
 from kvshim.store.backend.repairs import Part, begin_repair, end_repair
-from tests.support.datastore import Datastore, Kind
+from tests.support.certs import write_self_signed
+from tests.support.datastore import REPOSITORY, Datastore, Kind
 from tests.support.messages import says, wording
 from tests.support.postgres import find_programs
 from tests.support.program import KVSHIM
-from tests.support.receiver import SECRET
+from tests.support.receiver import SECRET, Receiver
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
 
@@ -104,6 +107,34 @@ def test_broken_files_are_a_warning_until_they_are_corrected(receiver, tmp_path,
         assert receiver.heartbeats
         wait_until(lambda: not warnings & codes(node), 60, every=1)
     assert SECRET not in node.log.read_text()
+
+
+def https_receiver(directory):
+    server, tls = Receiver(directory), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*write_self_signed(directory, directory.name))
+    server.socket = tls.wrap_socket(server.socket, server_side=True)
+    return server
+
+
+def test_manuals_private_ca_is_trusted_beside_the_systems(receiver, tmp_path, monkeypatch):
+    section = (REPOSITORY / "docs/notifications.md").read_text().partition("## A private CA")[2]
+    section = section.replace("/etc/ssl/certs/ca-certificates.crt", "public/self.crt")
+    section = section.replace("my-ca.crt", "private/self.crt").replace("/etc/kvshim", str(tmp_path))
+    commands = re.findall(r"```sh(.*?)```", section, re.DOTALL)[0]
+    variable, value = re.findall(r"Set `(\w+)=(.*?)`", section)[0]
+    monkeypatch.delenv("REQUESTS_CA_BUNDLE", raising=False)
+    monkeypatch.setenv(variable, value)
+    beat = f"--heartbeat-url-file={receiver.heartbeat_file}"
+    with https_receiver(tmp_path / "public") as a, https_receiver(tmp_path / "private") as b:
+        subprocess.run(["sh", "-ec", commands], cwd=tmp_path, check=True)
+        receiver.notify_file.write_text(f"{a.url}\n{b.url}".replace("json", "jsons"))
+        receiver.heartbeat_file.write_text(f"https://{a.address}/\nhttps://{b.address}/")
+        with Datastore(Kind.KVSHIM, tmp_path, [*receiver.flags("1h"), beat]) as node:
+            monkeypatch.delenv(variable)  # only the node has it
+            done = run(KVSHIM, "notify", "test", f"--data-dir={node.data_dir}")
+            assert done.returncode == 0, done.stderr
+        assert wording("notify.untrusted") in run(KVSHIM, "notify", "test", beat).stderr
+    assert all(server.of("test") and server.heartbeats for server in (a, b))
 
 
 @nightly

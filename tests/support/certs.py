@@ -71,9 +71,9 @@ def write_certs(directory: Path) -> CertFiles:
     return files
 
 
-def write_self_signed(directory: Path) -> tuple[Path, Path]:
+def write_self_signed(directory: Path, subject: str = "loopback") -> tuple[Path, Path]:
     """A certificate for 127.0.0.1 that is its own CA, and its key."""
-    key, name = ec.generate_private_key(ec.SECP256R1()), _name("loopback")
+    key, name = ec.generate_private_key(ec.SECP256R1()), _name(subject)
     names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
     cert = _builder(name, name, key).add_extension(names, critical=False).sign(key, hashes.SHA256())
     (directory / "self.crt").write_bytes(_pem(cert))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import threading
 from contextlib import suppress
@@ -37,6 +38,12 @@ class Receiver(ThreadingHTTPServer):
         self.status = 200
         """With any other, requests only count as `refused`."""
         self.refused = 0
+        self.body: bytes | None = None
+        self.redirects: dict[str, tuple[int, str]] = {}
+        """The status and the new location, by path."""
+        self.logins: list[str] = []
+        self.topics: list[str] = []
+        self.refused_topics: set[str] = set()
         self.address = f"127.0.0.1:{self.server_port}"
         self.url = f"json://{self.address}/{SECRET}?rto=60"
         directory.mkdir(parents=True, exist_ok=True)
@@ -74,21 +81,33 @@ class _Handler(BaseHTTPRequestHandler):
             super().handle()
 
     def do_GET(self) -> None:
-        status = self.server.status
+        status = self._status()
         self.server.heartbeats += status == 200
         self._answer(status)
 
     def do_POST(self) -> None:
         sent = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        if (status := self.server.status) == 200:
+        topic = sent.get("topic", "")
+        status = 403 if topic in self.server.refused_topics else self._status()
+        if status == 200:
+            self.server.topics.append(topic)
             self.server.messages.append(Received(sent["title"], sent["message"]))
         self._answer(status)
 
+    def _status(self) -> int:
+        redirect = self.server.redirects.get(self.path)
+        return redirect[0] if redirect else self.server.status
+
     def _answer(self, status: int) -> None:
+        if login := self.headers.get("Authorization"):
+            self.server.logins.append(base64.b64decode(login.removeprefix("Basic ")).decode())
         self.server.refused += status != 200
         self.send_response(status, self.path)  # as servers do that quote the URL in an error
+        if redirect := self.server.redirects.get(self.path):
+            self.send_header("Location", redirect[1])
         self.end_headers()
-        self.wfile.write(json.dumps({"error": self.path}).encode())
+        body = self.server.body
+        self.wfile.write(json.dumps({"error": self.path}).encode() if body is None else body)
 
     def log_message(self, *_: object) -> None:
         pass

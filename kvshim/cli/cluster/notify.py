@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -57,3 +58,9 @@ def _test(notify_file: str, heartbeat_url_file: str, data_dir: Path) -> None:
         say(line)
     if reply.failures:
         raise KvshimError("; ".join(reply.failures))
+    if files:
+        say(
+            "This test used your user and environment. To test the node's, run `kvshim notify test`"
+            " without a file.",
+            file=sys.stderr,
+        )
