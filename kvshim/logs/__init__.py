@@ -56,6 +56,7 @@ class LogEvent(StrEnum):
     KEY_UNRECOGNIZED = "unrecognized key in the config file"
     FILE_REPAIRED = "repaired a damaged note or certificate"
     FOREIGN_FILES = "found invalid file under data directory"
+    UNCLEAN_STARTS = "starting after repeated crashes"
     NO_ADMIN_SOCKET = "cannot create the admin socket"
     CERTIFICATE_CREATED = "created cert file"
     LISTENING = "serving client traffic"

@@ -34,6 +34,7 @@ from kvshim.node.shutdown import Shutdown, unexpected_stop
 from kvshim.node.start_progress import StartProgress
 from kvshim.node.startup.file_repair import repair_files
 from kvshim.node.startup.moved_log import follow_moved_log
+from kvshim.notifications.unclean_starts import counted_run
 from kvshim.store.backend.datadir import DataDir
 from raft.aio.loop import new_event_loop
 from raft.aio.scheduler import CALLBACK_FAILED
@@ -68,11 +69,12 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
         repair_files(data_dir, config, log.logger)
         refuse_removed(data_dir.path)
         refuse_copy(data_dir.path)
-        continues = True
-        while continues:
-            with _runner(shutdown) as runner:
-                continues = runner.run(_Run(config, data_dir, log, on_ready, shutdown).run())
-            gc.unfreeze()
+        with counted_run(data_dir.path, log.logger):
+            continues = True
+            while continues:
+                with _runner(shutdown) as runner:
+                    continues = runner.run(_Run(config, data_dir, log, on_ready, shutdown).run())
+                gc.unfreeze()
         return 0
     except DataLost as finding:
         from kvshim.node.startup.data_survey import advised
@@ -142,10 +144,11 @@ class _Run:
         self._shutdown.start(self._request_stop)
         progress = asyncio.create_task(self._progress.run())
         self._long_start = asyncio.create_task(
-            self._progress.report_if_long(self._config, self._logger)
+            self._progress.report_problems(self._config, self._logger)
         )
         try:
             self._loop.set_default_executor(start_pool(WORKER_THREADS, "worker"))
+            await _wait_for_any(self._progress.crashes_reported(), self._stopped())
             self._config = follow_moved_log(self._config, self._data_dir.path)
             parts = await self._built()
             if parts is None:

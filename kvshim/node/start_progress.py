@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from kvshim.config import Config
@@ -18,6 +19,9 @@ from raft.interface import Index, LogStatus
 
 NOTIFY_SECONDS: Final = 10.0
 MORE_SECONDS: Final = 60
+
+HEAD_START_SECONDS = 5.0
+"""How long a start waits for its message about repeated crashes."""
 
 
 class StartProgress:
@@ -29,6 +33,7 @@ class StartProgress:
         )
         self._notified = False
         self._is_ready = False
+        self._crashes_reported = asyncio.Event()
 
     def watch(self, status: Callable[[], LogStatus], applied: Callable[[], Index]) -> None:
         """Report how much of the log is applied, from now on."""
@@ -50,13 +55,23 @@ class StartProgress:
             notify(f"EXTEND_TIMEOUT_USEC={MORE_SECONDS * 1_000_000}\nSTATUS={self._phase()}")
             self._notified = True
 
-    async def report_if_long(self, config: Config, logger: Logger) -> None:
-        """Tell a person if the start takes longer than --notify-delay; runs until cancelled."""
-        if config.notify is not None:
-            from kvshim.notifications.not_serving import LoneSender
+    async def report_problems(self, config: Config, logger: Logger) -> None:
+        """Tell a person of repeated crashes, and of a start that outlasts --notify-delay."""
+        if config.notify is None:
+            self._crashes_reported.set()
+            return
+        from kvshim.notifications.not_serving import LoneSender
 
-            sender = LoneSender(config.notify, config.name, config.data_dir.absolute())
-            await sender.report_long_start(self._current_phase, logger)
+        sender = LoneSender(config.notify, config.name, config.data_dir.absolute())
+        await sender.report_crashes(logger)
+        self._crashes_reported.set()
+        await sender.report_long_start(self._current_phase, logger)
+
+    async def crashes_reported(self) -> None:
+        """Wait briefly for that message, since opening the data may kill the node again."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(HEAD_START_SECONDS):
+                await self._crashes_reported.wait()
 
     def _current_phase(self) -> str:
         return self._phase()

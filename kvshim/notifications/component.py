@@ -1,7 +1,7 @@
 """A node's part in notifications. Event loop.
 
-Without the flags, it only tells other members about its repairs, and loads nothing else of this
-package.
+Without the flags, it only warns of unclean starts and tells other members about its repairs, and
+loads nothing else of this package.
 """
 
 from __future__ import annotations
@@ -12,10 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 from kvshim.admin.calls import NOTIFY_TEST, AdminHandler, Empty, NotifyTestReply
 from kvshim.admin.status import Cause, NodeStatus
+from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.base.json_values import to_json
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import NOTIFIED, MemberCalls
+from kvshim.notifications.unclean_starts import UncleanStarts
 from kvshim.store.backend.repairs import recorded_repairs
 
 if TYPE_CHECKING:
@@ -32,20 +34,25 @@ class Notifications:
         status: Callable[[], Awaitable[NodeStatus]],
     ) -> None:
         self._context = context
+        self._starts = UncleanStarts(context)
         self._notifier: ClusterNotifier | None = None
         if context.config.notify is not None:
             from kvshim.notifications import notifier
 
-            self._notifier = notifier.ClusterNotifier(context, context.config.notify, calls, status)
+            self._notifier = notifier.ClusterNotifier(
+                context, context.config.notify, calls, status, self._starts
+            )
         calls.answer(NOTIFIED, self._answer)
 
     async def run(self) -> None:
         """Work until cancelled."""
-        await (self._notifier.run() if self._notifier else asyncio.Event().wait())
+        sending = [self._notifier.run()] if self._notifier else []
+        await first_of(self._starts.run(), *sending)
 
     def causes(self) -> Sequence[Cause]:
-        """Why messages or heartbeats cannot be sent."""
-        return self._notifier.causes() if self._notifier else ()
+        """Repeated crashes, and why messages or heartbeats cannot be sent."""
+        failures = self._notifier.causes() if self._notifier else ()
+        return (*self._starts.causes(), *failures)
 
     def admin_handlers(self) -> Sequence[AdminHandler]:
         """The call of `kvshim notify test`."""

@@ -1,4 +1,4 @@
-"""Notifications of a node that does not serve: it exits with an error, or waits at its start.
+"""Notifications of a node that does not serve: it exits, keeps crashing, or waits at its start.
 
 It has no status and no peers, so it sends for itself. Once it serves again, its `ClusterNotifier`
 finds the problem in the ledger, and ends it.
@@ -27,18 +27,18 @@ from kvshim.base.text import shell
 from kvshim.config.model import NotifyConfig
 from kvshim.logs import LogEvent, Logger
 from kvshim.notifications.containment import contained
-from kvshim.notifications.delivery import Recipients
+from kvshim.notifications.delivery import Delivered, Recipients
 from kvshim.notifications.ledger import OWN, LedgerEntry
 from kvshim.notifications.ledger_file import load_ledger, save_ledger
 from kvshim.notifications.messages import compose, signature
-from kvshim.notifications.problems import Observation
+from kvshim.notifications.problems import Observation, key_of
 from kvshim.notifications.schedule import Schedule
+from kvshim.notifications.unclean_starts import problem_at_start
 from kvshim.store.backend.datadir import InUse
 
 SEND_SECONDS_MAX: Final = 15.0
 """The node's exit waits for this. systemd allows a stop 20 s."""
 
-_FAILED_ATTEMPT: Final = f"{OWN}attempt"
 _KEY_WORDS: Final = 8
 
 _CONTAINER_START_SECONDS: Final = 120.0
@@ -82,9 +82,16 @@ class LoneSender:
         # Another error has other advice. Numbers and paths may differ at each start.
         words = [word for word in reason.split() if word.strip(":,;").isalpha()][:_KEY_WORDS]
         try:
-            return asyncio.run(self._send(" ".join(words), problem, action))
+            return asyncio.run(self._send(OWN + " ".join(words), problem, action))
         except (OSError, RuntimeError) as shortage:  # of descriptors or threads
             return [str(shortage)]
+
+    async def report_crashes(self, logger: Logger) -> None:
+        """Send at once if the node keeps crashing: this run may be short too. Event loop."""
+        with contained(logger):
+            for problem in problem_at_start(self.data_dir, self.name):
+                for failure in await self._send(key_of(problem), problem, "it is starting again"):
+                    logger.warn(LogEvent.NOTIFY_FAILED, error=failure)
 
     async def report_long_start(self, phase: Callable[[], str], logger: Logger) -> None:
         """Send after the delay, and then daily, until cancelled. Event loop."""
@@ -94,7 +101,7 @@ class LoneSender:
             text = f"{self.name} has not finished starting: {phase()}"
             problem = Cause("not-serving", Severity.CRITICAL, text, advice)
             with contained(logger):
-                for failure in await self._send("starting", problem, "it keeps waiting"):
+                for failure in await self._send(f"{OWN}starting", problem, "it keeps waiting"):
                     logger.warn(LogEvent.NOTIFY_FAILED, error=failure)
 
     def _restarts_during_boot(self) -> bool:
@@ -109,19 +116,21 @@ class LoneSender:
             time.time(),
             Schedule(0, await asyncio.to_thread(load_ledger, self.data_dir)),
         )
-        schedule.observe(Observation({OWN + key: problem}, has_quorum=False), 0)
-        notice, last = next(schedule.due(now, {}), None), schedule.ledger.get(_FAILED_ATTEMPT)
+        schedule.observe(Observation({key: problem}, has_quorum=False), 0)
+        attempt_key = f"{OWN}attempt/{problem.code}"
+        notice, last = next(schedule.due(now, {}), None), schedule.ledger.get(attempt_key)
         if notice is None or (last and abs(now - last.sent_at) < self.config.delay_s):
             return ()
         attempt = LedgerEntry(last.version + 1 if last else 1, now)
-        schedule.record({_FAILED_ATTEMPT: attempt})
+        schedule.record({attempt_key: attempt})
         if not await asyncio.to_thread(save_ledger, self.data_dir, schedule.ledger):
             return ["every restart would repeat it: make the data directory or /dev/shm writable"]
         sender = signature(self.name, socket.gethostname(), now)
         recipients = Recipients(self.config.file, seconds_max=SEND_SECONDS_MAX)
-        outcome = await recipients.send(compose(notice.event, notice.causes, action, sender))
-        if outcome.reached:
+        message, delivered = compose(notice.event, notice.causes, action, sender), Delivered()
+        outcome = await recipients.send(message, delivered)
+        if delivered.to_anyone:
             cleared = replace(attempt, version=attempt.version + 1, sent_at=-self.config.delay_s)
-            schedule.record({**notice.entries, _FAILED_ATTEMPT: cleared})
+            schedule.record({**notice.entries, attempt_key: cleared})
             await asyncio.to_thread(save_ledger, self.data_dir, schedule.ledger)
         return outcome.failures

@@ -33,6 +33,7 @@ from kvshim.notifications.not_serving import start_delay
 from kvshim.notifications.outbox import MessageOutbox
 from kvshim.notifications.problems import observation_of
 from kvshim.notifications.schedule import Schedule
+from kvshim.notifications.unclean_starts import UncleanStarts
 from kvshim.store.backend.repairs import recorded_repairs
 
 HEARTBEAT_SECONDS: Final = 60.0
@@ -50,10 +51,12 @@ class ClusterNotifier:
         config: NotifyConfig,
         calls: MemberCalls,
         status: Callable[[], Awaitable[NodeStatus]],
+        starts: UncleanStarts,
     ) -> None:
         self._context = context
         self._config = config
         self._status = status
+        self._starts = starts
         self._schedule = Schedule(config.delay_s, {}, start_delay(config))
         self.agreement = Agreement(
             self._schedule, calls, context.registry.own_id, lambda: list(self._names())
@@ -133,7 +136,7 @@ class ClusterNotifier:
     async def _beat(self, recipients: Recipients) -> None:
         interval = min(HEARTBEAT_SECONDS, self._config.delay_s)
         is_due = self._now() - self._beat_at > interval - 0.9 * self._config.poll_s
-        if is_due and self._health.can_write:
+        if is_due and self._health.can_write and not self._starts.causes():
             self._beat_at = self._now()
             self._beat_failures = (await recipients.send(HEARTBEAT)).failures
 

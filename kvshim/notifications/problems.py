@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from kvshim.admin.status import Cause, NodeStatus, Severity
+from kvshim.notifications.unclean_starts import UNCLEAN_STARTS
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,11 +22,18 @@ class Observation:
         return self.has_quorum and problem.member_id not in self.unreachable
 
 
+def key_of(cause: Cause) -> str:
+    """The name of a problem in the ledger."""
+    if cause.code == UNCLEAN_STARTS:  # a front end does not know its id when it sends this
+        return cause.code
+    return f"{cause.code}/{cause.member_id:x}"
+
+
 def observation_of(status: NodeStatus) -> Observation:
     """The warnings and critical causes of a status. Those with the same key are joined."""
     problems: dict[str, Cause] = {}
     for cause in _causes(status):
-        key = f"{cause.code}/{cause.member_id:x}"
+        key = key_of(cause)
         first = problems.get(key)
         problems[key] = replace(first, text=f"{first.text}; {cause.text}") if first else cause
     unreachable = frozenset(member.id for member in status.view.members if not member.reached)

@@ -16,6 +16,7 @@ from kvshim.admin.status import Cause, Severity
 from kvshim.notifications.ledger import Ledger, LedgerEntry, merged
 from kvshim.notifications.messages import Occasion
 from kvshim.notifications.problems import Observation
+from kvshim.notifications.unclean_starts import UNCLEAN_STARTS
 
 DAY_SECONDS: Final = 86400.0
 RELAPSES_MAX: Final = 4
@@ -100,6 +101,8 @@ class Schedule:
     def _is_news(self, key: str, sighting: _Sighting) -> bool:
         is_critical = sighting.problem.severity is Severity.CRITICAL
         delay = self._critical_seconds if is_critical else self._delay_seconds
+        if sighting.problem.code == UNCLEAN_STARTS:  # the node may not last for the delay
+            delay = 0.0
         if sighting.seen_seconds < delay or sighting.version != self._version(key):
             return False
         told = self._open().get(key)

@@ -14,6 +14,7 @@ from kvshim.config.model import NotifyConfig
 from kvshim.notifications import ledger_file, notifier
 from kvshim.notifications.component import Notifications
 from kvshim.notifications.delivery import Recipients
+from kvshim.store.backend.member_file import MemberNote, write_member
 from kvshim.store.backend.repairs import Part, begin_repair, end_repair
 from tests.support.receiver import Received
 
@@ -192,6 +193,18 @@ async def test_both_sides_of_a_partition_send_and_the_minority_stops_its_heartbe
     assert len(site.received["beat"]) == 71
     for text in ("quorum-text", "majority-text"):
         assert site.events(text=text) == ["problem", "resolved"]
+
+
+async def test_member_that_keeps_crashing_is_sent_once_and_has_no_heartbeat(site):
+    write_member(site.directory / "1", MemberNote(unclean_starts=3))
+    for _ in range(20):
+        await site.stop(1)
+        site.start(1)
+        await site.show(20, *site.parts[1].causes())
+        assert (site.events(), site.received["beat"]) == (["problem"], [])
+    await site.show(HOUR)
+    assert site.events() == ["problem", "resolved"]
+    assert site.received["beat"]
 
 
 async def test_dead_url_gets_its_messages_later_and_the_other_no_copies(site):

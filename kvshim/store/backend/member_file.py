@@ -58,6 +58,8 @@ class MemberNote:
     """Two voters with a tie-breaker, as last applied. After a crash the store may be older."""
     running: bool = False
     """Set while both WAL files exist, cleared by a clean stop."""
+    unclean_starts: int = 0
+    """How many starts in a row have found `running` set."""
     lost_wal: str = ""
     """The name of a WAL that `kvshim recover` found missing, until the loss is accepted."""
     removed: bool = False
@@ -164,7 +166,7 @@ def _encode(name: str, value: object) -> object:
 
 def _omitted(note: MemberNote) -> list[str]:
     """The fields that do not apply to this member."""
-    optional = "setup", "certificate_ranks", "has_ballots"
+    optional = "setup", "certificate_ranks", "has_ballots", "unclean_starts"
     names = [name for name in optional if not getattr(note, name)]
     if note.peers is None:
         names.append("peers")

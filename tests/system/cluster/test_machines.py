@@ -182,8 +182,8 @@ def test_status_names_a_crash_loop_while_the_voter_is_up(node: NodeMaker) -> Non
         c.start()
         wait_on_nodes(lambda: put(c, b"key", b"1"), "it does not return")
         time.sleep(2)
-    wait_for_verdict(b.data, 0, "crash-loop")
-    wait_for_verdict(b.data, 1)
+    wait_for_verdict(b.data, 0, "crash-loop", "unclean-starts")
+    wait_for_verdict(b.data, 1, "unclean-starts")
 
 
 def test_node_starts_with_damaged_notes_and_certificate(node: NodeMaker) -> None:  # noqa: F811
