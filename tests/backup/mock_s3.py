@@ -7,6 +7,7 @@ import hashlib
 import os
 import re
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -35,6 +36,9 @@ class MockS3:
     """Kinds and numbers of the requests whose answer breaks off."""
     refusals: dict[str, tuple[int, str]] = field(default_factory=dict)
     """Status and code of the answer to all requests of a kind."""
+    rewrite_seconds: float = 0.0
+    """A second write of a file within this time is refused, as by Cloudflare R2."""
+    written_at: dict[str, float] = field(default_factory=dict)
     undeletable: dict[str, tuple[str, str]] = field(default_factory=dict)
     """Code and message by name."""
     checksums: str = "optional"
@@ -73,10 +77,18 @@ class _Handler(BaseHTTPRequestHandler):
             self.s3.silence.wait(60)
         if self.kind in self.s3.refusals:
             self.refuse(*self.s3.refusals[self.kind])
+        elif self.kind == "put" and self.s3.rewrite_seconds and not self.admit_write():
+            self.refuse(429, "TooManyRequests")
         else:
             getattr(self, f"on_{self.kind}")()
 
     do_GET = do_PUT = do_POST = do_HEAD = do_DELETE = handle_request
+
+    def admit_write(self) -> bool:
+        now, last = time.monotonic(), self.s3.written_at.get(self.path)
+        if is_admitted := last is None or now - last >= self.s3.rewrite_seconds:
+            self.s3.written_at[self.path] = now
+        return is_admitted
 
     def answer(self, status: int, body: bytes | str = b"", **headers: str):
         data = body.encode() if isinstance(body, str) else body

@@ -10,7 +10,7 @@ from pathlib import Path
 from kvshim.backup.ballots.opening import open_ballot_box
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.cluster.membership.tie_breaker_messages import BallotState
-from kvshim.cluster.tie_breaker.ballots import BallotBox, claim, inspect, issue
+from kvshim.cluster.tie_breaker.ballots import BallotBox, claim, inspect, issue, write_mark
 
 BALLOT = 0xFEDCBA9876543210
 BALLOT_FOLDER = "tie-breaker/00000000000000c1-00000000000000f1/fedcba9876543210"
@@ -41,6 +41,7 @@ async def check_life_of_ballot(url: str | Path) -> None:
     await issued(one)
     await issued(one, 7)
     async with two.open(BALLOT) as files:
+        await write_mark(files, 2, [1, 3], 0)
         assert await inspect(files, 2) is BallotState.OPEN
         assert await claim_as(1, one) is BallotState.CLAIMED
         assert await inspect(files, 2) is BallotState.LOST

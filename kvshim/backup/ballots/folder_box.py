@@ -12,7 +12,7 @@ import secrets
 import shutil
 import stat
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from errno import EINVAL, EMLINK, ENOSYS, ENOTSUP, EPERM
 from pathlib import Path
@@ -24,7 +24,7 @@ from kvshim.backup.destination.folder import ID_NAME, folder_errors, not_a_direc
 from kvshim.backup.layout.names import ballot_folder, ballots_named
 from kvshim.base.blocking_calls import BlockingCalls
 from kvshim.base.threads import start_thread
-from kvshim.cluster.tie_breaker.ballots import CLAIM, VOID, BallotBox, BallotFiles
+from kvshim.cluster.tie_breaker.ballots import CLAIM, BallotBox, BallotFiles
 from raft.fsync import sync_file
 
 _T = TypeVar("_T")
@@ -153,10 +153,23 @@ class _OpenBallot(BallotFiles):
     async def overwrite(self, name: str, data: bytes) -> None:
         def write(_: ExitStack, folder: int) -> None:
             _write(folder, name, data, os.O_CREAT)
-            if data == VOID:
-                _sync_folder(folder)
-            else:  # a check must fail where a claim would, such as on a full disk
-                _create(folder, name, data)
+            _sync_folder(folder)
+
+        await self._call(write)
+
+    async def sync(self, name: str) -> None:
+        def sync(handles: ExitStack, folder: int) -> None:
+            sync_file(_open(handles, folder, name, os.O_RDONLY))
+            _sync_folder(folder)
+
+        await self._call(sync)
+
+    async def rehearse(self, name: str, data: bytes, tickets: Sequence[str]) -> None:
+        def write(handles: ExitStack, folder: int) -> None:
+            _write(folder, name, data, os.O_CREAT)
+            _create(folder, name, data)  # a full disk may still overwrite a file
+            for ticket in tickets:
+                _require_writable(handles, folder, ticket)
 
         await self._call(write)
 
@@ -170,6 +183,18 @@ class _OpenBallot(BallotFiles):
             )
 
         return await self._box.call(run)
+
+
+def _require_writable(handles: ExitStack, folder: int, ticket: str) -> None:
+    """Only opens the ticket: a write could undo a void."""
+    try:
+        with suppress(FileNotFoundError):
+            _open(handles, folder, ticket, os.O_WRONLY)
+    except PermissionError:
+        raise DestinationError(
+            "this user may not overwrite the other node's files there: run both nodes with the "
+            "same uid, or map them to one user on the server"
+        ) from None
 
 
 def _create(folder: int, name: str, data: bytes) -> bool:
@@ -219,11 +244,18 @@ def _inherit_access(handle: int, parent: int, bits: int) -> None:
     own, about = os.fstat(handle), os.fstat(parent)
     if about.st_mode & stat.S_ISVTX:
         return
-    with suppress(OSError):  # it is the other user's, or the share has no owners
-        if about.st_mode & ~own.st_mode & 0o022:  # a needless chmod can damage a share's ACLs
-            os.fchmod(handle, (about.st_mode | stat.S_IRWXU) & bits)
-        if (own.st_uid, own.st_gid) != (about.st_uid, about.st_gid):
-            os.fchown(handle, -1 if os.geteuid() else about.st_uid, about.st_gid)
+    # Each step may be refused: the file is the other user's, or the share has no owners.
+    if about.st_mode & ~own.st_mode & 0o022:  # a needless chmod can damage a share's ACLs
+        mode = (about.st_mode | stat.S_IRWXU) & bits
+        with suppress(OSError):
+            os.fchmod(handle, mode & ~stat.S_ISGID)
+            if mode & stat.S_ISGID:  # the unit forbids this bit; then chown passes the group on
+                os.fchmod(handle, mode)
+    with suppress(OSError):
+        if own.st_gid != about.st_gid:
+            os.fchown(handle, -1, about.st_gid)
+        if own.st_uid != about.st_uid and os.geteuid() == 0:
+            os.fchown(handle, about.st_uid, -1)
 
 
 def _sync_folder(folder: int) -> None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from datetime import timedelta
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from kvshim.backup.ballots.locality import is_local_host
@@ -22,6 +25,9 @@ if TYPE_CHECKING:
 
 _IDLE: Final = timedelta(seconds=1)
 """A connection is reused only this long: a router may have dropped an older one without notice."""
+
+REWRITE_SECONDS: Final = 1.05
+"""Cloudflare R2 and Google refuse more than one write a second to an object."""
 
 
 class _SingleAttempt(RequestTimes):
@@ -42,6 +48,7 @@ class ObjectBallotBox(BallotBox):
 
     def __init__(self, store: ObjectStore, folder: str) -> None:
         self._store, self._folder = store, folder
+        self._checks = _CheckWriter(store)
         self._calls = BlockingCalls()
 
     async def is_local(self) -> bool:
@@ -55,7 +62,8 @@ class ObjectBallotBox(BallotBox):
         """An object store has no folders."""
 
     def open(self, ballot: int) -> nullcontext[BallotFiles]:
-        return nullcontext(_BallotObjects(self._store, self._folder + ballot_folder(ballot)))
+        folder = self._folder + ballot_folder(ballot)
+        return nullcontext(_BallotObjects(self._store, folder, self._checks))
 
     async def ballots(self) -> list[int]:
         """Lists files, since some servers keep listing a folder that has become empty."""
@@ -69,10 +77,34 @@ class ObjectBallotBox(BallotBox):
         await self._store.delete(names & {folder + CLAIM})
 
 
+class _CheckWriter:
+    """Repeats a write that may have failed only because it came too soon after the last one.
+
+    Waiting before each write would delay renewals on all stores, and so a node's stop.
+    """
+
+    def __init__(self, store: ObjectStore) -> None:
+        self._store = store
+        self._allowed_at = -inf
+
+    async def write(self, name: str, data: bytes) -> None:
+        now = asyncio.get_running_loop().time
+        began = now()
+        try:
+            await self._store.put(name, data, repeats=0)
+        except DestinationError:
+            if began >= self._allowed_at:
+                raise
+            await asyncio.sleep(self._allowed_at - now())
+            await self._store.put(name, data, repeats=0)
+        self._allowed_at = now() + REWRITE_SECONDS
+
+
 @dataclass(frozen=True, slots=True)
 class _BallotObjects(BallotFiles):
     store: ObjectStore
     folder: str
+    checks: _CheckWriter
 
     async def read(self, name: str) -> bytes | None:
         with suppress(LostFile):
@@ -84,3 +116,10 @@ class _BallotObjects(BallotFiles):
 
     async def overwrite(self, name: str, data: bytes) -> None:
         await self.store.put(self.folder + name, data, repeats=0)
+
+    async def sync(self, name: str) -> None:
+        """An object that can be read is durable."""
+
+    async def rehearse(self, name: str, data: bytes, tickets: Sequence[str]) -> None:
+        """The right to overwrite an object does not depend on who has created it."""
+        await self.checks.write(self.folder + name, data)

@@ -39,7 +39,8 @@ def run(voters: int | None, standbys: int | None, tie_breaker: str | None, data_
     request = RolesRequest(voters, standbys, tie_breaker == "backups" if tie_breaker else None)
     locate = data_dir_to_read if request == RolesRequest() else data_dir_to_change
     found = node_at(locate(data_dir)).call(ROLES, request)
-    say(f"{found.voters} voters, {found.standbys} standbys; all others are spares")
+    if not tie_breaker or (voters, standbys) != (None, None):
+        say(f"target: {found.voters} voters, {found.standbys} standbys; all others are spares")
     if found.tie_breaker or tie_breaker:
         say(f"tie-breaker: {'backups (experimental)' if found.tie_breaker else 'none'}")
     if request.tie_breaker:

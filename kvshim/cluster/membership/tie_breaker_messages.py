@@ -41,6 +41,8 @@ class BallotCheck:
     """What it wrote into the newest ballot: a counter that begins at a random number."""
     seen: int = 0
     """The partner's mark, read after that."""
+    has_claimed: bool = False
+    """True if the state is CLAIMED, or was read as that before a write failed."""
 
     def has_seen(self, other: BallotCheck) -> bool:
         return 0 <= self.seen - other.mark < 1 << 32

@@ -6,10 +6,11 @@ ticket covers deleted files, and stores that ignore conditions. No step depends 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from typing import Final, Protocol
 
+from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.tie_breaker_messages import BallotState
 
 CLAIM: Final = "claim"
@@ -32,6 +33,17 @@ class BallotFiles(Protocol):
         ...
 
     async def overwrite(self, name: str, data: bytes) -> None: ...
+
+    async def sync(self, name: str) -> None:
+        """Make a file durable as it was read. Needs no free space."""
+        ...
+
+    async def rehearse(self, name: str, data: bytes, tickets: Sequence[str]) -> None:
+        """Overwrite a file that no claim reads; only this write may be repeated.
+
+        Fails if a claim could not create its file, or overwrite these tickets.
+        """
+        ...
 
 
 class BallotBox(Protocol):
@@ -62,15 +74,19 @@ async def issue(files: BallotFiles, voters: Iterable[int]) -> None:
         await files.create(_ticket(voter), VALID)
 
 
-async def inspect(files: BallotFiles, own: int, mark: int = 0) -> BallotState:
-    """Could this voter win? Writes its `mark` too, and changes nothing that a claim reads."""
+async def inspect(files: BallotFiles, own: int) -> BallotState:
+    """Could this voter win, if its writes succeed? Only reads."""
     if (state := await _read_ticket(files, own)) is not BallotState.OPEN:
         return state
     claimed = await files.read(CLAIM)
     if claimed not in (None, _name(own)):
         return BallotState.LOST
-    await files.overwrite(_check(own), b"%x\n" % mark)
     return BallotState.OPEN if claimed is None else BallotState.CLAIMED
+
+
+async def write_mark(files: BallotFiles, own: int, others: Iterable[int], mark: int) -> None:
+    """Raises unless this voter could write a claim against each of the `others`."""
+    await files.rehearse(_check(own), b"%x\n" % mark, [_ticket(other) for other in others])
 
 
 async def read_mark(files: BallotFiles, voter: int) -> int:
@@ -85,13 +101,26 @@ async def claim(files: BallotFiles, own: int, other: int) -> BallotState:
     """Returns CLAIMED if this voter has won. After an error, start over."""
     if (state := await _read_ticket(files, own)) is not BallotState.OPEN:
         return state
-    if not await files.create(CLAIM, _name(own)):
-        claimed = await files.read(CLAIM)
-        if claimed != _name(own):
-            return BallotState.LOST if claimed == _name(other) else BallotState.MISSING
-    await files.overwrite(_ticket(other), VOID)
+    try:
+        if not await files.create(CLAIM, _name(own)):
+            claimed = await files.read(CLAIM)
+            if claimed != _name(own):
+                return BallotState.LOST if claimed == _name(other) else BallotState.MISSING
+        await files.overwrite(_ticket(other), VOID)
+    except KvshimError:
+        if not await _was_written(files, own, other):
+            raise
     state = await _read_ticket(files, own)
     return BallotState.CLAIMED if state is BallotState.OPEN else state
+
+
+async def _was_written(files: BallotFiles, own: int, other: int) -> bool:
+    """Did an earlier attempt make both writes? Then a full destination does not stop the winner."""
+    with suppress(KvshimError):
+        if await files.read(CLAIM) == _name(own) and await files.read(_ticket(other)) == VOID:
+            await files.sync(_ticket(other))
+            return True
+    return False
 
 
 async def _read_ticket(files: BallotFiles, own: int) -> BallotState:

@@ -126,7 +126,7 @@ class Claimant:
         delay = max(FOLLOWER_SECONDS, 2 * leadership.election_seconds)
         if leadership.changes_seen:
             return delay
-        has_claimed = (await self._pair.check(CHECK_SECONDS)).state is BallotState.CLAIMED
+        has_claimed = (await self._pair.check(CHECK_SECONDS)).has_claimed
         return delay if has_claimed else max(delay, STARTED_SECONDS)
 
     async def _claim_all(self) -> str:
@@ -156,7 +156,7 @@ class Claimant:
             return False
         if ballot in self._won():
             return True
-        return (await self._pair.check(RETRY_SECONDS)).state is BallotState.CLAIMED
+        return (await self._pair.check(RETRY_SECONDS)).has_claimed
 
     async def _claim(self, ballot: int, partner: int) -> BallotState:
         before = self._results.setdefault(ballot, BallotState.UNKNOWN)

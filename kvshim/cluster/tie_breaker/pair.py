@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count
 from math import inf
 from typing import Final
@@ -13,7 +14,7 @@ from typing import Final
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.tie_breaker_messages import BallotCheck, BallotState
-from kvshim.cluster.tie_breaker.ballots import BallotBox, inspect, read_mark
+from kvshim.cluster.tie_breaker.ballots import BallotBox, inspect, read_mark, write_mark
 from kvshim.pb.kvshim.member_pb2 import TieBreakerState
 from kvshim.store.apply.members import tie_breaker_of
 from kvshim.store.apply.versions import TIE_BREAKER_VERSION
@@ -84,20 +85,26 @@ class PairView:
 
     async def check_now(self, ballots: tuple[int, ...], mark: int = 0) -> BallotCheck:
         """Check these ballots, which need not be open."""
-        states, seen = [BallotState.OPEN], 0
+        own = self._context.registry.own_id
+        others = [each.id for each in self._context.registry.members if each.id != own]
+        worst, seen = BallotState.OPEN, 0
         try:
             box = await self.box()
             async with asyncio.timeout(ANSWER_SECONDS * max(1, len(ballots))):
                 is_local = await box.is_local()
                 for ballot in ballots:
                     async with box.open(ballot) as files:
-                        states.append(await inspect(files, self._context.registry.own_id, mark))
+                        state = await inspect(files, own)
+                        worst = max(worst, state, key=list(BallotState).index)
+                        if state in (BallotState.OPEN, BallotState.CLAIMED):
+                            await write_mark(files, own, others, mark)
                         seen = await read_mark(files, self.partner) if mark else 0
         except (KvshimError, OSError) as error:
             failure = str(error) or f"it did not answer within {ANSWER_SECONDS:.0f} s"
-            return BallotCheck(ballots, BallotState.UNKNOWN, failure)
-        worst = max(states, key=list(BallotState).index)
-        return BallotCheck(ballots, worst, "", is_local, mark, seen)
+            check = BallotCheck(ballots, BallotState.UNKNOWN, failure)
+        else:
+            check = BallotCheck(ballots, worst, "", is_local, mark, seen)
+        return replace(check, has_claimed=worst is BallotState.CLAIMED)
 
     async def discard_copy(self, check: BallotCheck) -> None:
         """Each voter could win its own copy of a ballot. Deleting one is always safe."""

@@ -18,7 +18,7 @@ from kvshim.backup.ballots import folder_box
 from kvshim.backup.destination import folder
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.cluster.membership.tie_breaker_messages import BallotState
-from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID, inspect
+from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID, write_mark
 from tests.support.ballot_boxes import (
     BALLOT,
     BALLOT_FOLDER,
@@ -148,10 +148,21 @@ async def test_check_fails_where_only_existing_files_can_be_written(share, monke
         return real(name, flags, *rest, **at)
 
     async with (await issued(await box_at(share))).open(BALLOT) as files:
-        assert await inspect(files, 1) is BallotState.OPEN
+        await write_mark(files, 1, [2], 0)
         with monkeypatch.context() as full, raises(wording("backup_folder.disk_full")):
             full.setattr(os, "open", open_existing)
-            await inspect(files, 1)
+            await write_mark(files, 1, [2], 1)
+
+
+async def test_winner_on_a_full_disk_wins_again_if_its_void_can_be_synced(share, monkeypatch):
+    box = await issued(await box_at(share))
+    await claim_as(1, box)
+    monkeypatch.setattr(folder_box, "_write", failing(errno.ENOSPC))
+    assert await claim_as(1, box) is BallotState.CLAIMED
+    assert await claim_as(2, box) is BallotState.LOST
+    monkeypatch.setattr(os, "fsync", lambda handle: is_folder(handle) or failing(errno.EIO)())
+    with raises(wording("backup_folder.disk_full")):
+        await claim_as(1, box)
 
 
 async def test_call_that_timed_out_keeps_its_handle_until_it_returns(share, monkeypatch):
@@ -194,6 +205,20 @@ async def test_ballots_are_as_accessible_as_the_destination(share, mode, inherit
         about = path.stat()
         assert about.st_mode & 0o777 == inherited & (0o777 if path.is_dir() else 0o666)
         assert (about.st_uid, about.st_gid) == (share.stat().st_uid, share.stat().st_gid)
+
+
+async def test_group_of_the_share_gets_access_where_setgid_is_forbidden(share, monkeypatch):
+    def restricted(handle, mode, real=os.fchmod):
+        return failing(errno.EPERM)() if mode & stat.S_ISGID else real(handle, mode)
+
+    if os.geteuid() == 0:
+        os.chown(share, -1, 5678)
+    share.chmod(0o2775)
+    monkeypatch.setattr(os, "fchmod", restricted)
+    await claim_as(1, await issued(await box_at(share)))
+    found = [path.stat() for path in (share / "tie-breaker").rglob("*")]
+    assert {about.st_mode & 0o777 for about in found} == {0o775, 0o664}
+    assert {about.st_gid for about in found} == {share.stat().st_gid}
 
 
 async def test_access_is_left_alone_where_it_suffices(share, monkeypatch):

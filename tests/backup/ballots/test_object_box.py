@@ -10,7 +10,7 @@ import pytest
 from kvshim.backup.ballots import object_box
 from kvshim.backup.destination.destinations import DeleteRefused, DestinationError
 from kvshim.cluster.membership.tie_breaker_messages import BallotState
-from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID
+from kvshim.cluster.tie_breaker.ballots import CLAIM, VALID, VOID, read_mark, write_mark
 from tests.backup.mock_s3 import URL, mock_s3
 from tests.support.ballot_boxes import (
     BALLOT,
@@ -74,6 +74,24 @@ async def test_refused_overwrite_is_no_win(s3):
     s3.refusals["put"] = (409, "BlobImmutableDueToPolicy")
     with raises(wording("object_store.overwrite_refused")):
         await claim_as(1, box)
+
+
+async def test_winner_wins_again_in_a_full_bucket(s3):
+    box = await issued(await box_at(URL))
+    await claim_as(1, box)
+    s3.refusals["put"] = (507, "QuotaExceeded")
+    assert await claim_as(1, box) is BallotState.CLAIMED
+
+
+async def test_checks_pass_where_an_object_takes_one_write_a_second(s3):
+    box, s3.rewrite_seconds = await box_at(URL), 1.0
+    for mark in (1, 2):
+        async with box.open(BALLOT) as files:
+            await write_mark(files, 1, [2], mark)
+            assert await read_mark(files, 1) == mark
+    s3.refusals["put"] = (429, "TooManyRequests")
+    with raises(wording("object_store.overloaded")):
+        await write_mark(files, 1, [2], 3)
 
 
 async def test_interrupted_read_is_repeated(s3):

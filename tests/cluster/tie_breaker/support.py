@@ -80,6 +80,8 @@ class MemoryBox:
             read=lambda name: send(Request("read", name)),
             create=lambda name, data: send(Request("create", name, data)),
             overwrite=lambda name, data: send(Request("overwrite", name, data)),
+            sync=lambda name: send(Request("read", name)),
+            rehearse=lambda name, data, _: send(Request("overwrite", name, data)),
         )
 
     async def _send(self, ballot: int, request: Request) -> None:

@@ -80,6 +80,13 @@ def no_first_read() -> list[Patch]:
     return [(ballots, "claim", claim)]
 
 
+def own_claim_suffices() -> list[Patch]:
+    async def was_written(files, own, other):
+        return await files.read(CLAIM) == b"%x\n" % own
+
+    return [(ballots, "_was_written", was_written)]
+
+
 def issued() -> Folder:
     folder: Folder = {}
     complete(ballots.issue(FILES, (1, 2)), folder)
@@ -106,7 +113,7 @@ def test_one_winner_if_files_are_deleted():
     explore(Fault.DELETES)
 
 
-@catches(no_tickets, read_before_void, match="^two winners")
+@catches(no_tickets, read_before_void, own_claim_suffices, match="^two winners")
 def test_one_winner_if_conditions_are_ignored():
     explore(Fault.IGNORES_CONDITIONS)
 

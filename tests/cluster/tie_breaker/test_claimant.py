@@ -287,3 +287,19 @@ async def test_recovery_of_a_learner_does_not_stop_a_claim(pair, leader, followe
     leader.transport.status = lambda: {2: leader.link, 3: learner}
     await follower.kill()
     assert await leader.writes(5)
+
+
+@on_a_pair
+async def test_only_the_winner_continues_on_a_full_destination(pair, leader, follower):
+    await follower.kill()
+    assert await leader.writes(5)
+    leader.box.fails = follower.box.fails = lambda request: request.verb != "read"
+    for damage in ("", "its disk is full"):
+        await leader.kill()
+        leader.damage = damage
+        leader.start()
+        assert await leader.writes(5)
+    assert (await leader.tie_breaker.status()).destination_problem
+    await leader.kill()
+    follower.start()
+    assert not await follower.writes(40)

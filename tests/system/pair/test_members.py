@@ -1,5 +1,6 @@
 """A pair's setting and members: on, off, growing, shrinking and replacing."""
 
+import os
 import re
 import shlex
 import shutil
@@ -7,11 +8,16 @@ import shutil
 import pytest
 
 from tests.support.messages import says, wording
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
+from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import command, error_of, wait_on_nodes
 from tests.system.cluster.member_changes import add_learner, member_id_of, promote, remove
+from tests.system.cluster.versions import previous, set_version
 from tests.system.pair.pair import JoinedPair, data_of, failures_tolerated, shared_folder, status_of
+
+__all__ = ["previous"]
 
 nightly = pytest.mark.nightly(part="clusters")
 ON, OFF = (("roles", "--tie-breaker", value) for value in ("backups", "none"))
@@ -49,7 +55,9 @@ def test_joined_pair_is_turned_on_replaces_a_dead_node_and_is_turned_off(form_pa
     pair = form_pair(kind=JoinedPair)
     first, second = pair.members
     assert "tie-breaker" not in command("roles", *data_of(first))
-    assert says(command(*ON, *data_of(second)), wording("roles.no_way_back"))
+    answer = command(*ON, *data_of(second))
+    assert says(answer, wording("roles.no_way_back"))
+    assert not says(answer, wording("membership.roles"))
     assert status_of(first)["cluster_version"] == 10
 
     fail_over(pair, first, second)
@@ -274,3 +282,34 @@ def test_absent_partner_follows_a_node_that_joined_the_winner(form_pair):
     pair.restart(absent)
 
     pair.wait_writable(absent)
+
+
+@pytest.mark.parametrize("previous", [RELEASES[PREVIOUS_RELEASE]], indirect=True)
+def test_each_of_a_half_upgraded_pair_continues_alone(form_pair, previous):
+    pair = form_pair(prepare=lambda member: set_version(member, previous))
+    pair.turn_on()
+    old, new = pair.members
+    new.stop()
+    set_version(new, None)
+    pair.restart(new)
+    fail_over(pair, old, new)
+    pair.restart(old)
+    fail_over(pair, new, old)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_no_failover_is_promised_while_the_partners_ticket_is_another_users(form_pair, share):
+    without_privileges = ("setpriv", "--bounding-set=-dac_override", str(KVSHIM))
+    pair = form_pair(prepare=lambda member: setattr(member, "program", without_privileges))
+    pair.turn_on()
+    leader, follower = pair.leader_and_follower()
+    wait_ballots(pair, 1)
+    (ticket,) = share.rglob(f"ticket-{leader.status().header.member_id:x}")
+    ticket.chmod(0o644)
+    os.chown(ticket, 1234, -1)
+    assert failures_tolerated(leader) == 0
+    advice = wording("backup_folder.ticket_not_writable")
+    wait_until(lambda: says(command("status", *data_of(leader)), advice), 30, pair.log_tails)
+
+    os.chown(ticket, os.geteuid(), -1)
+    fail_over(pair, leader, follower)

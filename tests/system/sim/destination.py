@@ -50,6 +50,9 @@ class SteppedFiles:
     async def overwrite(self, name: str, data: bytes) -> None:
         await Request("overwrite", name, data)
 
+    async def sync(self, name: str) -> None:
+        """A request that has landed is durable."""
+
 
 FILES = SteppedFiles()
 
