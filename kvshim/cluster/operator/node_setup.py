@@ -82,7 +82,9 @@ def _absolute(path: Path | None) -> str:
 
 
 def _runs_as_service() -> bool:
+    """In any slice, but not under a user's own systemd."""
     try:
-        return f"/system.slice/{UNIT}\n".encode() in _CGROUP.read_bytes()
+        groups = _CGROUP.read_bytes()
     except OSError:
         return False
+    return f"/{UNIT}\n".encode() in groups and b"/user.slice/" not in groups

@@ -61,8 +61,9 @@ def test_start_is_advised_only_if_it_gets_the_newest_data():
     assert advised(OWN, BACKUPS, **facts) == [RESTORE]
 
 
-def test_command_stops_and_starts_the_service_only_for_its_directory(tmp_path, monkeypatch):
-    (tmp_path / "cgroup").write_text("0::/system.slice/kvshim.service\n")
+@pytest.mark.parametrize("parent", ["", "/system.slice"])
+def test_command_stops_and_starts_the_service_only_for_its_directory(parent, tmp_path, monkeypatch):
+    (tmp_path / "cgroup").write_text(f"0::{parent}/kvshim.service\n")
     monkeypatch.setattr(node_setup, "_CGROUP", tmp_path / "cgroup")
     node_setup.NodeSetup.of(config_of(tmp_path)).record(tmp_path)
     setup = node_setup.NodeSetup.recorded(tmp_path)

@@ -1,0 +1,123 @@
+"""The unit under a real systemd, in a container that may not raise its processes' priorities."""
+
+import os
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from conformance.real_cluster import cgroups
+from kvshim.cli.systemd import UNIT
+from tests.support.datastore import REPOSITORY
+from tests.support.debian import succeed
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
+from tests.support.program import KVSHIM
+from tests.support.waiting import wait_until
+
+pytestmark = [
+    pytest.mark.nightly(part="debian"),
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
+]
+
+SOURCE = f"deploy/systemd/{UNIT}"
+BOOT = Path(__file__).with_name("boot_systemd.sh")
+IN_NAMESPACES = """
+while read -r group; do echo 0 >"$group/cgroup.procs"; done <"$1/cgroups"
+exec setpriv --pdeathsig=KILL \
+  unshare --cgroup --pid --mount --net --uts --ipc --kill-child bash "$0" "$@"
+"""
+VISIBLE = (str(REPOSITORY), sys.base_prefix, str(KVSHIM.parents[1]))
+FROM_THE_CHECKOUT = f"""
+[Service]
+User=nobody
+ExecStart=
+ExecStart={KVSHIM}
+ProtectHome=tmpfs
+BindReadOnlyPaths={" ".join(VISIBLE)}
+StandardOutput=append:/run/units/log
+"""
+SPIN = """
+Type=exec
+Restart=no
+RuntimeMaxSec=60
+ExecStart=
+ExecStart=taskset -c {cpu} sh -c 'while :; do :; done'
+"""
+
+
+class Container:
+    def __init__(self, units: Path, pid: str) -> None:
+        self.units, self._pid = units, pid
+
+    def run(self, script: str) -> str:
+        return succeed("nsenter", "--all", f"--target={self._pid}", "sh", "-ec", script).strip()
+
+    def show(self, name: str, unit: str = UNIT) -> str:
+        return self.run(f"systemctl show --value --property={name} {unit}")
+
+    def restart(self, unit: str, settings: str = "") -> None:
+        """As the package does at an upgrade."""
+        (self.units / UNIT).write_text(unit + FROM_THE_CHECKOUT + settings)
+        self.run(f"systemctl daemon-reload; systemctl restart {UNIT} || ! cat /run/units/log")
+
+
+@pytest.fixture
+def container(tmp_path):
+    (units := tmp_path / "units").mkdir()
+    (units / "sysinit.target").write_text("[Unit]\n")
+    with ExitStack() as stack:
+        groups = cgroups.create(f"kvshim-unit-{os.getpid()}")
+        stack.callback(cgroups.remove, groups)
+        (tmp_path / "cgroups").write_text("".join(f"{group}\n" for group in groups))
+        command = ["sh", "-ec", IN_NAMESPACES, BOOT, tmp_path, *VISIBLE]
+        process = stack.enter_context(subprocess.Popen(command, start_new_session=True))
+        stack.callback(process.kill)
+        children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+        pid = wait_until(lambda: children.read_text().strip())
+        # Until the root has changed, systemctl would reach this machine's own systemd.
+        wait_until(lambda: Path(f"/proc/{pid}/comm").read_text() == "systemd\n", 60)
+        wait_until(Path(f"/proc/{pid}/root/run/systemd/private").exists, 60)
+        yield Container(units, pid)
+
+
+@pytest.fixture
+def unit():
+    return (REPOSITORY / SOURCE).read_text()
+
+
+def test_unit_replaces_that_of_the_last_release_and_back(container, unit):
+    released = succeed("git", "show", f"{RELEASES[PREVIOUS_RELEASE]}:{SOURCE}", cwd=REPOSITORY)
+    container.restart(released)
+    for each in (unit, released):
+        before = container.show("MainPID")
+        container.restart(each)
+        container.run(f"test ! -e /proc/{before}; {KVSHIM} status --data-dir=/var/lib/kvshim")
+
+
+def test_sandbox_lets_a_child_give_up_its_protection(container, unit):
+    container.restart(
+        unit, "ExecStartPre=choom -n 1000 -- renice -n 19 0\nExecStartPre=ionice -c 3 true\n"
+    )
+    assert (container.show("OOMScoreAdjust"), container.show("OOMPolicy")) == ("-997", "continue")
+
+
+def test_service_gets_more_cpu_than_all_pods_and_than_all_other_services(container, unit):
+    spin = SPIN.format(cpu=min(os.sched_getaffinity(0)))
+    neighbours = ("kubepods", "system")
+    for name in neighbours:
+        (container.units / f"{name}.slice").write_text("[Slice]\nCPUWeight=100\n")
+        (container.units / f"{name}.service").write_text(f"[Service]\nSlice={name}.slice\n{spin}")
+    container.restart(unit, spin)
+    container.run(f"systemctl start {' '.join(neighbours)}")
+
+    def seconds(name: str) -> float:
+        fields = container.run(f"cat /proc/{container.show('MainPID', name)}/stat").split()
+        return int(fields[13]) / os.sysconf("SC_CLK_TCK")
+
+    before = {name: seconds(name) for name in (UNIT, *neighbours)}
+    wait_until(lambda: seconds(UNIT) > before[UNIT] + 3, 50, every=0.5)
+    used = {name: seconds(name) - then for name, then in before.items()}
+    print(used)
+    assert all(used[UNIT] > 1.5 * used[name] > 0 for name in neighbours)
