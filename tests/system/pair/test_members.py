@@ -307,7 +307,7 @@ def test_no_failover_is_promised_while_the_partners_ticket_is_another_users(form
     (ticket,) = share.rglob(f"ticket-{leader.status().header.member_id:x}")
     ticket.chmod(0o644)
     os.chown(ticket, 1234, -1)
-    assert failures_tolerated(leader) == 0
+    pair.wait_tolerates(0, 30)
     advice = wording("backup_folder.ticket_not_writable")
     wait_until(lambda: says(command("status", *data_of(leader)), advice), 30, pair.log_tails)
 
