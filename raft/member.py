@@ -28,6 +28,7 @@ from raft.core.messages import Message
 from raft.core.progress import Flow
 from raft.core.ready import Ready
 from raft.interface import ConfChangeRefused, Index, LogError, MemberId, StateMachine
+from raft.lost_commands import LostCommands
 from raft.storage.log_storage import LogStorage
 
 CATCH_UP_BYTES_FACTOR: Final = 4
@@ -85,6 +86,7 @@ class Member:
         *,
         random: Random | None = None,
         links: LinkView | None = None,
+        on_lost: Callable[[Sequence[bytes]], None] | None = None,
     ) -> None:
         """Raises `LogError` when log and state machine do not fit together. Changes nothing."""
         self._storage = storage
@@ -92,6 +94,7 @@ class Member:
         self._is_quick: Callable[[], bool] = getattr(machine, "is_quick", bool)
         self._retention = retention or RetentionOptions()
         self._callbacks = callbacks
+        self.lost = None if on_lost is None else LostCommands(on_lost)
         applied = machine.applied_index()
         self._check(applied)
         self.handed = applied
@@ -222,6 +225,8 @@ class Member:
                 # After a power cut this member must know that the change is committed: a removed
                 # member is gone permanently, and cannot be asked.
                 self._storage.save_commit()
+            if self.lost is not None:
+                self.lost.committed(ready.committed)
             self._machine.apply(ready.committed)
         if ready.reads:
             callbacks.reads_ready(ready.reads)
@@ -240,6 +245,8 @@ class Member:
         self._generations = {}
         self._storage.write([ready], generation=generation)
         self.handed = snapshot.index
+        if self.lost is not None:
+            self.lost.skipped()
         self._machine.install(generation, snapshot)
 
     def _compact_through(self) -> Index | None:

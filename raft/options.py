@@ -70,6 +70,10 @@ class NodeHooks:
     vote. The log fails with the error that this returns; without one, it is refilled."""
     on_slow_leadership: Callable[[SlowLeadership], None] = _ignore
     """This member no longer leads, because its disk was slower than those of the others."""
+    on_lost: Callable[[Sequence[bytes]], None] | None = None
+    """Gets commands of this member that a change of leader has lost: they were not committed and
+    never will be, so they may be proposed again. It misses those that begin with the same 32 bytes
+    as another command."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,8 @@
 
 A command is proposed again only when it is certain that no leader accepted it: there was no leader,
 or the leader refused it, or it was never sent. Otherwise it could be applied twice. A forward is
-forgotten after a while, and is never proposed again then. For the user of the core.
+forgotten after a while, and is never proposed again then. Commands that a change of leader has lost
+go back to the log's user (`raft.lost_commands`). For the user of the core.
 
 The log's user may queue commands too while `ReplicatedLog.propose` raises `NoLeader`, as kvshim's
 `Proposer` does: it can withdraw a request whose client has gone. This queue is for refusals that
@@ -43,6 +44,7 @@ class ProposalRetries:
 
     def __init__(self, member: Member) -> None:
         self._member = member
+        self._lost = member.lost
         self._waiting: deque[_Retry] = deque()
         self.waiting_bytes = 0
         """Bytes of the commands that wait for a leader."""
@@ -72,6 +74,9 @@ class ProposalRetries:
             return False
         retry, offered_to = forward
         self._forwards_bytes -= retry.size
+        _, term = offered_to
+        if self._lost is not None and not self._lost.withdraw(retry.commands, term):
+            return False
         self._wait(retry)
         if offered_to == self._member.core.following:
             return False
@@ -83,6 +88,8 @@ class ProposalRetries:
         self._is_due = True
         while self._forwards and next(iter(self._forwards.values()))[0].deadline < now:
             self._forget_oldest()
+        if self._lost is not None:
+            self._lost.expire(now)
 
     def offer(self, now: float) -> None:
         """Propose the waiting commands, if there was a tick or a new leader since the last time."""
@@ -109,6 +116,9 @@ class ProposalRetries:
         except ProposalDropped:
             self._wait(retry)
             return
+        if self._lost is not None:
+            _, term = self._member.core.following
+            self._lost.watch(retry.commands, term, retry.deadline)
         if sequence:
             self._forwards[sequence] = retry, self._member.core.following
             self._forwards_bytes += retry.size

@@ -126,8 +126,17 @@ class RaftLog:
         )
         links = LinkView(getattr(self._transport, "link_times", None), limits.tick_seconds)
         try:
+            member = Member(
+                self._storage,
+                machine,
+                self,
+                core_options,
+                limits.retention,
+                links=links,
+                on_lost=self._hooks.on_lost,
+            )
             self._engine_or_none = RaftEngine(
-                Member(self._storage, machine, self, core_options, limits.retention, links=links),
+                member,
                 self._storage,
                 machine,
                 LoopCaller(),

@@ -226,7 +226,11 @@ async def build(
         election_ms / 1000,
         stream_election_seconds=config.election_ms / 1000,
     )
-    own_log = bootstrapped.open_log(_hooks(leadership, reports, on_fatal))
+
+    def propose_again(lost: Sequence[bytes]) -> None:
+        context.proposer.propose_again(lost)
+
+    own_log = bootstrapped.open_log(_hooks(leadership, reports, on_fatal, propose_again))
     bootstrapped.storage.store.backend.open_readers()
     readers = start_pool(READER_THREADS, "reader")
     context = _context(bootstrapped, own_log.handle, leadership, reports, readers)
@@ -555,6 +559,7 @@ def _hooks(
     leadership: Leadership,
     reports: Reports,
     on_fatal: Callable[[BaseException], None],
+    propose_again: Callable[[Sequence[bytes]], None],
 ) -> NodeHooks:
     loop = asyncio.get_running_loop()
 
@@ -562,8 +567,13 @@ def _hooks(
         if not loop.is_closed():
             loop.call_soon_threadsafe(leadership.observe, leader_id, term)
 
+    def on_lost(commands: Sequence[bytes]) -> None:
+        if not loop.is_closed():
+            loop.call_soon_threadsafe(propose_again, commands)
+
     return NodeHooks(
         on_leader=on_leader,
+        on_lost=on_lost,
         on_snapshot_sent=reports.snapshot_sent,
         on_fsync=reports.fsynced,
         on_slow_fsync=reports.slow_fsync,

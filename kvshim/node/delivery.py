@@ -84,10 +84,7 @@ class OutcomeDispatcher:
         self.idle_commit.observe()
 
     def _replaced(self, restored: StoreReplaced) -> None:
-        """Reset all components to the state of a snapshot.
-
-        No writer is answered: the outcomes of proposals inside a snapshot are not known here.
-        """
+        """Reset all components to the state of a snapshot."""
         self.hub.restored(restored.revision, was_wrong=self.alarms.own_corrupt or restored.was_lost)
         self.lessor.restore(restored.leases)
         self.members.replace(restored.members)
@@ -97,6 +94,7 @@ class OutcomeDispatcher:
         self._report(self.alarms.observe(changes), restored.revision)
         self.quota.observe(self.alarms.own_nospace)
         self.physical.observe(restored.compacted)
+        self.proposer.store_replaced()
         self.reader.advance(restored.applied_index)
 
     def _report(self, changes: Sequence[AlarmChanged], revision: Revision) -> None:

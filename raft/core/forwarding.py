@@ -4,6 +4,8 @@ A follower sends a forward only once. If the forward or its answer is lost, the 
 unknown. The network may still repeat or delay a forward, so a leader accepts (member, session,
 sequence) only in ascending order and only in its own term. A session is a random number for one
 run of a member: a restarted member counts its sequence from zero again.
+
+No member relays a forward or appends it in another term: `raft.lost_commands` depends on that.
 """
 
 from __future__ import annotations

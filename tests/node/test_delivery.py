@@ -1,9 +1,10 @@
-"""What the node's log says of alarms."""
+"""What outcomes cause on the event loop."""
 
 from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,7 +12,7 @@ from kvshim.base.types import Revision
 from kvshim.node.components import Components
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.member_pb2 import Member
-from kvshim.store.apply.outcome import AlarmChanged, BatchOutcome
+from kvshim.store.apply.outcome import AlarmChanged, BatchOutcome, StoreReplaced
 from kvshim.store.backend.disk_reserve import DiskUsage
 from tests.support.messages import says, wording
 
@@ -40,3 +41,13 @@ async def test_raised_alarm_is_logged_with_the_remedy_for_its_reason(
     delivery._applied(BatchOutcome(Revision(42), 3, (), (), [raised]))
     (said,) = logged
     assert says(said, advice)
+
+
+async def test_proposer_learns_of_a_replaced_store(parts: Components) -> None:
+    delivery = parts.delivery
+    proposer = delivery.proposer = Mock()
+    members, version = delivery.members.members, delivery.version.current
+    delivery._replaced(
+        StoreReplaced(Revision(1), 3, Revision(0), (), (), members, version, was_lost=False)
+    )
+    proposer.store_replaced.assert_called_once_with()

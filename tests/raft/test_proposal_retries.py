@@ -17,6 +17,7 @@ class Follower:
 
     def __init__(self) -> None:
         self.core = SimpleNamespace(following=(MemberId(1), Term(1)))
+        self.lost = None
         self.refuses = False
         self.offered = self.sequence = 0
 

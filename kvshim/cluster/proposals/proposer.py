@@ -1,8 +1,8 @@
 """Proposes commands to the log, and gives each request the outcome of its command.
 
 A command that the log did not accept waits here for the next leader, or until the log has caught up
-with a burst. An accepted command is never proposed again, since it may have reached a leader: an
-unknown outcome is etcd's timeout error and not a retry. Event loop.
+with a burst. An accepted command is proposed again only when the log reports it as lost. An unknown
+outcome is etcd's timeout error and not a retry (ADR 0055). Event loop.
 
 The log has its own queue for commands that a leader refuses later (`raft.proposal_retries`). It
 cannot replace this one, which drops the commands of clients that have disconnected or timed out.
@@ -29,9 +29,10 @@ from kvshim.base.errors import (
     ServerStopped,
     TooManyWrites,
 )
-from kvshim.base.rpc import Answer, EncodedResponse, PendingReply
+from kvshim.base.rpc import Answer, AnswerListener, EncodedResponse, PendingReply
 from kvshim.cluster.proposals.leadership import Leadership
-from kvshim.store.apply.commands import Command
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.store.apply.commands import Command, decode_command
 from raft import interface as raft
 
 UNSENT_BYTES_DEFAULT: Final = 512 << 20
@@ -70,6 +71,19 @@ class _CommandReply(PendingReply):
 
     def on_cancel(self) -> None:
         self._waiting.pop(self._command_id, None)
+
+
+class _Barrier(AnswerListener):
+    """Waits for a command without effect; earlier commands are answered before it, or never."""
+
+    def __init__(self, proposer: Proposer, earlier_ids: list[int]) -> None:
+        self._proposer = proposer
+        self._earlier_ids = earlier_ids
+
+    def on_answer(self, answer: Answer) -> None:
+        if not isinstance(answer, ServerStopped):
+            for command_id in self._earlier_ids:
+                self._proposer.time_out(command_id)
 
 
 class Proposer:
@@ -173,8 +187,15 @@ class Proposer:
         reply = self._wait_for(command_id)
         future = reply.future()
         try:
+            term = self._term()
             while not await self._propose_conf_change(proposed) and not future.done():
                 await asyncio.wait([future], timeout=RETRY_SECONDS)
+                term = self._term()
+            while not future.done() and self._term() == term:
+                await asyncio.wait([future], timeout=RETRY_SECONDS)
+            if not future.done():
+                # Not proposed again: it was checked against members that may have failed since.
+                self._time_out_at_barrier([command_id])
             answer = await future
         except raft.ConfChangeRefused:
             raise
@@ -195,6 +216,9 @@ class Proposer:
             return False
         return True
 
+    def _term(self) -> int:
+        return 0 if self._leadership is None else self._leadership.term
+
     def resolve(self, answers: Iterable[tuple[int, Answer]]) -> None:
         """Answer the requests of these commands; other members' commands have none here."""
         for command_id, answer in answers:
@@ -203,6 +227,38 @@ class Proposer:
                 reply.resolve(answer)
         if self._unsent:
             self._propose_unsent()
+
+    def propose_again(self, lost: Iterable[bytes]) -> None:
+        """Propose commands that can no longer be committed, if their requests still wait."""
+        for data in lost:
+            command_id = decode_command(data).id
+            if command_id in self._waiting:
+                try:
+                    self._propose_or_queue(command_id, data)
+                except RequestError as refusal:
+                    self._waiting.pop(command_id).resolve(refusal)
+
+    def store_replaced(self) -> None:
+        """Soon fail the requests whose commands the new store may hold: those get no answer."""
+        unsent = {command_id for command_id, _ in self._unsent}
+        sent = [command_id for command_id in self._waiting if command_id not in unsent]
+        if sent:
+            self._time_out_at_barrier(sent)
+
+    def time_out(self, command_id: int) -> None:
+        """Tell a request that its outcome is unknown, if it still waits."""
+        reply = self._waiting.pop(command_id, None)
+        if reply is not None:
+            self.failed_total += 1
+            reply.resolve(self._timeout_error(reply.deadline - self._timeout_seconds))
+
+    def _time_out_at_barrier(self, command_ids: list[int]) -> None:
+        """Fail those of these requests that still wait when a later command has been applied."""
+        no_effect = Command("alarm", rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.GET))
+        try:
+            self.begin(no_effect).then(_Barrier(self, command_ids))
+        except RequestError:
+            return  # the requests end at their deadlines
 
     def stop(self) -> None:
         """Refuse new requests and fail the waiting ones, whose outcome is unknown."""

@@ -301,3 +301,45 @@ def test_two_starts_at_the_same_clock_time_use_different_ids(monkeypatch):
     """Otherwise a command of the earlier run could answer a request of the later one."""
     monkeypatch.setattr("time.time", lambda: 20.0)
     assert make()[0].new_id() != make()[0].new_id()
+
+
+async def test_lost_command_is_proposed_again_only_if_its_client_waits():
+    cluster = Cluster()
+    cluster.log.lead(OTHER)
+    cluster.proposer.begin(put(b"abandoned")).cancel()
+    awaited = cluster.proposer.begin(put(b"awaited")).future()
+    lost, cluster.log.taken = cluster.log.taken, []
+    cluster.log.lead(0)
+    cluster.proposer.propose_again(lost)
+    cluster.log.lead(3)
+    assert cluster.taken() == [b"awaited"]
+    cluster.answer()
+    assert awaited.result() == rpc_pb2.PutResponse()
+
+
+async def test_replaced_store_fails_only_the_commands_that_it_may_hold():
+    cluster = Cluster()
+    cluster.log.lead(OTHER)
+    inside = cluster.proposer.begin(put(b"inside")).future()
+    cluster.log.taken.clear()
+    after = cluster.proposer.begin(put(b"after")).future()
+    cluster.proposer.store_replaced()
+    assert b"inside" not in cluster.taken()
+    cluster.answer()
+    assert isinstance(inside.exception(), RequestTimedOut)
+    assert after.result() == rpc_pb2.PutResponse()
+
+
+@pytest.mark.virtual_time
+async def test_conf_change_that_a_leader_lost_fails_under_the_next_one():
+    cluster = Cluster(timeout_seconds=3600)
+    cluster.log.lead(OTHER)
+    change = raft.ConfChange(ChangeKind.REMOVE, raft.MemberId(5), b"5")
+    task = asyncio.create_task(cluster.proposer.propose_change(lambda _: change, MembersResponse))
+    await asyncio.sleep(0.1)
+    assert cluster.log.taken.pop() == b"5"
+    cluster.log.lead(3)
+    await asyncio.sleep(0.1)
+    cluster.answer()
+    with pytest.raises((RequestTimedOut, RequestTimedOutByLeaderFailure)):
+        await asyncio.wait_for(task, 1)

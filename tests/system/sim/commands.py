@@ -12,15 +12,12 @@ from typing import Any
 
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
-from raft.core import Node, Proposal
-from raft.interface import ProposalDropped
-from tests.system.sim.full_stack_member import FullStackMember
+from kvshim.store.apply import commands
+from tests.system.sim.server import Server
 from tests.system.sim.world import World
 
 KEYS = tuple(b"a/%d" % number for number in range(8))
 LEASES_MAX = 6
-FIRST_ID = 1 << 32
-"""The ids of these commands begin here, above those of the registers' commands."""
 
 _PUT = rpc_pb2.PutRequest
 _DELETE = rpc_pb2.DeleteRangeRequest
@@ -38,7 +35,7 @@ def some_command(random: Random, number: int, revision: int) -> Command:
     kind = random.choices(
         ("put", "delete", "txn", "grant", "revoke", "compact"), (8, 4, 6, 2, 1, 2)
     )[0]
-    command = Command(id=number)
+    command = Command()
     one, two = random.sample(KEYS, 2)
     value = b"%d" % number
     match kind:
@@ -78,11 +75,11 @@ def some_command(random: Random, number: int, revision: int) -> Command:
 
 @dataclass(slots=True)
 class Others:
-    """Proposes random commands at random members, and ignores the answers."""
+    """Proposes random commands through random members' proposers, and ignores the answers."""
 
     world: World
-    members: dict[int, FullStackMember]
-    ids: count[int] = field(default_factory=lambda: count(FIRST_ID))
+    servers: dict[int, Server]
+    numbers: count[int] = field(default_factory=count)
     pause_us: tuple[float, float] = (5_000, 60_000)
     stopped: bool = False
 
@@ -94,16 +91,9 @@ class Others:
         if self.stopped:
             return
         self.start()
-        up = [member for _, member in sorted(self.members.items()) if member.up]
-        if not up:
+        if not self.servers:
             return
-        member = self.world.random.choice(up)
-        command = some_command(self.world.random, next(self.ids), member.store.revision)
-
-        def propose(node: Node) -> None:
-            try:
-                node.propose([Proposal(command.SerializeToString())])
-            except ProposalDropped:
-                return
-
-        member.run(propose)
+        server = self.servers[self.world.random.choice(sorted(self.servers))]
+        command = some_command(self.world.random, next(self.numbers), server.member.store.revision)
+        kind = command.WhichOneof("operation")
+        server.loop.call_soon(server.proposer.begin, commands.Command(kind, getattr(command, kind)))

@@ -49,7 +49,7 @@ class FullStackChecks:
     promises: Promises = field(init=False)
 
     def __post_init__(self) -> None:
-        self.others = Others(self.world, self.members)
+        self.others = Others(self.world, self.servers)
         self.watchers = [
             Watcher(number, self.world, self._chance("watcher", number), self.servers, keys)
             for number in range(WATCHERS)
@@ -125,6 +125,7 @@ class FullStackChecks:
         member.on_looked = server.status_changed
         member.on_reads = server.log.found
         member.on_reads_lost = server.log.lost
+        member.on_lost = server.commands_lost
         member.on_stop = stop
 
     def committed(self, entry: Entry) -> None:

@@ -27,6 +27,7 @@ from raft.core.replica import Replica
 from raft.interface import LogError, LogStatus, MemberId
 from raft.member import Member as LogMember
 from raft.member import RetentionOptions
+from raft.proposal_retries import ProposalRetries
 from tests.raft.core import render
 from tests.system.powercut.file_operations import write_file
 from tests.system.sim.full_stack_disk import Files
@@ -36,6 +37,7 @@ from tests.system.sim.safety import Safety
 from tests.system.sim.world import World
 
 CHECKPOINT_US = (100_000, 900_000)
+HOLD_SECONDS = 0.7
 
 
 class _ReportingMember(LogMember):
@@ -106,12 +108,14 @@ class FullStackMember:
     on_looked: Callable[[Ready], None] = lambda _: None
     on_reads: Callable[[Sequence[ReadState]], None] = lambda _: None
     on_reads_lost: Callable[[Sequence[int]], None] = lambda _: None
+    on_lost: Callable[[Sequence[bytes]], None] = lambda _: None
     on_stop: Callable[[], None] = lambda: None
     installed: int = 0
     reads: list[tuple[int, int]] = field(default_factory=list)
     disk: Any = None
     _member: _ReportingMember | None = None
     _machine: _ReportingMachine | None = None
+    _retries: ProposalRetries = field(init=False)
     _inbox: list[Callable[[Node], None]] = field(default_factory=list)
     _turning: bool = False
     _applying: bool = False
@@ -166,7 +170,10 @@ class FullStackMember:
         )
         machine.before = self._applies
         chance = Random(self.random.getrandbits(64))
-        self._member = _ReportingMember(storage.log, machine, self, self.options, random=chance)
+        self._member = _ReportingMember(
+            storage.log, machine, self, self.options, random=chance, on_lost=self._lost
+        )
+        self._retries = ProposalRetries(self._member)
         self.keep_log(self.keep)
         self._member.before = self._does
         self.on_start(self)
@@ -204,6 +211,10 @@ class FullStackMember:
         if not self._turning:
             self._turning = True
             self.later(self.random.uniform(*self.speed.write_us), self._turn)
+
+    def propose(self, command: bytes) -> None:
+        """Propose a command as `raft.engine` does, with its retries."""
+        self.run(lambda _: self._retries.propose([command], self.world.now_us / 1e6 + HOLD_SECONDS))
 
     def receive(self, message: Message, data: object) -> None:
         """A message has arrived; a paused process takes it later."""
@@ -265,6 +276,7 @@ class FullStackMember:
 
     def _tick(self) -> None:
         self.later(TICK_US * self.speed.clock, self._tick)
+        self._retries.tick(self.world.now_us / 1e6)
         self.run(tick)
 
     def _turn(self) -> None:
@@ -281,6 +293,7 @@ class FullStackMember:
             if self.random.random() < 0.5:
                 member.work_without_disk()  # as the event loop does
             self.safety.stepped(self.id, self.life, self.replica)
+        self._retries.offer(self.world.now_us / 1e6)
         member.work()
         self.safety.stepped(self.id, self.life, self.replica)
         self._apply_later()
@@ -412,6 +425,10 @@ class FullStackMember:
         """The leader has refused these forwards."""
         for sequence in sequences:
             self.tell.refused(self.id, sequence)
+            self._retries.refused(sequence)
+
+    def _lost(self, commands: Sequence[bytes]) -> None:
+        self.on_lost(commands)
 
     def status_changed(self, ready: Ready) -> None:
         """The write of `ready` is durable."""

@@ -33,7 +33,7 @@ from kvshim.store.apply.members import members_of
 from kvshim.store.backend.hooks import NO_HOOKS
 from kvshim.store.watch.hub import Hub
 from raft import interface as raft
-from raft.core import Node, Proposal, ReadState, TooManyReads
+from raft.core import Node, ReadState, TooManyReads
 from raft.core.ready import Ready
 from tests.system.sim.full_stack_disk import CLUSTER
 from tests.system.sim.full_stack_member import FullStackMember
@@ -76,14 +76,7 @@ class Log:
     def propose(self, command: bytes) -> None:
         if self._status.leader_id == 0:
             raise raft.NoLeader("no leader is known")
-
-        def propose(node: Node) -> None:
-            try:
-                node.propose([Proposal(command)])
-            except raft.ProposalDropped:
-                return  # lost: the client times out
-
-        self._member.run(propose)
+        self._member.propose(command)
 
     async def read_index(self) -> raft.Index:
         self._number += 1
@@ -200,6 +193,10 @@ class Server:
     def rest(self) -> None:
         """Stop revoking leases."""
         self._counting.cancel()
+
+    def commands_lost(self, commands: Sequence[bytes]) -> None:
+        """`NodeHooks.on_lost`."""
+        self.loop.call_soon(self.proposer.propose_again, commands)
 
     def status_changed(self, ready: Ready) -> None:
         """Publish the member's status on the raft thread, as `raft.raft_log` does."""

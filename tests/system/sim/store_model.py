@@ -120,6 +120,8 @@ class StoreModel:
                 for left in command.lease_checkpoint.leases:
                     if left.id in self.leases:
                         self.leases[left.id] = (self.leases[left.id][0], left.remaining_ttl)
+            case "alarm" if command.alarm.action == rpc_pb2.AlarmRequest.GET:
+                pass
             case other:
                 raise AssertionError(f"the model does not know {other}")
 
