@@ -26,6 +26,7 @@ from kvshim.cluster.integrity.component import Integrity
 from kvshim.cluster.joining.component import Joining
 from kvshim.cluster.joining.ignored_flags import warn_of_ignored_flags
 from kvshim.cluster.joining.member_tls import MemberTls
+from kvshim.cluster.leases.clock import LeaseClock
 from kvshim.cluster.leases.component import Leases
 from kvshim.cluster.leases.expiry_log import ExpiryLog
 from kvshim.cluster.leases.lessor import Lessor
@@ -237,7 +238,10 @@ async def build(
     own_log.follow_version(context.version)
     disk = DiskSpace(data_dir.path, logger)
     expiry_log = ExpiryLog(logger, asyncio.get_running_loop())
-    delivery = _dispatcher(context, readers, disk, reports, on_fatal, expiry_log=expiry_log)
+    lease_clock = LeaseClock(asyncio.get_running_loop().time, own_log.stalled_seconds)
+    delivery = _dispatcher(
+        context, readers, disk, reports, on_fatal, expiry_log=expiry_log, lease_clock=lease_clock
+    )
     core = _Core(
         context,
         metrics,
@@ -311,6 +315,7 @@ def _dispatcher(
     on_fatal: Callable[[BaseException], None],
     *,
     expiry_log: ExpiryLog,
+    lease_clock: LeaseClock,
 ) -> OutcomeDispatcher:
     loop, config, store = asyncio.get_running_loop(), context.config, context.store
     quota = Quota(
@@ -333,7 +338,7 @@ def _dispatcher(
     lessor = Lessor(
         (),
         LeaseProposals(context.proposer, context.leadership),
-        loop.time,
+        lease_clock,
         on_granted=reports.metrics.lease.ttl.observe,
         on_expired=expiry_log.expired,
     )

@@ -3,9 +3,9 @@
 The leases and their keys are replicated state in the store. Only the deadlines are here, and only
 while this member is primary: a leader whose term is confirmed. On other members no lease expires.
 
-A lease never ends before a deadline that a client was given. The clock is monotonic, and a member
-that becomes primary gives every lease its full time again, or the remaining time of a checkpoint in
-the store, plus one election timeout. Event loop.
+A lease never ends before a deadline that a client was given. The clock is monotonic and leaves out
+this member's pauses. A member that becomes primary gives every lease its full time again, or the
+remaining time of a checkpoint in the store, plus one election timeout. Event loop.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Protocol
 
 from kvshim.base.errors import LeaseNotFound, RequestError
 from kvshim.base.types import LeaseID
+from kvshim.cluster.leases.clock import LeaseClock
 from kvshim.store.apply.outcome import Effect, LeaseCheckpointed, LeaseGranted, LeaseRevoked
 from kvshim.store.mvcc.records import LeaseRecord
 
@@ -105,7 +106,7 @@ class Lessor:
         self,
         leases: Iterable[tuple[LeaseID, int]],
         commands: LeaseCommands,
-        now: Callable[[], float],
+        clock: LeaseClock,
         *,
         on_granted: Callable[[int], None],
         on_expired: Callable[[int], None],
@@ -113,7 +114,8 @@ class Lessor:
         self._commands = commands
         self._on_granted = on_granted
         self._on_expired = on_expired
-        self._now = now
+        self._clock = clock
+        self._now = clock.now
         self._primary = True
         self._heap: list[tuple[float, LeaseID]] = []
         self._checkpoint_heap: list[tuple[float, LeaseID]] = []
@@ -261,7 +263,7 @@ class Lessor:
                 self._changed.clear()
                 wait_seconds = _earlier(self._start_due(group), self._start_checkpoint(group))
                 try:
-                    async with asyncio.timeout(wait_seconds):
+                    async with asyncio.timeout(self._clock.plan_sleep(wait_seconds)):
                         await self._changed.wait()
                 except TimeoutError:
                     continue
@@ -270,7 +272,12 @@ class Lessor:
         deadline = self._leases[lease].deadline
         heapq.heappush(self._heap, (deadline, lease))
         if self._heap[0][1] == lease:
-            self._changed.set()
+            self._plan_again()
+
+    def _plan_again(self) -> None:
+        """Wake `run` for a new first deadline; a pause may begin before it runs."""
+        self._clock.plan_sleep(0.0)
+        self._changed.set()
 
     def _has_expired(self, lease: LeaseID) -> bool:
         entry = self._leases.get(lease)
@@ -301,7 +308,7 @@ class Lessor:
             self._plan_checkpoint(lease, entry)
         self._heap = list(zip(deadlines, order, strict=True))
         heapq.heapify(self._heap)
-        self._changed.set()
+        self._plan_again()
 
     def _rebuild_heaps(self) -> None:
         """Drop the heap entries of leases that were revoked before their deadline."""
@@ -335,7 +342,7 @@ class Lessor:
             elif deadline > self._now():
                 return deadline - self._now()
             elif len(self._tasks) >= REVOKES_IN_FLIGHT_MAX:
-                return None
+                return RETRY_SECONDS  # a revoke's end wakes `run`, but pauses must show meanwhile
             else:
                 heapq.heappop(self._heap)
                 task = group.create_task(self._expire(lease))

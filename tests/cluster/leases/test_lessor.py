@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -11,6 +12,7 @@ import pytest
 from kvshim.base.errors import ClusterHasNoLeader, LeaseNotFound
 from kvshim.base.types import LeaseID
 from kvshim.cluster.leases import lessor as lessor_module
+from kvshim.cluster.leases.clock import LeaseClock
 from kvshim.cluster.leases.lessor import HEAP_SLACK, Lessor
 from kvshim.store.apply.outcome import LeaseGranted, LeaseRevoked
 
@@ -28,7 +30,7 @@ class World:
         self.lessor = Lessor(
             leases,
             self,
-            lambda: self.time,
+            LeaseClock(lambda: self.time, lambda: 0.0, pause_seconds=math.inf),
             on_granted=lambda _: None,
             on_expired=self.expired.append,
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, cast
@@ -10,6 +11,7 @@ from typing import Any, cast
 from kvshim.base.errors import RequestTimedOut
 from kvshim.base.types import LeaseID
 from kvshim.cluster.leases.calls import LeaseCalls, LeasePrimacy
+from kvshim.cluster.leases.clock import LeaseClock
 from kvshim.cluster.leases.lessor import Lessor
 from kvshim.cluster.membership.member_calls import LEASE_KEEPALIVE, LEASES_KEEPALIVE, MemberCall
 from kvshim.cluster.reads.reader import Reader
@@ -34,7 +36,11 @@ class World:
         self.applying.set()
         self.late = False
         self.lessor = Lessor(
-            (), self, lambda: self.time, on_granted=lambda _: None, on_expired=lambda _: None
+            (),
+            self,
+            LeaseClock(lambda: self.time, lambda: 0.0, pause_seconds=math.inf),
+            on_granted=lambda _: None,
+            on_expired=lambda _: None,
         )
         self.lessor.restore(leases)
 

@@ -11,6 +11,7 @@ from typing import Any, cast
 import pytest
 
 from kvshim.base.types import Revision
+from kvshim.cluster.leases.clock import LeaseClock
 from kvshim.cluster.leases.lessor import Lessor
 from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.membership.members import MemberRegistry
@@ -63,7 +64,11 @@ class Node:
             loop=loop,
             hub=Hub(store, self.readers, 600, logger),
             lessor=Lessor(
-                (), proposals, loop.time, on_granted=lambda _: None, on_expired=lambda _: None
+                (),
+                proposals,
+                LeaseClock(loop.time, lambda: 0.0),
+                on_granted=lambda _: None,
+                on_expired=lambda _: None,
             ),
             alarms=Alarms((), OWN_ID),
             disk=DiskSpace(directory, logger),

@@ -14,6 +14,7 @@ from types import SimpleNamespace
 from typing import Any, NoReturn, cast
 
 from kvshim.cluster.leases.calls import LeaseCalls, LeasePrimacy
+from kvshim.cluster.leases.clock import LeaseClock
 from kvshim.cluster.leases.lessor import Lessor
 from kvshim.cluster.leases.proposals import LeaseProposals
 from kvshim.cluster.membership.cluster_version import ClusterVersion
@@ -140,7 +141,11 @@ class Server:
             reader = Reader(store, kept, cast(Any, None), TIMEOUT_SECONDS, leadership)
             proposals = LeaseProposals(proposer, leadership)
             lessor = self.lessor = Lessor(
-                (), proposals, loop.time, on_granted=lambda _: None, on_expired=lambda _: None
+                (),
+                proposals,
+                LeaseClock(loop.time, lambda: 0.0),
+                on_granted=lambda _: None,
+                on_expired=lambda _: None,
             )
             self.delivery = OutcomeDispatcher(
                 loop=loop,
