@@ -139,8 +139,8 @@ class Run:
         return self.node.metric(f"kvshim_backup_{name}")
 
     def _children(self) -> list[int]:
-        pid = self.node.pid
-        return [int(each) for each in _read(f"/proc/{pid}/task/{pid}/children").split()]
+        lists = Path(f"/proc/{self.node.pid}/task").glob("*/children")
+        return [int(pid) for children in lists for pid in _read(str(children)).split()]
 
     def _child_seconds(self) -> float:
         times = psutil.Process(self.node.pid).cpu_times()

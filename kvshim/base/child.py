@@ -7,14 +7,15 @@ refuses the thread, asyncio loses the child, which then waits for its input for 
 from __future__ import annotations
 
 import asyncio
-import os
+import errno
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
-from subprocess import PIPE, Popen
+from pathlib import Path
 from typing import Final
 
-from kvshim.base.child_process import with_own_pythonpath
+from kvshim.base.spawner import spawn
+from raft.hung_work import hung_work
 
 _POLL_SECONDS: Final = 0.01
 _REAP_SECONDS: Final = 2.0
@@ -25,8 +26,7 @@ class Child:
     """A started process and its output."""
 
     def __init__(self, command: Sequence[str]) -> None:
-        environment = with_own_pythonpath(os.environ)
-        self.process = Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment)
+        self.process = spawn(command)
         self.stdout = asyncio.StreamReader(_LINE_BYTES_MAX)
         self.stderr = asyncio.StreamReader()
 
@@ -36,10 +36,26 @@ class Child:
             await asyncio.sleep(_POLL_SECONDS)
         return code
 
+    async def reap(self) -> int | None:
+        """Like `wait`, but None if it cannot exit, as with a file open on a share that hangs."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_REAP_SECONDS):
+                await self.wait()
+        return self.process.poll()
+
 
 @asynccontextmanager
-async def running_child(command: Sequence[str], first_input: bytes) -> AsyncIterator[Child]:
-    """Start a process, and write to its stdin, which stays open. Raises `OSError`."""
+async def running_child(
+    command: Sequence[str], first_input: bytes, *paths: Path
+) -> AsyncIterator[Child]:
+    """Start a process, and write to its stdin, which stays open. Raises `OSError`.
+
+    `paths` are those on which it may hang so that it cannot be killed.
+    """
+    if (abandon := hung_work(" ".join(command), *paths).admit()) is None:
+        raise OSError(
+            errno.EBUSY, "earlier child processes still hang: check the mounted disks and shares"
+        )
     loop, child = asyncio.get_running_loop(), Child(command)
     process = child.process
     with ExitStack() as pipes:
@@ -54,6 +70,5 @@ async def running_child(command: Sequence[str], first_input: bytes) -> AsyncIter
             yield child
         finally:
             process.kill()  # no effect after its exit
-            with suppress(TimeoutError):  # it may hang in a network share
-                async with asyncio.timeout(_REAP_SECONDS):
-                    await child.wait()
+            abandon(lambda: process.poll() is None)
+            await child.reap()

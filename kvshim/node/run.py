@@ -18,6 +18,7 @@ from functools import partial
 from kvshim.base.component import Job, cancel_and_wait, first_of
 from kvshim.base.errors import DataLost, KvshimError, MemberRetired, StartupError, StorageError
 from kvshim.base.shortage import is_shortage
+from kvshim.base.spawner import start_spawner
 from kvshim.base.threads import start_pool
 from kvshim.cluster.membership.duplicate_member import refuse_copy
 from kvshim.cluster.membership.removal import refuse_removed
@@ -65,6 +66,7 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
     shutdown = Shutdown(log)
     data_dir = DataDir.open(config.data_dir, config.log.outputs)
     try:
+        start_spawner()
         _warn_of_foreign_files(data_dir, log.logger)
         repair_files(data_dir, config, log.logger)
         refuse_removed(data_dir.path)

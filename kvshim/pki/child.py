@@ -9,13 +9,13 @@ the process list nor in a file.
 from __future__ import annotations
 
 import ast
-import os
 import subprocess
 import sys
 from collections.abc import Callable
 from typing import Final, TypeVar, TypeVarTuple, cast
 
-from kvshim.base.child_process import python_command, python_replaced, with_own_pythonpath
+from kvshim.base.child_process import python_command, python_replaced
+from kvshim.base.spawner import spawn
 from kvshim.pki.certificates import PkiError
 
 CHILD_SECONDS_MAX: Final = 30.0
@@ -38,23 +38,21 @@ def in_child(operation: Callable[[*_Arguments], _Result], *arguments: *_Argument
 def run_child(name: str, arguments: tuple[object, ...]) -> object:
     """Run the operation with this name in a new process. Raises `PkiError`."""
     try:
-        ended = subprocess.run(
-            python_command("kvshim.pki.worker"),
-            input=ascii((name, arguments)).encode(),
-            capture_output=True,
-            env=with_own_pythonpath(os.environ),
-            timeout=CHILD_SECONDS_MAX,
-            check=False,
-        )
+        with spawn(python_command("kvshim.pki.worker")) as child:
+            try:
+                request = ascii((name, arguments)).encode()
+                stdout, stderr = child.communicate(request, CHILD_SECONDS_MAX)
+            finally:
+                child.kill()  # no effect after its exit
     except subprocess.TimeoutExpired:
         raise _failed(f"it did not finish within {CHILD_SECONDS_MAX:g} seconds") from None
     except OSError as error:
         raise _failed(f"cannot run {sys.executable}: {error.strerror or error}") from None
-    if ended.returncode:
-        last_line = ended.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise _failed(last_line or f"it exited with code {ended.returncode}")
+    if child.returncode:
+        last_line = stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise _failed(last_line or f"it exited with code {child.returncode}")
     try:  # a `sitecustomize` module may have printed before
-        refusal, result = ast.literal_eval(ended.stdout.rpartition(b"\n")[2].decode())
+        refusal, result = ast.literal_eval(stdout.rpartition(b"\n")[2].decode())
     except (ValueError, SyntaxError, TypeError):
         raise _failed("its answer cannot be read") from None
     if refusal:

@@ -1,0 +1,87 @@
+"""Limits the threads and processes that were abandoned on a file system that hangs. Any thread.
+
+Work that hangs on a mount never ends once that mount has been replaced, so it is counted for each
+mount. Only Linux lists its mounts; elsewhere the count stays until the work ends.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final, TypeAlias
+
+HANGING_MAX: Final = 4
+
+_MOUNTS: Final = Path("/proc/self/mountinfo")
+_LINKS_MAX: Final = 40
+
+IsRunning: TypeAlias = Callable[[], bool]
+Abandon: TypeAlias = Callable[[IsRunning], None]
+
+
+class HungWork:
+    """The abandoned work of one kind on `paths`."""
+
+    def __init__(self, paths: Sequence[Path] = ()) -> None:
+        self._paths: list[Path] = []
+        with suppress(OSError):  # the working directory is gone
+            self._paths = [Path(os.path.abspath(path)) for path in paths]
+        self._last_read: frozenset[bytes] = frozenset()
+        self._mounts = self.mounts()
+        self._abandoned: set[IsRunning] = set()
+
+    def admit(self) -> Abandon | None:
+        """None if too much work hangs. Otherwise call the result if the new work is abandoned."""
+        self._abandoned -= {is_running for is_running in list(self._abandoned) if not is_running()}
+        if len(self._abandoned) >= HANGING_MAX:
+            mounts = self.mounts()
+            if mounts == self._mounts:
+                return None
+            self._mounts, self._abandoned = mounts, set()
+        return self._abandoned.add
+
+    def mounts(self) -> frozenset[bytes]:
+        """The ids of the mounts on the way to the paths. Does not touch them."""
+        try:
+            lines = _MOUNTS.read_bytes().splitlines() if self._paths else []
+        except OSError:
+            return self._last_read
+        places = [place for path in self._paths for place in list(_places(path))]
+        folders = {_escaped(folder) for place in places for folder in (place, *place.parents)}
+        rows = (line.split(b" ", 5) for line in lines)
+        self._last_read = frozenset(row[0] for row in rows if row[4] in folders)
+        return self._last_read
+
+    def follow_links(self) -> None:
+        """Once work hangs, find the mounts that symbolic links lead to. This may hang too."""
+        if not self._abandoned:
+            return
+        for path in self._paths:
+            place = path
+            for _ in range(_LINKS_MAX):
+                link = next(filter(os.path.islink, [*reversed(place.parents), place]), None)
+                if link is None:
+                    break
+                target = link.parent / link.readlink() / place.relative_to(link)
+                place = Path(os.path.normpath(target))
+                _places(path).add(place)
+
+
+@cache
+def hung_work(_kind: str, *paths: Path) -> HungWork:
+    """The process's one count for this kind of work on these paths."""
+    return HungWork(paths)
+
+
+@cache
+def _places(path: Path) -> set[Path]:
+    """The path, and where its symbolic links have led."""
+    return {path}
+
+
+def _escaped(folder: Path) -> bytes:
+    return re.sub(rb"[ \t\n\\]", lambda special: b"\\%03o" % ord(special[0]), bytes(folder))
