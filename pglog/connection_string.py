@@ -6,6 +6,7 @@ import os
 import re
 import ssl
 from collections.abc import Mapping
+from functools import cache
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote
@@ -15,6 +16,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from pglog import url_file
 from raft.interface import LogError
+from raft.reread import Reread
 
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
@@ -69,12 +71,18 @@ def with_defaults(
         **parameters,
     }
     if file := chosen.pop(url_file.PARAMETER, ""):
-        chosen |= _current_credentials(Path(file))
+        chosen |= _credentials(Path(file)).get()
     if "," in _setting("host", chosen, environment):
         chosen.setdefault("target_session_attrs", "read-write")
     if not _uses_service(chosen, environment):
         chosen |= _tls_defaults(chosen, environment)
     return make_conninfo(**chosen)
+
+
+@cache
+def _credentials(file: Path) -> Reread[dict[str, str]]:
+    """While the file hangs, connections use what it said last."""
+    return Reread([file], {}, lambda _: _current_credentials(file))
 
 
 def _current_credentials(file: Path) -> dict[str, str]:

@@ -55,3 +55,11 @@ def thread_rules() -> Iterator[None]:
     with ThreadRules(violations.setdefault):
         yield
     assert not violations, "\n".join(violations.values())
+
+
+@pytest.fixture(autouse=True)
+def _patient_rereads() -> Iterator[None]:
+    """A test that changes a file sees the change in its next call, however busy the machine is."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("raft.reread.WAIT_SECONDS_MAX", 30.0)
+        yield

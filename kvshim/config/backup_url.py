@@ -8,6 +8,15 @@ from typing import Final
 
 OBJECT_STORES: Final = ("s3://", "gs://", "az://")
 
+CLOUD_FILES: Final = (
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AZURE_FEDERATED_TOKEN_FILE",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "GOOGLE_SERVICE_ACCOUNT",
+    "GOOGLE_SERVICE_ACCOUNT_PATH",
+)
+"""The variables that name a file with the credentials for an object store."""
+
 SECRETS: Final = re.compile(r"//(?:[^/@]*:.*|[^/@]*)@")
 """A user name in a URL, with or without a password, which may contain a slash."""
 

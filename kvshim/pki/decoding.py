@@ -78,8 +78,7 @@ class DecodedCertificate:
 
 def decode_file(file: Path) -> DecodedCertificate:
     """The first certificate of a PEM file. Raises `PkiError`, `OSError`."""
-    file.open("rb").close()  # raises OSError for an unreadable file; `ssl` does not
-    return _decode(str(file), "it contains no readable certificate")
+    return _decode_text(file.read_bytes(), "it contains no readable certificate")
 
 
 def decode(der: bytes) -> DecodedCertificate:
@@ -89,17 +88,22 @@ def decode(der: bytes) -> DecodedCertificate:
 
 @lru_cache(maxsize=_REMEMBERED_MAX)
 def decode_pem(pem: bytes) -> DecodedCertificate:
-    """The first certificate of a PEM text. Raises `PkiError`.
-
-    `ssl` decodes only files, so it reads the text from a pipe. That holds 64 KiB.
-    """
+    """The first certificate of a PEM text. Raises `PkiError`."""
     with os_errors_as(PkiError, "a certificate cannot be read"):
-        reading, writing = os.pipe()
-        with open(reading, "rb", buffering=0):
-            with open(writing, "wb", buffering=0) as pipe:
-                os.set_blocking(writing, False)
-                pipe.write(pem)
-            return _decode(f"{_DESCRIPTORS}/{reading}", "a certificate cannot be read")
+        return _decode_text(pem, "a certificate cannot be read")
+
+
+def _decode_text(pem: bytes, failure: str) -> DecodedCertificate:
+    """`ssl` decodes only files, and keeps the interpreter's lock if one hangs.
+
+    So it reads the text from a pipe. That holds 64 KiB.
+    """
+    reading, writing = os.pipe()
+    with open(reading, "rb", buffering=0):
+        with open(writing, "wb", buffering=0) as pipe:
+            os.set_blocking(writing, False)
+            pipe.write(pem)
+        return _decode(f"{_DESCRIPTORS}/{reading}", failure)
 
 
 def is_ca(der: bytes) -> bool:

@@ -1,10 +1,11 @@
-"""The expiry of a node's certificates, for its operator. Reads files on the event loop, rarely."""
+"""The expiry of a node's certificates, for its operator. Any thread."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +14,7 @@ from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode_file, decode_pem
 from kvshim.pki.files import Pki
 from kvshim.pki.served import Served
+from raft.reread import Reread
 
 WARN_DAYS: Final = 30
 """A member renews its own certificate four months before it expires, so this warns of a failure."""
@@ -42,7 +44,13 @@ def expiries(config: Config, data_dir: Path, served: Sequence[Served] = ()) -> l
 
     A certificate that is `served` counts instead of its file.
     """
-    return [_read(kind, file, served) for kind, file in _files(config, data_dir)]
+    found = []
+    for kind, file in _files(config, data_dir):
+        if file.is_relative_to(data_dir) or any(each.file == file for each in served):
+            found.append(_read(kind, file, served))
+        else:
+            found.append(_outside(kind, file).get())
+    return found
 
 
 def warnings(found: Sequence[Expiry], now: float | None = None) -> list[str]:
@@ -70,6 +78,12 @@ def _files(config: Config, data_dir: Path) -> Iterator[tuple[str, Path]]:
         yield "peers", config.peer_tls.cert_file
     if config.client_tls.cert_file is not None:
         yield "clients", config.client_tls.cert_file
+
+
+@cache
+def _outside(kind: str, file: Path) -> Reread[Expiry]:
+    unknown = Expiry(kind, str(file), 0.0, "it is not responding")
+    return Reread([file], unknown, lambda _: _read(kind, file, ()))
 
 
 def _read(kind: str, file: Path, served: Sequence[Served]) -> Expiry:

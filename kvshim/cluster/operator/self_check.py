@@ -10,8 +10,8 @@ import os
 import ssl
 import threading
 from collections.abc import Iterator
+from enum import Enum, auto
 from pathlib import Path
-from typing import Final
 from urllib.parse import unquote
 
 from kvshim.admin.status import Cause, Severity
@@ -19,6 +19,7 @@ from kvshim.base.errors import StartupError
 from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.operator.member_causes import FILES_LOST, REPAIRING, refuses_leader
 from kvshim.config import Config
+from kvshim.config.backup_url import CLOUD_FILES
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.files import Pki
 from kvshim.pki.tls_contexts import PeerContexts
@@ -27,15 +28,14 @@ from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MEMBER_NAME, read_member
 from kvshim.store.backend.repairs import Part, recorded_repairs, repair_obstacle
 from pglog import url_file
+from raft.reread import Reread
 from raft.storage.entry_file import entries_path
 
-_CLOUD_FILES: Final = (
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AZURE_FEDERATED_TOKEN_FILE",
-    "GOOGLE_APPLICATION_CREDENTIALS",
-    "GOOGLE_SERVICE_ACCOUNT",
-    "GOOGLE_SERVICE_ACCOUNT_PATH",
-)
+
+class _FileState(Enum):
+    NEVER_READABLE = auto()
+    READABLE = auto()
+    LOST = auto()
 
 
 class SelfCheck:
@@ -51,7 +51,7 @@ class SelfCheck:
         self._note_log_files()
         context.registry.listeners.append(lambda _members: self._note_log_files())
         self._inodes = {each: _inode(each) for each in (log, store)}
-        self._credentials = list(filter(_is_readable, _credential_files(context.config)))
+        self._credentials = {file: _readability(file) for file in _credential_files(context.config)}
 
     def causes(self) -> Iterator[Cause]:
         """The causes for `kvshim status`."""
@@ -116,8 +116,11 @@ class SelfCheck:
         for each in (data_dir, *self._log_files, self._context.store.backend.path):
             if not os.access(each, os.R_OK | os.W_OK) and each.exists():
                 yield f"{each} can no longer be opened for writing"
-        for each in self._credentials:
-            if not _is_readable(each):
+        for each, readability in self._credentials.items():
+            state = readability.get()
+            if readability.hangs:
+                yield f"{each} is not responding, so changes to it have no effect"
+            elif state is _FileState.LOST:
                 yield f"{each} is missing, empty or unreadable, and the next start needs it"
         try:
             if read_member(data_dir) is None:
@@ -142,9 +145,20 @@ def _credential_files(config: Config) -> list[Path]:
     if (tokens := config.auth.signed) is not None:
         files += (tokens.public_key_file, tokens.private_key_file)
     if config.backup is not None:
-        files += map(os.environ.get, _CLOUD_FILES)
+        files += map(os.environ.get, CLOUD_FILES)
     files.append(unquote(config.datastore_endpoint.partition(f"{url_file.PARAMETER}=")[2]))
     return [Path(file) for file in files if file]
+
+
+def _readability(file: Path) -> Reread[_FileState]:
+    def read(previous: _FileState) -> _FileState:
+        if _is_readable(file):
+            return _FileState.READABLE
+        return previous if previous is _FileState.NEVER_READABLE else _FileState.LOST
+
+    readability = Reread([file], _FileState.NEVER_READABLE, read)
+    readability.get()
+    return readability
 
 
 def _is_readable(file: Path) -> bool:

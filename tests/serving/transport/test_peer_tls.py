@@ -78,8 +78,8 @@ def test_a_member_of_another_authority_is_refused(tmp_path: Path) -> None:
     stranger = _of(_mutual(Authority(tmp_path, "other"), "two"), tmp_path)
     with pytest.raises(ssl.SSLCertVerificationError):
         _shake_hands(member.server, stranger.client)
-    stranger.client._latest.check_hostname = False  # type: ignore[attr-defined]
-    stranger.client._latest.verify_mode = ssl.CERT_NONE  # type: ignore[attr-defined]
+    stranger.client._current.context().check_hostname = False  # type: ignore[attr-defined]
+    stranger.client._current.context().verify_mode = ssl.CERT_NONE  # type: ignore[attr-defined]
     with pytest.raises(ssl.SSLCertVerificationError):
         _shake_hands(member.server, stranger.client)
 

@@ -4,7 +4,7 @@ The TLS library has verified the chain; this module compares names and serial nu
 Results are cached per certificate until the revocation list changes. Event loop only.
 
 Only a revocation list needs `cryptography`. It is read in this process, because a changed list must
-apply to the very next call.
+apply at once. While its file hangs, the previous list applies.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from __future__ import annotations
 import ipaddress
 import ssl
 from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,7 +21,8 @@ from kvshim.base.errors import Code, RequestError, StartupError, os_errors_as
 from kvshim.base.lazy import LazyModule
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import DecodedCertificate, canonical, decode_pem
-from kvshim.serving.transport.tls.options import TlsOptions, file_stamp
+from kvshim.serving.transport.tls.options import FileStamp, TlsOptions, file_stamp
+from raft.reread import Reread
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -39,6 +42,13 @@ class CertificateRefused(RequestError):
     code, text = Code.UNAUTHENTICATED, "client certificate authentication failed"
 
 
+@dataclass(frozen=True, slots=True)
+class _RevocationList:
+    stamp: FileStamp
+    serials: frozenset[int]
+    failure: str = ""
+
+
 class ClientCertificatePolicy:
     """Admits or refuses the leaf certificate of a client."""
 
@@ -52,12 +62,12 @@ class ClientCertificatePolicy:
             raise StartupError("allowed hostnames and allowed common names are mutually exclusive")
         self._hostnames = tuple(allowed_hostnames)
         self._common_names = frozenset(allowed_common_names)
-        self._crl_file = crl_file
-        self._crl_stamp = () if crl_file is None else file_stamp(crl_file)
+        self._crl: Reread[_RevocationList] | None = None
         self._revoked: frozenset[int] = frozenset()
         self._refusals: dict[bytes, str] = {}
         if crl_file is not None:
-            self._revoked = _revoked_serials(crl_file)
+            first = _RevocationList(file_stamp(crl_file), _revoked_serials(crl_file))
+            self._crl = Reread([crl_file], first, partial(_reread_crl, crl_file))
 
     @classmethod
     def of(cls, options: TlsOptions) -> ClientCertificatePolicy | None:
@@ -102,21 +112,26 @@ class ClientCertificatePolicy:
 
     def _refresh_crl(self) -> str:
         """Why all clients are refused while the list cannot be read: it may revoke any of them."""
-        if self._crl_file is None:
+        if self._crl is None:
             return ""
-        try:
-            stamp = file_stamp(self._crl_file)
-            if stamp and stamp == self._crl_stamp:
-                return ""
-            self._revoked = _revoked_serials(self._crl_file)
-        except (OSError, StartupError) as error:
-            return (
-                "all clients are rejected until the certificate revocation list can be read:"
-                f" {error}"
-            )
-        self._crl_stamp = stamp
-        self._refusals.clear()
-        return ""
+        crl = self._crl.get()
+        if crl.serials is not self._revoked:
+            self._revoked = crl.serials
+            self._refusals.clear()
+        return crl.failure
+
+
+def _reread_crl(file: Path, previous: _RevocationList) -> _RevocationList:
+    stamp = file_stamp(file)
+    if stamp and stamp == previous.stamp:
+        return previous
+    try:
+        return _RevocationList(stamp, _revoked_serials(file))
+    except (OSError, StartupError) as error:
+        failure = (
+            f"all clients are rejected until the certificate revocation list can be read: {error}"
+        )
+        return _RevocationList((), previous.serials, failure)
 
 
 def certificate_refusal(policy: ClientCertificatePolicy | None, connection: ssl.SSLObject) -> str:

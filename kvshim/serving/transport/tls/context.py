@@ -26,19 +26,12 @@ VERSIONS = {
 
 def server_context(options: TlsOptions, alpn: Sequence[str], warn: Warn) -> ssl.SSLContext:
     """The listener's context, which moves each handshake to a context with the current files."""
-    latest: ssl.SSLContext | None = None
-
-    def use(pair: KeyPair) -> None:
-        nonlocal latest
-        latest = _fixed_context(options, pair, alpn)
-
-    current = CurrentKeyPair(options, warn, use)
-    context = latest
-    assert context is not None
+    current = CurrentKeyPair(options, warn, lambda pair: _fixed_context(options, pair, alpn))
+    context = current.context()
 
     def choose(connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
-        current.get()
-        if latest is not None and latest is not context:
+        latest = current.context()
+        if latest is not context:
             connection.context = latest
 
     context.sni_callback = choose

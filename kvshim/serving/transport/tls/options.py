@@ -1,8 +1,8 @@
 """TLS options of a listener, checked at start, and its current key pair.
 
 Renewed files are used from the next handshake on, as in etcd. Files that do not fit together, such
-as a half-done renewal, leave the previous pair in use. `CurrentKeyPair` may be called on any
-thread.
+as a half-done renewal, or that hang, leave the previous pair in use. `CurrentKeyPair` may be called
+on any thread.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import os
 import ssl
 import threading
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NoReturn, Self
@@ -23,6 +23,7 @@ from kvshim.config.model import TlsFlags
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode_file
 from kvshim.pki.served import Served, ServedCertificates
+from raft.reread import Reread
 
 _MISMATCHES = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
 """OpenSSL's reasons for a key of another certificate; the last one for a key of another type."""
@@ -171,51 +172,76 @@ def _check_key(options: TlsOptions) -> None:
 FileStamp = tuple[int, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class _Loaded:
+    stamps: list[FileStamp]
+    pair: KeyPair
+    context: ssl.SSLContext | None
+    failure: str = ""
+    """Why newer files are not in use."""
+
+
 class CurrentKeyPair:
     """The pair on disk. After a change of its files, each call reads it until that succeeds."""
 
     def __init__(
-        self, options: TlsOptions, warn: Warn, use: Callable[[KeyPair], None] | None = None
+        self,
+        options: TlsOptions,
+        warn: Warn,
+        build: Callable[[KeyPair], ssl.SSLContext] | None = None,
     ) -> None:
-        """`use` is called with each new pair, and refuses it by raising `StartupError`."""
+        """`build` makes each new pair's context on any thread, or raises `StartupError`."""
         self._options = options
         self._warn = warn
-        self._use = use
+        self._build = build
+        files = (options.cert_file, options.key_file, options.trusted_ca_file)
+        self._files = [file for file in files if file is not None]
         self._lock = threading.RLock()
         self._failure = ""
-        self._stamp = self._stat()
-        self._pair = self._load()
+        self._loaded = Reread(self._files, self._load(), self._reload)
         if options.served is not None:
             options.served.add(self._served)
 
     def get(self) -> KeyPair:
-        """The pair for the next handshake. Costs a few stat calls."""
-        with self._lock:
-            stamp, failure = self._stat(), ""
-            if stamp != self._stamp:
-                try:
-                    self._pair, self._stamp = self._load(), stamp
-                except (StartupError, OSError) as error:
-                    failure = f"{error}; still using the previous certificate"
-                    if failure != self._failure:
-                        self._warn(failure)
-            self._failure = failure
-            return self._pair
+        """The pair for the next handshake."""
+        return self._current().pair
 
-    def _load(self) -> KeyPair:
-        pair = load_key_pair(self._options)
-        if self._use is not None:
-            self._use(pair)
-        return pair
+    def context(self) -> ssl.SSLContext:
+        """What `build` has made of that pair."""
+        context = self._current().context
+        assert context is not None
+        return context
+
+    def _current(self) -> _Loaded:
+        with self._lock:
+            loaded = self._loaded.get()
+            error = loaded.failure
+            if self._loaded.hangs:
+                error = f"{self._options.cert_file}, its key or its CA file is not responding"
+            failure = f"{error}; still using the previous certificate" if error else ""
+            if failure and failure != self._failure:
+                self._warn(failure)
+            self._failure = failure
+            return loaded
 
     def _served(self) -> Served:
         with self._lock:
             return Served(self._options.cert_file, self.get().certificate, self._failure)
 
+    def _load(self) -> _Loaded:
+        stamps, pair = self._stat(), load_key_pair(self._options)
+        return _Loaded(stamps, pair, None if self._build is None else self._build(pair))
+
+    def _reload(self, previous: _Loaded) -> _Loaded:
+        if self._stat() == previous.stamps:
+            return replace(previous, failure="")
+        try:
+            return self._load()
+        except (StartupError, OSError) as error:
+            return replace(previous, failure=str(error))
+
     def _stat(self) -> list[FileStamp]:
-        options = self._options
-        files = [options.cert_file, options.key_file, options.trusted_ca_file]
-        return [file_stamp(file) for file in files if file is not None]
+        return [file_stamp(file) for file in self._files]
 
 
 def file_stamp(path: Path) -> FileStamp:

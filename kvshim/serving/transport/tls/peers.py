@@ -64,20 +64,19 @@ class RenewedClientContext(ssl.SSLContext):
     """A client's context that uses the current files for each connection."""
 
     _current: CurrentKeyPair
-    _latest: ssl.SSLContext
 
     @classmethod
     def of(cls, options: TlsOptions, warn: Warn, *, verify: bool) -> RenewedClientContext:
         """Raises `StartupError` for files that cannot be used."""
         context = cls(ssl.PROTOCOL_TLS_CLIENT)
 
-        def use(_pair: KeyPair) -> None:
+        def build(_pair: KeyPair) -> ssl.SSLContext:
             try:
-                context._latest = _client_context(options, verify=verify)
+                return _client_context(options, verify=verify)
             except OSError as error:
                 raise StartupError(f"TLS cannot use {options.cert_file}: {error}") from error
 
-        context._current = CurrentKeyPair(options, warn, use)
+        context._current = CurrentKeyPair(options, warn, build)
         return context
 
     def wrap_bio(
@@ -89,8 +88,8 @@ class RenewedClientContext(ssl.SSLContext):
         session: ssl.SSLSession | None = None,
     ) -> ssl.SSLObject:
         """Begin a connection with the current files."""
-        self._current.get()
-        return self._latest.wrap_bio(incoming, outgoing, server_side, server_hostname, session)
+        latest = self._current.context()
+        return latest.wrap_bio(incoming, outgoing, server_side, server_hostname, session)
 
 
 def _client_context(options: TlsOptions, *, verify: bool) -> ssl.SSLContext:
