@@ -35,7 +35,7 @@ from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import BACKUP_ASSIGNMENT, BACKUP_HASH
 from kvshim.cluster.membership.peers import Peers
-from kvshim.cluster.operator.backup_causes import cannot_take_over, causes_of
+from kvshim.cluster.operator.backup_causes import cannot_take_over, causes_of, not_mounted
 from kvshim.cluster.operator.diagnosis import rehearsal
 from kvshim.logs import LogEvent
 from kvshim.store.apply.members import founding_of
@@ -143,7 +143,15 @@ class Backups:
             return own
         explained = {each.code for each in own}
         others = causes_of(self.reports(), self._settled_holders())
+        own += self._missing_mounts()
         return [*own, *(each for each in others if each.code not in explained)]
+
+    def _missing_mounts(self) -> Iterable[Cause]:
+        requests = {member: each.request for member, each in self._assignment.candidates().items()}
+        for member in self._context.registry.holders:
+            request = requests.get(member.id)
+            if request and (other := next(filter(request.lacks_mount_of, requests.values()), None)):
+                yield not_mounted(member.name, member.id, other.mount_point)
 
     def own_causes(self) -> Iterable[Cause]:
         """What would keep this member from taking over the sending."""

@@ -24,16 +24,11 @@ from kvshim.backup.work.job_reports import (
     encode_report,
 )
 from kvshim.backup.work.jobs import AnyJob, RebuildJob, SurveyJob, UploadJob, decode_job
+from kvshim.backup.work.priority import lower_priorities, reset_oom_score
 from kvshim.base.errors import KvshimError
 from kvshim.base.shortage import is_shortage
 from kvshim.base.threads import start_thread
 
-_NICE: Final = 10
-"""Gives a tenth of a busy process's CPU share.
-
-Nice 19 gives a seventieth, which starves the first full backup; until that is uploaded, nothing can
-be restored.
-"""
 _STDIN: Final = 0
 
 
@@ -55,9 +50,10 @@ async def run_job(
 
 def main() -> int:
     """Run the job on stdin. Returns the exit code."""
+    reset_oom_score()
     job = decode_job(_read_job())
     if isinstance(job, UploadJob) or (isinstance(job, SurveyJob) and job.retention is not None):
-        os.nice(_NICE)
+        lower_priorities()
     try:
         start_thread(_exit_with_node, "stdin")
         asyncio.run(_run(job))
@@ -108,4 +104,5 @@ def _report(report: JobReport) -> None:
 if __name__ == "__main__":
     code = main()
     sys.stdout.flush()
+    os.closerange(1, 3)  # tells the node, even if a thread on a hung share delays the exit
     os._exit(code)  # the object store library's threads outlive the interpreter

@@ -1,62 +1,97 @@
 """File system calls that may never return, for example on an unreachable network share.
 
 asyncio's executor has few threads, the whole node needs them, and the process waits for them at
-exit. So each call runs on a daemon thread of its own. While `HANGING_MAX` calls hang, new ones fail
-at once.
+exit. So each call runs on a daemon thread of its own. While `HANGING_MAX` calls hang on a mount,
+new ones fail at once (ADR 0053).
 """
 
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, Generic, TypeVar, cast
 
 from kvshim.base.threads import start_thread
-from raft.aio.futures import shielded
+from raft.hung_work import HANGING_MAX as HANGING_MAX  # noqa: PLC0414
+from raft.hung_work import HungWork, hung_work
 
 _T = TypeVar("_T")
 
-HANGING_MAX: Final = 4
+_MOUNT_POLL_SECONDS: Final = 1.0
+_this_thread: Final = threading.local()
 
 
 class CallTimeout(Exception):
     """The call did not return in time, or too many earlier calls still hang."""
 
 
-class BlockingCalls:
-    """Runs blocking calls on threads. Event loop."""
+def is_abandoned() -> bool:
+    """Has the caller given up on the call that this thread runs?"""
+    call = getattr(_this_thread, "call", None)
+    return call is not None and call.is_abandoned
 
-    def __init__(self) -> None:
-        self._hanging = 0
+
+def stop_if_abandoned() -> None:
+    """Call this before replacing or deleting a file, which may be a newer one by now."""
+    if is_abandoned():
+        raise CallTimeout
+
+
+class BlockingCalls:
+    """Runs blocking calls on threads of this `name`. Event loop.
+
+    `paths` are those on which the calls may hang. Objects with the same name and paths share their
+    limit.
+    """
+
+    def __init__(self, name: str = "blocking call", *paths: Path) -> None:
+        self._name = name
+        self._hung = hung_work(name, *paths) if paths else HungWork()
 
     async def run(self, work: Callable[[], _T], seconds: float | None) -> _T:
         """Run `work` on a thread. Returns its result, or raises its error.
 
         Raises `CallTimeout`, and `OSError` if no thread can start.
         """
-        if self._hanging >= HANGING_MAX:
+        mounts: set[bytes] = set()
+
+        def run() -> _T:
+            mounts.update(self._hung.mounts())
+            self._hung.follow_links()
+            return work()
+
+        if (abandon := self._hung.admit()) is None:
             raise CallTimeout
-        call = _Call(work, asyncio.get_running_loop())
-        start_thread(call.run, "backup folder")
+        call = _Call(run, asyncio.get_running_loop())
+        thread = start_thread(call.run, self._name)
         try:
             async with asyncio.timeout(seconds):
-                await shielded(call.ended)
+                await self._wait_while_mounted(call.ended, mounts)
         except BaseException as error:
-            self._hanging += 1
-            call.ended.add_done_callback(self._returned)
+            call.is_abandoned = True
+            abandon(thread.is_alive)
             if isinstance(error, TimeoutError):
                 raise CallTimeout from None
             raise
         return call.result()
 
-    def _returned(self, _: object) -> None:
-        self._hanging -= 1
+    async def _wait_while_mounted(self, ended: asyncio.Future[None], mounts: set[bytes]) -> None:
+        """A large copy may take hours, but is not worth waiting for once its mount is gone."""
+        while True:
+            await asyncio.wait([ended], timeout=_MOUNT_POLL_SECONDS)
+            if ended.done():
+                return
+            if mounts - self._hung.mounts():
+                raise CallTimeout
 
 
 class _Call(Generic[_T]):
     def __init__(self, work: Callable[[], _T], loop: asyncio.AbstractEventLoop) -> None:
         self.ended: asyncio.Future[None] = loop.create_future()
+        self.is_abandoned = False
         self._work = work
         self._loop = loop
         self._error: BaseException | None = None
@@ -64,6 +99,7 @@ class _Call(Generic[_T]):
 
     def run(self) -> None:
         """Run the call. Runs on the call's own thread."""
+        _this_thread.call = self
         try:
             self._result = self._work()
         except BaseException as error:

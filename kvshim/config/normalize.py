@@ -59,6 +59,8 @@ def normalize_names(environ: Mapping[str, str]) -> Mapping[str, str]:
 
 def expand_path(text: str) -> Path:
     """Expand ~ in a path, unless a file with the literal name exists. Raises `ConfigError`."""
+    if not text.startswith("~") and not _UNDECODABLE.search(text):
+        return Path(text)  # untouched, since it may be on a share that hangs
     return Path(text) if os.path.exists(text) else _from_home(text)
 
 

@@ -38,7 +38,7 @@ class FolderBallotBox(BallotBox):
 
     def __init__(self, path: Path, folder: str, data_dir: Path) -> None:
         self._path, self._folder, self._data_dir = path, folder, data_dir
-        self._calls = BlockingCalls()
+        self._calls = BlockingCalls("ballots", path)
 
     async def is_local(self) -> bool:
         def query(handles: ExitStack) -> bool:

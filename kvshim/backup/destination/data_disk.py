@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from kvshim.backup.destination.destinations import DestinationError, path_of
 from kvshim.backup.destination.folder import ID_NAME, unmounted
+from kvshim.base.blocking_calls import stop_if_abandoned
 from kvshim.base.files import write_text_durably
 from kvshim.config.backup_url import OBJECT_STORES
 from kvshim.store.backend.disk_reserve import disk_usage
@@ -27,6 +29,8 @@ class DataDisk:
         self._directory = directory
         self.shared = False
         """Are the backups on the data disk?"""
+        self.mount_point = ""
+        """Where a folder's disk or share is mounted. The data disk counts as `/`."""
 
     def check_mounted(self) -> None:
         """Raise `DestinationError` if a previously used folder has lost its marker file."""
@@ -47,7 +51,10 @@ class DataDisk:
             raise DestinationError(
                 f"{path} is inside the data directory: choose a different backup destination"
             )
-        self.shared = path.stat().st_dev == directory.stat().st_dev
+        shared = path.stat().st_dev == directory.stat().st_dev
+        mount_point = next(filter(os.path.ismount, (path, *path.parents)), "/")
+        stop_if_abandoned()
+        self.shared, self.mount_point = shared, "/" if shared else str(mount_point)
         if not self._was_used():
             write_text_durably(self._directory / RECORD_NAME, self._record)
 

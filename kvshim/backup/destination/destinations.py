@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from kvshim.base.errors import KvshimError
-from kvshim.config.backup_url import SECRETS
+from kvshim.config.backup_url import OBJECT_STORES, SECRETS
 from kvshim.config.normalize import expand_path
 
 ProgressCallback: TypeAlias = Callable[[int, int], None]
@@ -96,6 +96,11 @@ class Destination(Protocol):
 def path_of(url: str) -> Path:
     """The folder that a URL or a path names."""
     return expand_path(url.removeprefix("file://"))
+
+
+def local_paths(url: str) -> list[Path]:
+    """The folder, or nothing for an object store."""
+    return [] if url.startswith(OBJECT_STORES) else [path_of(url)]
 
 
 def redacted_url(url: str) -> str:

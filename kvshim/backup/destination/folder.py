@@ -29,7 +29,7 @@ from kvshim.backup.destination.destinations import (
     StoredFile,
 )
 from kvshim.backup.destination.local_files import created, received, size_of
-from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
+from kvshim.base.blocking_calls import BlockingCalls, CallTimeout, stop_if_abandoned
 from kvshim.base.files import rename_unsynced, sync
 from kvshim.base.text import shell
 from kvshim.store.backend.disk_reserve import disk_usage
@@ -79,7 +79,7 @@ class Folder:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._id = ""
-        self._calls = BlockingCalls()
+        self._calls = BlockingCalls("backup folder", path)
 
     @classmethod
     async def open(cls, path: Path, known_id: str = "") -> Self:
@@ -222,12 +222,15 @@ class Folder:
         file = self.path / ID_NAME
         if not file.exists():
             raise unmounted(self.path)
-        self._id = file.read_text(errors="replace").strip() or self._id  # the disk may have changed
+        current_id = file.read_text(errors="replace").strip()
+        stop_if_abandoned()
+        self._id = current_id or self._id  # the disk may have changed
 
     def _remove(self, names: list[str]) -> None:
         self._check_mounted()
         reason = ""
         for name in names:
+            stop_if_abandoned()
             try:
                 (self.path / name).unlink(missing_ok=True)
             except OSError as error:
@@ -266,6 +269,7 @@ class Folder:
         for _ in range(10):
             with suppress(FileNotFoundError):
                 self._make_folder(target.parent)
+                stop_if_abandoned()
                 rename_unsynced(draft, target)
                 return
         raise FileNotFoundError(
@@ -386,6 +390,7 @@ def _read_id(file: Path) -> str:
     draft = file.with_name(f"{ID_NAME}.{secrets.token_hex(4)}")
     with created(draft) as made:  # a power cut or a full disk left the file empty
         made.write(_new_id())
+    stop_if_abandoned()
     rename_unsynced(draft, file)
     return file.read_text().strip()
 

@@ -9,11 +9,13 @@ from pathlib import Path
 from typing import BinaryIO
 
 from kvshim.backup.destination.destinations import DestinationError
+from kvshim.base.blocking_calls import is_abandoned, stop_if_abandoned
 from kvshim.base.errors import os_errors_as
 
 
 def created(path: Path) -> BinaryIO:
     """A new file that only its owner can read, since backups hold secrets. Raises `OSError`."""
+    stop_if_abandoned()
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     return os.fdopen(descriptor, "wb")
 
@@ -37,12 +39,14 @@ def received(path: Path) -> Iterator[Callable[[bytes], None]]:
             file.close()
         yield lambda data: _append(path, data)
     except BaseException:
-        with suppress(OSError):
-            path.unlink(missing_ok=True)
+        if not is_abandoned():
+            with suppress(OSError):
+                path.unlink(missing_ok=True)
         raise
 
 
 def _append(path: Path, data: bytes) -> None:
+    stop_if_abandoned()
     with _named(path), path.open("ab") as file:
         file.write(data)
 

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from obstore.store import ObjectStore as _Store
 from obstore.store import from_url
 
 from kvshim.backup.destination.object_settings import CLOUDS, client_of, config_of, tidy
+from kvshim.config.backup_url import CLOUD_FILES
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig, RetryConfig
@@ -39,6 +42,12 @@ class RequestTimes:
 
 
 LIMITS: Final = RequestTimes()
+
+
+def client_files() -> list[Path]:
+    """The files that the environment names, and that creating a client may read."""
+    variables = (*CLOUD_FILES, "AWS_CA_BUNDLE", "SSL_CERT_FILE")
+    return [Path(file) for file in map(os.environ.get, variables) if file]
 
 
 class Clients:
@@ -77,6 +86,10 @@ class Clients:
         vars(self).pop("large", None)
 
     def _create(self, seconds: float, options: ClientConfig | None = None, **s3: str) -> _Store:
+        # The library reads with the interpreter's lock. If a file hangs, let it hang here instead.
+        for file in filter(os.path.isfile, client_files()):
+            with suppress(OSError):
+                file.read_bytes()
         config: Any = self._config | (s3 if self._url.startswith("s3:") else {})
         client: Any = {**self._options, **self._limits.client(seconds), **(options or {})}
         retries = self._limits.retries(seconds)

@@ -28,7 +28,7 @@ from kvshim.backup.destination.destinations import (
     redacted_url,
 )
 from kvshim.backup.destination.local_files import received, size_of
-from kvshim.backup.destination.object_clients import LIMITS, Clients, RequestTimes
+from kvshim.backup.destination.object_clients import LIMITS, Clients, RequestTimes, client_files
 from kvshim.backup.destination.object_errors import (
     ConnectionInterrupted,
     describe_delete_error,
@@ -43,6 +43,7 @@ from kvshim.backup.destination.object_errors import (
 )
 from kvshim.backup.destination.object_listing import ObjectListing
 from kvshim.backup.destination.object_settings import CLOUDS, has_identity
+from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 
 if TYPE_CHECKING:
     from obstore import GetOptions, GetResult
@@ -78,7 +79,7 @@ class ObjectStore:
     async def open(cls, url: str, limits: RequestTimes = LIMITS) -> Self:
         """Prepare the client; nothing is sent. Raises `DestinationError`."""
         try:
-            return cls(url.rstrip("/"), await asyncio.to_thread(Clients, url, limits), limits)
+            return cls(url.rstrip("/"), await _create_client(partial(Clients, url, limits)), limits)
         except DestinationError:
             raise
         except Exception as error:
@@ -124,9 +125,9 @@ class ObjectStore:
         begun_and_ended = 2
         seconds = self._limits.part * (size // PART_BYTES + 1 + begun_and_ended)
 
-        def send() -> Awaitable[object]:
-            large = self._clients.large
-            return obstore.put_async(
+        async def send() -> object:
+            large = await _create_client(lambda: self._clients.large)
+            return await obstore.put_async(
                 large, name, path, chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE
             )
 
@@ -142,7 +143,7 @@ class ObjectStore:
         except _Refused as refusal:
             if not wants_checksum(refusal.error):
                 raise
-            await asyncio.to_thread(self._clients.add_checksums)
+            await _create_client(self._clients.add_checksums)
             return await upload()
 
     async def get(self, name: str) -> bytes:
@@ -181,7 +182,8 @@ class ObjectStore:
 
     async def _get_from(self, name: str, start: int) -> GetResult:
         """The file from offset `start`; the whole file if the range request fails."""
-        get = partial(obstore.get_async, self._clients.download, name)
+        client = await _create_client(lambda: self._clients.download)
+        get = partial(obstore.get_async, client, name)
         if start:
             with suppress(DestinationError):
                 rest: GetOptions = {"range": {"offset": start}}
@@ -246,7 +248,7 @@ class ObjectStore:
                 return False
             return True
 
-        client = self._clients.single_delete
+        client = await _create_client(lambda: self._clients.single_delete)
         left = iter(names)
         while group := list(islice(left, _DELETED_SINGLY_AT_ONCE)):
             if not any(await _all(map(is_deleted, group))):
@@ -332,3 +334,16 @@ async def _all(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
     except BaseExceptionGroup as failures:
         raise failures.exceptions[0] from None
     return [task.result() for task in tasks]
+
+
+async def _create_client(create: Callable[[], _T]) -> _T:
+    """That reads files of credentials and certificates. Raises `DestinationError`."""
+    try:
+        return await BlockingCalls("object store", *client_files()).run(create, LIMITS.small)
+    except CallTimeout:
+        raise DestinationError(
+            "a file with the object store's credentials or certificates is not responding: check "
+            "its disk or share"
+        ) from None
+    except OSError as error:
+        raise DestinationError(f"cannot create a client for the object store: {error}") from error

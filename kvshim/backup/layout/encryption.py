@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, Protocol
 
 from kvshim.backup.layout.names import cluster_folder
+from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import LazyModule, install_advice
 from kvshim.config.decoding import decoded
@@ -26,6 +27,7 @@ KEY_PREFIX: Final = "AGE-SECRET-KEY-1"
 PUBLIC_PREFIX: Final = "age1"
 PASSPHRASE_CHARACTERS_MIN: Final = 12
 
+_FILE_SECONDS_MAX: Final = 10.0
 _FILE_BYTES_MAX: Final = 64 << 10
 _HUMAN_PART: Final = "age-secret-key-"
 _ALPHABET: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
@@ -132,6 +134,26 @@ class _Files:
 def keys_in(key_files: Iterable[Path]) -> Keyring:
     """The keys that decrypt backups. Raises `KeyFileError`."""
     return Keyring(secret for file in key_files for secret in read_secrets(file))
+
+
+async def read_key_file(path: Path) -> tuple[list[str], int]:
+    """`read_secrets` with a deadline, and the file's mode. Raises `KeyFileError`, `OSError`."""
+    try:
+        return await BlockingCalls("backup key", path).run(
+            lambda: (read_secrets(path), path.stat().st_mode), _FILE_SECONDS_MAX
+        )
+    except CallTimeout:
+        raise KeyFileError(
+            f"the backup key file {path} is not responding: check its disk or share"
+        ) from None
+
+
+async def keyring_in(key_file: str) -> Keyring:
+    """The keys of `read_key_file`; none without a file."""
+    if not key_file:
+        return Keyring(())
+    secrets, _ = await read_key_file(Path(key_file))
+    return Keyring(secrets)
 
 
 def read_secrets(path: Path) -> list[str]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -13,7 +12,7 @@ from kvshim.backup.destination.folder import ID_NAME, Folder
 from kvshim.backup.destination.opening import open_to_read
 from kvshim.backup.layout import catalog
 from kvshim.backup.layout.changes import decode_changes
-from kvshim.backup.layout.encryption import KeyFileError, Keyring, read_secrets
+from kvshim.backup.layout.encryption import KeyFileError, keyring_in
 from kvshim.backup.layout.histories import History, not_replaced, read_histories, relatives
 from kvshim.backup.layout.position import PART_BYTES, read_following
 from kvshim.backup.layout.restorable import Restorable
@@ -95,7 +94,7 @@ async def _differs(
     for name in [each for each in timeline.changes if each.first <= index < each.last.index][:1]:
         with suppress(Compacted, LogError, KeyFileError, DestinationError):
             data = await destination.get(timeline.folder + name.file)
-            keys = Keyring(_secrets(key_file))
+            keys = await keyring_in(key_file)
             cipher = await asyncio.to_thread(timeline.cipher, keys)
             sent = await asyncio.to_thread(decode_changes, name, data, cipher)
             before = Index(name.first - 1)
@@ -103,7 +102,3 @@ async def _differs(
             pairs = zip(sent.entries, part.entries if part else (), strict=False)
             return any((one.term, one.data) != (other.term, other.data) for one, other in pairs)
     return False
-
-
-def _secrets(key_file: str) -> Sequence[str]:
-    return read_secrets(Path(key_file)) if key_file else ()

@@ -6,10 +6,15 @@ import asyncio
 from collections.abc import Callable
 
 from kvshim.backup.destination.data_disk import DataDisk
-from kvshim.backup.destination.destinations import Destination, DestinationError, redacted_url
+from kvshim.backup.destination.destinations import (
+    Destination,
+    DestinationError,
+    local_paths,
+    redacted_url,
+)
 from kvshim.backup.destination.folder import SECONDS_MAX
 from kvshim.backup.destination.opening import open_destination
-from kvshim.backup.layout.encryption import Cipher, KeyFileError, Keyring, read_secrets
+from kvshim.backup.layout.encryption import Cipher, KeyFileError, Keyring, read_key_file
 from kvshim.backup.sending.host import BackupHost
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.config import BackupConfig
@@ -23,7 +28,8 @@ class ConfiguredDestination:
         self._key_file = config.key_file
         self._host = host
         self._destination: Destination | None = None
-        self._calls = BlockingCalls()
+        self._checked_id = ""
+        self._calls = BlockingCalls("backup folder", *local_paths(config.url))
         self.url = config.url
         self.shown = redacted_url(config.url)
         self.disk = DataDisk(config.url, host.log_path.parent)
@@ -53,11 +59,17 @@ class ConfiguredDestination:
             await self.read_keys()
             await self._on_disk(self.disk.check_mounted)
             destination = await open_destination(self.url)
-            await self._on_disk(self.disk.check)
-            if self.disk.shared:
-                self._host.logger.warn(LogEvent.BACKUP_BESIDE_DATA, place=self.shown)
+            await self._check_disk(destination.id)
             self._destination = destination
+        elif self._destination.id != self._checked_id:  # another disk has been mounted
+            await self._check_disk(self._destination.id)
         return self._destination
+
+    async def _check_disk(self, destination_id: str) -> None:
+        await self._on_disk(self.disk.check)
+        self._checked_id = destination_id
+        if self.disk.shared:
+            self._host.logger.warn(LogEvent.BACKUP_BESIDE_DATA, place=self.shown)
 
     async def _on_disk(self, work: Callable[[], None]) -> None:
         try:
@@ -74,13 +86,14 @@ class ConfiguredDestination:
         if self._key_file is None:
             return
         try:
-            keys = Keyring(await asyncio.to_thread(read_secrets, self._key_file))
+            secrets, mode = await read_key_file(self._key_file)
+            keys = Keyring(secrets)
             if keys.secrets != self.secrets:
                 ciphers: list[Cipher] = await asyncio.to_thread(
                     list, keys.ciphers(self._host.cluster_id)
                 )
                 self.secrets, self.ciphers = keys.secrets, ciphers
-                if self._key_file.stat().st_mode & 0o077:
+                if mode & 0o077:
                     self._host.logger.warn(
                         LogEvent.SETTING_ADVICE,
                         name="--backup-key-file",

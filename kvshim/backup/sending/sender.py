@@ -170,6 +170,7 @@ class BackupSender:
             position=position,
             clock_ms=self._clock.wall_ms(),
             stamp_ms=progress.uptime.stamp_ms,
+            mount_point=self._destination.disk.mount_point,
         )
         try:
             answer = await host.ask_leader(request)

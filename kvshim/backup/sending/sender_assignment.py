@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from pathlib import PurePath
 from typing import Annotated, Any, Final, Self
 
 from kvshim.admin.status import BackupReport
@@ -40,6 +41,19 @@ class AssignmentRequest:
     """The member's wall clock."""
     stamp_ms: int = 0
     """The newest running time that the member has seen on a full backup."""
+    mount_point: str = ""
+    """`DataDisk.mount_point`. Empty for an object store, and before 0.5.0."""
+
+    def lacks_mount_of(self, other: AssignmentRequest) -> bool:
+        """Is this member's folder a bare mount point, where the other has a disk or a share?
+
+        Different folders alone are no sign of that: each member may have a disk of its own.
+        """
+        return (
+            self.report.url == other.report.url
+            and self.report.destination_id != other.report.destination_id
+            and PurePath(self.mount_point) in PurePath(other.mount_point).parents
+        )
 
     def to_json(self) -> JsonObject:
         """On the wire the report's keys are at the top level, and its id is named `member`."""

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
+from kvshim.backup.destination.destinations import local_paths
 from kvshim.backup.layout.markers import HistoryId
 from kvshim.backup.layout.names import EntryName, FullBackupName
 from kvshim.backup.work.job_reports import (
@@ -141,9 +142,11 @@ def decode_job(line: bytes) -> AnyJob:
 async def run_in_child(job: AnyJob, on_report: OnReport) -> JobResult:
     """Run a job in a child process, and pass each report to `on_report` as it arrives."""
     reports: list[JobReport] = []
+    command = python_command("kvshim.backup.worker")
+    url = job.url if isinstance(job, RebuildJob) else job.job.url
     try:
         # stdin stays open: the child exits when it closes.
-        async with running_child(python_command("kvshim.backup.worker"), encode_job(job)) as child:
+        async with running_child(command, encode_job(job), *local_paths(url)) as child:
             code = await _follow(child, reports, on_report)
     except FileNotFoundError as error:
         return JobResult([Failed(python_replaced() or str(error))])
@@ -152,8 +155,8 @@ async def run_in_child(job: AnyJob, on_report: OnReport) -> JobResult:
     return JobResult(reports)
 
 
-async def _follow(child: Child, reports: list[JobReport], on_report: OnReport) -> int:
-    """Collect the child's reports until it ends. Returns its exit code."""
+async def _follow(child: Child, reports: list[JobReport], on_report: OnReport) -> int | None:
+    """Collect the child's reports until it ends. Returns its exit code, if it can exit."""
     logging_stderr = asyncio.create_task(_log_stderr(child.stderr))
     try:
         async for line in child.stdout:
@@ -161,7 +164,7 @@ async def _follow(child: Child, reports: list[JobReport], on_report: OnReport) -
                 reports.append(report)
                 on_report(report)
         await logging_stderr
-        return await child.wait()
+        return await child.reap()
     finally:
         logging_stderr.cancel()
 

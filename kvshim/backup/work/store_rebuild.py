@@ -15,7 +15,7 @@ from kvshim.backup.destination.destinations import Destination, DestinationError
 from kvshim.backup.destination.opening import open_to_read
 from kvshim.backup.layout import catalog
 from kvshim.backup.layout.catalog import FullBackup, Timeline
-from kvshim.backup.layout.encryption import Keyring, read_secrets
+from kvshim.backup.layout.encryption import Keyring, keyring_in
 from kvshim.backup.layout.histories import History, group
 from kvshim.backup.layout.manifest import manifest_of
 from kvshim.backup.layout.names import EntryName
@@ -41,7 +41,7 @@ CANDIDATES: Final = 2
 
 async def rebuild_store(job: RebuildJob) -> str:
     """Write the store; returns the name of its full backup. Raises `KvshimError`, `OSError`."""
-    keys = Keyring(read_secrets(Path(job.key_file)) if job.key_file else ())
+    keys = await keyring_in(job.key_file)
     try:
         async with asyncio.timeout(ANSWER_SECONDS_MAX):
             destination = await open_to_read(job.url)

@@ -88,6 +88,16 @@ def cannot_take_over(member: str, member_id: int, reason: str) -> Cause:
     return Cause("backup-failing", Severity.WARNING, text, advice, member_id)
 
 
+def not_mounted(member: str, member_id: int, mount_point: str) -> Cause:
+    """The member sends backups to a bare mount point."""
+    text = (
+        f"member {member} writes backups to its own disk: unlike another member, it has nothing "
+        f"mounted at {mount_point}"
+    )
+    advice = f"mount the backup volume on {member}, or give it a --backup-to of its own"
+    return Cause("backup-not-mounted", Severity.WARNING, text, advice, member_id)
+
+
 def _housekeeping_causes(report: BackupReport, name: str) -> Iterator[Cause]:
     member = report.member_id
     if report.not_deleted:
