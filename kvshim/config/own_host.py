@@ -2,29 +2,62 @@
 
 from __future__ import annotations
 
+import errno
 import socket
+from ipaddress import ip_address
 from typing import Final
 
-_REMOTE_ADDRESS: Final = ("192.0.2.1", 9)
+_REMOTE_HOST: Final = "192.0.2.1"
 """A documentation address (RFC 5737), used only to look up the default route."""
+
+_DISCARD_PORT: Final = 9
 
 
 def own_host() -> str:
     """The local address by which this machine reaches others. Nothing is sent."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.connect(_REMOTE_ADDRESS)
+    return source_host(_REMOTE_HOST) or "127.0.0.1"
+
+
+def source_host(remote: str) -> str | None:
+    """The local address of the route to a numeric address; None without one. Nothing is sent."""
+    try:
+        with _probe(remote) as probe:
+            probe.connect((remote, _DISCARD_PORT))
             return str(probe.getsockname()[0])
-        except OSError:
-            return "127.0.0.1"
+    except OSError:
+        return None
 
 
 def is_own_host(host: str) -> bool:
     """Could this machine listen at the address, or at what the name resolves to? May block."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    return _bind_error(host) is None
+
+
+def is_gone(host: str) -> bool:
+    """Does this machine lack the address? Not if it only lacks descriptors. A name may block."""
+    error = _bind_error(host)
+    if error is None:
+        return False
+    return error.errno == errno.EADDRNOTAVAIL or isinstance(error, socket.gaierror)
+
+
+def is_numeric(host: str) -> bool:
+    """Is this an IP address rather than a name?"""
     try:
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.bind((host, 0))
-    except OSError:
+        ip_address(host)
+    except ValueError:
         return False
     return True
+
+
+def _bind_error(host: str) -> OSError | None:
+    try:
+        with _probe(host) as probe:
+            probe.bind((host, 0))
+    except OSError as error:
+        return error
+    return None
+
+
+def _probe(host: str) -> socket.socket:
+    return socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM)

@@ -55,6 +55,7 @@ class Channel:
         self._connection: FrameConnection | None = None
         self._urls: tuple[str, ...] = ()
         self._url = ""
+        self._is_outdated = False
         self._moved = asyncio.Event()
         self._traffic = dialler.traffic.of(member)
         self.dropped = 0
@@ -76,6 +77,12 @@ class Channel:
         self._moved.set()
         if self._connection is not None and self._url not in self._urls:
             self._connection.close("the member's address has changed")
+
+    def reconnect(self) -> None:
+        """Replace the connection, also one that is being opened."""
+        self._is_outdated = True
+        if self._connection is not None:
+            self._connection.close("this member's address has changed")
 
     @property
     def url(self) -> str:
@@ -129,6 +136,7 @@ class Channel:
 
     async def _connect_once(self) -> bool:
         """Connect, and return when the connection has ended; False if there was none."""
+        self._is_outdated = False
         try:
             connection, hello = await self._dialler.open(self._url, self._member, self._purpose)
         except (OSError, LogError) as error:
@@ -145,6 +153,8 @@ class Channel:
         self._is_reported = False
         if self._url not in self._urls:  # the addresses changed while this one was dialled
             connection.close("the member's address has changed")
+        elif self._is_outdated:
+            self.reconnect()
         connection.deliver_to(_expect_nothing, on_writable=self.flush)
         self._hooks.connected(self._member, self._purpose, self._url)
         self.connected_at = asyncio.get_running_loop().time()

@@ -181,6 +181,13 @@ class PeerTransport:
             self._traffic.forget(member)  # front ends come and go, each with a new id
         self._known = {member: tuple(urls) for member, urls in members.items()}
 
+    def announce_again(self) -> None:
+        """Connect again to all members: only a new connection carries an announcement."""
+        for channels in self._peers.values():
+            channels.urgent.reconnect()
+        for member in self._known:
+            self._caller.forget(member)
+
     def send(self, messages: Sequence[Message]) -> Sequence[Message]:
         """Send messages to the members that they name, with one write a connection; never waits.
 

@@ -34,6 +34,7 @@ from kvshim.cluster.joining.joiner import (
     listen_url,
     url_of,
 )
+from kvshim.cluster.membership.detected_address import DetectedAddress, flags_name_host
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.own_address import PEER_PORT
 from kvshim.config import ClusterState, Config, LoadedConfig, load
@@ -252,11 +253,21 @@ def _newcomer(config: Config, address: str) -> Newcomer:
     )
 
 
+def _detected_url(config: Config, newcomer: Newcomer) -> Url | None:
+    """The newcomer's peer address, if it was detected and the machine may lose it."""
+    is_unencrypted = config.peer_urls_given and not all(url.tls for url in config.listen_peer_urls)
+    if flags_name_host(config) or is_unencrypted:  # `_start_flags` replaces an http:// flag
+        return None
+    url = parse_urls(newcomer.peer_urls[0])[0]
+    return None if url.is_local else url
+
+
 def _start_flags(given: Sequence[str], config: Config, joined: Joined) -> list[str]:
     """The given flags, plus those that keep the name and addresses with which the node joined.
 
     With these, an empty directory (such as an unmounted disk) never bootstraps a new cluster. A
-    node that joined earlier may get another name or address, as at any start.
+    node that joined earlier may get another name or address, as at any start. A detected address
+    is left out, since a flag would make it a configured one.
     """
     announced = config.initial_advertise_peer_urls
     is_given = config.advertise_peer_urls_given and all(url.tls for url in announced)
@@ -267,7 +278,9 @@ def _start_flags(given: Sequence[str], config: Config, joined: Joined) -> list[s
         "initial-advertise-peer-urls": urls,
         "initial-cluster-state": ClusterState.EXISTING.value,
     }
-    if not all(url.tls for url in config.listen_peer_urls):
+    if DetectedAddress(config.data_dir, config).covers(joined.peer_urls):
+        del own["initial-advertise-peer-urls"]
+    elif not all(url.tls for url in config.listen_peer_urls):
         own["listen-peer-urls"] = ",".join(map(str, map(listen_url, parse_urls(urls))))
     texts = {**parse_arguments(given).settings.texts, **own}
     return [f"--{name}={service.absolute(name, text)}" for name, text in texts.items()]
@@ -277,7 +290,7 @@ def _join(
     config: Config, options: _JoinOptions, token: JoinToken, newcomer: Newcomer
 ) -> Joined | None:
     from kvshim.node.startup.replaced_member import take_place
-    from kvshim.store.backend.datadir import DataDir, InUse
+    from kvshim.store.backend.datadir import RAFT_NAME, DataDir, InUse
 
     data_dir, address = config.data_dir, options.address
     lock = service.open_between_starts if options.installs else DataDir.open
@@ -291,6 +304,7 @@ def _join(
             + (", and stop that node if it is the one to replace" if options.replaces else "")
         ) from None
     calls = calls_before_joining(data_dir)
+    detected = _detected_url(config, newcomer)
     try:
         if options.replaces:
             place = run_cancellable(take_place(data_dir, address, token, options.replaces, calls))
@@ -302,7 +316,11 @@ def _join(
                 )
             if place.member is not None:
                 newcomer = in_place_of(place.member, newcomer, config)
-        return run_cancellable(join(data_dir, address, token, newcomer, calls))
+        is_new = not (Pki.of(data_dir).exists() or data_dir.joinpath(RAFT_NAME).exists())
+        joined = run_cancellable(join(data_dir, address, token, newcomer, calls))
+        if is_new and detected is not None and newcomer.peer_urls == (str(detected),):
+            DetectedAddress(data_dir, config).record([detected])
+        return joined
     except JoinRefused as refusal:
         if Pki.of(data_dir).exists() or options.replaces:
             raise

@@ -55,6 +55,7 @@ from kvshim.cli.data.restore_steps import (
 )
 from kvshim.cli.output import say
 from kvshim.cli.progress import SuccessiveBars
+from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.membership.own_address import peer_url
 from kvshim.cluster.operator.newest_data import AFTER_A_PAIR
 from kvshim.config.environment import given_variables
@@ -193,8 +194,11 @@ def _restore_backup(
     starts: bool,
 ) -> NodeFlags:
     """Restore, print the next steps, and return the node's complete flags."""
+    is_detected = address is None and not flags_name_host(node.config)
     address = _peer_address(node, address, lambda: peer_url(own_host()))
-    new = NewMember(address, needs_own_ca(node.config), rehearsal=False)
+    new = NewMember(
+        address, needs_own_ca(node.config), rehearsal=False, is_address_detected=is_detected
+    )
     node = node.completed(_backup_settings(source, choice.key_file))
     with target as path:
         made = run_cancellable(_make_member(source, path, choice, new))

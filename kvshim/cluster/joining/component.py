@@ -23,7 +23,6 @@ from kvshim.cluster.membership.peers import Peers
 from kvshim.config.own_host import is_own_host, own_host
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.config.url import Url, parse_url
-from kvshim.logs import LogEvent
 from raft.interface import LogError
 
 
@@ -101,7 +100,7 @@ class Joining:
         url = self._listed_url()
         if url is None or self._context.config.peer_urls_given:
             return True
-        return url in self._peers.listening and is_own_host(url.host)
+        return url in self._peers.listener.listening and is_own_host(url.host)
 
     async def _open_address(self, wanted: str) -> None:
         """Listen at an address where the second member of the cluster can reach this one."""
@@ -115,14 +114,13 @@ class Joining:
         if listed is not None and not wanted:
             url = listed if is_own_host(listed.host) else replace(listed, host=url.host)
         try:
-            if url not in self._peers.listening:
-                self._peers.transport.bind([(url.host, url.port, True)])
-                self._peers.listening.add(url)
+            self._peers.listener.listen([url])
         except LogError as error:
             raise KvshimError(
                 f"cannot listen for peers: {error}; pass --address HOST:PORT to use a different "
                 "address"
             ) from error
-        self._context.logger.info(LogEvent.PEERS_LISTENING, address=str(url))
+        if wanted or url != listed:
+            self._peers.own_address.choose(None if wanted else url)
         registry = self._context.registry
         await registry.update(registry.own_id, [str(url)])

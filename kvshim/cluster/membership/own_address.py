@@ -4,7 +4,7 @@
 precedence, as in etcd. If the flag differs from the list, this member announces the flag's
 addresses when it connects to others, so that they find it. The leader changes the list only if the
 flag has changed since the last start: systemd units keep flags from long before an `etcdctl member
-update`.
+update`. A detected address that differs from the list is a move too.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from kvshim.base.errors import KvshimError, StartupError, StorageError
+from kvshim.cluster.membership.detected_address import DetectedAddress
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.config import Config, Url
 from kvshim.config.url import parse_url
@@ -30,7 +31,7 @@ _EVERYWHERE: Final = ("", "0.0.0.0", "::")
 
 
 class OwnAddress:
-    """The flag's addresses, and whether the cluster lists them."""
+    """The flag's addresses or the detected one, and whether the cluster lists them."""
 
     def __init__(self, data_dir: Path, config: Config, registry: MemberRegistry) -> None:
         """Raises `StartupError`."""
@@ -44,8 +45,41 @@ class OwnAddress:
         note = read_member(data_dir)
         before = note.peer_urls if note is not None else ()
         self._moved = bool(before) and bool(self._urls) and set(before) != set(self._urls)
+        self._detection = DetectedAddress(data_dir, config)
+        self._detected: Url | None = None
+        self._was_listed = True
         self._on_members(registry.members)
         registry.listeners.append(self._on_members)
+
+    @property
+    def is_detected(self) -> bool:
+        """Did kvshim choose the listed address, so that it may choose another?"""
+        return self._detection.covers(sorted(self._known_now()))
+
+    @property
+    def detected_url(self) -> Url | None:
+        """The latest result of `detect`; None without one, and for a configured address."""
+        return self._detected if self.is_detected else None
+
+    def detect(self) -> bool:
+        """Replace a detected address that is gone. True if the others need a new announcement."""
+        if not self.is_detected:
+            return False
+        before, was_listed = self._detected, self._was_listed
+        others = (m for m in self._registry.members if m.id != self._registry.own_id)
+        with suppress(StartupError, StorageError):  # the next check tries again
+            found = self._detection.current(url for member in others for url in member.peer_urls)
+            self._detected = found or before
+        self._was_listed = not self.announcement().moved
+        return self._detected != before or (was_listed and not self._was_listed)
+
+    def choose(self, detected: Url | None) -> None:
+        """Record the address that `kvshim add-node` has detected; None if it was given one.
+
+        Raises `StartupError`, `StorageError`.
+        """
+        self._detection.record([] if detected is None else [detected])
+        self._detected = detected
 
     def announcement(self) -> Announcement:
         """For `TransportOptions.announce`.
@@ -55,6 +89,8 @@ class OwnAddress:
         """
         if self._moved:
             return Announcement(self._urls, moved=True)
+        if (detected := self.detected_url) is not None and str(detected) not in self._known_now():
+            return Announcement((str(detected),), moved=True)
         urls = dict.fromkeys((*self._urls, *self._listens, *sorted(self._known_now())))
         return Announcement(tuple(urls), moved=False)
 

@@ -190,9 +190,9 @@ class PeerAddresses:
         return {url for each in others for url in each.peer_urls}
 
     async def _record_sole_move(self) -> bool:
-        """List the new addresses of a sole member, which no other has to reach."""
+        """List the new addresses of a sole voter, which may have nobody to do that for it."""
         own, announcement = self._registry.own, self._own.announcement()
-        if own is None or len(self._registry.members) > 1 or not self._leadership.leads:
+        if own is None or not self._registry.is_sole_voter or not self._leadership.leads:
             return False
         urls = usable(announcement.urls, own) if announcement.moved else []
         return bool(urls) and await self._update(own, urls)

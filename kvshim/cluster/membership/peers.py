@@ -11,7 +11,6 @@ from dataclasses import replace
 from typing import Final
 
 from kvshim.base.component import first_of
-from kvshim.base.errors import StartupError
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.duplicate_member import DuplicateMember
 from kvshim.cluster.membership.log_handle import LogLink
@@ -20,25 +19,20 @@ from kvshim.cluster.membership.newer_members import NewerMembers
 from kvshim.cluster.membership.own_address import OwnAddress
 from kvshim.cluster.membership.peer_addresses import PeerAddresses
 from kvshim.cluster.membership.peer_events import PeerEvents
+from kvshim.cluster.membership.peer_listener import PeerListener
 from kvshim.cluster.membership.peer_times import PeerTimes
 from kvshim.cluster.membership.reconfiguration import PeerConnections, keeps_majority
 from kvshim.cluster.membership.removal import MemberRemoval
 from kvshim.cluster.membership.spare_registry import SpareRegistry
 from kvshim.config import Url
-from kvshim.config.own_host import is_own_host
 from kvshim.logs import LogEvent
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest, Member, Members
 from kvshim.store.backend.member_file import read_member
-from raft.interface import LogError, MemberId, StateMachine
+from raft.interface import MemberId, StateMachine
 from raft.transport import Founding, Identity, PeerTransport, TransportOptions
 
 ONE_WAY_SECONDS: Final = 3.0
 """Report a one-way connection after this many seconds. Both directions connect at once."""
-
-_NEW_ADDRESS: Final = (
-    "; if this machine's address has changed, set --listen-peer-urls and "
-    "--initial-advertise-peer-urls"
-)
 
 CAUGHT_UP_ENTRIES: Final = 100
 """A learner that lags no more than this may get a vote; the core refuses one that lags over 256."""
@@ -61,22 +55,15 @@ class Peers:
         """`listen_urls` returns where to listen unless flags specify it, `founding` the id of the
         bootstrap that this data descends from. Raises `StartupError`."""
         self._context = context
-        self._listen_urls = listen_urls
-        self._config, self._registry, self._logger = (
-            context.config,
-            context.registry,
-            context.logger,
-        )
+        self._registry, self._logger = context.registry, context.logger
         self._log, self._link, self._removal = context.log, link, removal
         self._spares: SpareRegistry | None = None
         self._reported_leader: Callable[[], int] = _no_leader
-        self.listening: set[Url] = set()
-        """The URLs that are bound for peers."""
         self._split_brain_logged: set[MemberId] = set()
         note = read_member(context.data_dir)
         self._founders = dict(note.founders) if note is not None else {}
         registry = context.registry
-        own_address = OwnAddress(context.data_dir, context.config, registry)
+        self.own_address = own_address = OwnAddress(context.data_dir, context.config, registry)
         self._addresses = PeerAddresses(
             context.config,
             own_address,
@@ -100,6 +87,7 @@ class Peers:
             ),
             hooks=PeerEvents(context.logger, removal, self._addresses, self.duplicates, times),
         )
+        self.listener = PeerListener(context, self.transport, own_address, listen_urls)
         self.calls = MemberCalls(self.transport, registry.own_id, self.leader_id)
         self.calls.answer(CLUSTER_INFO, self._cluster_info)
         self.calls.answer(RUNS_TWICE, self.duplicates.handle)
@@ -122,32 +110,7 @@ class Peers:
 
     def bind(self) -> None:
         """Bind the peer addresses, if there can be any peers. Raises `StartupError`."""
-        urls = self._config.listen_peer_urls
-        if not self._config.peer_urls_given:
-            urls = tuple(self._listen_urls()) or urls
-            if len(self._registry.members) <= 1 and not all(url.tls for url in urls):
-                return
-            if self._has_moved_alone(urls):
-                self._logger.warn(LogEvent.PEER_ADDRESS_GONE, urls=[str(url) for url in urls])
-                return
-        urls = tuple(url for url in urls if not url.is_unix)  # no other machine reaches those
-        try:
-            bound = self.transport.bind([(url.host, url.port, url.tls) for url in urls])
-        except LogError as error:
-            advice = "" if self._config.peer_urls_given else _NEW_ADDRESS
-            raise StartupError(f"{error}{advice}") from error
-        self._link.listens(bound)
-        self.listening.update(urls)
-        for url, (_, port) in zip(urls, bound, strict=True):
-            self._logger.info(LogEvent.PEERS_LISTENING, address=str(replace(url, port=port)))
-        if len(self._registry.members) > 1 and not all(url.tls for url in urls):
-            self._logger.warn(LogEvent.PEERS_IN_THE_CLEAR, urls=[str(url) for url in urls])
-
-    def _has_moved_alone(self, urls: Sequence[Url]) -> bool:
-        """Is this the only member, on a machine that no longer has its listed address?"""
-        if len(self._registry.members) > 1 or self._config.datastore_endpoint:
-            return False
-        return not all(url.is_unix or is_own_host(url.host) for url in urls)
+        self._link.listens(self.listener.start())
 
     async def start(self) -> None:
         """Connect to the other members, and answer them."""
@@ -165,6 +128,7 @@ class Peers:
             self.duplicates.run(),
             self._addresses.run(self.transport),
             self._newer.run(),
+            self.listener.run(on_move=self._addresses.check),
         )
 
     async def stop(self) -> None:

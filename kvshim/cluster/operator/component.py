@@ -17,7 +17,7 @@ from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminServer
 from kvshim.cluster.operator.diagnosis import one_way, runs_twice
 from kvshim.cluster.operator.leader_changes import LeaderChangeLog
-from kvshim.cluster.operator.member_causes import crash_loop
+from kvshim.cluster.operator.member_causes import address_gone, crash_loop
 from kvshim.cluster.operator.membership_calls import handlers_without_ca, with_causes
 from kvshim.cluster.operator.newcomers import Newcomers
 from kvshim.cluster.operator.outage import Outage
@@ -72,6 +72,7 @@ class Operator:
             # A member that gets its first snapshot sees all others as new: only the leader knows.
             lambda: newcomers.causes(peers.reached()) if context.leadership.leads else (),
             lambda: [crash_loop(each.name, each.id) for each in membership.roles.crashing()],
+            self._missing_addresses,
             self._one_way_connections,
             outage.causes,
             self._duplicates,
@@ -110,6 +111,13 @@ class Operator:
         context.store.commit_pending()
         own = context.registry.own
         return calls.CommitReply(own is not None and own.spare, context.leadership.has_leader)
+
+    def _missing_addresses(self) -> list[Cause]:
+        listener, own_id = self._peers.listener, self._context.registry.own_id
+        name = self._names().get(own_id) or f"{own_id:x}"
+        return [
+            address_gone(name, own_id, str(url), listener.advice(url)) for url in listener.missing
+        ]
 
     def _one_way_connections(self) -> list[Cause]:
         names, own_id = self._names(), self._context.registry.own_id

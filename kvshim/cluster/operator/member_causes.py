@@ -46,6 +46,12 @@ def crash_loop(member: str, member_id: int) -> Cause:
     return Cause(CRASH_LOOP, Severity.WARNING, text, advice, member_id)
 
 
+def address_gone(member: str, member_id: int, url: str, advice: str) -> Cause:
+    """A member runs without its peer address."""
+    text = f"{member} cannot listen at its peer address {url}, so other nodes cannot reach it"
+    return Cause("address-gone", Severity.WARNING, text, advice, member_id)
+
+
 def not_storing(member: str, member_id: int) -> Cause:
     """A reachable voter lacks the write that the status has made."""
     name = member or f"{member_id:x}"

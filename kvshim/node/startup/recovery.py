@@ -271,7 +271,12 @@ def end(data_dir: DataDir, plan: RecoveryPlan, _on_step: OnStep) -> None:
             members=(),
         ).save(data_dir.path)
     begun = MemberNote(plan.cluster_id, plan.member_id, plan.generation, began=RECOVERED)
-    change_member(data_dir.path, lambda old: replace(begun, setup=old.setup, unknown=old.unknown))
+    change_member(
+        data_dir.path,
+        lambda old: replace(
+            begun, setup=old.setup, detected_peer_urls=old.detected_peer_urls, unknown=old.unknown
+        ),
+    )
     with os_errors_as(RecoverError, "cannot remove the old store"):
         for generation in data_dir.generations() - {plan.generation}:
             remove_database(data_dir.generation_path(generation))

@@ -69,6 +69,7 @@ class NewMember:
     """Where other members reach it."""
     own_ca: bool
     rehearsal: bool
+    is_address_detected: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +143,12 @@ def _start_new_cluster(
     _begin_log(directory, cluster_id, member_id, term)
     began = REHEARSED if new.rehearsal else RESTORED
     note = MemberNote(
-        cluster_id, member_id, FIRST_GENERATION, commit_index=FIRST_INDEX, began=began
+        cluster_id,
+        member_id,
+        FIRST_GENERATION,
+        commit_index=FIRST_INDEX,
+        began=began,
+        detected_peer_urls=(str(new.address),) if new.is_address_detected else (),
     )
     write_member(directory.path, note)
     return RestoredMember(rebuilt, cluster_id, revision, tokens, new.address, old)

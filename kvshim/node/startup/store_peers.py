@@ -19,6 +19,7 @@ from kvshim.base.version import FORMAT_VERSION
 from kvshim.cluster.integrity.store_sharing import OtherHistory, compare_logs
 from kvshim.cluster.joining.peer_trust import PeerTrust
 from kvshim.cluster.membership import member_calls as calls
+from kvshim.cluster.membership.detected_address import DetectedAddress
 from kvshim.cluster.membership.integrity_messages import StoreRequest
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.peer_addresses import usable
@@ -74,6 +75,10 @@ class StorePeers(NoReceiver):
         own_urls = lost.note.peer_urls or (joined.peer_urls if joined else ())
         if config.advertise_peer_urls_given:
             own_urls = tuple(map(str, config.initial_advertise_peer_urls))
+        detection = DetectedAddress(lost.data_dir.path, config)
+        others = [url for urls in self._urls.values() for url in urls]
+        if detection.covers(own_urls) and (detected := detection.current(others)) is not None:
+            own_urls = (str(detected),)
         self._own = Member(peer_urls=own_urls or map(str, config.listen_peer_urls))
         self._speaks_tls = all(url.startswith("https:") for url in self._own.peer_urls)
         self._hints = [

@@ -95,6 +95,8 @@ class MemberNote:
     """The highest revision of a cache that the log in PostgreSQL has lost."""
     certificate_ranks: Mapping[int, int] = field(default_factory=dict)
     """By member, the rank of the latest certificate that it has shown to this one."""
+    detected_peer_urls: tuple[str, ...] = ()
+    """The peer addresses that kvshim has detected for this member, the oldest first."""
     unknown: Mapping[str, Any] = field(default_factory=dict)
     """Fields of another version."""
 
@@ -139,7 +141,7 @@ def _decode(name: str, kept: Any) -> Any:  # noqa: ANN401
     """A plain field needs no case here: it gets the type of its default."""
     if name in _IDS:
         return int(kept, 16)
-    if name == "peer_urls":
+    if name in ("peer_urls", "detected_peer_urls"):
         return tuple(map(str, kept))
     if name == "peers":
         return None if kept is None else {int(m, 16): tuple(map(str, u)) for m, u in kept.items()}
@@ -166,7 +168,7 @@ def _encode(name: str, value: object) -> object:
 
 def _omitted(note: MemberNote) -> list[str]:
     """The fields that do not apply to this member."""
-    optional = "setup", "certificate_ranks", "has_ballots", "unclean_starts"
+    optional = "setup", "certificate_ranks", "has_ballots", "unclean_starts", "detected_peer_urls"
     names = [name for name in optional if not getattr(note, name)]
     if note.peers is None:
         names.append("peers")

@@ -12,7 +12,7 @@ from typing import Any, cast
 import pytest
 
 from kvshim.cluster.membership.own_address import OwnAddress
-from kvshim.cluster.membership.peer_addresses import PeerAddresses
+from kvshim.cluster.membership.peer_addresses import UNLISTED_MAX, PeerAddresses
 from kvshim.config.url import parse_url
 from kvshim.store.backend.member_file import MemberNote, read_member, write_member
 from raft.transport import Announcement
@@ -261,3 +261,23 @@ async def test_the_default_of_the_flag_is_no_change_and_the_first_flag_is_one(tm
     cluster = Cluster(started=(1, 2))
     assert own_address(cluster, tmp_path).announcement() == Announcement((url(1),))
     assert own_address(cluster, tmp_path, NEW).announcement().moved
+
+
+async def test_unlisted_members_are_asked_only_with_tls_and_in_bounded_numbers():
+    cluster = Cluster(started=(1, 2))
+    await cluster.registry.update(1, ["https://10.9.0.1:2380"])
+    secure = [f"https://10.9.1.{number}:2380" for number in range(100)]
+    async with looking(cluster, Network()) as (addresses, _):
+        for number, address in enumerate(secure, start=10):
+            addresses.announces(number, Announcement((NEW, "nonsense", address)))
+        assert addresses.all_known([]) == set(secure[-UNLISTED_MAX:])
+
+
+async def test_a_flag_or_an_update_makes_a_detected_address_a_configured_one(tmp_path):
+    cluster = Cluster(started=(1, 2))
+    write_member(tmp_path, MemberNote(detected_peer_urls=(url(1),)))
+    assert not own_address(cluster, tmp_path, url(1)).is_detected
+    own = own_address(cluster, tmp_path)
+    assert own.is_detected
+    await cluster.registry.update(1, [NEW])
+    assert not own.is_detected

@@ -8,6 +8,7 @@ import pytest
 
 from kvshim.logs import LogEvent
 from tests.serving.transport.certs import Authority
+from tests.support.ports import free_ports
 from tests.support.previous_versions import RELEASES, Previous
 from tests.support.waiting import wait_until
 from tests.system.cluster import roles
@@ -149,6 +150,20 @@ def test_absent_member_finds_the_successor_of_its_only_voter(node: NodeMaker, ro
     retire(voter, successor)
 
     absent.start()
+
+    wait_on_nodes(lambda: roles.get(absent, b"key") == b"c", absent.tail)
+
+
+@NIGHTLY
+def test_absent_member_that_moved_finds_a_newcomer_in_its_flags(node: NodeMaker) -> None:  # noqa: F811
+    voter, absent, successor = first(node, "a", "--voters=1"), node("b"), node("c")
+    join_and_write(absent, voter)
+    absent.kill()
+    retire(voter, successor)
+
+    url = f"https://127.0.0.1:{free_ports(1)[0]}"
+    hint = f"--initial-cluster=c=https://127.0.0.1:{successor.peer}"
+    absent.start(f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}", hint)
 
     wait_on_nodes(lambda: roles.get(absent, b"key") == b"c", absent.tail)
 

@@ -164,7 +164,7 @@ def test_lone_node_starts_without_its_address_and_others_can_join(node: NodeMake
 
 def test_moved_node_without_its_address_names_the_flags_to_change(node: NodeMaker) -> None:  # noqa: F811
     a = first(node)
-    join_all(a, [node("b")])
+    join_all(a, [node("b"), node("c")])
     (own,) = [member for member in a.members() if member.name == a.name]
     request = pb.MemberUpdateRequest(ID=own.ID, peerURLs=["https://192.0.2.7:2380"])
     a.ask("Cluster/MemberUpdate", request, pb.MemberUpdateResponse)

@@ -1,0 +1,145 @@
+"""Listens for peers, also when this machine's address changes or comes late (ADR 0054).
+
+Event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from kvshim.base.errors import StartupError
+from kvshim.base.periodic import run_periodically
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.joined import JOINED_NAME
+from kvshim.cluster.membership.own_address import OwnAddress
+from kvshim.config import Url
+from kvshim.config.own_host import is_gone, is_numeric
+from kvshim.logs import LogEvent
+from raft.interface import LogError
+from raft.transport import PeerTransport
+
+CHECK_SECONDS: Final = 5.0
+
+_NEW_ADDRESS: Final = (
+    "; if this machine's address has changed, set --listen-peer-urls and "
+    "--initial-advertise-peer-urls"
+)
+
+
+class PeerListener:
+    """The peer ports of one member. A port stays open, and works again if its address returns."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        transport: PeerTransport,
+        own: OwnAddress,
+        listed_urls: Callable[[], Sequence[Url]],
+    ) -> None:
+        """`listed_urls` returns where to listen, unless flags or a detected address decide."""
+        self._config = context.config
+        self._registry = context.registry
+        self._logger = context.logger
+        self._transport = transport
+        self._own = own
+        self._listed_urls = listed_urls
+        # Up to version 0.4.0, `kvshim join` wrote the address that it detected into the flags.
+        has_joined = (context.data_dir / JOINED_NAME).exists()
+        may_be_detected = has_joined and not self._config.datastore_endpoint
+        self._is_set_by_operator = self._config.peer_urls_given and not may_be_detected
+        self.listening: set[Url] = set()
+        """The URLs that are bound."""
+        self.missing: Sequence[Url] = ()
+        """The URLs at which this member should be reachable, but cannot listen."""
+
+    def start(self) -> list[tuple[str, int]]:
+        """Bind the peer addresses, and return their hosts and ports. Raises `StartupError`."""
+        self._own.detect()
+        urls = self._wanted()
+        if self._may_wait():
+            self._set_missing([url for url in urls if is_gone(url.host)])
+        try:
+            bound = self.listen([url for url in urls if url not in self.missing])
+        except LogError as error:
+            advice = "" if self._is_set_by_operator else _NEW_ADDRESS
+            raise StartupError(f"{error}{advice}") from error
+        if len(self._registry.members) > 1 and not all(url.tls for url in urls):
+            self._logger.warn(LogEvent.PEERS_IN_THE_CLEAR, urls=[str(url) for url in urls])
+        return bound
+
+    def listen(self, urls: Sequence[Url]) -> list[tuple[str, int]]:
+        """Bind those URLs that are not bound yet. Raises `LogError`."""
+        new = [url for url in urls if url not in self.listening]
+        bound = self._transport.bind([(url.host, url.port, url.tls) for url in new])
+        self.listening.update(new)
+        for url, (_, port) in zip(new, bound, strict=True):
+            self._logger.info(LogEvent.PEERS_LISTENING, address=str(replace(url, port=port)))
+        return bound
+
+    async def run(self, on_move: Callable[[], None]) -> None:
+        """Follow the machine's addresses, until cancelled."""
+        if self._is_set_by_operator:
+            await asyncio.Event().wait()
+        await run_periodically(partial(self._check, on_move), CHECK_SECONDS)
+
+    async def _check(self, on_move: Callable[[], None]) -> None:
+        if self._own.detect():
+            self._transport.announce_again()
+            on_move()
+        # An unencrypted port is opened only at a start, which warns of it.
+        urls = [url for url in self._wanted() if url.tls]
+        self._set_missing([url for url in urls if not await self._try_listening(url)])
+
+    def _wanted(self) -> list[Url]:
+        urls: Sequence[Url] = self._config.listen_peer_urls
+        if not self._config.peer_urls_given:
+            detected = self._own.detected_url
+            urls = [detected] if detected is not None else self._listed_urls() or urls
+            if len(self._registry.members) <= 1 and not all(url.tls for url in urls):
+                return []  # there cannot be any peers
+        return [url for url in urls if not url.is_unix]  # no other machine reaches those
+
+    def _may_wait(self) -> bool:
+        """May this member start without its address? Otherwise it exits, as etcd does."""
+        if self._is_set_by_operator:
+            return False
+        return self._own.is_detected or self._registry.is_sole_voter
+
+    async def _try_listening(self, url: Url) -> bool:
+        """Listen at a URL if that is possible, and return whether it is."""
+        if is_numeric(url.host):
+            if is_gone(url.host):
+                return False
+        elif url not in self.listening and await asyncio.to_thread(is_gone, url.host):
+            return False
+        try:
+            self.listen([url])
+        except LogError:
+            return False
+        return True
+
+    def _set_missing(self, urls: Sequence[Url]) -> None:
+        if urls and urls != self.missing:
+            self._logger.warn(
+                LogEvent.PEER_ADDRESS_GONE,
+                urls=[str(url) for url in urls],
+                advice=self.advice(urls[0]),
+            )
+        self.missing = urls
+
+    def advice(self, missing: Url) -> str:
+        """What to do about a missing address."""
+        if self._own.is_detected:
+            return (
+                f"connect the machine to its network, and keep port {missing.port} free: "
+                "the node then detects its address"
+            )
+        new = replace(missing, host="ADDRESS")
+        return (
+            "give the machine that address again, or restart the node with "
+            f"`--listen-peer-urls={new} --initial-advertise-peer-urls={new}`"
+        )
