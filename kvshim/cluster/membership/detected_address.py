@@ -49,8 +49,10 @@ class DetectedAddress:
     def current(self, peer_urls: Iterable[str]) -> Url | None:
         """The oldest recorded address that the machine has, or else a new one, which is recorded.
 
-        None while the machine has no network. Only call it if `covers`. Raises as `record` does.
+        None without a record, and while the machine has no network. Raises as `record` does.
         """
+        if not self._urls:
+            return None
         for url in self._urls:
             if not is_gone(url.host):
                 return url

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.base.files import sync
+from kvshim.cluster.membership.detected_address import DetectedAddress
 from kvshim.config import Config
 from kvshim.config.checks import check_front_end
 from kvshim.config.datastore_url import SCHEMA_DEFAULT, split_schema
@@ -79,9 +80,11 @@ def follow_moved_log(config: Config, directory: Path) -> Config:
         return config
     if note.began != CACHE:
         _move_old_files(directory)
-        write_member(
-            directory, MemberNote(began=CACHE, generation=1, moves_to=note.moves_to, moved=True)
-        )
+        cache = MemberNote(began=CACHE, generation=1, moves_to=note.moves_to, moved=True)
+        if DetectedAddress(directory, config).covers(note.peer_urls):
+            cache = replace(cache, detected_peer_urls=note.detected_peer_urls)
+        write_member(directory, cache)
+    config = _with_detected_address(config, directory)
     if not config.datastore_endpoint:
         return as_front_end(config, note.moves_to)
     _, schema = split_schema(note.moves_to)
@@ -105,6 +108,16 @@ def as_front_end(config: Config, address: str) -> Config:
     )
     check_front_end(changed)
     return changed
+
+
+def _with_detected_address(config: Config, directory: Path) -> Config:
+    """Keep the member's peer address, which firewalls allow, instead of a random port."""
+    url = DetectedAddress(directory, config).current(peer_urls=())
+    if url is None:
+        return config
+    if not config.peer_urls_given:
+        config = replace(config, listen_peer_urls=(url,), peer_urls_given=True)
+    return replace(config, initial_advertise_peer_urls=(url,), advertise_peer_urls_given=True)
 
 
 def _with_tls(url: Url) -> Url:

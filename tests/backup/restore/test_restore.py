@@ -39,6 +39,7 @@ from kvshim.store.apply.members import cluster_of, members_of
 from kvshim.store.apply.role_numbers import role_numbers_of
 from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.member_file import read_member
 from kvshim.store.mvcc.records import LeaseRecord
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
@@ -431,6 +432,7 @@ def test_restore_without_an_address_finds_its_own(
     assert restore.run(arguments) == 0
     printed = capsys.readouterr().out
     assert "kvshim join 10.1.2.3:2380#" in printed
+    assert read_member(tmp_path / "new").detected_peer_urls == ("https://10.1.2.3:2380",)
     assert not says(printed, wording("restore.loopback_address"))
 
 

@@ -20,6 +20,7 @@ from kvshim.node.startup.moved_log import (
 )
 from kvshim.pki.files import Pki
 from kvshim.store.backend.member_file import CACHE, MemberNote, read_member, write_member
+from tests.config.helpers import config_of
 from tests.support.messages import pattern, wording
 
 ADDRESS = "postgresql://kvshim@db.example.com/kvshim"
@@ -67,6 +68,16 @@ def test_moved_log_puts_the_members_old_files_aside(
     assert [str(url) for url in found.listen_peer_urls] == ["https://127.0.0.1:9"]
     forget_move(tmp_path)  # a finished move cannot be taken back
     assert follow_moved_log(config(tmp_path), tmp_path) == found
+
+
+def test_front_end_keeps_the_members_detected_address(tmp_path: Path) -> None:
+    urls = ("https://127.0.0.1:2380",)
+    write_member(tmp_path, MemberNote(7, 8, peer_urls=urls, detected_peer_urls=urls))
+    record_move(tmp_path, "one", ADDRESS, moved=True)
+    for _start in range(2):
+        found = follow_moved_log(config_of([]), tmp_path)
+        assert found.peer_urls_given
+        assert tuple(map(str, found.listen_peer_urls)) == urls
 
 
 def test_moved_log_is_not_looked_for_in_the_default_schema(tmp_path: Path) -> None:

@@ -270,14 +270,12 @@ def test_partner_without_the_same_destination_is_refused(form_pair, has_own):
 
 @nightly
 def test_absent_partner_follows_a_node_that_joined_the_winner(form_pair):
-    pair = form_pair(kind=JoinedPair)
+    pair = form_pair("--replace-after=5s", kind=JoinedPair)
     absent, winner = pair.members
     pair.turn_on()
     fail_over(pair, absent, winner)
     pair.join(third := pair.add_member(), winner)
-    wait_voters(pair, third, 3)
-    pair.wait_writable(third)
-    winner.kill()
+    fail_over(pair, winner, third)
 
     pair.restart(absent)
 
