@@ -1,4 +1,4 @@
-"""The module paths of the last release before the present layout keep importing."""
+"""The module paths of each release since 0.3.0 keep importing."""
 
 import ast
 import subprocess
@@ -25,9 +25,9 @@ for name in sys.argv[1:]:
 
 
 @pytest.fixture
-def released(tmp_path: Path) -> Path:
+def released(release: str, tmp_path: Path) -> Path:
     try:
-        version = previous_version(tmp_path, RELEASES["0.3.0"])
+        version = previous_version(tmp_path, RELEASES[release])
     except NoHistory as reason:
         pytest.skip(str(reason))
     return Path(version.environment["PYTHONPATH"].partition(":")[0])
@@ -41,6 +41,7 @@ def run(program: str, *arguments: str) -> str:
     return f"{done.returncode}: {done.stderr}" if done.returncode else ""
 
 
+@pytest.mark.parametrize("release", list(RELEASES)[2:])
 def test_each_released_path_imports_the_present_module(released: Path):
     files = (path.relative_to(released).with_suffix("") for path in released.rglob("*.py"))
     names = {".".join(file.parts).removesuffix(".__init__") for file in files}
@@ -69,6 +70,7 @@ def test_a_module_that_never_existed_is_not_found(name: str):
     assert run(f"import {name}").endswith(f"ModuleNotFoundError: No module named '{name}'\n")
 
 
+@pytest.mark.parametrize("release", ["0.3.0"])
 def test_the_package_logs_offers_all_names_of_the_module(released: Path):
     names = set()
     for node in ast.parse((released / "kvshim/logs.py").read_text()).body:
