@@ -219,6 +219,7 @@ def test_address_stays_a_detected_one_after_a_recovery(machine: MakeMachine) -> 
     wait_whole(standby)
 
 
+@NIGHTLY
 def test_configured_address_is_kept_and_the_advice_changes_it(machine: MakeMachine) -> None:
     voter, standby = machine(1), machine(2)
     voter.start()
