@@ -7,15 +7,17 @@ former leaders are elected again, and members miss entries until they need a sna
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import pytest
 
 from kvshim.cluster.proposals.proposer import Proposer
-from raft.core import Entry, Ready
+from raft.core import CoreOptions, Entry, Ready
 from raft.lost_commands import LostCommands
 from raft.member import Member
 from tests.support.planted import Patch, patched, wrap
 from tests.support.seeds import seeds
+from tests.system.sim.failures import Profile
 from tests.system.sim.member import Speed
 from tests.system.sim.network import Weather
 from tests.system.sim.simulation import Failure, Simulation
@@ -31,6 +33,11 @@ class ChangingLeaders(Simulation):
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed, full_stack=True)
+        self.failures.profile = Profile.MIXED  # for its length: calm runs outlast the rounds
+
+    def _options(self) -> CoreOptions:
+        """With one entry at a time, the log would never catch up with this many writes."""
+        return replace(super()._options(), append_bytes_max=1 << 20)
 
     def _prepare(self) -> None:
         self.failures.stopped = True
