@@ -56,7 +56,7 @@ class AppriseLine:
         self._services = apprise.Apprise(asset=asset)
         if not re.match(r"\w+://", line):
             raise ValueError
-        for url in parse_urls(line):
+        for url in parse_urls(line):  # type: ignore[no-untyped-call]
             service = apprise.Apprise.instantiate(url, asset=asset)
             if service is None:
                 refuse_cut_login(url)  # for its advice

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import NotifyTestReply
+from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.child import running_child
 from kvshim.base.child_process import python_command, python_replaced
 from kvshim.base.json_values import to_json
@@ -20,6 +23,9 @@ from kvshim.notifications.messages import Message
 from kvshim.notifications.url_files import UrlFileError, read_urls
 
 SEND_SECONDS_MAX: Final = 45.0
+
+_READ_SECONDS_MAX: Final = 4.0
+_CA_VARIABLES: Final = ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE")
 
 HEARTBEAT: Final = Message("", "", "")
 """A heartbeat has no text."""
@@ -57,7 +63,15 @@ class Recipients:
 
     async def urls(self) -> Mapping[str, int]:
         """Raises `UrlFileError`."""
-        return await asyncio.to_thread(read_urls, self.path)
+        try:
+            calls = BlockingCalls("notify file", self.path)
+            return await calls.run(partial(read_urls, self.path), _READ_SECONDS_MAX)
+        except CallTimeout:
+            raise UrlFileError(
+                f"cannot read {self.path}: its disk or share does not answer"
+            ) from None
+        except OSError as shortage:
+            raise UrlFileError(f"cannot read {self.path}: {shortage.strerror}") from None
 
     async def send(
         self,
@@ -94,11 +108,12 @@ class Recipients:
             "message": to_json(message) if message else None,
         }
         command = python_command("kvshim.notifications.worker")
+        ca_files = [Path(os.environ[name]) for name in _CA_VARIABLES if os.environ.get(name)]
         results: dict[int, str] = {}
         otherwise = python_replaced() or "the sending process failed"
         try:
             async with (
-                running_child(command, json.dumps(job).encode() + b"\n") as child,
+                running_child(command, json.dumps(job).encode() + b"\n", *ca_files) as child,
                 asyncio.timeout(self.seconds_max),
             ):
                 while len(results) < len(urls) and (line := await child.stdout.readline()):

@@ -1,4 +1,4 @@
-"""Keeps the ledger across restarts, in `<data-dir>/notified.json`. Any thread.
+"""Keeps the ledger across restarts, in `<data-dir>/notified.json`. Event loop.
 
 A node may refuse to start because that directory is full, read-only or not mounted. The file is
 then kept in memory until the next boot: unlike /tmp, /dev/shm outlives a restart of the service or
@@ -12,14 +12,19 @@ import json
 import os
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.files import write_atomically
 from kvshim.base.json_values import from_json, to_json
 from kvshim.notifications.ledger import Ledger, merged
 
 LEDGER_NAME: Final = "notified.json"
+
+_LOAD_SECONDS_MAX: Final = 4.0
+_SAVE_SECONDS_MAX: Final = 15.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,8 +32,26 @@ class _Saved:
     entries: Ledger
 
 
-def load_ledger(data_dir: Path) -> Ledger:
+async def load_ledger(data_dir: Path) -> Ledger:
     """The entries of both places."""
+    with suppress(CallTimeout, OSError):
+        return await _calls(data_dir).run(partial(_load, data_dir), _LOAD_SECONDS_MAX)
+    return {}
+
+
+async def save_ledger(data_dir: Path, ledger: Ledger) -> bool:
+    """Returns False if neither place can be written."""
+    with suppress(CallTimeout, OSError):
+        return await _calls(data_dir).run(partial(_save, data_dir, ledger), _SAVE_SECONDS_MAX)
+    return False
+
+
+def _calls(data_dir: Path) -> BlockingCalls:
+    """XDG_RUNTIME_DIR may be any mount."""
+    return BlockingCalls("notify file", Path(os.environ.get("XDG_RUNTIME_DIR") or data_dir))
+
+
+def _load(data_dir: Path) -> Ledger:
     ledger: Ledger = {}
     for path in (data_dir / LEDGER_NAME, _in_memory(data_dir)):
         with suppress(OSError, ValueError):
@@ -37,8 +60,7 @@ def load_ledger(data_dir: Path) -> Ledger:
     return ledger
 
 
-def save_ledger(data_dir: Path, ledger: Ledger) -> bool:
-    """Returns False if neither place can be written."""
+def _save(data_dir: Path, ledger: Ledger) -> bool:
     data = json.dumps(to_json(_Saved(ledger))).encode()
     with suppress(OSError):
         if _may_write(data_dir):

@@ -112,10 +112,7 @@ class LoneSender:
     async def _send(self, key: str, problem: Cause, action: str) -> Sequence[str]:
         if self.config.file is None:
             return ()
-        now, schedule = (
-            time.time(),
-            Schedule(0, await asyncio.to_thread(load_ledger, self.data_dir)),
-        )
+        now, schedule = time.time(), Schedule(0, await load_ledger(self.data_dir))
         schedule.observe(Observation({key: problem}, has_quorum=False), 0)
         attempt_key = f"{OWN}attempt/{problem.code}"
         notice, last = next(schedule.due(now, {}), None), schedule.ledger.get(attempt_key)
@@ -123,7 +120,7 @@ class LoneSender:
             return ()
         attempt = LedgerEntry(last.version + 1 if last else 1, now)
         schedule.record({attempt_key: attempt})
-        if not await asyncio.to_thread(save_ledger, self.data_dir, schedule.ledger):
+        if not await save_ledger(self.data_dir, schedule.ledger):
             return ["every restart would repeat it: make the data directory or /dev/shm writable"]
         sender = signature(self.name, socket.gethostname(), now)
         recipients = Recipients(self.config.file, seconds_max=SEND_SECONDS_MAX)
@@ -132,5 +129,5 @@ class LoneSender:
         if delivered.to_anyone:
             cleared = replace(attempt, version=attempt.version + 1, sent_at=-self.config.delay_s)
             schedule.record({**notice.entries, attempt_key: cleared})
-            await asyncio.to_thread(save_ledger, self.data_dir, schedule.ledger)
+            await save_ledger(self.data_dir, schedule.ledger)
         return outcome.failures

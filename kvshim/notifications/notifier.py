@@ -72,7 +72,7 @@ class ClusterNotifier:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        self._saved = await asyncio.to_thread(load_ledger, self._context.data_dir)
+        self._saved = await load_ledger(self._context.data_dir)
         self._schedule.record(self._saved)
         jobs = []
         if self._outbox is not None:
@@ -175,7 +175,7 @@ class ClusterNotifier:
 
     async def _save(self) -> None:
         ledger, data_dir = self._schedule.ledger, self._context.data_dir
-        if ledger != self._saved and await asyncio.to_thread(save_ledger, data_dir, ledger):
+        if ledger != self._saved and await save_ledger(data_dir, ledger):
             self._saved = ledger
 
     def _names(self) -> dict[int, str]:

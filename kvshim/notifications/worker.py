@@ -32,6 +32,7 @@ _REASONS: Final = (
         "the server redirects the request: use the URL that it redirects to",
     ),
     (r"(?:error=|HTTP Error )([1-5]\d\d)\b", "the server answered with HTTP status"),
+    (r"ntfy.*error=([45]\d\d)\d\d\b", "the server answered with HTTP status"),
     (r"CERTIFICATE_VERIFY_FAILED", "the TLS certificate cannot be verified"),
     (r"\[SSL|STARTTLS", "the TLS handshake failed"),
     (r"Errno -\d", "the host name cannot be resolved"),

@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kvshim.admin.status import Cause, Health, Severity
+from kvshim.base.blocking_calls import BlockingCalls
 from kvshim.config.model import NotifyConfig
 from kvshim.notifications import ledger_file, notifier
 from kvshim.notifications.component import Notifications
@@ -109,6 +110,7 @@ async def site(tmp_path, monkeypatch):
 
     made = Site(tmp_path)
     monkeypatch.setattr(asyncio, "to_thread", inline)
+    monkeypatch.setattr(BlockingCalls, "run", lambda _self, work, _seconds: inline(work))
     monkeypatch.setattr(notifier, "time", asyncio.get_running_loop())
     monkeypatch.setattr(Recipients, "_run_worker", made.deliver)
     made.start(*IDS)

@@ -171,7 +171,8 @@ def test_command_of_a_refusal_is_its_advice_and_is_not_repeated_at_its_end(recei
     error = StartupError(with_advice("bad", DataComparison(rejoin="run `it`")))
     sender(receiver, tmp_path).report_exit(error)
     assert "`it`" in receiver.messages[0].body.partition("What to do:")[2]
-    problems = [entry.problem for entry in load_ledger(tmp_path).values() if entry.problem]
+    ledger = asyncio.run(load_ledger(tmp_path))
+    problems = [entry.problem for entry in ledger.values() if entry.problem]
     assert "`it`" not in compose(Occasion.RESOLVED, problems, "", "").body
 
 

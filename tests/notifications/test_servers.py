@@ -128,12 +128,13 @@ async def test_each_target_of_a_line_gets_a_message_once(receiver, line):
         line.format(f"ntfy://{receiver.address}", "?mode=private&rto=60")
     )
     receiver.refused_topics = {"gone"}
+    receiver.body = b'{"code": 40301}'
     outbox, trial = MessageOutbox(Recipients(receiver.notify_file)), Message("trial", "b", "info")
     await outbox.begin_round()
     assert await outbox.send(MESSAGE)
     outbox.end_pause()
     await outbox.retry(trial)
-    assert outbox.failures
+    assert outbox.failures[0].endswith(" 403")
     receiver.refused_topics = set()
     outbox.end_pause()
     await outbox.retry(trial)
