@@ -200,7 +200,7 @@ def test_repair_gives_up_on_a_hung_share_and_works_afterwards(share, new_node, h
     wait_on_nodes(lambda: node.ask("KV/Range", request, rpc_pb2.RangeResponse).count, node.tail)
 
 
-def test_node_serves_while_its_certificates_and_keys_hang(share, new_node):
+def test_node_serves_while_its_certificates_keys_and_urls_hang(share, new_node):
     authority = Authority(share.server)
     own, crl = authority.issue("member"), authority.revoke()
     tls = ssl.create_default_context(cafile=authority.ca_file)
@@ -216,24 +216,27 @@ def test_node_serves_while_its_certificates_and_keys_hang(share, new_node):
         with urllib.request.urlopen(*request, timeout=10, context=tls) as answer:
             return answer.status == 200
 
-    node.flags += (
-        *(f"--listen-client-urls={url}", f"--advertise-client-urls={url}"),
-        *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
-        *(f"--{name}-file={share.path / file.name}" for name, file in files.items()),
-    )
-    node.start()
-    wait_for(node, LogEvent.BACKUP_COPIED)
+    with Receiver(share.server) as receiver:
+        files |= {"notify": receiver.notify_file, "heartbeat-url": receiver.heartbeat_file}
+        node.flags += (
+            *(f"--listen-client-urls={url}", f"--advertise-client-urls={url}"),
+            *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
+            *(f"--{name}-file={share.path / file.name}" for name, file in files.items()),
+        )
+        node.start()
+        wait_for(node, LogEvent.BACKUP_COPIED)
+        run("notify", "test", f"--data-dir={node.data}")
 
-    share.hang()
-    warnings = wording("tls.files_hang"), wording("tls.credentials_hang")
-    wait_on_nodes(lambda: write() and says(causes(node), *warnings), node.tail)
-    assert http_get(f"http://127.0.0.1:{node.metrics}/metrics", 30)[0] == 200
+        share.hang()
+        warnings = wording("tls.files_hang"), wording("tls.credentials_hang")
+        wait_on_nodes(lambda: write() and says(causes(node), *warnings), node.tail)
+        assert http_get(f"http://127.0.0.1:{node.metrics}/metrics", 30)[0] == 200
 
-    authority.revoke(own)
-    share.mount_afresh()
-    wait_on_nodes(lambda: not any(says(causes(node), each) for each in warnings), node.tail)
-    with pytest.raises((ConnectionError, ssl.SSLError, urllib.error.URLError)):
-        wait_until(lambda: not write(), 30)
+        authority.revoke(own)
+        share.mount_afresh()
+        wait_on_nodes(lambda: not any(says(causes(node), each) for each in warnings), node.tail)
+        with pytest.raises((ConnectionError, ssl.SSLError, urllib.error.URLError)):
+            wait_until(lambda: not write(), 30)
 
 
 def test_status_warns_of_a_joiner_with_a_bare_mount_point(share, new_node, monkeypatch):
