@@ -61,11 +61,16 @@ class Row:
         return f"| {' | '.join(cells)} | {', then '.join(failover)} |"
 
 
-def delaying(sync_ms: int) -> list[str]:
-    """Return a launcher that delays every sync. With -D, the started process is the server."""
+def sync_delay(sync_ms: int) -> list[str]:
+    """Return strace's options that delay every sync."""
     syncs = "fsync,fdatasync"
     inject = f"inject={syncs}:delay_exit={sync_ms * 1000}"
-    return ["strace", "-Dfqq", "--seccomp-bpf", "-o/dev/null", f"-etrace={syncs}", f"-e{inject}"]
+    return ["-o/dev/null", f"-etrace={syncs}", f"-e{inject}"]
+
+
+def delaying(sync_ms: int) -> list[str]:
+    """Return a launcher that delays every sync. With -D, the started process is the server."""
+    return ["strace", "-Dfqq", "--seccomp-bpf", *sync_delay(sync_ms)]
 
 
 def probing(members: Sequence[Member]) -> Probe:
