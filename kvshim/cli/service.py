@@ -62,6 +62,9 @@ USER: Final = "kvshim"
 _HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 """Directories that the unit hides from the program."""
 
+_PROTECTED: Final = ("/boot/", "/efi/", "/etc/", "/usr/")
+"""Directories that are read-only even with ProtectSystem=full."""
+
 _SYSTEM_FOLDERS: Final = (
     *("/", "/boot", "/etc", "/media", "/mnt", "/opt", "/run", "/srv"),
     *("/usr", "/usr/local", "/var", "/var/lib", "/var/log"),
@@ -377,5 +380,7 @@ def _drop_in_sections(data_dir: Path, user: str, backup_to: str) -> Iterator[str
     if data_dir != SERVICE_DATA_DIR:
         yield f"StateDirectory=\nReadWritePaths={quoted(data_dir)}\n"
     folder = backup_to.removeprefix("file://")
-    if folder.startswith("/"):
+    if folder.startswith(_PROTECTED):
         yield f"ReadWritePaths=-{quoted(Path(folder))}\n"
+    elif folder.startswith("/"):  # systemd would hang with a share in ReadWritePaths= (ADR 0053)
+        yield "ProtectSystem=full\n"

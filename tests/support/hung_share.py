@@ -23,6 +23,7 @@ needs_share = pytest.mark.skipif(
 
 _UNCACHED = "-oattr_timeout=0,entry_timeout=0,negative_timeout=0"
 _CLOSE_ASKS_SERVER = ("--multithreaded", "--enable-lock-forwarding")
+BINDFS = ("bindfs", "-f", _UNCACHED, *_CLOSE_ASKS_SERVER)
 
 
 class Share:
@@ -46,7 +47,7 @@ class Share:
 
     def mount(self) -> None:
         """The daemon dies with the calling thread, so that a killed test leaves nothing hung."""
-        bindfs = ["bindfs", "-f", _UNCACHED, *_CLOSE_ASKS_SERVER, str(self.server), str(self.path)]
+        bindfs = [*BINDFS, str(self.server), str(self.path)]
         self._daemons.append(subprocess.Popen(["setpriv", "--pdeathsig=KILL", *bindfs]))
         wait_until(self._is_mounted, 30)
 

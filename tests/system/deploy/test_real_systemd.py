@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 
 from conformance.real_cluster import cgroups
+from kvshim.cli import service
 from kvshim.cli.systemd import UNIT
 from tests.support.datastore import REPOSITORY
 from tests.support.debian import succeed
+from tests.support.hung_share import BINDFS, needs_share
 from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
@@ -61,6 +63,29 @@ class Container:
         """As the package does at an upgrade."""
         (self.units / UNIT).write_text(unit + FROM_THE_CHECKOUT + settings)
         self.run(f"systemctl daemon-reload; systemctl restart {UNIT} || ! cat /run/units/log")
+
+
+class ContainerShare:
+    """As `hung_share.Share`, but mounted in the container, whose end ends all hangs."""
+
+    PATH, SERVER = "/var/mnt/nas", "/var/server"
+
+    def __init__(self, container: Container) -> None:
+        self._run, self._daemon = container.run, ""
+        self._run(f"mknod /dev/fuse c 10 229; mkdir -p {self.PATH}")
+        self._run(f"install -d -o nobody {self.SERVER} {self.SERVER}/kvshim")
+
+    def mount(self) -> None:
+        command = " ".join((*BINDFS, self.SERVER, self.PATH))
+        self._daemon = self._run(f"{command} >/dev/null 2>&1 & echo $!")
+        wait_until(lambda: self.PATH in self._run("cat /proc/mounts"), 30)
+
+    def mount_afresh(self) -> None:
+        self._run(f"umount --lazy --no-canonicalize {self.PATH}")
+        self.mount()
+
+    def hang(self) -> None:
+        self._run(f"kill -STOP {self._daemon}")
 
 
 @pytest.fixture
@@ -121,3 +146,73 @@ def test_service_gets_more_cpu_than_all_pods_and_than_all_other_services(contain
     used = {name: seconds(name) - then for name, then in before.items()}
     print(used)
     assert all(used[UNIT] > 1.5 * used[name] > 0 for name in neighbours)
+
+
+@pytest.fixture
+def share(container):
+    return ContainerShare(container)
+
+
+def start_with_backups(container, unit, folder, override=""):
+    drop_in = "".join(service._drop_in_sections(service.SERVICE_DATA_DIR, service.USER, folder))
+    settings = f"Environment=KVSHIM_BACKUP_TO={folder}\nTimeoutStartSec=40\n"
+    container.restart(unit + drop_in + override, settings)
+
+
+def back_up(container, folder):
+    """The running process must do it, and the backup must arrive on the share's server."""
+    now = f"timeout 30 {KVSHIM} backup now --data-dir=/var/lib/kvshim >>/run/units/log 2>&1"
+    log = container.units / "log"
+    wait_until(lambda: container.run(f"{now} || echo failed") == "", 50, log.read_text)
+    on_server = folder.replace(ContainerShare.PATH, ContainerShare.SERVER)
+    container.run(f"{KVSHIM} backup verify {on_server}")
+    assert container.show("NRestarts") == "0"
+
+
+@needs_share
+@pytest.mark.parametrize("subfolder", ["", "/kvshim"])
+def test_service_starts_on_a_hung_share(container, unit, share, subfolder):
+    share.mount()
+    share.hang()
+    start_with_backups(container, unit, share.PATH + subfolder)
+    share.mount_afresh()
+    back_up(container, share.PATH + subfolder)
+
+
+@needs_share
+def test_service_uses_a_share_that_is_mounted_afresh(container, unit, share):
+    share.mount()
+    start_with_backups(container, unit, folder := f"{share.PATH}/kvshim")
+    back_up(container, folder)
+    share.hang()
+    share.mount_afresh()
+    back_up(container, folder)
+
+
+@needs_share
+def test_service_uses_a_share_that_is_mounted_after_its_start(container, unit, share):
+    start_with_backups(container, unit, folder := f"{share.PATH}/kvshim")
+    share.mount()
+    back_up(container, folder)
+
+
+@needs_share
+def test_manuals_stricter_sandbox_survives_a_hung_share(container, unit, share):
+    advice = "[Service]\nProtectSystem=strict\nReadWritePaths=/mnt\n"
+    assert advice in (REPOSITORY / "docs/deploying.md").read_text()
+    folder, override = f"{share.PATH}/kvshim", advice.replace("/mnt", "/var/mnt")
+    share.mount()
+    start_with_backups(container, unit, folder, override)
+    back_up(container, folder)
+    container.run(f"test ! -w /proc/{container.show('MainPID')}/root/var; systemctl stop {UNIT}")
+    share.hang()
+    start_with_backups(container, unit, folder, override)
+    share.mount_afresh()
+    back_up(container, folder)
+
+
+def test_sandbox_lets_the_spawner_drop_the_nodes_descriptors(container, unit):
+    container.restart(unit)
+    tables = f"/proc/{container.show('MainPID')}/task/*/fd"
+    sizes = container.run(f"for table in {tables}; do ls $table | wc -l; done").split()
+    assert sizes.count("1") == 1

@@ -79,6 +79,20 @@ def test_service_as_root_may_use_files_of_other_users():
 
 
 @pytest.mark.parametrize(
+    ("backup_to", "lines"),
+    [
+        ("s3://bucket", []),
+        ("/mnt/nas/kvshim", ["ProtectSystem=full"]),
+        ("file:///etcd-backups", ["ProtectSystem=full"]),
+        ("/usr/local/backups", [f"ReadWritePaths=-{service.quoted(Path('/usr/local/backups'))}"]),
+    ],
+)
+def test_sandbox_opens_only_for_a_backup_folder(backup_to, lines):
+    made = "".join(service._drop_in_sections(service.SERVICE_DATA_DIR, "kvshim", backup_to))
+    assert made.splitlines() == ["[Service]", "User=kvshim", *lines]
+
+
+@pytest.mark.parametrize(
     ("flags", "advises"),
     [
         ([], True),
