@@ -49,8 +49,8 @@ def parse(address: str) -> dict[str, str]:
             " postgresql://USER@HOST:PORT/DATABASE, with libpq parameters only"
         ) from None
     parameters = {name: str(value) for name, value in found.items() if value is not None}
-    host, numeric = (_setting(name, parameters, os.environ) for name in ("host", "hostaddr"))
-    if numeric and not host and not _uses_service(parameters, os.environ):
+    host, numeric = (setting(name, parameters, os.environ) for name in ("host", "hostaddr"))
+    if numeric and not host and not uses_service(parameters, os.environ):
         parameters["host"] = numeric  # libpq verifies a certificate only against `host`
     return parameters | own
 
@@ -72,9 +72,9 @@ def with_defaults(
     }
     if file := chosen.pop(url_file.PARAMETER, ""):
         chosen |= _credentials(Path(file)).get()
-    if "," in _setting("host", chosen, environment):
+    if "," in setting("host", chosen, environment):
         chosen.setdefault("target_session_attrs", "read-write")
-    if not _uses_service(chosen, environment):
+    if not uses_service(chosen, environment):
         chosen |= _tls_defaults(chosen, environment)
     return make_conninfo(**chosen)
 
@@ -98,7 +98,7 @@ def _current_credentials(file: Path) -> dict[str, str]:
 
 def _tls_defaults(chosen: Mapping[str, str], environment: Mapping[str, str]) -> dict[str, str]:
     host, address, mode, roots = (
-        _setting(name, chosen, environment)
+        setting(name, chosen, environment)
         for name in ("host", "hostaddr", "sslmode", "sslrootcert")
     )
     defaults = {}
@@ -114,11 +114,11 @@ def _tls_defaults(chosen: Mapping[str, str], environment: Mapping[str, str]) -> 
     return defaults
 
 
-def _uses_service(chosen: Mapping[str, str], environment: Mapping[str, str]) -> bool:
+def uses_service(chosen: Mapping[str, str], environment: Mapping[str, str]) -> bool:
     return "service" in chosen or "PGSERVICE" in environment
 
 
-def _setting(name: str, chosen: Mapping[str, str], environment: Mapping[str, str]) -> str:
+def setting(name: str, chosen: Mapping[str, str], environment: Mapping[str, str]) -> str:
     """Return a parameter, falling back to its environment variable."""
     return chosen.get(name, environment.get(f"PG{name.upper()}", ""))
 

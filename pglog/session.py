@@ -26,6 +26,7 @@ from psycopg.conninfo import make_conninfo
 from pglog.connection_string import with_defaults
 from pglog.guard import OTHER_DATABASE, STILL_RUNNING, UNKNOWN_SETTING, Guard
 from pglog.identity import Stamp
+from pglog.libpq_files import check_files
 
 Value: TypeAlias = int | str | bytes | None
 Row: TypeAlias = tuple[Value, ...]
@@ -115,6 +116,7 @@ class PostgresSession:
         self.seconds = 5.0
         limit = max(2, round(connect_seconds))  # libpq's minimum
         try:
+            check_files(parameters, limit)
             # The defaults for TLS depend on the name, not on the address that it resolves to.
             conninfo = make_conninfo(with_defaults(parameters), **(address or {}))
             self._connection = psycopg.connect(conninfo, autocommit=True, connect_timeout=limit)

@@ -13,7 +13,13 @@ from typing import TYPE_CHECKING, Any, Final
 from obstore.store import ObjectStore as _Store
 from obstore.store import from_url
 
-from kvshim.backup.destination.object_settings import CLOUDS, client_of, config_of, tidy
+from kvshim.backup.destination.object_settings import (
+    CLOUDS,
+    client_of,
+    config_of,
+    has_identity,
+    tidy,
+)
 from kvshim.config.backup_url import CLOUD_FILES
 
 if TYPE_CHECKING:
@@ -43,11 +49,25 @@ class RequestTimes:
 
 LIMITS: Final = RequestTimes()
 
+_GCLOUD_LOGIN: Final = "~/.config/gcloud/application_default_credentials.json"
+
 
 def client_files() -> list[Path]:
-    """The files that the environment names, and that creating a client may read."""
+    """The files and folders that the environment names, and that creating a client may read."""
     variables = (*CLOUD_FILES, "AWS_CA_BUNDLE", "SSL_CERT_FILE")
-    return [Path(file) for file in map(os.environ.get, variables) if file]
+    folders = os.environ.get("SSL_CERT_DIR", "").split(os.pathsep)
+    return [Path(path) for path in (*map(os.environ.get, variables), *folders) if path]
+
+
+def _read_client_files(url: str) -> None:
+    """The library reads with the interpreter's lock. If a file hangs, let it hang here instead."""
+    paths = client_files()
+    if url.startswith("gs:") and not has_identity(os.environ, CLOUDS["gs"]):
+        paths.append(Path(os.path.expanduser(_GCLOUD_LOGIN)))
+    for path in paths:
+        with suppress(OSError):
+            for file in filter(os.path.isfile, path.iterdir() if path.is_dir() else [path]):
+                file.read_bytes()
 
 
 class Clients:
@@ -86,10 +106,7 @@ class Clients:
         vars(self).pop("large", None)
 
     def _create(self, seconds: float, options: ClientConfig | None = None, **s3: str) -> _Store:
-        # The library reads with the interpreter's lock. If a file hangs, let it hang here instead.
-        for file in filter(os.path.isfile, client_files()):
-            with suppress(OSError):
-                file.read_bytes()
+        _read_client_files(self._url)
         config: Any = self._config | (s3 if self._url.startswith("s3:") else {})
         client: Any = {**self._options, **self._limits.client(seconds), **(options or {})}
         retries = self._limits.retries(seconds)
