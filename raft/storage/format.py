@@ -19,6 +19,7 @@ from typing import Final
 
 import apsw
 
+from raft.history import entry_crc as entry_crc  # noqa: PLC0414
 from raft.interface import Entry, EntryKind, Index, LogDamaged, LogError, MemberId, Term
 
 TABLE_VERSION: Final = 2
@@ -119,15 +120,6 @@ _NOBODY: Final = MemberId(0)
 def insert_sql(rows: int) -> str:
     """Return one INSERT statement for up to 64 rows: each waits for the interpreter lock."""
     return "INSERT INTO entries VALUES " + ",".join(["(?,?,?,?,?)"] * rows)
-
-
-def entry_crc(index: int, term: int, data: bytes, kind: int) -> int:
-    """Return the CRC-32 of an entry. It covers index and term, so a misplaced row is damage.
-
-    The kind NORMAL, which is 0, is not part of the sum, because version 1 had no kinds.
-    """
-    crc = zlib.crc32(data, zlib.crc32(struct.pack(">QQ", index, term)))
-    return zlib.crc32(bytes((kind & 0xFF,)), crc) if kind else crc
 
 
 @dataclass(frozen=True, slots=True)

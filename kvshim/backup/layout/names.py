@@ -21,6 +21,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final, Self
 
+from raft.history import Evidence, Mark, Verdict, compare_histories
+
 FULL_BACKUPS: Final = "copies/"
 BALLOT_BOXES: Final = "tie-breaker/"
 CHANGES: Final = "changes/"
@@ -63,10 +65,18 @@ class EntryName:
     term: int
     crc: int = 0
 
+    @property
+    def mark(self) -> Mark:
+        """The entry, for `compare_histories`."""
+        return Mark(self.index, self.term, self.crc)
+
+    def compare(self, other: EntryName) -> Verdict:
+        """Compare the histories in which these two entries are committed."""
+        return compare_histories(Evidence([self.mark]), Evidence([other.mark])).verdict
+
     def agrees(self, other: EntryName) -> bool:
         """Can both names refer to the same entry?"""
-        known = self.crc == other.crc or not self.crc or not other.crc
-        return (self.index, self.term) == (other.index, other.term) and known
+        return self.index == other.index and self.compare(other) is not Verdict.FORKED
 
     def __str__(self) -> str:
         return f"{self.index:020}-{self.term}-{self.crc:08x}"

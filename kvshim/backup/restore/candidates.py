@@ -14,12 +14,11 @@ from kvshim.backup.layout import catalog
 from kvshim.backup.layout.changes import decode_changes
 from kvshim.backup.layout.encryption import KeyFileError, keyring_in
 from kvshim.backup.layout.histories import History, not_replaced, read_histories, relatives
-from kvshim.backup.layout.position import PART_BYTES, read_following
 from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.layout.times import format_time
-from raft.core.types import Compacted
-from raft.interface import Index, LogError
-from raft.storage.log_reader import read_after
+from raft.history import MARKS_MAX, Evidence, HistoryComparison, Mark, Verdict, compare_histories
+from raft.interface import LogError
+from raft.storage.log_reader import marks_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +51,7 @@ async def find_backups(
     forks = [each for each in others if each is not latest and not each.is_dismissed]
     head = replace(Restorable.of(latest), surplus=await _surplus(destination, latest, after))
     return [
-        (head, await _differs(destination, latest, own, key_file)),
+        (head, (await _compare(destination, latest, own, key_file)).is_forked),
         *((Restorable.of(each), True) for each in forks),
     ]
 
@@ -74,31 +73,32 @@ def _may_be_own(history: History, own: OwnHistory) -> bool:
     )
 
 
-async def _differs(
+async def _compare(
     destination: Destination, history: History, own: OwnHistory, key_file: str
-) -> bool:
-    """Do the backups contradict the last committed entries that both they and the log hold?"""
-    if (path := own.log_path) is None:
-        return False
+) -> HistoryComparison:
+    """Compare the last committed entries that both the backups and the log hold, if readable."""
     index = min(own.committed, history.latest.end.entry.index)
     begun = [each for each in history.restorable_timelines if each.first_index <= index]
-    if not begun:
-        return False
+    if (path := own.log_path) is None or not begun:
+        return HistoryComparison(Verdict.UNKNOWN)
     timeline = await catalog.with_changes(destination, begun[-1], index, index)
     ends = [each.name.at for each in timeline.full_backups]
     ends += [each.last for each in timeline.changes]
-    with suppress(Compacted, LogError):
-        at = max((each for each in ends if each.index <= index), default=None)
-        if at and await asyncio.to_thread(read_following, path, at, at.index) is None:
-            return True
-    for name in [each for each in timeline.changes if each.first <= index < each.last.index][:1]:
-        with suppress(Compacted, LogError, KeyFileError, DestinationError):
+    sent = [each.mark for each in sorted(ends) if each.index <= index][-MARKS_MAX:]
+    logged: list[Mark] = []
+    for last in {index, *(each.index for each in sent[-1:])}:
+        with suppress(LogError):
+            logged += await asyncio.to_thread(marks_in, path, last)
+    by_names = compare_histories(Evidence(logged), Evidence(sent))
+    if by_names.is_forked or by_names.is_same_through(index):
+        return by_names
+    for name in [each for each in timeline.changes if each.first <= index <= each.last.index][:1]:
+        with suppress(KeyFileError, DestinationError):
             data = await destination.get(timeline.folder + name.file)
             keys = await keyring_in(key_file)
             cipher = await asyncio.to_thread(timeline.cipher, keys)
-            sent = await asyncio.to_thread(decode_changes, name, data, cipher)
-            before = Index(name.first - 1)
-            part = await asyncio.to_thread(read_after, path, before, Index(index), PART_BYTES)
-            pairs = zip(sent.entries, part.entries if part else (), strict=False)
-            return any((one.term, one.data) != (other.term, other.data) for one, other in pairs)
-    return False
+            changes = await asyncio.to_thread(decode_changes, name, data, cipher)
+            sent += [
+                Mark.of(each) for each in changes.entries if 0 <= index - each.index < MARKS_MAX
+            ]
+    return compare_histories(Evidence(logged), Evidence(sent))

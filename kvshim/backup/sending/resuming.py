@@ -10,13 +10,16 @@ from enum import Enum, auto
 from typing import Final
 
 from kvshim.backup.layout.markers import HistoryId
-from kvshim.backup.layout.position import Position, read_following
+from kvshim.backup.layout.names import EntryName
+from kvshim.backup.layout.position import Position
 from kvshim.backup.sending.host import BackupHost, NotCaughtUp
 from kvshim.backup.work.job_reports import (
     FoundHistory,
 )
 from raft.core.types import Compacted
-from raft.interface import ProposalDropped
+from raft.history import Verdict
+from raft.interface import Index, ProposalDropped
+from raft.storage.log_reader import read_after
 
 LEADER_SECONDS_MAX: Final = 5.0
 
@@ -38,8 +41,17 @@ class _Log(Enum):
     """The result of looking up a history's last entry in the log."""
 
     HOLDS = auto()
+    MAY_HOLD = auto()
+    """It has that index and term, but the entry is empty or has no checksum."""
     DIFFERS = auto()
     TRUNCATED = auto()
+
+
+_BY_VERDICT: Final = {
+    Verdict.SAME: _Log.HOLDS,
+    Verdict.UNKNOWN: _Log.MAY_HOLD,
+    Verdict.FORKED: _Log.DIFFERS,
+}
 
 
 async def resume(
@@ -57,7 +69,8 @@ async def resume(
     verdicts = []
     for each in (*own, *old):
         verdicts.append(verdict := await _compare(host, each.position))
-        if verdict is _Log.HOLDS:
+        has_forked = _Log.DIFFERS in verdicts[: len(own)]
+        if verdict is _Log.HOLDS or (verdict is _Log.MAY_HOLD and not has_forked):
             history = each.history or known or (_fork(founding) if own else HistoryId(founding))
             return Resumed(history, each, each.position)
     if not own:
@@ -90,7 +103,11 @@ async def _compare(host: BackupHost, position: Position | None) -> _Log:
         if host.log_status().commit_index < at.index:
             raise NotCaughtUp("this member's log is behind the backups")
     try:
-        part = await asyncio.to_thread(read_following, host.log_path, at, at.index)
+        part = await asyncio.to_thread(
+            read_after, host.log_path, Index(at.index), Index(at.index), 0
+        )
     except Compacted:
         return _Log.TRUNCATED if at.term <= host.log_status().term else _Log.DIFFERS
-    return _Log.DIFFERS if part is None else _Log.HOLDS
+    if part is None:
+        return _Log.DIFFERS
+    return _BY_VERDICT[at.compare(EntryName(at.index, part.previous_term, part.previous_crc))]

@@ -28,8 +28,8 @@ from kvshim.store.backend.files import remove_database
 from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 from raft.core.types import Compacted
-from raft.interface import EntryKind, Index, LogError, Term
-from raft.storage.format import entry_crc
+from raft.history import Verdict
+from raft.interface import Index, LogError
 from raft.storage.log_reader import read_after
 
 ANSWER_SECONDS_MAX: Final = 8.0
@@ -112,11 +112,12 @@ class _Rebuild:
             own = self._own_entry(Index(named.index))
             if own is None or not own.crc or not named.crc:
                 continue
-            if own != named:
+            verdict = own.compare(named)
+            if verdict is Verdict.FORKED:
                 raise DestinationError(
                     f"they are of another history: entry {named.index} differs from the raft log's"
                 )
-            if own.crc != entry_crc(Index(own.index), Term(own.term), b"", EntryKind.NORMAL):
+            if verdict is Verdict.SAME:
                 return named
             empty = empty or named
         if empty is None or len(self._histories) > 1:

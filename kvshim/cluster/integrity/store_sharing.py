@@ -21,14 +21,14 @@ from kvshim.logs import LogEvent
 from kvshim.store.backend.datadir import RAFT_NAME
 from raft.core.messages import InstallSnapshot
 from raft.core.ready import SnapshotOrder
-from raft.core.types import Compacted
+from raft.history import Evidence, Mark, compare_histories
 from raft.interface import Index, LogError, MemberId, StateMachine
 from raft.snapshots import SnapshotSender
-from raft.storage.log_reader import read_after
+from raft.storage.log_reader import marks_in
 from raft.transport.options import CallPeer
 
 COMPARED_ENTRIES: Final = 8
-"""One is too few: a leader's first entry is empty, and so has the same checksum in any history."""
+"""At least this many are compared, since the last ones may be uncommitted."""
 
 
 class OtherHistory(KvshimError):
@@ -43,27 +43,11 @@ async def compare_logs(
     Returns its applied index. Raises `OtherHistory`, and as `MemberCalls.ask` does.
     """
     theirs = await calls.ask(member, APPLIED_ENTRIES, last)
-    ours = await asyncio.to_thread(_last_entries, log_path, min(last, theirs.applied))
-    for (index, term, crc), (_, own_term, own_crc) in zip(theirs.entries, ours, strict=False):
-        is_other_entry = term == own_term and 0 != crc != own_crc != 0
-        # After the commit index, a later leader may have replaced this member's entries.
-        if is_other_entry or (term != own_term and index <= committed):
-            raise OtherHistory(f"its history differs from this member's at entry {index}")
+    ours = await asyncio.to_thread(marks_in, log_path, min(last, theirs.applied), COMPARED_ENTRIES)
+    applied = Evidence([Mark(*each) for each in theirs.entries])
+    if (found := compare_histories(Evidence(ours, committed), applied)).is_forked:
+        raise OtherHistory(f"its history differs from this member's at entry {found.index}")
     return theirs.applied
-
-
-def _last_entries(log_path: Path, last: int) -> list[tuple[int, int, int]]:
-    """See `AppliedEntries.entries`. Blocks; raises `LogError`."""
-    found = []
-    for index in range(last, max(0, last - COMPARED_ENTRIES), -1):
-        try:
-            part = read_after(log_path, Index(index), Index(index), 0)
-        except Compacted:
-            break
-        if part is None:
-            raise LogError(f"{log_path} has no entry {index}")
-        found.append((index, int(part.previous_term), part.previous_crc))
-    return found
 
 
 class StoreSharing:
@@ -92,10 +76,12 @@ class StoreSharing:
     async def _applied_entries(self, last: int) -> AppliedEntries:
         applied, log_path = self._context.store.applied_index, self._context.data_dir / RAFT_NAME
         try:
-            entries = await asyncio.to_thread(_last_entries, log_path, min(last, applied))
+            marks = await asyncio.to_thread(
+                marks_in, log_path, min(last, applied), COMPARED_ENTRIES
+            )
         except LogError as error:
             raise MemberRefused(str(error)) from error
-        return AppliedEntries(applied, entries)
+        return AppliedEntries(applied, [(each.index, each.term, each.crc) for each in marks])
 
     async def _share(self, request: StoreRequest, caller: CallPeer) -> Empty:
         if request.member != caller.member_id:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import ssl
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, Final, Generic, Protocol, TypeVar
@@ -169,6 +169,8 @@ class LogEndRequest:
     index: int = 0
     term: int = 0
     crc: int = 0
+    earlier: Sequence[Sequence[int]] = ()
+    """If that entry is empty: (index, term, crc) of those before it, back to one with data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,6 +187,8 @@ class LogEndReply:
     """The log has another entry in that place. A checksum would help to guess a stored value."""
     leads_pair: bool = False
     """It leads with a tie-breaker. If its partner is stopped, it has won that."""
+    has_fork: bool = False
+    """It has recorded a fork, and follows no leader."""
 
 
 LOG_END: Final = MemberCall(

@@ -12,6 +12,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from kvshim.base.text import shell
+from raft.history import Evidence, compare_histories
 
 ACCEPT_LOSS: Final = "--accept-data-loss"
 
@@ -215,4 +216,5 @@ class DataComparison:
 
 def have_forked(one: End, one_committed: int, other: End, other_committed: int) -> bool:
     """Does the newer of two logs lack an entry that the other one has committed?"""
-    return one.entry < other_committed if one > other else other.entry < one_committed
+    newer, committed = (one, other_committed) if one > other else (other, one_committed)
+    return compare_histories(Evidence(end=newer.entry), Evidence(committed=committed)).is_forked

@@ -14,7 +14,6 @@ from dataclasses import replace
 from typing import Final
 
 from kvshim.backup.destination.destinations import redacted_url
-from kvshim.backup.layout.position import entry_in
 from kvshim.backup.restore.candidates import find_backups
 from kvshim.base.errors import BEFORE_ADVICE, DataLost, KvshimError
 from kvshim.base.text import shell
@@ -37,6 +36,7 @@ from kvshim.node.startup.member_survey import MemberAnswer, ask_members, outside
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import DataDir
 from raft.interface import LogError
+from raft.storage.log_reader import marks_in
 
 SECONDS_MAX: Final = 5.0
 
@@ -157,8 +157,9 @@ def _listed(answers: Sequence[MemberAnswer]) -> list[Peer]:
 async def _last_committed(local: LocalData) -> LogEndRequest:
     if (path := local.history.log_path) is not None:
         with suppress(LogError):
-            if entry := await asyncio.to_thread(entry_in, path, local.history.committed):
-                return LogEndRequest(entry.index, entry.term, entry.crc)
+            if marks := await asyncio.to_thread(marks_in, path, local.history.committed):
+                last, *earlier = [(each.index, each.term, each.crc) for each in marks]
+                return LogEndRequest(*last, earlier)
     return LogEndRequest()
 
 

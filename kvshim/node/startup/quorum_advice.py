@@ -15,8 +15,6 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.status import Cause
-from kvshim.backup.layout.names import EntryName
-from kvshim.backup.layout.position import entry_in
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.joined import Peer
@@ -28,7 +26,9 @@ from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.logs import LogEvent
 from kvshim.store.apply.members import founding_of
 from kvshim.store.backend.datadir import RAFT_NAME
+from raft.history import Evidence, Mark, compare_histories
 from raft.interface import LogError, LogStatus
+from raft.storage.log_reader import marks_in
 from raft.storage.summary import term_in
 from raft.transport import CallRefused
 
@@ -91,18 +91,21 @@ class QuorumAdvice:
     async def _log_end(self, request: LogEndRequest) -> LogEndReply:
         context = self._context
         status, registry, end = context.log.status(), context.registry, End(0, 0)
-        path, asked = context.data_dir / RAFT_NAME, None
+        path = context.data_dir / RAFT_NAME
+        logged: list[Mark] = []
         holds = any(each.id == registry.own_id for each in registry.holders)
         if holds and not context.alarms.own_corrupt and not self._is_damaged():
             try:
                 end = await asyncio.to_thread(_durable_end, path, status)
                 if 0 < request.index <= end.entry:
-                    asked = await asyncio.to_thread(entry_in, path, request.index)
+                    logged = await asyncio.to_thread(marks_in, path, request.index)
             except (LogError, OSError):
                 raise CallRefused("refused", "the log cannot be read") from None
         # Only a deposed leader's uncommitted entries may differ from a committed one.
-        may_differ = end.term < request.term and status.commit_index < request.index
-        committed = EntryName(request.index, request.term, request.crc)
+        final = status.commit_index if end.term < request.term else None
+        committed = [Mark(request.index, request.term, request.crc)]
+        committed += [Mark(*each) for each in request.earlier]
+        found = compare_histories(Evidence(logged, final), Evidence(committed))
         return LogEndReply(
             end.term,
             end.entry,
@@ -110,7 +113,7 @@ class QuorumAdvice:
             self._awaits_refill(),
             self._machine.data_dir,
             self._machine.is_service,
-            asked is not None and not may_differ and not asked.agrees(committed),
+            found.is_forked,
             context.leadership.leads and bool(status.membership.ballots),
         )
 

@@ -35,6 +35,7 @@ from kvshim.store.mvcc.store import read_store_state
 from kvshim.store.mvcc.view import ReadView
 from raft.core.ready import Ready
 from raft.core.types import NOBODY, HardState, Role
+from raft.history import Evidence, Mark, compare_histories
 from raft.interface import Index, Membership, SnapshotMeta, Term
 from raft.storage.database import LogOptions
 from raft.storage.log_storage import LogStorage
@@ -109,9 +110,10 @@ class LostStore:
         index, term, membership = check_copy(
             path, self.store_options, lambda session: read_store_state(session, self._check_content)
         )
-        meets_log = self._term_at(index) == term
-        is_later = index > self.committed and term >= (self._term_at(self.committed) or 0)
-        if not meets_log and not (from_leader and is_later):
+        last, logged = Mark(index, term), self._marks(index, self.committed)
+        found = compare_histories(Evidence([last]), Evidence(logged, self.committed))
+        meets_log = last in logged
+        if found.is_forked or not (meets_log or (from_leader and index > self.committed)):
             raise StorageError(f"its last entry, {index} of term {term}, is not in this log")
         snapshot = SnapshotMeta(Index(index), Term(term), membership)
         return StoreCopy(path, snapshot, meets_log, source)
@@ -149,8 +151,10 @@ class LostStore:
         action = f"copied the store from {copy.source}" if copy else "created an empty store"
         end_repair(data_dir.path, Part.STORE, action)
 
-    def _term_at(self, index: int) -> Term | None:
-        return term_in(self.data_dir.raft_path, index, self.log_options)
+    def _marks(self, *indexes: int) -> list[Mark]:
+        """Without checksums, since a store has none of its entries; see `compare_logs`."""
+        terms = {each: term_in(self.data_dir.raft_path, each, self.log_options) for each in indexes}
+        return [Mark(index, term) for index, term in terms.items() if term is not None]
 
     def _check_content(self, view: ReadView) -> Membership:
         # A cluster that is bootstrapped again with the same flags has the same ids.
