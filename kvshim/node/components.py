@@ -381,7 +381,8 @@ def _machine(
         sync_seconds=reports.sync_seconds,
         is_awaited=context.proposer.awaits,
     )
-    return ApplyMachine(store, hooks, storage.generations)
+    is_front_end = bool(context.config.datastore_endpoint)
+    return ApplyMachine(store, hooks, storage.generations, checks_copies=is_front_end)
 
 
 def _store_hooks(core: _Core, components: Components) -> StoreHooks:

@@ -24,6 +24,7 @@ from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import SCRATCH
 from kvshim.store.mvcc.hashing import hash_all
+from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 
@@ -117,6 +118,8 @@ class Verification:
             on_progress = self._start_progress("Fetching the full backup")
             await fetch_full_backup(destination, timeline, backup, cipher, path, on_progress)
             with opened_store(path, SCRATCH) as store:
+                if damage := find_damage(store):
+                    return VerificationResult(backup, problem=f"its store is damaged ({damage})")
                 if _hash(store) != manifest.content_hash:
                     return VerificationResult(
                         backup, problem="its content does not match its manifest"

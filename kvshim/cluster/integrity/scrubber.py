@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from kvshim.base.errors import StorageError, StoreNotOpened
+from kvshim.base.errors import StorageError
 from kvshim.store.mvcc.scrub import Damage, Readable, Scrub
 
 FIRST_PASS_SECONDS = 600.0
@@ -43,25 +43,24 @@ class Scrubber:
 
     async def run(self) -> None:
         """Run one pass soon after the start, then one every interval."""
-        await self._sleep(min(FIRST_PASS_SECONDS, self._interval_seconds))
+        soon = min(FIRST_PASS_SECONDS, self._interval_seconds)
+        await self._sleep(soon)
         while True:
-            await self._pass()
-            await self._sleep(self._interval_seconds)
+            try:
+                await self._pass()
+            except StorageError:  # no sign of damage, such as a lack of file descriptors
+                await self._sleep(soon)
+            else:
+                await self._sleep(self._interval_seconds)
 
     async def _pass(self) -> None:
         scrub = Scrub(self._store)
-        while not scrub.finished:
-            is_unreadable = False
-            try:
-                found = await self._step(scrub)
-            except StoreNotOpened:  # nothing was read, so the step is repeated
-                found = []
-            except StorageError as error:  # SQLite cannot read past this damage
-                found, is_unreadable = [Damage(scrub.location, str(error))], True
-            if found:
-                self.damaged_total += len(found)
-                await self._on_damage(found)
-            if is_unreadable:
-                break
-            await self._sleep(STEP_INTERVAL_SECONDS)
+        try:
+            while not scrub.finished:
+                if found := await self._step(scrub):
+                    self.damaged_total += len(found)
+                    await self._on_damage(found)
+                await self._sleep(STEP_INTERVAL_SECONDS)
+        finally:
+            scrub.cancel()
         self.passes_total += 1

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvshim.base.errors import CorruptStore
 from kvshim.cluster.membership.context import MemberContext
+from kvshim.logs import LogEvent
 from kvshim.store.mvcc.scrub import Scrub
 
 ROWS_DAMAGED: Final = "stored data failed verification"
@@ -14,20 +14,13 @@ ROWS_DAMAGED: Final = "stored data failed verification"
 
 async def check_store(context: MemberContext) -> str:
     """What is wrong with the store; empty if it is intact. Raises `StorageError` if unknown."""
-    store, on_thread = context.store, context.reader.on_thread
-    scrub = Scrub(store)
-
-    def check_pages() -> str:
-        generation = store.enter()
-        try:
-            return generation.backend.quick_check()
-        finally:
-            generation.leave()
-
+    scrub = Scrub(context.store)
     try:
         while not scrub.finished:
-            if await on_thread(scrub.step):
+            if found := await context.reader.on_thread(scrub.step):
+                place, reason = found[0].location, found[0].reason
+                context.logger.error(LogEvent.DAMAGE_FOUND, place=place, reason=reason)
                 return ROWS_DAMAGED
-        return "a page failed SQLite's integrity check" if await on_thread(check_pages) else ""
-    except CorruptStore as error:
-        return str(error)
+    finally:
+        scrub.cancel()
+    return ""

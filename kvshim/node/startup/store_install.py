@@ -30,7 +30,7 @@ from kvshim.store.backend.repairs import (
     has_unfinished_repair,
     keep_damaged,
 )
-from kvshim.store.mvcc.scrub import first_damage
+from kvshim.store.mvcc.integrity_check import refuse_damage
 from kvshim.store.mvcc.store import read_store_state
 from kvshim.store.mvcc.view import ReadView
 from raft.core.ready import Ready
@@ -157,6 +157,7 @@ class LostStore:
         return [Mark(index, term) for index, term in terms.items() if term is not None]
 
     def _check_content(self, view: ReadView) -> Membership:
+        refuse_damage(view)
         # A cluster that is bootstrapped again with the same flags has the same ids.
         founders = self.note.founders
         founding = founding_id((Member(id=each) for each in founders), founders)
@@ -165,8 +166,6 @@ class LostStore:
             raise StorageError("its store belongs to another cluster")
         if all(member.id != self.log.member_id for member in members_of(view)):
             raise StorageError("its store does not list this member")
-        if (damage := first_damage(view)) is not None:
-            raise StorageError(f"its store is damaged too: {damage.reason}")
         return membership_of(view)
 
 

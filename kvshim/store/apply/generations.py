@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from kvshim.base.errors import StorageError
 from kvshim.base.files import rename_durably
@@ -20,9 +21,24 @@ from kvshim.store.backend.copying import check_copy
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import BackendOptions
+from kvshim.store.mvcc.integrity_check import refuse_damage
 from kvshim.store.mvcc.store import read_store_state
 from kvshim.store.mvcc.view import ReadView
 from raft.interface import Index, LogError, Membership, SnapshotMeta
+
+REJECTED: Final = "rejected a snapshot: "
+"""Tells the sender that the content was at fault, not the transfer. Released versions send these
+words too."""
+
+
+def check_snapshot(path: Path, options: BackendOptions) -> tuple[int, int, Membership]:
+    """Check all of a copy; returns its index, term and members. Raises `StorageError`."""
+    return check_copy(path, options, lambda session: read_store_state(session, _checked_members))
+
+
+def _checked_members(view: ReadView) -> Membership:
+    refuse_damage(view)
+    return membership_of(view)
 
 
 class Generations:
@@ -45,47 +61,28 @@ class Generations:
         self._accepted: dict[int, SnapshotMeta] = {}
         self._on_opened = on_opened
 
-    def accept(
-        self,
-        path: Path,
-        snapshot: SnapshotMeta,
-        applied: Index,
-        check: Callable[[ReadView], None] | None = None,
-    ) -> int:
+    def accept(self, path: Path, snapshot: SnapshotMeta, applied: Index) -> int:
         """Check a file in the same file system and make it a generation, durably.
 
         Returns its number. The file is moved. A snapshot that is a generation already is not added
-        again. Raises `LogError` when the file does not hold `snapshot`, and leaves it to the
-        caller. `check` may raise `StorageError` to refuse it.
+        again. Raises `LogError` when the file is damaged or does not hold `snapshot`, and leaves it
+        to the caller.
         """
         try:
             with self._lock:
-                return self._accept(path, snapshot, applied, check)
+                return self._accept(path, snapshot, applied)
         except StorageError as error:
-            raise LogError(f"rejected a snapshot: {error}") from error
+            raise LogError(f"{REJECTED}{error}") from error
         except OSError as error:
             raise LogError(f"cannot save the snapshot: {error.strerror or error}") from error
 
-    def _accept(
-        self,
-        path: Path,
-        snapshot: SnapshotMeta,
-        applied: Index,
-        check: Callable[[ReadView], None] | None,
-    ) -> int:
-        def read(view: ReadView) -> Membership:
-            if check is not None:
-                check(view)
-            return membership_of(view)
-
+    def _accept(self, path: Path, snapshot: SnapshotMeta, applied: Index) -> int:
         self._remove_superseded(applied)
         for generation, known in self._accepted.items():
             if known == snapshot:
                 remove_database(path)
                 return generation
-        index, term, membership = check_copy(
-            path, self._options, lambda session: read_store_state(session, read)
-        )
+        index, term, membership = check_snapshot(path, self._options)
         if (index, term) != (snapshot.index, snapshot.term):
             raise StorageError(
                 f"the file is at index {index}, term {term}; expected index {snapshot.index}, term"

@@ -37,7 +37,7 @@ from kvshim.store.apply.auth import load_auth
 from kvshim.store.apply.commands import Command
 from kvshim.store.apply.dispatch import Applier
 from kvshim.store.apply.entries import UnreadableCommand, read_entry
-from kvshim.store.apply.generations import Generations
+from kvshim.store.apply.generations import Generations, check_snapshot
 from kvshim.store.apply.hooks import ApplyHooks, BatchTiming
 from kvshim.store.apply.members import apply_change, members_of, membership_of
 from kvshim.store.apply.outcome import BatchOutcome, Effect, StoreReplaced
@@ -47,9 +47,7 @@ from kvshim.store.apply.short_commands import LONE_OPERATIONS_MAX, keys_of, shor
 from kvshim.store.apply.states import ApplyState
 from kvshim.store.backend.copying import keep_compaction_cursor
 from kvshim.store.mvcc.events import Event
-from kvshim.store.mvcc.scrub import first_damage
 from kvshim.store.mvcc.store import Store, read_store_state
-from kvshim.store.mvcc.view import ReadView
 from raft.interface import (
     ConfChange,
     Entry,
@@ -100,15 +98,22 @@ class ApplyMachine:
     """Implements `raft.interface.StateMachine` on the store.
 
     The totals count what was applied since the start, and any thread may read them. Without
-    `generations` the machine accepts no snapshots.
+    `generations` the machine accepts no snapshots. `checks_copies` is for a log that drops entries
+    in favour of a snapshot that no receiver has checked yet.
     """
 
     def __init__(
-        self, store: Store, hooks: ApplyHooks, generations: Generations | None = None
+        self,
+        store: Store,
+        hooks: ApplyHooks,
+        generations: Generations | None = None,
+        *,
+        checks_copies: bool = False,
     ) -> None:
         self._store = store
         self._hooks = hooks
         self._generations = generations
+        self._checks_copies = checks_copies
         self.auth = AuthRegistry(AuthState())
         with store.read() as view:
             self._applier = Applier.of(view, self.auth)
@@ -341,18 +346,22 @@ class ApplyMachine:
         try:
             index, term, members = self._store.copy(path, membership_of)
             keep_compaction_cursor(path, self._store.backend.options)
+            if self._checks_copies:
+                self._check_copy(path)
         except StorageError as error:
             raise LogError(str(error)) from error
         return SnapshotMeta(Index(index), Term(term), members)
 
-    def accept(self, path: Path, snapshot: SnapshotMeta) -> int:
-        """Make a snapshot's file a generation that is not yet in use. Raises `LogError`.
+    def _check_copy(self, path: Path) -> None:
+        try:
+            check_snapshot(path, self._store.backend.options)
+        except CorruptStore as error:
+            self._hooks.on_corrupt(error)
+            raise
 
-        While applying is held, the snapshot is to replace a damaged store. Then every row is
-        checked, so that the replacement has no damage.
-        """
-        check = refuse_damage if self._held else None
-        return self._required_generations.accept(path, snapshot, self.applied_index(), check)
+    def accept(self, path: Path, snapshot: SnapshotMeta) -> int:
+        """Check a snapshot's file, and make it a generation, not yet in use. Raises `LogError`."""
+        return self._required_generations.accept(path, snapshot, self.applied_index())
 
     def install(self, generation: int, snapshot: SnapshotMeta) -> None:
         """Continue from an accepted generation. It contains the queued entries up to its index."""
@@ -509,10 +518,3 @@ class ApplyMachine:
         self.deletions_total += batch.deletions
         commits = self._store.commit_seconds()
         self._hooks.on_batch(BatchTiming(len(entries), self._batch_seconds, commits))
-
-
-def refuse_damage(view: ReadView) -> None:
-    """Raise `StorageError` if a row differs from what was written."""
-    damage = first_damage(view)
-    if damage is not None:
-        raise StorageError(f"the leader's store is damaged at {damage.location}: {damage.reason}")

@@ -151,14 +151,16 @@ class Backend:
             self.checkpointer.wake()
         return found
 
-    def quick_check(self) -> str:
-        """The first structural error that SQLite finds in the file, or "". Reads the whole file."""
+    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
+        """`Session.check_pages`, on a new connection, which has no page cached. Any thread."""
         session = self._open_reader()
+        ticket = self.gate.enter_copy()
         try:
-            row = session.one("PRAGMA quick_check(1)")
+            return session.check_pages(is_cancelled)
         finally:
             session.close()
-        return "" if row == ("ok",) else str(row and row[0])
+            self.gate.leave_copy(ticket)
+            self.checkpointer.wake()
 
     # --- transactions ------------------------------------------------------------------------
 
@@ -336,7 +338,7 @@ class Backend:
     def _open_reader(self) -> Session:
         try:
             return open_reader(self.path, self.options.vfs, self.options.page_cache_bytes)
-        except apsw.Error as error:
+        except (apsw.Error, UnicodeDecodeError) as error:
             raise storage_error(error) from error
 
     def _on_commit(self, _db: apsw.Connection, _name: str, wal_frames: int) -> int:

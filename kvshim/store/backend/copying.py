@@ -106,8 +106,8 @@ def _open_copy(path: Path, vfs: str | None) -> apsw.Connection:
 
 
 def check_copy(path: Path, options: BackendOptions, inside: Callable[[Session], _T]) -> _T:
-    """Check that a file is a complete kv.db of a known format, make it durable, and return what
-    `inside` reads.
+    """Check that a file is a kv.db of a known format, make it durable, and return what `inside`
+    reads. That must check the content first (`mvcc.integrity_check.refuse_damage`).
 
     Afterwards the file needs no WAL beside it. Raises `StorageError`.
     """
@@ -117,8 +117,6 @@ def check_copy(path: Path, options: BackendOptions, inside: Callable[[Session], 
             session.db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0)
             if examine(path, session.db):
                 raise StorageError(f"{path} is an empty database")
-            if (result := session.db.pragma("quick_check")) != "ok":
-                raise StorageError(f"{path} is corrupt: {result}")
             session.db.pragma("journal_mode", "WAL")
             found = inside(session)
         finally:
@@ -126,7 +124,7 @@ def check_copy(path: Path, options: BackendOptions, inside: Callable[[Session], 
         if any(side.exists() for side in side_files(path)):
             raise StorageError(f"{path} is in use by another program")
         sync(path)
-    except apsw.Error as error:
+    except (apsw.Error, UnicodeDecodeError) as error:
         raise storage_error(error) from error
     except (StartupError, OSError) as error:
         raise StorageError(f"cannot use {path}: {error}") from error

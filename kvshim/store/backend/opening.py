@@ -81,17 +81,21 @@ def _errors(path: Path) -> Iterator[None]:
         raise _refusal(error)(f"cannot open {path}: {error.strerror or error}") from error
 
 
-def _refusal(error: BaseException | None) -> type[StartupError]:
+def _refusal(error: BaseException) -> type[StartupError]:
+    return UnusableStore if is_damage(error) else StartupError
+
+
+def is_damage(error: BaseException | None) -> bool:
     """Tell damage from a lack of permissions, space or descriptors, which no copy would fix."""
     match error:
         case CorruptStore() | apsw.SQLError() | OSError(errno=errno.EIO | errno.EBADMSG):
-            return UnusableStore
-        case apsw.IOError() if getattr(error, "extendedresult", 0) in _READ_ERRORS:
-            return UnusableStore
+            return True
+        case apsw.IOError():
+            return getattr(error, "extendedresult", 0) in _READ_ERRORS
         case StorageError():
-            return _refusal(error.__cause__)
+            return is_damage(error.__cause__)
         case _:
-            return StartupError
+            return False
 
 
 def _is_made(path: Path, options: BackendOptions) -> bool:
@@ -132,7 +136,8 @@ def examine(path: Path, db: apsw.Connection) -> bool:
             f"{path} has format version {version}, but this binary only supports up to"
             f" {FORMAT_VERSION}: upgrade kvshim; the data was not modified"
         )
-    if db.execute(schema.READ_STATE).fetchone() is None:
+    state = db.execute(schema.READ_STATE).fetchone()
+    if state is None or not all(isinstance(number, int) for number in state):
         raise UnusableStore(
             f"{path} is corrupt: its current revision is missing. The file was not modified;"
             " replace this member or restore a backup (docs/recovery.md)"

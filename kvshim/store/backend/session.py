@@ -7,7 +7,7 @@ close the iterator.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -27,6 +27,9 @@ CACHE_KEPT_BYTES: Final = 256 << 10
 
 READER_LENGTH_MAX: Final = 256 << 20
 """Bytes of one value or one joined chunk on a reading connection. Longer results fail."""
+
+_CANCEL_STEPS: Final = 50_000
+"""Instructions of SQLite between two calls of a progress handler, each of which takes the GIL."""
 
 
 def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
@@ -103,6 +106,18 @@ class Session:
                 cursor.close()
         except (apsw.Error, UnicodeDecodeError) as error:
             raise storage_error(error) from error
+
+    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
+        """The first error that SQLite finds in the pages and indexes, or "". Reads the whole file.
+
+        Fails soon after `is_cancelled` returns True.
+        """
+        self._db.set_progress_handler(is_cancelled, _CANCEL_STEPS)
+        try:
+            found = str(self.all("PRAGMA integrity_check(1)")[0][0])
+        finally:
+            self._db.set_progress_handler(None)
+        return "" if found == "ok" else found.splitlines()[-1]
 
     def changes(self) -> int:
         """Rows changed by the last statement."""

@@ -292,21 +292,6 @@ DELETE_VERSIONS: Final = "DELETE FROM history WHERE id IN (SELECT value FROM jso
 DELETE_ENDED: Final = """DELETE FROM ended WHERE (key, create_id) IN (SELECT h.key, h.create_id
     FROM json_each(?1) ids CROSS JOIN history h ON h.id = ids.value WHERE h.deleted)"""
 
-# --- scrubbing: ?1 where the last slice ended, ?2 how many rows -----------------------------------
-
-# The rows of the table, and whether the index has each of them.
-SCRUB_VERSIONS: Final = """SELECT id, create_id, version, lease, deleted, crc,
-    CAST(key AS BLOB), CAST(head AS BLOB), CAST(tail AS BLOB), CAST(value AS BLOB),
-    EXISTS (SELECT 1 FROM history i INDEXED BY history_life
-        WHERE i.create_id = h.create_id AND i.id = h.id)
-    FROM history h NOT INDEXED WHERE id > ?1 ORDER BY id LIMIT ?2"""
-
-# Live keys beside the versions that they name.
-SCRUB_LIVE: Final = """SELECT k.key, v.key IS k.key AND v.create_id IS k.create_id
-        AND v.version IS k.version AND v.lease IS k.lease AND v.deleted IS 0
-        AND length(v.head) + length(v.value) + length(v.tail) IS k.size
-    FROM kv k LEFT JOIN history v ON v.id = k.id WHERE k.key > ?1 ORDER BY k.key LIMIT ?2"""
-
 # --- hashing: ?1 last id of the compact revision, ?2 of the one hashed, ?3 of "alive at", ---------
 # --- ?4 where the last slice ended
 

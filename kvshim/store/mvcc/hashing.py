@@ -177,7 +177,14 @@ def hash_all(view: ReadView) -> int:
 
 def hash_rest(view: ReadView, history_hash: int) -> int:
     """`hash_all`, given the hash of the history up to the newest revision."""
-    pieces = [b"revision", struct.pack(">qq", view.revision, view.compact_revision), b"lease"]
+    return hash_small_tables(
+        view, extend(history_hash, b"revision" + struct.pack(">q", view.revision))
+    )
+
+
+def hash_small_tables(view: ReadView, start: int = 0) -> int:
+    """Hash what has no checksums: the compact revision, leases, alarms, users and roles."""
+    pieces = [struct.pack(">q", view.compact_revision), b"lease"]
     pieces += [struct.pack(">qqq", one.id, one.ttl, one.remaining_ttl) for one in view.leases()]
     pieces.append(b"alarm")
     pieces += [struct.pack(">Qq", member, kind) for member, kind in view.alarms()]
@@ -185,4 +192,4 @@ def hash_rest(view: ReadView, history_hash: int) -> int:
     if auth is not None:
         pieces += [b"auth", struct.pack(">?q", auth.enabled, auth.revision)]
         pieces += [*auth.users, *auth.roles]
-    return int(extend(history_hash, b"".join(pieces)))
+    return int(extend(start, b"".join(pieces)))

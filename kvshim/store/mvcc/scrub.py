@@ -1,28 +1,33 @@
-"""Finds damage: reads every stored version again, slowly, and compares it with its checksum.
+"""The whole check of a store: its pages, its rows, and that its tables agree in both directions.
 
-A scrub goes through `history` and then `kv` in steps, each a short read of its own. Every version
-must have the checksum that it was written with, encode to the stored bytes, and be found through
-the index. Every live key must name a version that agrees with it. A mismatch means that this
-member's disk changed what was written; `kvshim.cluster.integrity` handles it. A reader thread.
+SQLite checks the pages and its own indexes, in one long read. The other steps are short reads of
+bounded size, and each holds within its snapshot, so writes and compactions may run between them.
+A mismatch means that a disk changed or lost what was written (docs/adr/0011). One thread at a time.
 """
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from kvshim.store.backend import statements as sql
+from kvshim.base.errors import StorageError
+from kvshim.store.backend import scrub_statements as sql
+from kvshim.store.backend.opening import is_damage
+from kvshim.store.backend.schema import HAS_AUTH
 from kvshim.store.backend.version_ids import revision_of, sub_of
 from kvshim.store.mvcc.encoding import checksum, encode_deletion, encode_put
+from kvshim.store.mvcc.store import REVISIONS_SKIPPED
 from kvshim.store.mvcc.view import ReadView
 
 STEP_ROWS: Final = 128
+STEP_BYTES: Final = 4 << 20
 
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """One damaged row, described for the operator."""
+    """One finding, described for the operator. `reason` names no key: notifications quote it."""
 
     location: str
     reason: str
@@ -34,67 +39,111 @@ class Readable(Protocol):
     def read(self) -> AbstractContextManager[ReadView]:
         """A snapshot."""
 
+    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
+        """See `Session.check_pages`."""
+
 
 class Scrub:
-    """One pass over the store. Call `step` until `finished`, with pauses in between."""
+    """One pass over the store. Call `step` until `finished`."""
 
     def __init__(self, store: Readable) -> None:
         self._store = store
-        self._after_id: int | None = 0
-        self._after_key: bytes | None = b""
-        self.rows_total = 0
-        self.damage_total = 0
-
-    @property
-    def finished(self) -> bool:
-        """True when all rows were checked."""
-        return self._after_id is None and self._after_key is None
-
-    @property
-    def location(self) -> str:
-        """The position of the next step, for the operator."""
-        if self._after_id is not None:
-            return f"key versions starting at revision {revision_of(self._after_id)}"
-        return f"live keys starting at {self._after_key!r}"
+        self._steps = self._all_steps()
+        self._is_cancelled = False
+        self._newest_id = 0
+        """Later versions are left to the next pass, or writes could keep this one from ending."""
+        self._after_id = 0
+        self.finished = False
+        self.versions_total = 0
 
     def step(self) -> list[Damage]:
-        """Check some rows. Raises `StorageError` where SQLite itself finds damage."""
-        if self._after_id is not None:
-            damage = self._step_versions(self._after_id)
-        elif self._after_key is not None:
-            damage = self._step_live(self._after_key)
-        else:
-            damage = []
-        self.damage_total += len(damage)
-        return damage
+        """Check a part of the store.
 
-    def _step_versions(self, after_id: int) -> list[Damage]:
-        with self._store.read() as view:
-            rows = view.rows(sql.SCRUB_VERSIONS, (after_id, STEP_ROWS))
-        self.rows_total += len(rows)
-        self._after_id = rows[-1][0] if len(rows) == STEP_ROWS else None
-        damage = []
-        for row in rows:
-            reason = _what_is_wrong(row)
-            if reason:
-                location = f"revision {revision_of(row[0])}.{sub_of(row[0])}"
-                damage.append(Damage(location, reason))
-        return damage
+        Raises `StorageError` for a failure that is no sign of damage; the pass cannot continue.
+        """
+        try:
+            found = next(self._steps, None)
+        except StorageError as error:
+            if not is_damage(error):
+                raise
+            return [Damage("the file", str(error))]
+        self.finished = found is None
+        return found or []
 
-    def _step_live(self, after_key: bytes) -> list[Damage]:
+    def cancel(self) -> None:
+        """Make a long step fail soon. Any thread."""
+        self._is_cancelled = True
+
+    def _was_cancelled(self) -> bool:
+        return self._is_cancelled
+
+    def _all_steps(self) -> Iterator[list[Damage]]:
+        if problem := self._store.check_pages(self._was_cancelled):
+            yield [Damage("the file", f"SQLite's integrity check failed: {problem}")]
+            return
+        yield self._check_small_tables()
+        while self._after_id < self._newest_id:
+            yield self._check_versions()
+        for statement, reason in (
+            (sql.LIVE_KEYS, "the key's row does not match its latest stored version"),
+            (sql.ENDED_KEYS, "the deleted key's row does not match its stored deletion"),
+        ):
+            after = b""
+            while True:
+                last, wrong = self._row(statement, (after, STEP_ROWS))
+                yield [] if wrong is None else [Damage(f"key {wrong!r}", reason)]
+                if last is None or last <= after:
+                    break
+                after = last
+
+    def _row(self, statement: str, parameters: tuple[Any, ...]) -> tuple[Any, ...]:
         with self._store.read() as view:
-            rows = view.rows(sql.SCRUB_LIVE, (after_key, STEP_ROWS))
-        self.rows_total += len(rows)
-        self._after_key = rows[-1][0] if len(rows) == STEP_ROWS else None
-        return [
-            Damage(f"key {key!r}", "the key's row does not match its latest stored version")
-            for key, agrees in rows
-            if not agrees
-        ]
+            return view.rows(statement, parameters)[0]
+
+    def _check_small_tables(self) -> list[Damage]:
+        checks = [sql.SMALL_TABLES]
+        with self._store.read() as view:
+            if view.rows(HAS_AUTH, ()):
+                checks.append(sql.AUTH_TABLES)
+            is_valid = all(view.rows(check, ())[0][0] for check in checks)
+            self._newest_id = view.rows(sql.NEWEST_ID, ())[0][0]
+            revision, compact_revision = view.revision, view.compact_revision
+        if not is_valid:
+            return [Damage("the small tables", "a row has an impossible value")]
+        newest = max(1, revision_of(self._newest_id))
+        # Every revision after the last compaction has a version, except skipped ones.
+        missing = 0 if revision <= compact_revision else revision - newest
+        if newest > revision or 0 < missing < REVISIONS_SKIPPED:
+            reason = (
+                f"the latest key version has revision {newest}, but the store is at revision"
+                f" {revision}"
+            )
+            return [Damage("the current revision", reason)]
+        return []
+
+    def _check_versions(self) -> list[Damage]:
+        found: list[Damage] = []
+        after, size = self._after_id, 0
+        self._after_id = self._newest_id
+        with (
+            self._store.read() as view,
+            closing(view.iterate(sql.VERSIONS, (after, STEP_ROWS))) as rows,
+        ):
+            for row in rows:
+                version_id: int = row[0]
+                self._after_id = max(version_id, after + 1)
+                self.versions_total += 1
+                if reason := _what_is_wrong(row):
+                    where = f"revision {revision_of(version_id)}.{sub_of(version_id)}"
+                    found.append(Damage(f"{where} of key {row[6]!r}", reason))
+                size += len(row[7]) + len(row[9])
+                if size >= STEP_BYTES:
+                    break
+        return found
 
 
 def first_damage(view: ReadView) -> Damage | None:
-    """Check all rows of a database in one snapshot, up to the first damaged one."""
+    """Check a whole database in one snapshot, up to the first finding. Raises `StorageError`."""
     scrub = Scrub(_SingleView(view))
     while not scrub.finished:
         if damage := scrub.step():
@@ -109,11 +158,16 @@ class _SingleView:
     def read(self) -> AbstractContextManager[ReadView]:
         return nullcontext(self.view)
 
+    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
+        return self.view.check_pages(is_cancelled)
+
 
 def _what_is_wrong(row: tuple[Any, ...]) -> str | None:
-    version_id, create_id, version, lease, deleted, crc, key, head, tail, value, indexed = row
+    version_id, create_id, version, lease, deleted, crc, key, head, tail, value, typed, linked = row
     if checksum(head, tail, value) != crc:
         return "the row's checksum does not match"
+    if not typed:
+        return "a column of the row has the wrong type"
     revision = revision_of(version_id)
     if deleted:
         expected = encode_deletion(key, revision), b""
@@ -121,6 +175,6 @@ def _what_is_wrong(row: tuple[Any, ...]) -> str | None:
         expected = encode_put(key, revision_of(create_id), revision, version, value, lease)
     if (head, tail) != expected:
         return "the row's columns do not match its encoded form"
-    if not indexed:
-        return "the row is missing from the index"
+    if not linked:
+        return "neither the key's row nor its next version continues this version"
     return None

@@ -147,6 +147,14 @@ class Store:
         finally:
             generation.leave()
 
+    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
+        """See `Backend.check_pages`."""
+        generation = self.enter()
+        try:
+            return generation.backend.check_pages(is_cancelled)
+        finally:
+            generation.leave()
+
     def report_failure(self, generation: Generation | None, error: BaseException) -> None:
         """Report a read's error if it shows damage, unless that database has been replaced."""
         if isinstance(error, CorruptStore) and generation is self._generation:

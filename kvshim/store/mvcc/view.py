@@ -356,6 +356,16 @@ class ReadView:
         """The rows of one of the backend's statements, for modules that read more than keys."""
         return self._session.all(statement, parameters)
 
+    def iterate(
+        self, statement: str, parameters: tuple[Any, ...]
+    ) -> Generator[tuple[Any, ...], None, None]:
+        """As `rows`, one at a time. The caller must close the iterator."""
+        return self._session.iterate(statement, parameters)
+
+    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
+        """See `Session.check_pages`."""
+        return self._session.check_pages(is_cancelled)
+
     # --- leases, alarms, meta ------------------------------------------------------------------
 
     def leases(self) -> list[LeaseRecord]:

@@ -10,6 +10,7 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
+import apsw
 import pytest
 
 from kvshim.base.errors import RevisionCompacted
@@ -111,7 +112,7 @@ def test_store_copy_blocks_no_writer_and_wal_is_reset_after_it(ahead: Member) ->
     assert ahead.failures == []
 
 
-@pytest.mark.parametrize("wrong", ["index", "term", "members", "bytes", "foreign", "cut"])
+@pytest.mark.parametrize("wrong", ["index", "term", "members", "bytes", "foreign", "cut", "key"])
 def test_snapshot_file_with_other_content_is_refused(
     ahead: Member, behind: Member, wrong: str
 ) -> None:
@@ -127,6 +128,10 @@ def test_snapshot_file_with_other_content_is_refused(
             snapshot = replace(snapshot, membership=Membership.of([7]))
         case "bytes":
             data[8 * 4096 : 9 * 4096] = b"\xa5" * 4096
+        case "key":
+            with closing(apsw.Connection(str(path))) as db:
+                db.execute("DELETE FROM kv WHERE key = (SELECT max(key) FROM kv)")
+            data = bytearray(path.read_bytes())
         case "foreign":
             data[68:72] = b"else"
         case "cut":

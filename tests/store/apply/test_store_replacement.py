@@ -108,7 +108,7 @@ async def test_damaged_replacement_store_is_refused(world: World) -> None:
     one = await world.follower()
     damage(await world.leader())
     with pytest.raises(
-        LogError, match=pattern(wording("apply.leaders_store_damaged", place="revision 5.0"))
+        LogError, match=pattern(wording("store.copy_damaged", reason=wording("store.row_checksum")))
     ):
         await adopt(world, one)
     one.machine.release()

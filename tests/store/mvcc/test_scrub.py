@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import random
 from pathlib import Path
 
 import pytest
 
 from kvshim.base.errors import StorageError
-from kvshim.store.mvcc.scrub import Damage, Scrub
+from kvshim.store.mvcc.scrub import STEP_BYTES, Damage, Scrub
 from tests.store.mvcc.conftest import Driver
-from tests.support.messages import pattern, says, wording
+from tests.support.messages import says, wording
 
 
 def scrub(driver: Driver) -> list[Damage]:
@@ -17,7 +18,6 @@ def scrub(driver: Driver) -> list[Damage]:
     faults: list[Damage] = []
     while not pass_.finished:
         faults.extend(pass_.step())
-    assert pass_.damage_total == len(faults)
     return faults
 
 
@@ -51,7 +51,7 @@ def test_scrub_of_intact_store_finds_nothing(filled: Driver) -> None:
             wording("store.row_checksum"),
         ),
         (
-            "UPDATE history SET key = 'text' WHERE id = 302 << 24",
+            "UPDATE history SET key = x'00' WHERE id = 302 << 24",
             "revision 302.0",
             wording("store.row_columns_differ"),
         ),
@@ -71,6 +71,29 @@ def test_scrub_of_intact_store_finds_nothing(filled: Driver) -> None:
             "key b'key250'",
             wording("store.row_link_wrong"),
         ),
+        (
+            "UPDATE history SET key = 'text' WHERE id = 302 << 24",
+            "revision 302.0",
+            wording("store.row_type"),
+        ),
+        (
+            "UPDATE history SET lease = 'x' WHERE id = 200 << 24",
+            "revision 200.0",
+            wording("store.row_type"),
+        ),
+        ("DELETE FROM kv WHERE id = 200 << 24", "revision 200.0", wording("store.row_unlinked")),
+        (
+            "DELETE FROM ended WHERE delete_id = 302 << 24",
+            "revision 302.0",
+            wording("store.row_unlinked"),
+        ),
+        ("INSERT INTO ended VALUES (x'7a', 5, 6)", "key b'z'", wording("store.row_ended_wrong")),
+        (
+            "INSERT INTO kv SELECT key, id, id, 1, 0, length(head) + length(value) FROM history"
+            " WHERE id = 2 << 24",
+            "key b'key000'",
+            wording("store.row_link_wrong"),
+        ),
     ],
 )
 def test_scrub_names_changed_row(filled: Driver, change: str, place: str, reason: str) -> None:
@@ -78,7 +101,7 @@ def test_scrub_names_changed_row(filled: Driver, change: str, place: str, reason
     writer.run(change)
     assert writer.changes() == 1
     faults = scrub(filled)
-    assert {fault.location for fault in faults} >= {place}
+    assert any(fault.location.startswith(place) for fault in faults)
     assert says(" ".join(fault.reason for fault in faults), reason)
 
 
@@ -90,7 +113,7 @@ def test_scrub_finds_flipped_bit(filled: Driver) -> None:
     filled.path.write_bytes(data)
     filled.reopen_after_damage()
     faults = scrub(filled)
-    assert [fault.location for fault in faults] == ["revision 202.0"]
+    assert [fault.location for fault in faults] == ["revision 202.0 of key b'key200'"]
 
 
 def test_overwritten_page_is_found_by_sqlite_or_scrub(filled: Driver) -> None:
@@ -100,5 +123,44 @@ def test_overwritten_page_is_found_by_sqlite_or_scrub(filled: Driver) -> None:
     data[page * 4096 : page * 4096 + 4096] = b"\xaa" * 4096
     Path(filled.path).write_bytes(data)
     filled.reopen_after_damage()
-    with pytest.raises(StorageError, match=pattern(wording("store.corrupt_while_running"))):
-        scrub(filled)
+    assert len(scrub(filled)) == 1
+
+
+def test_scrub_between_writes_and_compaction_slices_ends_and_finds_nothing(
+    filled: Driver, seed: int
+) -> None:
+    rng, running, passes = random.Random(seed), Scrub(filled.store), 0
+    while passes < 5:
+        for _ in range(4):
+            filled.txn(
+                *[("put", b"key%03d" % each, b"v", each % 2) for each in rng.sample(range(300), 10)]
+            )
+        first = rng.randrange(300)
+        filled.delete(b"key%03d" % first, b"key%03d" % (first + 20))
+        filled.compact(filled.store.revision - rng.randrange(20))
+        filled.store.run_upkeep()
+        assert running.step() == []
+        if running.finished:
+            running, passes = Scrub(filled.store), passes + 1
+
+
+def test_scrub_step_ends_after_a_few_large_values(driver: Driver) -> None:
+    for _ in range(6):
+        driver.put(b"large", bytes(STEP_BYTES // 4))
+    running = Scrub(driver.store)
+    while not running.versions_total:
+        running.step()
+    assert running.versions_total == 4
+
+
+def test_cancelled_scrub_leaves_its_long_read_and_finds_no_damage(driver: Driver) -> None:
+    with driver.store.write() as batch:
+        txn = batch.begin()
+        for number in range(3000):
+            txn.put(b"%d" % number, b"", 0)
+        txn.finish()
+    running = Scrub(driver.store)
+    running.cancel()
+    with pytest.raises(StorageError):
+        running.step()
+    assert not driver.store.backend.gate.copying

@@ -15,6 +15,7 @@ from kvshim.node.startup.storage import Storage
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.mvcc.hashing import hash_kv
+from kvshim.store.mvcc.integrity_check import find_damage
 from raft.storage.database import LogOptions
 from tests.support.databases import NO_POSTGRES
 from tests.support.postgres import find_programs
@@ -59,7 +60,9 @@ def test_each_released_member_has_all_data_in_its_own_files(name: str, tmp_path:
         with closing(DataDir.open(tmp_path / member)) as directory:
             storage = Storage.open_files(directory, LogOptions(), BackendOptions())
             with closing(storage.store), closing(storage.log):
+                assert find_damage(storage.store) == ""
                 replay(storage.log, storage.store)
+                assert find_damage(storage.store) == ""
                 assert len(storage.members()) == len(store.facts["members"])
                 with storage.store.read() as view:
                     assert view.revision == state["revision"]

@@ -1,0 +1,70 @@
+"""The statements of `kvshim.store.mvcc.scrub`: ?1 where the last step ended, ?2 how many rows.
+
+Damage can change the type of any value, and SQLite then compares it differently without an error.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+
+def _are(kind: str, columns: str) -> str:
+    return " AND ".join([f"typeof({column}) = '{kind}'" for column in columns.split()])
+
+
+def _in_all(table: str, condition: str) -> str:
+    return f"NOT EXISTS (SELECT 1 FROM {table} WHERE NOT ({condition}))"
+
+
+def _blobs(columns: str) -> str:
+    return ", ".join([f"ifnull(CAST({column} AS BLOB), x'')" for column in columns.split()])
+
+
+NEWEST_ID: Final = "SELECT ifnull(max(id), 0) FROM history"
+
+# These have no checksums, so only impossible values show.
+SMALL_TABLES: Final = f"""SELECT
+    {_in_all("state", "compacted <= compact_revision AND compact_revision <= revision")}
+    AND {_in_all("leases", _are("integer", "id ttl remaining_ttl"))}
+    AND {_in_all("alarms", _are("integer", "member type"))}
+    AND {_in_all("meta", _are("text", "name") + " AND " + _are("blob", "value"))}"""
+
+AUTH_TABLES: Final = f"""SELECT EXISTS (SELECT 1 FROM auth)
+    AND {_in_all("auth", _are("integer", "enabled revision"))}
+    AND {_in_all("auth_users", _are("blob", "name user"))}
+    AND {_in_all("auth_roles", _are("blob", "name role"))}"""
+
+# The last column: the version is followed by the next of its life, or else `kv` or `ended` names
+# it. Compaction leaves no gap, since a life loses its oldest versions first.
+VERSIONS: Final = f"""SELECT id, create_id, version, lease, deleted, crc,
+    {_blobs("key head tail value")},
+    {_are("integer", "create_id version lease deleted")} AND {_are("blob", "key head tail value")},
+    coalesce(
+        (SELECT NOT h.deleted AND n.key = h.key AND (n.deleted OR n.version = h.version + 1)
+            FROM history n WHERE n.create_id = h.create_id AND n.id > h.id ORDER BY n.id LIMIT 1),
+        h.id = CASE WHEN h.deleted
+            THEN (SELECT delete_id FROM ended e WHERE e.key = h.key AND e.create_id = h.create_id)
+            ELSE (SELECT k.id FROM kv k WHERE k.key = h.key) END)
+    FROM history h NOT INDEXED WHERE id > ?1 ORDER BY id LIMIT ?2"""
+
+
+def _keys(table: str, version_id: str, agrees: str) -> str:
+    """The step's last key, and its first that does not name the last version of its life.
+
+    One row, since each row takes the GIL.
+    """
+    return f"""SELECT CAST(max(k.key) AS BLOB), CAST(min(k.key) FILTER (WHERE NOT (
+            v.key IS k.key AND v.create_id IS k.create_id AND {agrees} AND NOT EXISTS (
+                SELECT 1 FROM history n WHERE n.create_id = v.create_id AND n.id > v.id))) AS BLOB)
+        FROM {table} k LEFT JOIN history v ON v.id = k.{version_id} WHERE k.key > ?1 AND k.key <=
+            (SELECT max(key) FROM (SELECT key FROM {table} WHERE key > ?1 ORDER BY key LIMIT ?2))"""
+
+
+LIVE_KEYS: Final = _keys(
+    "kv",
+    "id",
+    """v.version IS k.version AND v.lease IS k.lease AND v.deleted IS 0
+    AND length(v.head) + length(v.value) + length(v.tail) IS k.size""",
+)
+
+ENDED_KEYS: Final = _keys("ended", "delete_id", "v.deleted IS 1")
