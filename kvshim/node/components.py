@@ -300,6 +300,7 @@ def _context(
             logger=reports.logger,
         ),
         registry=bootstrapped.open_registry(proposer),
+        store_doubted=reports.store_doubted,
         version=version,
         alarms=alarms,
         limit_hits=LimitHits(reports.logger),

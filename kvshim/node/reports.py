@@ -5,6 +5,7 @@ Each method says on which thread it runs. All are quick.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
@@ -13,6 +14,7 @@ from kvshim.cluster.upkeep.alarms import alarm_name
 from kvshim.logs import LogEvent, Logger
 from kvshim.metrics.registry import Metrics
 from kvshim.node.slow_disk import SlowDisk
+from kvshim.store.apply.generations import REJECTED
 from kvshim.store.apply.hooks import BatchTiming
 from kvshim.store.apply.outcome import AlarmChanged
 from kvshim.store.mvcc.scrub import Damage
@@ -29,6 +31,7 @@ class Reports:
     member_id: str = ""
     disk: str = ""
     slow_disk: SlowDisk = field(default_factory=SlowDisk)
+    store_doubted: asyncio.Event = field(default_factory=asyncio.Event)
 
     def fsynced(self, seconds: float) -> None:
         """The log thread made a batch durable."""
@@ -49,6 +52,8 @@ class Reports:
     def snapshot_sent(self, member: int, index: int, reason: str) -> None:
         """A snapshot for another member arrived, or did not; event loop."""
         member_id = f"{member:x}"
+        if REJECTED in reason:
+            self.store_doubted.set()
         if reason:
             self.logger.warn(LogEvent.SNAPSHOT_FAILED, member_id=member_id, reason=reason)
         else:

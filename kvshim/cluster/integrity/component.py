@@ -13,7 +13,9 @@ from kvshim.base.component import first_of
 from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.scrubber import Scrubber
+from kvshim.cluster.integrity.store_survey import StoreSurvey
 from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.member_calls import COMPARE
 from kvshim.cluster.membership.peers import Peers
 from kvshim.store.apply.rolling_hash import RollingHash
 from kvshim.store.mvcc.scrub import Damage, Scrub
@@ -34,7 +36,8 @@ class Integrity:
         store, reader = context.store, context.reader
         self.corruption_handler = corruption_handler
         self._report = report
-        self.divergence = Divergence(context, peers, rolling, corruption_handler)
+        self._survey = StoreSurvey(context, peers, rolling, corruption_handler)
+        self.divergence = Divergence(context, self._survey, corruption_handler)
 
         def step(scrub: Scrub) -> Awaitable[list[Damage]]:
             return reader.on_thread(scrub.step)
@@ -45,12 +48,17 @@ class Integrity:
             self._on_damage,
             interval_seconds=context.config.scrub_interval_s,
         )
-        self.divergence.serve()
+        peers.calls.answer(COMPARE, self.divergence.handle_compare)
         corruption_handler.serve(self.divergence)
 
     async def run(self) -> None:
         """Compare and scrub until cancelled."""
-        await first_of(self.scrubber.run(), self.divergence.run(), *self.corruption_handler.jobs())
+        await first_of(
+            self.scrubber.run(),
+            self.divergence.run(),
+            self._survey.own_check.run(),
+            *self.corruption_handler.jobs(),
+        )
 
     async def stop(self) -> None:
         """Cancel a replacement in progress; the store is then either the old one or the new one."""

@@ -23,18 +23,18 @@ from raft.aio.futures import retrieve_error
 class ContentHash:
     """Computes the hash on a thread, by `on_thread`.
 
-    `is_replacing` is True while the store is being replaced.
+    `is_unfit` is True while the store must not be compared.
     """
 
     def __init__(
         self,
         store: Store,
         on_thread: Callable[[Callable[[], KeyValueHash]], Awaitable[KeyValueHash]],
-        is_replacing: Callable[[], bool],
+        is_unfit: Callable[[], bool],
     ) -> None:
         self._store = store
         self._on_thread = on_thread
-        self._is_replacing = is_replacing
+        self._is_unfit = is_unfit
         self._hashing: tuple[int, asyncio.Task[KeyValueHash]] | None = None
 
     async def handle(self, request: HashRequest) -> HashReply | None:
@@ -46,8 +46,8 @@ class ContentHash:
 
         The first call for a revision starts the computation.
         """
-        if self._is_replacing():
-            return HashReply(refused="the store is being replaced")
+        if self._is_unfit():
+            return HashReply(refused="the store cannot be compared now")
         if self._hashing is None or self._hashing[0] != revision:
             if revision > self._store.revision or (
                 self._hashing is not None and not self._hashing[1].done()
@@ -69,6 +69,6 @@ class ContentHash:
         """Raises `RevisionCompacted`, `StorageError`."""
         backend = self._store.backend
         found = await self._on_thread(lambda: hash_content(self._store, revision))
-        if self._store.backend is not backend or self._is_replacing():
+        if self._store.backend is not backend or self._is_unfit():
             raise StorageError("the store was replaced")
         return found

@@ -12,7 +12,6 @@ from typing import Protocol
 from kvshim.admin.calls import AdminHandler
 from kvshim.admin.status import Cause
 from kvshim.base.component import Job
-from kvshim.base.errors import CorruptStore
 from kvshim.cluster.integrity.divergence import CorruptMembers, Divergence
 
 
@@ -22,11 +21,6 @@ class CorruptionHandler(CorruptMembers, Protocol):
     @property
     def replaced_total(self) -> int:
         """How often this member's store was replaced since the node started."""
-        ...
-
-    @property
-    def is_damaged(self) -> bool:
-        """True while the store in use is known to be damaged."""
         ...
 
     def causes(self) -> Iterable[Cause]:
@@ -43,13 +37,6 @@ class CorruptionHandler(CorruptMembers, Protocol):
 
     def serve(self, divergence: Divergence) -> None:
         """Register the handlers of this member's calls. `divergence` checks a replaced store."""
-
-    def on_corrupt(self, error: CorruptStore) -> bool:
-        """Called when SQLite finds this member's store damaged, on any thread.
-
-        Returns True if the node can continue, False if it has to stop.
-        """
-        ...
 
     async def on_scrub_damage(self, reason: str, /) -> None:
         """Called when the scrubber finds damage; returns when it may continue."""

@@ -3,9 +3,12 @@
 It compares three kinds of hashes, each taken at a point that is the same on all members:
 
 - of the log's segments as they were applied (`store.apply.rolling_hash`). Members keep them in
-memory, so they are compared every few seconds; - of the history that each compaction read before it
-removed rows, likewise; - of the whole history on the disk at one revision. Members have to read it,
-so this is rare.
+  memory, so they are compared every few seconds;
+- of the history that each compaction read before it removed rows, likewise;
+- of the whole history and the small tables on the disk. Members have to read them, so this is rare.
+
+Evidence comes before votes: if hashes differ, each member checks its store, and one that fails
+repairs it. The others are then compared again.
 
 docs/adr/0011 gives the reasons. Event loop.
 """
@@ -21,28 +24,23 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, Protocol
 
-from kvshim.admin.calls import Empty
 from kvshim.base.errors import MemberIsNotLeader, RequestError
 from kvshim.base.periodic import run_periodically
-from kvshim.cluster.integrity.content_hash import ContentHash
 from kvshim.cluster.integrity.majority import (
     UNKNOWN_MEMBER,
     Disagreement,
     find_disagreement,
     is_outvoted,
 )
-from kvshim.cluster.integrity.polled_job import POLL_SECONDS, PolledJob
+from kvshim.cluster.integrity.polled_job import PolledJob
+from kvshim.cluster.integrity.store_check import OwnStore
+from kvshim.cluster.integrity.store_survey import COMPACTION, StoreSurvey
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.integrity_messages import (
     CompareReply,
     CompareRequest,
-    HashRequest,
-    StoreHashes,
 )
-from kvshim.cluster.membership.member_calls import COMPARE, CONTENT_HASH, HASHES
-from kvshim.cluster.membership.peers import Peers
 from kvshim.logs import LogEvent
-from kvshim.store.apply.rolling_hash import RollingHash
 
 CHECK_SECONDS: Final = 5.0
 
@@ -54,8 +52,7 @@ CONTENT_SECONDS_MIN: Final = 600.0
 CONTENT_SHARE: Final = 200
 """The whole history is read every ten minutes, and for at most a two-hundredth of the time."""
 
-CONTENT_SECONDS_MAX: Final = 1800.0
-"""How long a member may take to read the whole history."""
+SMALL_TABLES: Final = "the tables of leases, users and alarms"
 
 CONTENT_TRIES: Final = 4
 """A comparison is repeated when a compaction has removed the revision being compared."""
@@ -73,6 +70,8 @@ class StoreComparison:
     equal: frozenset[int]
     wrong: frozenset[int]
     unknown: frozenset[int]
+    point: str = ""
+    """Where the wrong ones differ."""
 
     @property
     def all_equal(self) -> bool:
@@ -80,13 +79,21 @@ class StoreComparison:
         return not self.wrong and not self.unknown
 
 
-class CorruptMembers(Protocol):
-    """The record of corrupt stores, which a comparison reads and updates."""
+@dataclass(frozen=True, slots=True)
+class _Difference:
+    """The hashes that these members took at one point differ."""
+
+    point: str
+    members: frozenset[int]
+    vote: Disagreement
 
     @property
-    def is_replacing(self) -> bool:
-        """True while this member's store is being replaced."""
-        ...
+    def is_tie(self) -> bool:
+        return UNKNOWN_MEMBER in self.vote.wrong
+
+
+class CorruptMembers(OwnStore, Protocol):
+    """The record of corrupt stores, which a comparison reads and updates."""
 
     def corrupt_members(self) -> AbstractSet[int]:
         """The members whose stores are known to be damaged or to differ."""
@@ -100,42 +107,30 @@ class CorruptMembers(Protocol):
 
 
 class Divergence:
-    """Compares the stores while this member leads, and gives other leaders this member's hashes."""
+    """Compares the stores while this member leads, or while its own alarm is active."""
 
     def __init__(
         self,
         context: MemberContext,
-        peers: Peers,
-        rolling: RollingHash,
+        survey: StoreSurvey,
         corruption_handler: CorruptMembers,
     ) -> None:
         self._store, self._registry, self._log = context.store, context.registry, context.log
         self._leadership, self._logger = context.leadership, context.logger
         self._every_seconds = context.config.corrupt_check_time_s
-        self._peers = peers
-        self._rolling = rolling
+        self._store_doubted = context.store_doubted
+        self._survey = survey
         self._corruption_handler = corruption_handler
-        self._contents = ContentHash(
-            context.store, context.reader.on_thread, lambda: corruption_handler.is_replacing
-        )
         self._comparing: defaultdict[int, PolledJob[StoreComparison]] = defaultdict(PolledJob)
         self._undecided_checks = 0
+        self._settled: set[str] = set()
+        """Compactions that differed only in versions which they removed."""
         self._comparison_lock = asyncio.Lock()
         self._content_seconds = 0.0
         self._content_due = 0.0
         self._has_raised_unknown = False
+        self._has_seen_unknown = False
         self.differences_total = 0
-
-    # -- answering other members
-
-    def serve(self) -> None:
-        """Register the handlers of this member's calls."""
-        self._peers.calls.answer(HASHES, self._handle_hashes)
-        self._peers.calls.answer(CONTENT_HASH, self._contents.handle)
-        self._peers.calls.answer(COMPARE, self.handle_compare)
-
-    async def _handle_hashes(self, _request: Empty) -> StoreHashes | None:
-        return self._own_hashes()
 
     async def handle_compare(self, request: CompareRequest) -> CompareReply | None:
         """As the leader, compare a repaired member with the others.
@@ -167,12 +162,12 @@ class Divergence:
         await run_periodically(self._step, CHECK_SECONDS, retry_on=(RequestError,))
 
     async def _step(self) -> None:
-        self._has_raised_unknown &= UNKNOWN_MEMBER in self._corruption_handler.corrupt_members()
-        if (
-            not self._leadership.leads
-            or len(self._registry.holders) < 2
-            or self._corruption_handler.is_replacing
-        ):
+        is_unknown = UNKNOWN_MEMBER in self._corruption_handler.corrupt_members()
+        if is_unknown and not self._has_seen_unknown:
+            self._store_doubted.set()  # a leader of 0.4.0 raises it without asking for checks
+        self._has_seen_unknown = is_unknown
+        self._has_raised_unknown &= is_unknown
+        if not self._leadership.leads or len(self._registry.holders) < 2 or self._survey.is_unfit():
             return
         await self._compare_hashes()
         if time.monotonic() >= self._content_due:
@@ -180,20 +175,15 @@ class Divergence:
             self._content_due = time.monotonic() + self._content_interval()
 
     async def compare(self) -> StoreComparison:
-        """Compare the whole history of all members, and raise the alarm about those that differ.
+        """Compare the whole stores of all members, and raise the alarm about those that differ.
 
         Raises `RequestError` if the alarms cannot be changed.
         """
         async with self._comparison_lock:
-            for _ in range(CONTENT_TRIES):
-                found = await self._compare_once()
-                if found is not None:
-                    break
-            else:
-                revision = int(self._store.revision)
-                return StoreComparison(revision, frozenset(), frozenset(), self._members())
-        if found.wrong:
-            await self._raise_alarms(found.wrong, point=f"revision {found.revision}")
+            found = await self._compare_stores(self._members())
+            if found.wrong - self._corruption_handler.corrupt_members():
+                found = await self._compare_stores(await self._survey.check(self._members()))
+        await self._raise_alarms(found.wrong, found.point)
         return found
 
     async def _confirm(self, request: CompareRequest) -> StoreComparison:
@@ -213,81 +203,69 @@ class Divergence:
 
     async def _compare_hashes(self) -> None:
         """Compare the hashes that members have without reading."""
-        hashes = await self._all_hashes()
-        found = {
-            point: disagreement
-            for point, values in _by_point(hashes).items()
-            if (disagreement := find_disagreement(values, self._members())).wrong
-        }
-        decided = [(p, d) for p, d in found.items() if UNKNOWN_MEMBER not in d.wrong]
-        if decided:
-            await self._raise_alarms(decided[0][1].wrong, decided[0][0])
-        elif found and UNKNOWN_MEMBER not in self._corruption_handler.corrupt_members():
-            await self._decide(*next(iter(found.items())))
-        else:
+        found = await self._new_difference(self._members())
+        if found is not None:
+            found = await self._new_difference(await self._survey.check(self._members()))
+        if found is None:
             self._undecided_checks = 0
+        elif found.is_tie:
+            await self._decide(found)
+        else:
+            await self._raise_alarms(found.vote.wrong, found.point)
 
-    async def _decide(self, point: str, disagreement: Disagreement) -> None:
-        """Compare the whole history, because the hashes at `point` have no majority."""
-        if (await self.compare()).wrong or self._corruption_handler.corrupt_members():
+    async def _new_difference(self, asked: AbstractSet[int]) -> _Difference | None:
+        """A difference of those hashes that has no alarm yet. One with a majority comes first."""
+        points = await self._survey.hashes(asked)
+        self._settled &= points.keys()
+        found = [
+            _Difference(point, frozenset(values), vote)
+            for point, values in points.items()
+            if point not in self._settled
+            and (vote := find_disagreement(values, self._members())).wrong
+        ]
+        first = min(found, key=lambda each: each.is_tie, default=None)
+        if first is None or first.vote.wrong <= self._corruption_handler.corrupt_members():
+            return None
+        return first
+
+    async def _decide(self, tie: _Difference) -> None:
+        """Compare the whole stores, because the hashes have no majority."""
+        found = await self.compare()
+        if found.wrong or self._corruption_handler.corrupt_members():
+            return
+        are_equal = tie.members <= found.equal
+        if are_equal and tie.point.startswith(COMPACTION):
+            self._settled.add(tie.point)
             return
         self._undecided_checks += 1
-        if disagreement.is_final or self._undecided_checks > UNDECIDED_CHECKS_MAX:
-            await self._raise_alarms(disagreement.wrong, point)
+        if (are_equal and tie.vote.is_final) or self._undecided_checks > UNDECIDED_CHECKS_MAX:
+            await self._raise_alarms(tie.vote.wrong, tie.point)
 
-    async def _compare_once(self) -> StoreComparison | None:
-        """None if the comparison has to be repeated at a later revision."""
-        began = time.monotonic()
-        revision = int(self._store.revision)
+    async def _compare_stores(self, asked: AbstractSet[int]) -> StoreComparison:
         members = self._members()
-        found = await self._all_contents(revision)
-        self._content_seconds = time.monotonic() - began
-        own = found.get(self._registry.own_id)
-        if own is None or any(answer[1] != own[1] for answer in found.values()):
-            return None  # all members, or some, have compacted this revision
-        wrong = find_disagreement(found, members).wrong
-        equal = frozenset[int]() if UNKNOWN_MEMBER in wrong else frozenset(found.keys() - wrong)
-        return StoreComparison(revision, equal, wrong, members - found.keys())
+        revision, contents = await self._comparable_contents(asked)
+        point, wrong = f"revision {revision}", find_disagreement(contents, members).wrong
+        if not wrong:
+            tables = find_disagreement(await self._survey.small_tables(asked), members)
+            if tables.is_final:  # answers are often missing, and a tie would stop all writes
+                point, wrong = SMALL_TABLES, tables.wrong
+        equal = frozenset(() if UNKNOWN_MEMBER in wrong else contents.keys() - wrong)
+        return StoreComparison(revision, equal, wrong, members - contents.keys(), point)
 
-    async def _all_contents(self, revision: int) -> dict[int, tuple[int, int]]:
-        members = sorted(self._members())
-        answers = await asyncio.gather(*(self._content_of(m, revision) for m in members))
-        return {m: a for m, a in zip(members, answers, strict=True) if a is not None}
-
-    async def _all_hashes(self) -> dict[int, StoreHashes]:
-        others = sorted(self._others() & self._peers.reached())
-        answers = await asyncio.gather(*(self._hashes_of(member) for member in others))
-        hashes = {m: a for m, a in zip(others, answers, strict=True) if a is not None}
-        return {self._registry.own_id: self._own_hashes() or StoreHashes(), **hashes}
-
-    async def _content_of(self, member: int, revision: int) -> tuple[int, int] | None:
-        """(hash, compact revision) of a member's store; None if it refuses or does not answer."""
-        until = time.monotonic() + CONTENT_SECONDS_MAX
-        failures = 0
-        while time.monotonic() < until and failures < 3:
-            answer = None
-            if member == self._registry.own_id:
-                answer = self._contents.at(revision)
-            elif member not in self._peers.reached():
-                failures += 1
-            else:
-                try:
-                    answer = await self._peers.calls.ask(
-                        member, CONTENT_HASH, HashRequest(revision)
-                    )
-                except Exception:  # an error of the network or of the other member
-                    failures += 1
-            if answer is not None:
-                return answer.result
-            await asyncio.sleep(POLL_SECONDS)
-        return None
-
-    async def _hashes_of(self, member: int) -> StoreHashes | None:
-        """None if another member has no hashes, or the call fails for any reason."""
-        try:
-            return await self._peers.calls.ask(member, HASHES, Empty())
-        except Exception:  # an error of the network or of the other member
-            return None
+    async def _comparable_contents(
+        self, asked: AbstractSet[int]
+    ) -> tuple[int, Mapping[int, Hashable]]:
+        """A revision, and the hashes up to it. There are none unless this member has one."""
+        for _ in range(CONTENT_TRIES):
+            began, revision = time.monotonic(), int(self._store.revision)
+            if self._survey.is_unfit():
+                break
+            found = await self._survey.contents(asked, revision)
+            self._content_seconds = time.monotonic() - began
+            own = found.get(self._registry.own_id)
+            if own is not None and all(answer[1] == own[1] for answer in found.values()):
+                return revision, found
+        return revision, {}
 
     async def _raise_alarms(self, wrong: AbstractSet[int], point: str) -> None:
         new = wrong - self._corruption_handler.corrupt_members()
@@ -312,48 +290,40 @@ class Divergence:
     # -- this member
 
     async def outvoted_at(self) -> str:
-        """A point at which this store differs from a majority of all voters; empty without one."""
+        """A point at which this store differs from a majority of all voters; empty without one.
+
+        Neither this store nor one of that majority has failed its check.
+        """
+        if not await self._outvoted_by(self._members()):
+            return ""
+        return await self._outvoted_by(await self._survey.check(self._members()))
+
+    async def _outvoted_by(self, asked: AbstractSet[int]) -> str:
         own, voters = self._registry.own_id, self._voters()
-        for point, values in _by_point(await self._all_hashes()).items():
+        for point, values in (await self._survey.hashes(asked)).items():
             if is_outvoted(values, own, self._leadership.leader_id, voters):
                 return point
         revision = int(self._store.revision)
-        found = await self._all_contents(revision)
+        found = await self._survey.contents(asked, revision)
         comparable = {m: a for m, a in found.items() if own in found and a[1] == found[own][1]}
-        if is_outvoted(comparable, own, self._leadership.leader_id, voters):
-            return f"revision {revision}"
-        if self._leadership.leads and own in find_disagreement(comparable, voters).wrong:
-            await self._log.resign()  # it was elected again
+        stored: dict[str, Mapping[int, Hashable]] = {
+            f"revision {revision}": comparable,
+            SMALL_TABLES: await self._survey.small_tables(asked),
+        }
+        for point, hashes in stored.items():
+            if is_outvoted(hashes, own, self._leadership.leader_id, voters):
+                return point
+            if self._leadership.leads and own in find_disagreement(hashes, voters).wrong:
+                await self._log.resign()  # it was elected again
         return ""
 
     def _voters(self) -> frozenset[int]:
         return frozenset(member.id for member in self._registry.holders if not member.learner)
 
-    def _own_hashes(self) -> StoreHashes | None:
-        """The hashes that this member has without reading."""
-        if self._corruption_handler.is_replacing:
-            return None
-        return StoreHashes(list(self._rolling.segments().items()), self._store.compaction_hashes())
-
     def _members(self) -> frozenset[int]:
         return frozenset(member.id for member in self._registry.holders)
-
-    def _others(self) -> frozenset[int]:
-        return self._members() - {self._registry.own_id}
 
     def _content_interval(self) -> float:
         if self._every_seconds > 0:
             return self._every_seconds
         return max(CONTENT_SECONDS_MIN, CONTENT_SHARE * self._content_seconds)
-
-
-def _by_point(hashes: Mapping[int, StoreHashes]) -> dict[str, dict[int, Hashable]]:
-    """The hashes of the members, grouped by the point at which they were taken."""
-    points: dict[str, dict[int, Hashable]] = {}
-    for member, own in hashes.items():
-        for number, crc in own.segments:
-            points.setdefault(f"log segment {number}", {})[member] = crc
-        for value, compact, revision in own.compactions:
-            name = f"compaction of {revision} after {compact}"
-            points.setdefault(name, {})[member] = value
-    return points

@@ -34,7 +34,13 @@ class PolledJob(Generic[_T]):
         task, attempts = self._task, self._attempts
         attempts.add(attempt)
         await asyncio.wait([task], timeout=POLL_SECONDS)
-        if not task.done():
+        if not task.done() or task.cancelled():
             return None
         attempts.discard(attempt)
         return task.result()
+
+    def cancel(self) -> None:
+        """Cancel the job, if it is running."""
+        task, self._task = self._task, None
+        if task is not None:
+            task.cancel()

@@ -26,7 +26,7 @@ from kvshim.cluster.integrity.resync import Resync
 from kvshim.cluster.integrity.self_repair import SelfRepair
 from kvshim.cluster.integrity.store_sharing import StoreSharing
 from kvshim.cluster.membership.context import MemberContext
-from kvshim.cluster.membership.member_calls import REPAIR, SEND_STORE
+from kvshim.cluster.membership.member_calls import REPAIR
 from kvshim.cluster.membership.peers import Peers
 from kvshim.store.apply.machine import ApplyMachine
 from raft.raft_log import RaftLog
@@ -47,9 +47,7 @@ class StoreReplacement(CorruptionHandler):
     ) -> None:
         self._context = context
         self._calls = peers.calls
-        self._sharing = StoreSharing(
-            context, peers, machine, lambda: self.is_replacing or self.is_damaged
-        )
+        self._sharing = StoreSharing(context, peers, machine, log, self)
         self._resync = Resync(context, peers, machine, log, sources)
         self._repair: Repair
         self._self_repair: SelfRepair
@@ -69,7 +67,6 @@ class StoreReplacement(CorruptionHandler):
     def serve(self, divergence: Divergence) -> None:
         context, calls = self._context, self._calls
         repair = Repair(self._resync, divergence, context.registry, context.leadership, calls)
-        calls.answer(SEND_STORE, self._resync.handle)
         calls.answer(REPAIR, repair.handle)
         self._repair = repair
         self._self_repair = SelfRepair(context, self._resync, repair, divergence)

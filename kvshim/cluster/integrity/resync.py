@@ -13,9 +13,8 @@ import asyncio
 import time
 from typing import Final
 
-from kvshim.admin.calls import Empty
 from kvshim.base.component import cancel_and_wait
-from kvshim.base.errors import KvshimError, MemberIsNotLeader
+from kvshim.base.errors import KvshimError
 from kvshim.cluster.integrity.copy_sources import CopySources
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.integrity_messages import StoreRequest
@@ -46,7 +45,7 @@ class RepairError(KvshimError):
 
 
 class Resync:
-    """Replaces this member's store, and sends it to others while this member leads."""
+    """Replaces this member's store."""
 
     def __init__(
         self,
@@ -103,19 +102,6 @@ class Resync:
         """Cancel a resync in progress; the store is then either the old one or the new one."""
         if (task := self._running) is not None:
             await cancel_and_wait(task)
-
-    async def handle(self, request: StoreRequest) -> Empty:
-        """As the leader, send a member this store.
-
-        Raises `MemberIsNotLeader`, also while this member's own store is corrupt or being replaced.
-        """
-        if self._context.alarms.own_corrupt or self.is_replacing:
-            raise MemberIsNotLeader
-        try:
-            self._log.offer_store(raft.MemberId(request.member), raft.Index(request.applied))
-        except raft.NotLeader:
-            raise MemberIsNotLeader from None
-        return Empty()
 
     def _ended(self, _task: asyncio.Task[None]) -> None:
         self._running = None

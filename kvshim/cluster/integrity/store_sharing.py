@@ -1,28 +1,35 @@
-"""Gets a store from a member that does not lead, such as the standby of a sole voter (ADR 0043).
+"""Sends this member's store to one that repairs its own, whether or not this one leads (ADR 0043).
 
 Every store holds only committed entries, so any member's will do if it is of the same history. The
-receiver checks that with `compare_logs`, and then calls `SHARE_STORE`. Event loop.
+receiver checks that with `compare_logs`, and then calls `SEND_STORE` or `SHARE_STORE`. Event loop.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import Empty
-from kvshim.base.errors import KvshimError, MemberRefused
+from kvshim.base.errors import KvshimError, MemberIsNotLeader, MemberRefused
+from kvshim.cluster.integrity.store_check import OwnStore, why_unfit
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.integrity_messages import AppliedEntries, StoreRequest
-from kvshim.cluster.membership.member_calls import APPLIED_ENTRIES, SHARE_STORE, MemberCalls
+from kvshim.cluster.membership.member_calls import (
+    APPLIED_ENTRIES,
+    SEND_STORE,
+    SHARE_STORE,
+    MemberCalls,
+)
 from kvshim.cluster.membership.peers import Peers
 from kvshim.logs import LogEvent
+from kvshim.store.apply.generations import REJECTED
 from kvshim.store.backend.datadir import RAFT_NAME
 from raft.core.messages import InstallSnapshot
 from raft.core.ready import SnapshotOrder
 from raft.history import Evidence, Mark, compare_histories
-from raft.interface import Index, LogError, MemberId, StateMachine
+from raft.interface import Index, LogError, MemberId, NotLeader, StateMachine
+from raft.raft_log import RaftLog
 from raft.snapshots import SnapshotSender
 from raft.storage.log_reader import marks_in
 from raft.transport.options import CallPeer
@@ -58,14 +65,17 @@ class StoreSharing:
         context: MemberContext,
         peers: Peers,
         machine: StateMachine,
-        is_damaged: Callable[[], bool],
+        log: RaftLog,
+        store: OwnStore,
     ) -> None:
         self._context = context
-        self._is_damaged = is_damaged
+        self._log = log
+        self._store = store
         self._sender = SnapshotSender(machine, peers.transport, self, context.data_dir)
         self._receivers: set[MemberId] = set()
         self._is_stopped = False
         peers.calls.answer(APPLIED_ENTRIES, self._applied_entries)
+        peers.calls.answer(SEND_STORE, self._send_as_leader)
         peers.calls.answer_caller(SHARE_STORE, self._share)
 
     async def stop(self) -> None:
@@ -83,13 +93,26 @@ class StoreSharing:
             raise MemberRefused(str(error)) from error
         return AppliedEntries(applied, [(each.index, each.term, each.crc) for each in marks])
 
+    def _require_fit(self) -> None:
+        if reason := why_unfit(self._context, self._store):
+            raise MemberRefused(reason)
+        if self._context.alarms.own_corrupt:
+            raise MemberRefused("its CORRUPT alarm is active")
+
+    async def _send_as_leader(self, request: StoreRequest) -> Empty:
+        self._require_fit()
+        try:
+            self._log.offer_store(MemberId(request.member), Index(request.applied))
+        except NotLeader:
+            raise MemberIsNotLeader from None
+        return Empty()
+
     async def _share(self, request: StoreRequest, caller: CallPeer) -> Empty:
         if request.member != caller.member_id:
             raise MemberRefused("a member may request a store only for itself")
         if self._is_stopped:
             raise MemberRefused("it is stopping")
-        if self._context.alarms.own_corrupt or self._is_damaged():
-            raise MemberRefused("its store is damaged too")
+        self._require_fit()
         to, term = MemberId(request.member), self._context.log.status().term
         if to not in self._receivers:
             self._receivers.add(to)
@@ -107,6 +130,8 @@ class StoreSharing:
     def snapshot_sent(self, order: SnapshotOrder, index: Index, reason: str) -> None:
         """See `SnapshotUser.snapshot_sent`."""
         self._receivers.discard(order.to)
+        if REJECTED in reason:
+            self._context.store_doubted.set()
         if reason:
             self._context.logger.warn(
                 LogEvent.STORE_NOT_SHARED, member_id=f"{order.to:x}", reason=reason

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -42,6 +43,8 @@ class MemberContext:
     limit_hits: LimitHits
     logger: Logger
     served: ServedCertificates = field(default_factory=ServedCertificates)
+    store_doubted: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set it to have the whole store checked soon."""
 
 
 def own_name(context: MemberContext) -> str:

@@ -46,6 +46,20 @@ class HashReply:
 
 
 @dataclass(frozen=True, slots=True)
+class CheckReply:
+    """Has a member's store passed the whole check?"""
+
+    passed: bool
+
+
+@dataclass(frozen=True, slots=True)
+class TablesHash:
+    """The hash of a member's leases, users and alarms."""
+
+    hash: int
+
+
+@dataclass(frozen=True, slots=True)
 class CompareRequest:
     """Asks the leader to compare a repaired member with the others."""
 

@@ -23,6 +23,7 @@ from kvshim.base.errors import ClusterHasNoLeader, RequestError
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cluster.membership.integrity_messages import (
     AppliedEntries,
+    CheckReply,
     CompareReply,
     CompareRequest,
     HashReply,
@@ -31,6 +32,7 @@ from kvshim.cluster.membership.integrity_messages import (
     RepairRequest,
     StoreHashes,
     StoreRequest,
+    TablesHash,
 )
 from kvshim.cluster.membership.tie_breaker_messages import ReportRequest, VoterReport
 from kvshim.pb.etcd import rpc_pb2 as etcd
@@ -279,6 +281,12 @@ HASHES: Final = MemberCall("hashes-1", _report(Empty), _report_or_none(StoreHash
 
 CONTENT_HASH: Final = MemberCall("content-hash", _report(HashRequest), _report_or_none(HashReply))
 """The hash of all that a member holds at a revision; None until it is ready."""
+
+TABLES_HASH: Final = MemberCall("tables-hash-1", NUMBER, _report_or_none(TablesHash))
+"""As of the log entry with this index; None if the member cannot tell."""
+
+CHECK_STORE: Final = MemberCall("check-store", TEXT, _report_or_none(CheckReply))
+"""The member checks its whole store; None until it is done. The text is the attempt's id."""
 
 COMPARE: Final = MemberCall("compare", _report(CompareRequest), _report_or_none(CompareReply))
 """A repaired member asks the leader whether it matches the others; None until that is known."""

@@ -8,6 +8,7 @@ own connections are refused, so the member neither votes nor counts as present. 
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -261,6 +262,8 @@ class StorePeers(NoReceiver):
             self._failed(member, error)
             if path is not None:
                 remove_database(path)
+                with suppress(*_CALL_FAILURES):  # its check continues without further calls
+                    await self._calls.ask(member, calls.CHECK_STORE, secrets.token_hex(8))
             return None
         return copy
 

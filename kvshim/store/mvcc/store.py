@@ -24,7 +24,7 @@ from kvshim.base.types import LeaseID, Revision
 from kvshim.store.backend import schema
 from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.hooks import NO_HOOKS, StoreHooks
-from kvshim.store.backend.session import Session
+from kvshim.store.backend.session import Row, Session
 from kvshim.store.backend.vacuum import Vacuum
 from kvshim.store.backend.version_ids import REVISION_MAX
 from kvshim.store.mvcc.batch_session import BatchSession
@@ -60,6 +60,9 @@ class Store:
         self.compactions = CompactionStats()
         self.lost_revision = 0
         """The highest revision of a front end's cache that the log in PostgreSQL has lost."""
+        self.small_tables_index = 0
+        """No later entry has changed what `hashing.hash_small_tables` reads. It rises before any
+        read can see a change."""
         self._switch_to(backend)
 
     def set_hooks(self, hooks: StoreHooks) -> None:
@@ -82,6 +85,7 @@ class Store:
         self._compaction = Compaction(
             backend, self.retained_revisions, hashes, self.compactions, finished=state[4]
         )
+        self.small_tables_index = int(state[2])
         with self._lock:
             self._generation = Generation(backend, hashes)
         # Set last: a thread that sees these numbers reads from the new database.
@@ -350,6 +354,7 @@ class WriteBatch(BatchChanges):
     __slots__ = (
         "_applied_index",
         "_applied_term",
+        "_changes_small_tables",
         "_compactions",
         "_stays_open",
         "_store",
@@ -362,6 +367,7 @@ class WriteBatch(BatchChanges):
         self._applied_index = store.applied_index
         self._applied_term = store.applied_term
         self._compactions: list[tuple[Revision, Revision]] = []
+        self._changes_small_tables = False
 
     def __enter__(self) -> WriteBatch:
         self._store.backend.begin_write(stays_open=self._stays_open)
@@ -385,6 +391,8 @@ class WriteBatch(BatchChanges):
         except BaseException:
             store.backend.rollback()
             raise
+        if self._changes_small_tables or self._compactions:
+            store.small_tables_index = self._applied_index
         store.backend.commit(
             self.revision, self.compact_revision, self._applied_index, self._applied_term
         )
@@ -432,22 +440,22 @@ class WriteBatch(BatchChanges):
 
     def lease_put(self, lease: LeaseRecord) -> None:
         """Create or change a lease."""
-        self._session.run(schema.PUT_LEASE, (lease.id, lease.ttl, lease.remaining_ttl))
+        self._change_small_table(schema.PUT_LEASE, (lease.id, lease.ttl, lease.remaining_ttl))
         self.written.extend((lease.id & U32, lease.ttl & U32, lease.remaining_ttl & U32))
 
     def lease_delete(self, lease: LeaseID) -> None:
         """Remove a lease. The caller deletes its keys."""
-        self._session.run(schema.DELETE_LEASE, (lease,))
+        self._change_small_table(schema.DELETE_LEASE, (lease,))
         self.written.append(lease & U32)
 
     def alarm_put(self, member: int, kind: int) -> None:
         """Raise an alarm."""
-        self._session.run(schema.PUT_ALARM, (_signed(member), kind))
+        self._change_small_table(schema.PUT_ALARM, (_signed(member), kind))
         self.written.extend((member & U32, kind & U32))
 
     def alarm_delete(self, member: int, kind: int) -> None:
         """Clear an alarm."""
-        self._session.run(schema.DELETE_ALARM, (_signed(member), kind))
+        self._change_small_table(schema.DELETE_ALARM, (_signed(member), kind))
         self.written.extend((member & U32, kind & U32))
 
     def raise_format_version(self, version: int) -> None:
@@ -463,7 +471,7 @@ class WriteBatch(BatchChanges):
         if self._session.one(schema.HAS_AUTH) is None:
             for statement in schema.CREATE_AUTH:
                 self._session.run(statement)
-        self._session.run(schema.PUT_AUTH, (enabled, revision))
+        self._change_small_table(schema.PUT_AUTH, (enabled, revision))
         self.written.extend((enabled, revision & U32))
 
     def auth_user_put(self, name: str, user: bytes | None) -> None:
@@ -477,10 +485,14 @@ class WriteBatch(BatchChanges):
     def _auth_row(self, put: str, delete: str, name: str, value: bytes | None) -> None:
         key = name.encode()
         if value is None:
-            self._session.run(delete, (key,))
+            self._change_small_table(delete, (key,))
         else:
-            self._session.run(put, (key, value))
+            self._change_small_table(put, (key, value))
         self.written.extend((crc32(key), crc32(value or b"")))
+
+    def _change_small_table(self, statement: str, parameters: Row) -> None:
+        self._changes_small_tables = True
+        self._session.run(statement, parameters)
 
     def meta_put(self, name: str, value: bytes) -> None:
         """Store a named value of the node's own."""

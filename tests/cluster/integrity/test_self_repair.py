@@ -86,10 +86,10 @@ async def test_repair_does_not_end_while_its_alarm_is_undecided(tmp_path: Path) 
 
 async def test_alarm_for_no_member_gives_way_to_that_of_the_wrong_one(monkeypatch) -> None:
     alarms = Mock(corrupt_members=set, set_corrupt=AsyncMock())
-    divergence = Divergence(MagicMock(), Mock(), Mock(), alarms)
+    divergence = Divergence(MagicMock(), AsyncMock(), alarms)
     found = [StoreComparison(5, frozenset(), frozenset({wrong}), frozenset()) for wrong in (0, 2)]
-    monkeypatch.setattr(divergence, "_compare_once", AsyncMock(side_effect=found))
-    for _ in found:
+    for each in found:
+        monkeypatch.setattr(divergence, "_compare_stores", AsyncMock(return_value=each))
         await divergence.compare()
     changes = [call.args for call in alarms.set_corrupt.await_args_list]
     assert changes == [(0, True), (2, True), (0, False)]
@@ -148,7 +148,7 @@ async def test_automatic_repair_clears_only_its_own_alarm(
 ) -> None:
     context = MagicMock(registry=Mock(holders=[Member(id=each) for each in (1, 2, 3)]))
     alarms = Mock(corrupt_members=lambda: {0, 1, 3}, set_corrupt=AsyncMock())
-    divergence = Divergence(context, Mock(), Mock(), alarms)
+    divergence = Divergence(context, Mock(), alarms)
     found = StoreComparison(5, frozenset(equal), frozenset(), frozenset({1, 2, 3} - equal))
     monkeypatch.setattr(divergence, "compare", AsyncMock(return_value=found))
     while await divergence.handle_compare(CompareRequest(1, "a", automatic)) is None:

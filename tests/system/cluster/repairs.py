@@ -12,6 +12,7 @@ import grpc
 
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.backend.repairs import recorded_repairs
+from kvshim.store.mvcc.encoding import checksum
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
@@ -42,6 +43,7 @@ def change(member: Member, statement: str) -> None:
     """Change a member's store behind its back, like a bug or a bad disk."""
     outside = apsw.Connection(str(store_of(member)))
     try:
+        outside.create_scalar_function("checksum", checksum)
         outside.set_busy_timeout(10_000)
         outside.execute(statement).fetchall()
         assert outside.changes() == 1
@@ -50,6 +52,10 @@ def change(member: Member, statement: str) -> None:
 
 
 CHANGE = "UPDATE history SET value = CAST('wrong' AS BLOB) WHERE key = CAST('victim' AS BLOB)"
+
+DIVERGE = """UPDATE history SET value = CAST('wrong' AS BLOB),
+    crc = checksum(head, tail, CAST('wrong' AS BLOB)) WHERE key = CAST('victim' AS BLOB)"""
+"""Like a bug: the store passes its check, and only a vote can tell that it is wrong."""
 
 
 def put(target: str, key: bytes, value: bytes) -> None:

@@ -17,7 +17,7 @@ from tests.system.cluster.checks import check_when_whole
 from tests.system.cluster.clients import Traffic, client
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.repairs import (
-    CHANGE,
+    DIVERGE,
     SECONDS_MAX,
     alarms,
     change,
@@ -42,7 +42,7 @@ def test_divergence_of_a_value_raises_the_alarm_and_repair_disarms_it(
     victim = leader if who == "leader" else cluster.followers()[0]
     named = id_of(victim)
     cluster.wait_same_revision()
-    change(victim, CHANGE)
+    change(victim, DIVERGE)
     # Then every member names it in an alarm, and writes are refused
     wait_until(lambda: {(named, pb.CORRUPT)} == alarms(cluster), SECONDS_MAX, cluster.log_tails)
     with pytest.raises(grpc.RpcError) as refused:
@@ -74,14 +74,14 @@ def test_divergence_of_apply_is_found_and_repaired_automatically(form: FormClust
     cluster = form(3)
     victim = cluster.followers()[0]
     named = id_of(victim)
-    put(victim.target, b"counted", b"1")
+    put(victim.target, b"victim", b"right")
     cluster.wait_same_revision()
-    change(victim, "UPDATE kv SET version = 7 WHERE key = CAST('counted' AS BLOB)")
-    change(victim, "UPDATE history SET version = 7 WHERE key = CAST('counted' AS BLOB)")
+    change(victim, DIVERGE)
     with client(cluster.wait_leader().target) as etcd:
-        for number in range(150):
+        keep = pb.PutRequest(key=b"victim", ignore_value=True)
+        for _ in range(150):
             with suppress(grpc.RpcError):  # the alarm refuses writes
-                etcd.put(b"counted", b"%d" % number)
+                etcd.call("etcdserverpb.KV/Put", keep, pb.PutResponse)
     raised = wait_until(lambda: lines(victim, LogEvent.ALARM_RAISED), SECONDS_MAX, victim.tail)
     assert [(each["alarm"], each["member_id"]) for each in raised] == [("CORRUPT", f"{named:x}")]
     (line,) = (line for each in cluster.members for line in lines(each, LogEvent.MEMBERS_DIFFER))
@@ -161,7 +161,7 @@ def test_divergence_of_two_members_leaves_the_choice_to_the_operator(form: FormC
     put(cluster.wait_leader().target, b"victim", b"right")
     (victim,) = cluster.followers()
     cluster.wait_same_revision()
-    change(victim, CHANGE)
+    change(victim, DIVERGE)
     wait_until(lambda: {(0, pb.CORRUPT)} == alarms(cluster), SECONDS_MAX, cluster.log_tails)
     done = repair(cluster.wait_leader(), "--member", f"{id_of(victim):x}")
     assert done.returncode == 0, done.stderr + cluster.log_tails()

@@ -27,6 +27,7 @@ from tests.system.cluster.member import Member
 from tests.system.cluster.member_changes import remove, with_learner
 from tests.system.cluster.repairs import (
     CHANGE,
+    DIVERGE,
     SECONDS_MAX,
     alarms,
     change,
@@ -283,7 +284,7 @@ def test_leader_that_differs_is_repaired_automatically(form: FormCluster) -> Non
     leader = cluster.wait_leader()
     put(leader.target, b"victim", b"right")
     cluster.wait_same_revision()
-    change(leader, CHANGE)
+    change(leader, DIVERGE)
     wait_repaired(leader)
     until(leader, lambda: writable(cluster))
     assert len(set(cluster.hashes(cluster.wait_same_revision()))) == 1

@@ -149,7 +149,7 @@ def test_dashboard_panels_have_data_and_alerts_fire_in_a_faulty_cluster(tmp_path
 
         # A member's store is changed behind its back.
         with sqlite3.connect(store_of(three)) as outside:
-            outside.execute("UPDATE history SET value = 'x' WHERE key = CAST('a' AS BLOB)")
+            outside.execute("INSERT INTO leases VALUES (1, 3600, 0)")
         prometheus.until_fires("KvshimDataDiffers")
         prometheus.until_fires("KvshimAlarm")
 
