@@ -1,6 +1,6 @@
-"""Replaces a store that no leader can send: from a sole voter's standby, or from the backups.
+"""The sources of a running member's store. `cluster.integrity.store_search` chooses among them.
 
-Only a copy that this member's log continues is taken, so no write is lost (ADR 0011). Event loop.
+Apply is paused while a copy arrives, and the log keeps running (ADR 0011). Event loop.
 """
 
 from __future__ import annotations
@@ -8,34 +8,30 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Set as AbstractSet
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError, StorageError
 from kvshim.cluster.integrity.log_replay import replay_log
-from kvshim.cluster.integrity.store_sharing import OtherHistory, compare_logs
+from kvshim.cluster.integrity.store_search import StoreSearch
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.integrity_messages import StoreRequest
-from kvshim.cluster.membership.member_calls import SHARE_STORE
 from kvshim.cluster.membership.peers import Peers
-from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.own_files import REBUILD_DRAFT, remove_own
 from raft.interface import Index, LogError
 from raft.raft_log import RaftLog
-from raft.transport import CallRefused
-
-POLL_SECONDS: Final = 0.2
 
 CONNECT_SECONDS: Final = 5.0
-"""How long after this node's start a standby may take to connect."""
+"""How long after this node's start another member may take to connect."""
 
-IDLE_SECONDS_MAX: Final = 60.0
-SLOW_DISK_BYTES_PER_SECOND: Final = 1 << 20
-"""While nothing arrives, a standby has that long, plus the time to copy the store at this rate."""
+LEADER_SECONDS_MAX: Final = 30.0
+"""How long a member waits until another member leads and accepts its request."""
+
+LEADER_POLL_SECONDS: Final = 0.05
 
 PAUSE_SECONDS_MIN: Final = 30.0
 PAUSE_FACTOR: Final = 10
@@ -44,11 +40,9 @@ PAUSE_FACTOR: Final = 10
 Rebuild: TypeAlias = Callable[[Path, int, int, Path], Awaitable[None]]
 """`kvshim.backup.work.store_source.rebuild_from_backups`, with this member's settings."""
 
-_FAILURES: Final = (KvshimError, LogError, CallRefused, OSError)
-
 
 class CopySources:
-    """A sole voter's standbys, and the backups. `rebuild` is None without backups."""
+    """The other members, and the backups. `rebuild` is None without backups."""
 
     def __init__(
         self,
@@ -71,86 +65,141 @@ class CopySources:
     @property
     def exist(self) -> bool:
         """True if there is a source to try. Any thread."""
-        return self._rebuild is not None or bool(self._standbys())
+        return self._rebuild is not None or bool(_other_holders(self._context))
 
-    async def replace_store(self) -> str:
-        """Try each source, and return what was done. Raises `StorageError` with all reasons."""
-        problems = []
-        for standby in self._standbys():
-            name = standby.name or f"{standby.id:x}"
-            try:
-                await self._from_standby(standby.id)
-            except OtherHistory as error:  # the log is not intact, so no source is lossless
-                raise StorageError(f"cannot copy the store of {name}: {error}") from error
-            except _FAILURES as error:
-                problems.append(f"cannot copy the store of {name}: {str(error) or 'timed out'}")
-            else:
-                return f"copied the store of {name}"
-        if self._rebuild is not None:
-            try:
-                return await self._from_backups(self._rebuild)
-            except _FAILURES as error:
-                problems.append(str(error))
-        raise StorageError("; ".join(problems))
+    async def replace_store(self, *, any_source: bool) -> str:
+        """Replace the store, and return what was done. Raises `NoCopy`.
 
-    async def replace_without_leader(self, problem: str) -> str:
-        """As `replace_store`, from the backups only. `problem` is why the leader sent no store."""
-        if self._rebuild is None:
-            raise StorageError(problem)
-        if (began := time.monotonic()) >= self._rebuild_due:
-            try:
-                return await self._from_backups(self._rebuild)
-            except _FAILURES as error:
-                now, self._rebuild_problem = time.monotonic(), str(error)
-                self._rebuild_due = now + max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (now - began))
-        raise StorageError(f"{problem}; {self._rebuild_problem}")
+        Without `any_source`, a member that has other voters takes only the leader's store.
+        """
+        context, give_up_at = self._context, time.monotonic()
+        any_source |= context.registry.is_sole_voter
+        if self._can_follow():
+            give_up_at += LEADER_SECONDS_MAX
+            await self._hand_over_leadership()
+        search = _Search(context, self._peers, self._machine, self._log, any_source=any_source)
+        now = time.monotonic()
+        return await search.find(
+            self._from_backups if any_source and self._rebuild else None,
+            connect_seconds=self._connected_by - now if search.has_candidates else 0.0,
+            wait_seconds=give_up_at - now,
+        )
 
-    def _standbys(self) -> list[Member]:
-        registry = self._context.registry
-        return [member for member in registry.holders if member.id != registry.own_id]
+    def _can_follow(self) -> bool:
+        """False for a sole voter, and for one of a pair whose partner is unreachable."""
+        pair, registry = self._log.status().membership, self._context.registry
+        if pair.ballots and not (pair.voters - {registry.own_id}) & self._peers.reached():
+            return False
+        return not registry.is_sole_voter
 
-    async def _from_standby(self, member: int) -> None:
-        while member not in self._peers.reached():
-            if time.monotonic() > self._connected_by:
-                raise StorageError("it is unreachable")
-            await asyncio.sleep(POLL_SECONDS)
-        last = self._log.status().commit_index
-        applied = await compare_logs(self._peers.calls, member, self._log_path, last, last)
-        if not applied:
-            raise StorageError("it has no data yet")
-        if applied > await self._log.read_index():
-            raise OtherHistory("it has entries that this member's raft log lacks")
-        async with self._held() as held_at:
-            await first_of(self._log.adopt_store(held_at), self._request_store(member, held_at))
+    async def _hand_over_leadership(self) -> None:
+        """Resign if this member leads, and wait a while for another leader."""
+        leadership = self._context.leadership
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LEADER_SECONDS_MAX):
+                while leadership.leads or not leadership.has_leader:
+                    if leadership.leads:
+                        await self._log.resign()
+                    await asyncio.sleep(LEADER_POLL_SECONDS)
 
-    async def _request_store(self, member: int, held_at: Index) -> None:
-        """Ask for the store, and raise an error when it will no longer arrive."""
-        context, peers = self._context, self._peers
-        await peers.calls.ask(member, SHARE_STORE, StoreRequest(context.registry.own_id, held_at))
-        seconds = IDLE_SECONDS_MAX + context.store.backend.bytes_in_use / SLOW_DISK_BYTES_PER_SECOND
-        async with asyncio.timeout(seconds) as deadline:
-            while member in peers.reached():
-                if peers.transport.is_receiving_snapshot():
-                    deadline.reschedule(asyncio.get_running_loop().time() + seconds)
-                await asyncio.sleep(POLL_SECONDS)
-        raise StorageError("it is unreachable")
-
-    async def _from_backups(self, rebuild: Rebuild) -> str:
-        context, machine = self._context, self._machine
+    async def _from_backups(self) -> str:
+        context, machine, began = self._context, self._machine, time.monotonic()
+        if began < self._rebuild_due and not context.registry.is_sole_voter:
+            raise StorageError(self._rebuild_problem)
+        assert self._rebuild is not None
         draft = context.data_dir / "kv-rebuild.tmp"
         try:
-            await rebuild(self._log_path, context.cluster_id, machine.applied_index(), draft)
-            async with self._held() as held_at:
+            await self._rebuild(self._log_path, context.cluster_id, machine.applied_index(), draft)
+            async with _held(machine) as held_at:
                 snapshot = await asyncio.to_thread(replay_log, draft, self._log_path, held_at)
                 generation = await asyncio.to_thread(machine.accept, draft, snapshot)
                 await self._log.adopt_store(held_at, accepted=(snapshot, generation))
+        except Exception as error:
+            now, self._rebuild_problem = time.monotonic(), str(error)
+            self._rebuild_due = now + max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (now - began))
+            raise
         finally:
             await asyncio.to_thread(remove_own, context.data_dir, REBUILD_DRAFT)
         return "rebuilt the store from the backups and the raft log"
 
-    @asynccontextmanager
-    async def _held(self) -> AsyncIterator[Index]:
+
+class _Search(StoreSearch[str]):
+    """The log checks and installs a copy as it arrives. The result says what was done."""
+
+    def __init__(
+        self,
+        context: MemberContext,
+        peers: Peers,
+        machine: ApplyMachine,
+        log: RaftLog,
+        *,
+        any_source: bool,
+    ) -> None:
+        store_bytes = context.store.backend.bytes_in_use
+        super().__init__(peers.calls, peers.transport, context.data_dir / RAFT_NAME, store_bytes)
+        self._context, self._peers, self._machine, self._log = context, peers, machine, log
+        self._any_source = any_source
+
+    @property
+    def has_candidates(self) -> bool:
+        return bool(_other_holders(self._context).keys() - self._rejected)
+
+    async def _members(self) -> AbstractSet[int]:
+        return _other_holders(self._context).keys()
+
+    def _name_of(self, member: int) -> str:
+        return _other_holders(self._context).get(member) or f"{member:x}"
+
+    def _may_lead(self, member: int, /) -> bool:
+        return member == self._context.leadership.leader_id
+
+    def _may_share(self, member: int, /) -> bool:
+        return self._any_source and not self._may_lead(member)
+
+    def _log_bounds(self) -> tuple[int, int]:
+        status = self._log.status()
+        return status.first_index - 1, status.last_index
+
+    async def _survey(self, member: int) -> int:
+        if member not in self._peers.reached():
+            raise ConnectionError("it is unreachable")
+        if not self._any_source and not self._may_lead(member):
+            raise KvshimError("it does not lead")
+        committed = self._log.status().commit_index
+        applied = await self._compare(member, committed, committed)
+        if self._context.registry.is_sole_voter:
+            await self._log.read_index()  # then its status has all that it has sent
+        return applied
+
+    async def _copy_from(self, member: int, *, as_leader: bool) -> str:
+        registry = self._context.registry
+        if registry.is_sole_voter:
+            self._require_whole_log()
+        async with _held(self._machine) as held_at:
+            request = StoreRequest(registry.own_id, held_at)
+            await self._receive(member, request, self._adopt(held_at), as_leader=as_leader)
+        return (
+            "copied the leader's store"
+            if as_leader
+            else f"copied the store of {self._name_of(member)}"
+        )
+
+    async def _adopt(self, held_at: Index) -> None:
         try:
-            yield await asyncio.to_thread(self._machine.hold)
-        finally:
-            self._machine.release()
+            await self._log.adopt_store(held_at)
+        except LogError as error:
+            raise StorageError(str(error)) from error
+
+
+def _other_holders(context: MemberContext) -> dict[int, str]:
+    """The names of the other members that have a store."""
+    registry = context.registry
+    return {each.id: each.name for each in registry.holders if each.id != registry.own_id}
+
+
+@asynccontextmanager
+async def _held(machine: ApplyMachine) -> AsyncIterator[Index]:
+    try:
+        yield await asyncio.to_thread(machine.hold)
+    finally:
+        machine.release()

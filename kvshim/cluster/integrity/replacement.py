@@ -48,7 +48,7 @@ class StoreReplacement(CorruptionHandler):
         self._context = context
         self._calls = peers.calls
         self._sharing = StoreSharing(context, peers, machine, log, self)
-        self._resync = Resync(context, peers, machine, log, sources)
+        self._resync = Resync(context, machine, sources)
         self._repair: Repair
         self._self_repair: SelfRepair
 

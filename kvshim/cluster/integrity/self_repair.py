@@ -184,9 +184,9 @@ class SelfRepair:
             raise RepairError(obstacle)
         self._is_unfinished = True
         await asyncio.to_thread(self._begin, finding)
-        # A store that only differs may be the one that the backups were made from.
-        or_backups = context.config.self_repair and bool(self.finding)
-        await self._resync.run(finding, or_backups=or_backups)
+        # A store that only differs gives way only to the majority, which includes the leader.
+        any_source = context.config.self_repair and bool(self.finding)
+        await self._resync.run(finding, any_source=any_source)
         self._is_checked, self.problem = True, ""
 
     def _begin(self, finding: str) -> None:

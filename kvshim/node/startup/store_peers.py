@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Iterable, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -17,7 +18,7 @@ from typing import Final, NoReturn
 
 from kvshim.base.errors import StorageError
 from kvshim.base.version import FORMAT_VERSION
-from kvshim.cluster.integrity.store_sharing import OtherHistory, compare_logs
+from kvshim.cluster.integrity.store_search import StoreSearch
 from kvshim.cluster.joining.peer_trust import PeerTrust
 from kvshim.cluster.membership import member_calls as calls
 from kvshim.cluster.membership.detected_address import DetectedAddress
@@ -50,26 +51,20 @@ from raft.transport import (
 
 REPAIRING: Final = "the member is replacing its damaged store"
 
-ASK_AGAIN_SECONDS: Final = 5.0
-COPY_SECONDS_MAX: Final = 300.0
-"""How long a member may take to copy its store, before it sends the first byte."""
+STORE_BYTES_MIN: Final = 240 << 20
+"""The size to expect of a copy, if the damaged store is missing or truncated."""
 
 _CALL_FAILURES: Final = (OSError, CallRefused, LogError)
 
 
-class StorePeers(NoReceiver):
+class StorePeers(StoreSearch[StoreCopy], NoReceiver):
     """The other members as sources of a store, between `start` and `stop`."""
 
     def __init__(self, lost: LostStore, config: Config, logger: Logger) -> None:
         """Raises `KvshimError`."""
         self._lost = lost
-        self.reasons: dict[str, str] = {}
-        """By member or address, why it has not provided a copy."""
-        self.disputes_log = False
-        """Has a member applied entries that this log lacks?"""
         self._urls = {MemberId(each): urls for each, urls in (lost.note.peers or {}).items()}
         self._names: dict[int, str] = {}
-        self._rejected: set[MemberId] = set()
         self._sender = 0
         self._arrived: asyncio.Queue[Path] = asyncio.Queue()
         joined = Joined.load(lost.data_dir.path)
@@ -96,14 +91,14 @@ class StorePeers(NoReceiver):
             announce=lambda: Announcement(own_urls),
         )
         identity = Identity(lost.log.cluster_id, lost.log.member_id)
-        self._transport = PeerTransport(identity, self, options=options)
-        self._calls = calls.MemberCalls(self._transport, lost.log.member_id, lambda: 0)
+        transport = PeerTransport(identity, self, options=options)
+        member_calls = calls.MemberCalls(transport, lost.log.member_id, lambda: 0)
+        super().__init__(member_calls, transport, lost.data_dir.raft_path, _expected_bytes(lost))
         for name in (calls.CLUSTER_INFO.name, calls.STATUS.name):
             self._transport.handle(name, _refuse_call)
 
     @property
     def has_candidates(self) -> bool:
-        """Is a member known that may yet provide a copy?"""
         if self._urls:
             return bool(self._urls.keys() - self._rejected)
         return self.may_be_dialled and bool(self._hints)
@@ -122,31 +117,6 @@ class StorePeers(NoReceiver):
     async def stop(self) -> None:
         """Close all connections."""
         await self._transport.stop()
-
-    async def fetch(self) -> StoreCopy | None:
-        """Ask each member once: for the leader's store, or else for one that meets the log."""
-        if self._listen_urls:
-            await asyncio.gather(*map(self._identify, self._hints))
-        members = sorted(self._urls.keys() - self._rejected)
-        answers = zip(members, await asyncio.gather(*map(self._survey, members)), strict=True)
-        applied = {member: index for member, index in answers if index is not None}
-        for member in applied:
-            if copy := await self._copy_from(member, as_leader=True):
-                return copy
-        log = self._lost.log
-        for member, index in applied.items():
-            if index > log.last_index:
-                self.disputes_log = True
-                self._failed(member, "it does not lead, and is ahead of this member's log")
-            elif not index:
-                self._failed(member, "it does not lead, and has no data or runs an older version")
-            elif index < log.compacted_index:
-                self._failed(member, "it lags behind the start of this member's log")
-        for member, index in applied.items():
-            is_in_log = max(1, log.compacted_index) <= index <= log.last_index
-            if is_in_log and (copy := await self._copy_from(member, as_leader=False)):
-                return copy
-        return None
 
     async def snapshot_received(self, message: InstallSnapshot, path: Path) -> None:
         if message.sender != self._sender:
@@ -209,7 +179,7 @@ class StorePeers(NoReceiver):
             self._urls[MemberId(member)] = (*new, *known)
 
     async def _identify(self, url: str) -> None:
-        self.reasons.pop(url, None)
+        self._reasons.pop(url, None)
         if any(url in urls for urls in self._urls.values()):
             return
         try:
@@ -217,81 +187,61 @@ class StorePeers(NoReceiver):
                 self._transport, url, calls.CLUSTER_INFO, ClusterInfoRequest(), calls.CALL_SECONDS
             )
         except _CALL_FAILURES as error:
-            self.reasons[url] = str(error) or "no answer"
+            self._reasons[url] = str(error) or "no answer"
         else:
             self._found(info.member_id, [url])
 
-    async def _survey(self, member: MemberId) -> int | None:
-        """A member's applied index, 0 if its version cannot tell; None if it is no source now."""
+    # -- `StoreSearch`
+
+    async def _members(self) -> AbstractSet[int]:
+        if self._listen_urls:
+            await asyncio.gather(*map(self._identify, self._hints))
+        return self._urls.keys()
+
+    def _name_of(self, member: int) -> str:
+        return f"member {self._names.get(member) or format(member, 'x')}"
+
+    def _log_bounds(self) -> tuple[int, int]:
+        return self._lost.log.compacted_index, self._lost.log.last_index
+
+    async def _survey(self, member: int) -> int:
         self._transport.set_known(self._urls)
-        try:
-            info = await self._calls.ask(member, calls.CLUSTER_INFO, ClusterInfoRequest())
-            for each in info.members.members:
-                self._add(each.id, each.peer_urls)
-                self._names[each.id] = each.name
-            committed = self._lost.committed
-            await self._compare(member, committed, committed)
-            return await self._compare(member, committed, self._lost.log.last_index)
-        except (*_CALL_FAILURES, OtherHistory) as error:
-            self._failed(member, error)
-            return None
+        info = await self._calls.ask(member, calls.CLUSTER_INFO, ClusterInfoRequest())
+        for each in info.members.members:
+            self._add(each.id, each.peer_urls)
+            self._names[each.id] = each.name
+        committed = self._lost.committed
+        await self._compare(member, committed, committed)
+        return await self._compare(member, committed, self._lost.log.last_index)
 
-    # -- copying
-
-    async def _compare(self, member: MemberId, committed: int, last: int) -> int:
-        log_path = self._lost.data_dir.raft_path
+    async def _copy_from(self, member: int, *, as_leader: bool) -> StoreCopy:
+        lost, source = self._lost, self._name_of(member)
+        request = StoreRequest(lost.log.member_id, lost.log.compacted_index)
+        self._sender, self._arrived = member, asyncio.Queue()
         try:
-            return await compare_logs(self._calls, member, log_path, committed, last)
-        except CallRefused as refusal:
-            if refusal.code != "unknown-method":
-                raise
-            return 0
-
-    async def _copy_from(self, member: MemberId, *, as_leader: bool) -> StoreCopy | None:
-        if member in self._rejected:
-            return None
-        path, source = None, f"member {self._names.get(member) or format(member, 'x')}"
-        try:
-            path = await self._receive(member, as_leader=as_leader)
-            copy = await asyncio.to_thread(self._lost.verify, path, source, from_leader=as_leader)
-            if not as_leader:  # it may have applied more since the survey
-                await self._compare(member, copy.snapshot.index, copy.snapshot.index)
-            if self.disputes_log and copy.snapshot.membership.voters == {self._lost.log.member_id}:
-                raise OtherHistory("it lacks writes that another member has, and so does this log")
-        except (*_CALL_FAILURES, OtherHistory, StorageError) as error:
-            self._failed(member, error)
-            if path is not None:
-                remove_database(path)
-                with suppress(*_CALL_FAILURES):  # its check continues without further calls
-                    await self._calls.ask(member, calls.CHECK_STORE, secrets.token_hex(8))
-            return None
-        return copy
-
-    async def _receive(self, member: MemberId, *, as_leader: bool) -> Path:
-        """Ask until the store arrives: a repeated request shows whether its sender is alive."""
-        log, clock = self._lost.log, asyncio.get_running_loop().time
-        call = calls.SEND_STORE if as_leader else calls.SHARE_STORE
-        request = StoreRequest(log.member_id, log.compacted_index)
-        self._sender, self._arrived, active_at = member, asyncio.Queue(), clock()
-        try:
-            while clock() - active_at < COPY_SECONDS_MAX:
-                if self._transport.is_receiving_snapshot():
-                    active_at = clock()
-                else:
-                    await self._calls.ask(member, call, request)
-                self._failed(member, "it is sending its store")
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(ASK_AGAIN_SECONDS):
-                        return await self._arrived.get()
+            path = await self._receive(member, request, self._arrived.get(), as_leader=as_leader)
         finally:
             self._sender = 0
-        raise StorageError("its store did not arrive: see its log, and check both disks for space")
+        try:
+            copy = await asyncio.to_thread(lost.verify, path, source, from_leader=as_leader)
+            if not as_leader:  # it may have applied more since the survey
+                await self._compare(member, copy.snapshot.index, copy.snapshot.index)
+            if copy.snapshot.membership.voters == {lost.log.member_id}:
+                self._require_whole_log()
+        except Exception as error:
+            remove_database(path)
+            if isinstance(error, StorageError):
+                with suppress(*_CALL_FAILURES):  # its check continues without further calls
+                    await self._calls.ask(member, calls.CHECK_STORE, secrets.token_hex(8))
+            raise
+        return copy
 
-    def _failed(self, member: MemberId, reason: Exception | str) -> None:
-        self.reasons[f"member {member:x}"] = str(reason) or "no answer"
-        self.disputes_log |= isinstance(reason, OtherHistory)
-        if isinstance(reason, OtherHistory | StorageError):  # asking again would not help
-            self._rejected.add(member)
+
+def _expected_bytes(lost: LostStore) -> int:
+    with suppress(OSError):
+        damaged = lost.data_dir.generation_path(lost.log.generation)
+        return max(STORE_BYTES_MIN, damaged.stat().st_size)
+    return STORE_BYTES_MIN
 
 
 async def _refuse_call(_payload: bytes, _caller: object) -> NoReturn:

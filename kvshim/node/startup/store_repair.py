@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from functools import partial
 from typing import Final
 
 from kvshim.base.errors import KvshimError
@@ -29,8 +30,6 @@ follows tells the operator, and a service manager starts the next attempt."""
 
 LISTEN_SECONDS: Final = 5.0
 """How long to wait for unknown members. Those that run dial this one every second."""
-
-RETRY_SECONDS: Final = 0.5
 
 
 class NotRepaired(KvshimError):
@@ -71,7 +70,7 @@ async def _replace(lost: LostStore, peers: StorePeers, config: Config, logger: L
     """Install a copy, and return its source. Probes and `kvshim status` are answered meanwhile."""
 
     def status() -> str:
-        return f"{REPAIRING}, because {lost.finding}: {_reasons(peers)}"
+        return f"{REPAIRING}, because {lost.finding}: {peers.reasons}"
 
     async with (
         health_pages(config, lost.data_dir.path, logger, REPAIRING),
@@ -79,30 +78,15 @@ async def _replace(lost: LostStore, peers: StorePeers, config: Config, logger: L
     ):
         try:
             await peers.start()
-            copy = await _find_copy(lost, peers, config)
+            copy = await peers.find(
+                partial(_from_backups, lost, config) if config.backup else None,
+                connect_seconds=LISTEN_SECONDS if peers.may_be_dialled else 0.0,
+                wait_seconds=WAIT_SECONDS,
+            )
         finally:
             await peers.stop()
         await asyncio.to_thread(lost.install, copy)
     return copy.source
-
-
-async def _find_copy(lost: LostStore, peers: StorePeers, config: Config) -> StoreCopy:
-    began, tried_backups = time.monotonic(), False
-    while True:
-        waited = time.monotonic() - began
-        if copy := await peers.fetch():
-            return copy
-        if not peers.may_be_dialled or waited > LISTEN_SECONDS:
-            if config.backup is not None and not tried_backups and not peers.disputes_log:
-                tried_backups = True
-                peers.reasons["backups"] = "they are being read"
-                try:
-                    return await _from_backups(lost, config)
-                except KvshimError as error:
-                    peers.reasons["backups"] = str(error)
-            if not peers.has_candidates or waited > WAIT_SECONDS:
-                raise NotRepaired(_reasons(peers))
-        await asyncio.sleep(RETRY_SECONDS)
 
 
 async def _from_backups(lost: LostStore, config: Config) -> StoreCopy:
@@ -120,8 +104,3 @@ async def _from_backups(lost: LostStore, config: Config) -> StoreCopy:
     except KvshimError:
         remove_own(lost.data_dir.path, BACKUP_COPY)
         raise
-
-
-def _reasons(peers: StorePeers) -> str:
-    reasons = "; ".join(f"{source}: {reason}" for source, reason in peers.reasons.items())
-    return reasons or "no other member has answered"

@@ -19,7 +19,7 @@ from tests.backup.restore.commands import run
 from tests.backup.work.support import ignore, job_for, source
 from tests.store.exchange.support import change
 from tests.support.backups import Source
-from tests.support.messages import pattern, wording
+from tests.support.messages import pattern, says, wording
 
 __all__ = ["source"]
 
@@ -88,3 +88,16 @@ async def test_copy_is_verified_only_if_the_changes_lead_to_it(
     newer, older = [verdict async for verdict in found]
     assert not newer.problem
     assert bool(older.problem) == (fault != "none")
+
+
+async def test_verify_finds_a_hidden_key_although_the_hash_matches(
+    source: Source, tmp_path: Path
+) -> None:
+    with source.store.backend.upkeep() as session:
+        session.run("DELETE FROM kv WHERE key = (SELECT max(key) FROM kv)")
+    job = job_for(source, tmp_path / "copy.db")
+    await FullBackupUpload(job, source.place, time.monotonic).send()
+    (history,) = await read_histories(source.place)
+    found = Verification(source.place, history, Keyring(), tmp_path, lambda _: ignore).newest()
+    (verdict,) = [each async for each in found]
+    assert says(verdict.problem, wording("store.row_unlinked"))

@@ -2,72 +2,108 @@
 
 import asyncio
 from contextlib import nullcontext
+from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from kvshim.base.errors import StorageError
-from kvshim.cluster.integrity import copy_sources, resync
+from kvshim.cluster.integrity import copy_sources, store_search
+from kvshim.cluster.integrity.resync import RepairError, Resync
 from kvshim.cluster.integrity.store_sharing import OtherHistory
-from raft.transport import PeerTransport, Traffic
-from raft.types import Membership
+from kvshim.cluster.membership.member_calls import SEND_STORE, SHARE_STORE
+from kvshim.pb.kvshim.member_pb2 import Member
+from raft.types import LogError, Membership
+
+pytestmark = pytest.mark.virtual_time
+
+
+class Node:
+    """Member 1 of three. Member 3 leads, and all have applied entry 10."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self.context = context = Mock(data_dir=data_dir, leadership=Mock(leads=False, leader_id=3))
+        holders = [Member(id=each) for each in (1, 2, 3)]
+        context.registry = Mock(own_id=1, is_sole_voter=False, holders=holders)
+        context.store.backend.bytes_in_use = 0
+        self.peers = Mock(calls=AsyncMock(), reached=lambda: {2, 3})
+        self.peers.transport.is_receiving_snapshot = lambda: False
+        self.status = Mock(first_index=1, last_index=10, membership=Membership.of((1, 2, 3)))
+        self.log = AsyncMock(status=lambda: self.status)
+        self.compare_logs, self.rebuild = AsyncMock(return_value=10), AsyncMock()
+        sources = copy_sources.CopySources(context, self.peers, Mock(), self.log, self.rebuild)
+        self.resync = Resync(context, Mock(), sources)
+
+    def requests(self) -> list[tuple[object, ...]]:
+        return [call.args[:2] for call in self.peers.calls.ask.await_args_list]
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch) -> Node:
+    monkeypatch.setattr(asyncio, "to_thread", AsyncMock(return_value=10))
+    made = Node(tmp_path)
+    monkeypatch.setattr(store_search, "compare_logs", made.compare_logs)
+    return made
 
 
 @pytest.mark.parametrize("arrives", [True, False])
-async def test_repair_times_out_only_without_a_transfer(monkeypatch, arrives: bool):
-    monkeypatch.setattr(resync, "ATTEMPT_SECONDS_MAX", 1.5)
-    monkeypatch.setattr(resync, "POLL_SECONDS", 0.01)
-    monkeypatch.setattr(resync, "ASK_AGAIN_SECONDS", 0.01)
-    traffic = Traffic()
-    traffic.snapshots_in.under_way = int(arrives)
-    context = Mock(registry=Mock(is_sole_voter=False), leadership=Mock(leads=False))
-    peers = Mock(calls=AsyncMock(), transport=Mock(traffic=lambda: {2: traffic}))
-    peers.transport.is_receiving_snapshot = lambda: PeerTransport.is_receiving_snapshot(
-        peers.transport
-    )
-    log = Mock(adopt_store=lambda _: asyncio.sleep(2 if arrives else 60))
-    log.status().membership.ballots = ()
-    repair = resync.Resync(context, peers, Mock(), log, Mock())
-    with nullcontext() if arrives else pytest.raises(resync.RepairError):
-        await repair.run("asked")
-    assert repair.resyncs_total == int(arrives)
-    assert peers.calls.ask_leader.await_count == 1 or not arrives
+async def test_repair_times_out_only_without_a_transfer(node: Node, arrives: bool):
+    node.peers.transport.is_receiving_snapshot = lambda: arrives
+    node.log.adopt_store = lambda _: asyncio.sleep(10 * store_search.IDLE_SECONDS_MAX)
+    with nullcontext() if arrives else pytest.raises(RepairError):
+        await node.resync.run("asked")
+    assert node.resync.resyncs_total == int(arrives)
+    assert (len(node.requests()) == 1) == arrives
+
+
+@pytest.mark.parametrize("rejected", [0, 1, 2])
+async def test_rejected_copy_leads_to_the_next_source(node: Node, rejected: int):
+    node.log.adopt_store.side_effect = [*[LogError("damaged")] * rejected, None]
+    await node.resync.run("a bad page", any_source=True)
+    assert node.requests() == [(3, SEND_STORE), (2, SHARE_STORE)][: rejected + 1]
+    assert node.rebuild.called == (rejected == 2)
+
+
+async def test_store_that_only_differs_is_replaced_by_the_leaders_or_not_at_all(node: Node):
+    node.log.adopt_store.side_effect = LogError("damaged")
+    with pytest.raises(RepairError):
+        await node.resync.run("it differs")
+    assert (node.requests(), node.rebuild.called) == ([(3, SEND_STORE)], False)
 
 
 @pytest.mark.parametrize(
-    ("applied", "uses_backups"),
+    ("applied", "is_repaired"),
     [(ConnectionResetError(), True), (11, False), (OtherHistory("a fork"), False)],
 )
-async def test_backups_are_not_used_if_a_standby_disputes_the_log(
-    tmp_path, monkeypatch, applied: object, uses_backups: bool
+@pytest.mark.parametrize("other_standby", [10, ConnectionResetError()])
+async def test_sole_voter_takes_no_copy_if_a_standby_disputes_its_log(
+    node: Node, applied: object, is_repaired: bool, other_standby: object
 ):
-    monkeypatch.setattr(copy_sources, "compare_logs", AsyncMock(side_effect=[applied]))
-    context = Mock(data_dir=tmp_path, registry=Mock(holders=[Mock(id=2)]))
-    log = Mock(read_index=AsyncMock(return_value=10))
-    rebuild = AsyncMock(side_effect=StorageError("no backups"))
-    sources = copy_sources.CopySources(context, Mock(reached=lambda: {2}), Mock(), log, rebuild)
-    with pytest.raises(StorageError):
-        await sources.replace_store()
-    assert rebuild.called is uses_backups
+    def answer(_calls: object, member: int, *_: object) -> object:
+        if isinstance(found := {2: other_standby, 3: applied}[member], Exception):
+            raise found
+        return found
+
+    node.context.registry.is_sole_voter, node.context.leadership.leader_id = True, 1
+    node.compare_logs.side_effect = answer
+    with nullcontext() if is_repaired else pytest.raises(RepairError):
+        await node.resync.run("a bad page")
+    assert node.log.adopt_store.called is is_repaired
+    assert node.rebuild.called is (is_repaired and other_standby != 10)
 
 
 @pytest.mark.parametrize("ballots", [(), (7,)], ids=["no leader", "no partner"])
 async def test_backups_stand_in_for_the_leader_if_allowed_and_not_tried_just_now(
-    tmp_path, monkeypatch, ballots
+    node: Node, ballots
 ):
-    monkeypatch.setattr(resync, "LEADER_SECONDS_MAX", None if ballots else 0)
-    monkeypatch.setattr(copy_sources, "replay_log", Mock())
-    context = Mock(data_dir=tmp_path, leadership=Mock(leads=False, has_leader=False))
-    context.registry.is_sole_voter = False
-    rebuild = AsyncMock(side_effect=[None, StorageError("the share is away")])
-    sources = copy_sources.CopySources(context, Mock(), Mock(), AsyncMock(), rebuild)
-    log = Mock()
-    log.status().membership = Membership.of((1, 2), (), ballots)
-    repair = resync.Resync(context, Mock(reached=set), Mock(), log, sources)
-    with pytest.raises(resync.RepairError):
-        await repair.run("it differs")
-    await repair.run("a bad page", or_backups=True)
+    node.context.leadership = Mock(leads=bool(ballots), has_leader=bool(ballots), leader_id=0)
+    node.peers.reached, node.status.membership = set, Membership.of((1, 2), (), ballots)
+    node.rebuild.side_effect = [None, StorageError("the share is away")]
+    with pytest.raises(RepairError):
+        await node.resync.run("it differs")
+    await node.resync.run("a bad page", any_source=True)
     for _ in range(2):
-        with pytest.raises(resync.RepairError, match="away"):
-            await repair.run("a bad page", or_backups=True)
-    assert (repair.resyncs_total, rebuild.await_count) == (1, 2)
+        with pytest.raises(RepairError, match="away"):
+            await node.resync.run("a bad page", any_source=True)
+    assert (node.resync.resyncs_total, node.rebuild.await_count) == (1, 2)
+    node.log.resign.assert_not_awaited()

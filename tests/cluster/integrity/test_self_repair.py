@@ -63,7 +63,7 @@ async def test_alarm_leads_to_a_repair_only_if_outvoted(tmp_path: Path, hindranc
     node.context.config.self_repair = hindrance != "turned off"
     await node.repair.step()
     assert node.replace.await_count == node.compare.await_count == (0 if hindrance else 1)
-    assert not any(call.kwargs["or_backups"] for call in node.replace.await_args_list)
+    assert not any(call.kwargs["any_source"] for call in node.replace.await_args_list)
 
 
 async def test_record_says_if_the_old_store_was_not_kept(tmp_path: Path, monkeypatch) -> None:

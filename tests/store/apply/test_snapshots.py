@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import apsw
 import pytest
@@ -16,6 +17,7 @@ import pytest
 from kvshim.base.errors import RevisionCompacted
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
+from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.apply.outcome import StoreReplaced
 from kvshim.store.backend.hooks import NO_HOOKS
 from kvshim.store.backend.schema import READ_STATE
@@ -29,7 +31,7 @@ from kvshim.store.mvcc.sliced_ranges import SlicePlan, open_range
 from kvshim.store.mvcc.store import Store
 from raft.interface import Index, LogError, Membership, Term
 from tests.store.apply.support import KEYS, TERM, Member, put
-from tests.support.messages import says, wording
+from tests.support.messages import pattern, says, wording
 from tests.support.waiting import wait_until
 
 ALL = rpc_pb2.RangeRequest(key=b"\x00", range_end=b"\x00")
@@ -365,3 +367,17 @@ def test_missing_generation_stops_the_node(ahead: Member, behind: Member) -> Non
     behind.machine.install(generation, snapshot)
     wait_until(lambda: behind.failures)
     assert says(str(behind.failures[0]), wording("apply.store_file_missing"))
+
+
+def test_front_end_makes_no_snapshot_of_a_damaged_store(ahead: Member, tmp_path: Path) -> None:
+    ahead.put_through(10)
+    ahead.wait_applied()
+    on_corrupt = Mock()
+    hooks = replace(ahead.machine._hooks, on_corrupt=on_corrupt)
+    machine = ApplyMachine(ahead.store, hooks, checks_copies=True)
+    machine.copy(tmp_path / "whole.db")
+    with ahead.store.backend.upkeep() as session:
+        session.run("DELETE FROM kv")
+    with pytest.raises(LogError, match=pattern(wording("store.copy_damaged"))):
+        machine.copy(tmp_path / "damaged.db")
+    on_corrupt.assert_called_once()
