@@ -180,6 +180,20 @@ class CorruptCluster(RequestError):
     code, text = Code.DATA_LOSS, "etcdserver: corrupt cluster"
 
 
+class DataDamaged(RequestError):
+    """The request needs a damaged row, and had no effect."""
+
+    code = Code.DATA_LOSS
+    text = "etcdserver: a value that the request needs is damaged: run `kvshim status`"
+
+
+class AnswerDamaged(RequestError):
+    """The request took effect, and only its response is missing."""
+
+    code = Code.DATA_LOSS
+    text = "etcdserver: the request was applied, but it read a damaged key: run `kvshim status`"
+
+
 class MemberNotFound(RequestError):
     code, text = Code.NOT_FOUND, "etcdserver: member not found"
 
@@ -489,6 +503,38 @@ class Outdated(KvshimError):
 
 class CorruptStore(StorageError):
     """The store's file is damaged. A cluster's member gets a new copy from the leader."""
+
+
+class DamagedRow(CorruptStore):
+    """One version of a key differs from what was written.
+
+    The message names no key, because findings are sent in notifications.
+    """
+
+    def __init__(self, key: bytes, revision: int) -> None:
+        super().__init__(f"the store is damaged at revision {revision}")
+        self.key = key
+        self.revision = revision
+
+    @property
+    def location(self) -> str:
+        """The key and the revision, for the operator."""
+        return f"key {repr(self.key)[1:]} at revision {self.revision}"
+
+
+class DamagedEvent(DamagedRow):
+    """The event at `event_revision` has a damaged version, or replaced one."""
+
+    def __init__(self, row: DamagedRow, event_revision: int) -> None:
+        super().__init__(row.key, row.revision)
+        self.event_revision = event_revision
+
+
+def client_error(failure: Exception) -> RequestError:
+    """What a client is told about a failure of its request's handler."""
+    if isinstance(failure, DamagedRow):
+        return DataDamaged(f"etcdserver: {failure.location} is damaged: run `kvshim status`")
+    return InternalError()
 
 
 class StoreNotOpened(StorageError):

@@ -18,11 +18,12 @@ from kvshim.admin.calls import ROLES, StatusRequest
 from kvshim.backup.component import Backups
 from kvshim.backup.layout.names import REHEARSAL
 from kvshim.base.component import Component
-from kvshim.base.errors import CorruptStore, StartupError
+from kvshim.base.errors import StartupError
 from kvshim.base.lazy import install_advice
 from kvshim.base.threads import start_pool
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.cluster.integrity.component import Integrity
+from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.joining.component import Joining
 from kvshim.cluster.joining.ignored_flags import warn_of_ignored_flags
 from kvshim.cluster.joining.member_tls import MemberTls
@@ -63,6 +64,7 @@ from kvshim.limits import LimitHits
 from kvshim.logs import Logger
 from kvshim.metrics.registry import Metrics
 from kvshim.node.delivery import OutcomeDispatcher
+from kvshim.node.found_damage import FoundDamage
 from kvshim.node.front_ends.log_move import LogMove
 from kvshim.node.notify import is_service
 from kvshim.node.postponed_install import PostponedInstall
@@ -93,6 +95,9 @@ from raft.transport import Formats
 _AS_SERVICE: Final = ("--install-service",)
 """Part of the join command if this node runs as a service."""
 
+CANCEL_SECONDS = 0.1
+"""Time to send the cancellations of watches before their streams end."""
+
 RESIGN_SECONDS_MAX: Final = 4.0
 """How long a stopping leader waits for its successor, which may be stopping too. The later steps
 need the rest of `shutdown.STOP_SECONDS_MAX`."""
@@ -110,6 +115,7 @@ class Components:
     readers: ThreadPoolExecutor
     own_log: OwnLog
     machine: ApplyMachine
+    damage: FoundDamage
     delivery: OutcomeDispatcher
     auth: Authenticator
     removal: MemberRemoval
@@ -153,6 +159,7 @@ class Components:
             self.leases.stop,
             self.expiry_log.stop,
             self.integrity.stop,
+            self._end_watches_if_damaged,
             self.delivery.hub.close,  # watches never finish by themselves
             stop_listening,
             self.backups.stop,  # after the last write, and while the log still answers
@@ -171,6 +178,12 @@ class Components:
         with suppress(TimeoutError):
             async with asyncio.timeout(RESIGN_SECONDS_MAX):
                 await self.tie_breaker.resign()
+
+    async def _end_watches_if_damaged(self) -> None:
+        """The next start may replace the store, and clients would resume with what they read."""
+        if self.damage.is_damaged():
+            self.delivery.hub.end_watches()
+            await asyncio.sleep(CANCEL_SECONDS)
 
     def admin_socket(self) -> AdminServer:
         """The admin socket with the calls of all components; it does not listen yet."""
@@ -334,7 +347,6 @@ def _dispatcher(
         config.watch_progress_notify_interval_s,
         context.logger,
         budget,
-        log_may_lose_writes=bool(config.datastore_endpoint),
     )
     lessor = Lessor(
         (),
@@ -363,7 +375,7 @@ def _dispatcher(
 
 def _machine(
     core: _Core,
-    on_corrupt: Callable[[CorruptStore], bool],
+    damage: FoundDamage,
     log_move_changed: asyncio.Event,
     postponed: PostponedInstall,
 ) -> ApplyMachine:
@@ -376,7 +388,9 @@ def _machine(
         on_command=core.metrics.apply.command_applied,
         on_unreadable=reports.entry_unreadable,
         on_log_move=partial(delivery.loop.call_soon_threadsafe, log_move_changed.set),
-        on_corrupt=on_corrupt,
+        on_corrupt=damage.on_corrupt,
+        may_withhold=damage.may_withhold,
+        is_damaged=damage.is_damaged,
         on_fatal=delivery.on_fatal,
         on_shortage=postponed.on_shortage,
         sync_seconds=reports.sync_seconds,
@@ -390,7 +404,7 @@ def _store_hooks(core: _Core, components: Components) -> StoreHooks:
     reports, compaction = core.reports, core.metrics.compaction
     return StoreHooks(
         on_failure=core.delivery.on_fatal,
-        on_corrupt=components.integrity.corruption_handler.on_corrupt,
+        on_corrupt=components.damage.on_corrupt,
         on_checkpoint=reports.checkpointed,
         on_wal_pinned=reports.wal_pinned,
         on_wal_released=reports.wal_released,
@@ -405,13 +419,10 @@ def _assemble(core: _Core) -> Components:
     context, delivery = core.context, core.delivery
     config, store, outage = context.config, context.store, core.own_log.outage
 
-    def on_corrupt(error: CorruptStore) -> bool:
-        """The handler needs the machine, so it is created later, but before the machine starts."""
-        return corruption_handler.on_corrupt(error)
-
+    damage = FoundDamage(context, lambda: corruption_handler)
     log_move_changed = asyncio.Event()
     postponed = PostponedInstall(context)
-    machine = _machine(core, on_corrupt, log_move_changed, postponed)
+    machine = _machine(core, damage, log_move_changed, postponed)
     removal = MemberRemoval(
         context.data_dir, context.cluster_id, context.registry, store, context.logger
     )
@@ -420,7 +431,7 @@ def _assemble(core: _Core) -> Components:
     peers = _peers(core, removal, tls)
     peers.connect(machine)
     membership = ClusterMembership(context, peers)
-    corruption_handler = core.own_log.corruption_handler(context, peers, machine)
+    corruption_handler: CorruptionHandler = core.own_log.corruption_handler(context, peers, machine)
     hooks = tie_breaker_hooks(context, core.own_log, core.disk, corruption_handler)
     tie_breaker = TieBreaker(context, peers, hooks)
     backups = Backups(context, peers, corruption_handler, core.storage)
@@ -462,6 +473,7 @@ def _assemble(core: _Core) -> Components:
         readers=core.readers,
         own_log=core.own_log,
         machine=machine,
+        damage=damage,
         delivery=delivery,
         auth=Authenticator(
             machine.auth,

@@ -85,7 +85,8 @@ class OutcomeDispatcher:
 
     def _replaced(self, restored: StoreReplaced) -> None:
         """Reset all components to the state of a snapshot."""
-        self.hub.restored(restored.revision, was_wrong=self.alarms.own_corrupt or restored.was_lost)
+        was_wrong = restored.was_wrong or self.alarms.own_corrupt
+        self.hub.restored(restored.revision, was_wrong=was_wrong)
         self.lessor.restore(restored.leases)
         self.members.replace(restored.members)
         self.version.replace(restored.version)

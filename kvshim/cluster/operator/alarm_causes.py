@@ -107,7 +107,8 @@ def _corrupt(member: str, member_id: int, *, alone: bool) -> Cause:
     if alone:
         advice = (
             f"if it has --backup-to, {advice}; otherwise restore from a backup, or accept the data "
-            "loss and run `etcdctl alarm disarm`"
+            "loss: run `etcdctl alarm disarm`, overwrite or delete the damaged keys that the log "
+            "names, and run `etcdctl compact` with the newest revision"
         )
     elif not member_id:
         text = "CORRUPT: members have inconsistent data, and writes are rejected"

@@ -44,7 +44,7 @@ class CacheDiscard(CorruptionHandler):
     ) -> None:
         self._registry = context.registry
         self._calls = peers.calls
-        self._discard = discard
+        self._stop_node = discard
 
     def serve(self, _divergence: Divergence) -> None:
         self._calls.answer(DISCARD_CACHE, self._handle_discard)
@@ -94,6 +94,10 @@ class CacheDiscard(CorruptionHandler):
         await self._discard_of(member.id, "kvshim repair")
         # As for a member, "equal" means verified, and the rebuilt cache does not exist yet.
         return RepairReply(member.id, equal=False)
+
+    def _discard(self, reason: str) -> None:
+        self.is_damaged = True
+        self._stop_node(reason)
 
     async def _discard_of(self, member_id: int, reason: str) -> None:
         if member_id == self._registry.own_id:

@@ -70,6 +70,10 @@ class ClientProposals(AnswerListener):
         self.complete(answer)
         return answer
 
+    async def lacks_user(self, call: Call) -> bool:
+        """True if apply will refuse this client's commands, because it has not logged in."""
+        return self._registry.state.enabled and await self._auth.identify(call) is None
+
     def begin(self, command: Command, call: Call) -> PendingReply | Awaitable[Reply]:
         """Like `propose`, for a command of KV.
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
+from functools import partial
 
 from kvshim.base import requests
-from kvshim.base.errors import RevisionCompacted
+from kvshim.base.errors import DamagedRow, DataDamaged, RevisionCompacted
 from kvshim.base.requests import DeleteRange, Put, Range, Txn
-from kvshim.base.rpc import Call, Method, PendingReply, Reply, SlicedBody, Unary
+from kvshim.base.rpc import Call, EncodedResponse, Method, PendingReply, Reply, SlicedBody, Unary
+from kvshim.base.types import KeyRange
 from kvshim.cluster.reads.reader import Reader
 from kvshim.cluster.upkeep.physical_compaction import PhysicalCompaction
 from kvshim.pb.etcd import rpc_pb2
@@ -15,6 +17,7 @@ from kvshim.serving.api import validate
 from kvshim.serving.api.client_proposals import ClientProposals
 from kvshim.serving.api.header import Headers
 from kvshim.store.apply.commands import Command
+from kvshim.store.apply.needed_values import needed_values, verify_values
 from kvshim.store.apply.txn import is_serializable, read_txn
 from kvshim.store.mvcc.ranges import execute_short_range
 from kvshim.store.mvcc.sliced_ranges import SlicePlan
@@ -31,12 +34,14 @@ class KVService:
         physical: PhysicalCompaction,
         headers: Headers,
         txn_ops_max: int,
+        is_sole_voter: Callable[[], bool],
     ) -> None:
         self._proposals = changes
         self._reader = reader
         self._physical = physical
         self._headers = headers
         self._txn_ops_max = txn_ops_max
+        self._is_sole_voter = is_sole_voter
 
     def methods(self) -> list[Method]:
         """The service's table."""
@@ -88,7 +93,7 @@ class KVService:
     def put(self, request: Put, call: Call) -> PendingReply | Awaitable[Reply]:
         """Write one key."""
         validate.check_put(request)
-        return self._proposals.begin(Command("put", request), call)
+        return self._write(Command("put", request), call)
 
     def delete_range(self, request: DeleteRange, call: Call) -> PendingReply | Awaitable[Reply]:
         """Delete the keys of a range."""
@@ -98,8 +103,32 @@ class KVService:
     def txn(self, request: Txn, call: Call) -> PendingReply | Awaitable[Reply]:
         """Run a transaction. A read-only one skips the log."""
         if validate.check_txn(request, self._txn_ops_max):
-            return self._proposals.begin(Command("txn", request), call)
+            return self._write(Command("txn", request), call)
         return self._read_txn(request)
+
+    def _write(self, command: Command, call: Call) -> PendingReply | Awaitable[Reply]:
+        needed = needed_values(command.request)
+        if needed and self._is_sole_voter():
+            return self._verify_and_write(needed, command, call)
+        return self._proposals.begin(command, call)
+
+    async def _verify_and_write(
+        self, needed: list[KeyRange], command: Command, call: Call
+    ) -> Reply:
+        """Keep an entry out of the log that would wait for a repair, which may never come."""
+        if not await self._proposals.lacks_user(call):
+            await self._verify(needed)
+        return (await self._proposals.propose(command, EncodedResponse, call)).encode()
+
+    async def _verify(self, needed: list[KeyRange]) -> None:
+        verify = partial(verify_values, needed)
+        try:
+            if len(needed) == 1 and needed[0].is_single:
+                self._reader.read_on_loop(verify)
+            else:
+                await self._reader.read(verify)
+        except DamagedRow:
+            raise DataDamaged from None  # names no key: only apply checks the permissions
 
     async def _read_txn(self, request: Txn) -> Reply:
         if not is_serializable(request):

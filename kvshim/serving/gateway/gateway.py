@@ -20,11 +20,11 @@ from kvshim.base.errors import (
     BodyTooLarge,
     Code,
     DeadlineExceeded,
-    InternalError,
     OutOfResources,
     RequestError,
     ResponseTooLarge,
     ServerStopped,
+    client_error,
 )
 from kvshim.base.rpc import (
     AnyRequest,
@@ -274,9 +274,10 @@ class Gateway:
         except (ClientGone, TimeoutError) as error:
             raise ClientGone from error
         except Exception as failure:
-            code = Code.INTERNAL
+            refusal = client_error(failure)
+            code = refusal.code
             self._log.error(LogEvent.HANDLER_FAILED, method=method.path, exc_info=failure)
-            raise InternalError from None
+            raise refusal from None
         finally:
             counts.call_ended(code, asyncio.get_running_loop().time() - call.began)
 

@@ -15,7 +15,7 @@ from typing import Any, Protocol, TypeAlias, assert_never
 
 import grpc
 
-from kvshim.base.errors import Code, InternalError, RequestError, ServerStopped
+from kvshim.base.errors import Code, InternalError, RequestError, ServerStopped, client_error
 from kvshim.base.rpc import (
     AnyRequest,
     Bidi,
@@ -110,7 +110,7 @@ class GrpcioMethodRunner:
             raise InternalError from error
         except Exception as error:
             self._options.log_failure(self._path, error)
-            raise InternalError from error
+            raise client_error(error) from error
 
     def _admit(self, call: GrpcioCall) -> None:
         """Refuse clients whose certificate the flags do not allow; plain listeners have none."""

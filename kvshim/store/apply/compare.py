@@ -10,6 +10,7 @@ from typing import Final
 
 from kvshim.base.requests import Compare, Operation, Txn
 from kvshim.base.types import KeyRange, KeyValue, LeaseID, Revision
+from kvshim.store.mvcc.row_check import value_of
 from kvshim.store.mvcc.view import ReadView
 
 _ABSENT: Final = KeyValue(b"", b"", Revision(0), Revision(0), 0, LeaseID(0))
@@ -65,7 +66,8 @@ def _matches(compare: Compare, version: KeyValue) -> bool:
     if target == Compare.MOD:
         order = version.mod_revision - compare.number
     elif target == Compare.VALUE:
-        order = (version.value > compare.value) - (version.value < compare.value)
+        value = value_of(version)
+        order = (value > compare.value) - (value < compare.value)
     elif target == Compare.CREATE:
         order = version.create_revision - compare.number
     elif target == Compare.VERSION:

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from kvshim.auth.registry import AuthRegistry
 from kvshim.auth.state import AuthState
 from kvshim.base.errors import (
+    AnswerDamaged,
     AnswerTooLarge,
     ClusterHasNoLeader,
     MemberIsNotLeader,
@@ -157,9 +158,9 @@ def _dispatch(
 
 
 def _change(batch: WriteBatch, request: Request, budget: ResponseBudget) -> Applied:
-    if isinstance(request, Put):
-        check_put(batch, request)
     txn = batch.begin()
+    if isinstance(request, Put):
+        check_put(txn, request)
     response: Answer
     try:
         response = _execute(txn, request, budget)
@@ -169,6 +170,8 @@ def _change(batch: WriteBatch, request: Request, budget: ResponseBudget) -> Appl
         raise
     if budget.is_exceeded:
         response = AnswerTooLarge()
+    elif budget.met_damage:
+        response = AnswerDamaged()
     return Applied(response, txn.finish(), in_history=txn.in_history)
 
 

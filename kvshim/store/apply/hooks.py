@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from kvshim.base.errors import CorruptStore
+from kvshim.base.errors import CorruptStore, DamagedRow
 from kvshim.store.apply.outcome import Outcome
 from raft.interface import Index
 
@@ -36,6 +36,11 @@ class ApplyHooks:
     """Called when `ApplyMachine.log_move` may have changed."""
     on_corrupt: Callable[[CorruptStore], bool]
     """Called when the store is damaged. Returns True to wait for a replacement, False to stop."""
+    may_withhold: Callable[[DamagedRow], bool]
+    """Called before that for a damaged row. Returns True if no replacement will come: a command
+    whose effect does not depend on the value is then applied without it (ADR 0008)."""
+    is_damaged: Callable[[], bool]
+    """Returns whether the store in use is known to be damaged."""
     on_fatal: Callable[[BaseException], None]
     on_shortage: Callable[[BaseException], None]
     """Called each time that a shortage postpones the installation of a snapshot."""
@@ -46,7 +51,7 @@ class ApplyHooks:
 
 
 def offline_hooks(on_fatal: Callable[[BaseException], None]) -> ApplyHooks:
-    """Hooks for a store outside a running node: nothing is reported, and damage is fatal."""
+    """Hooks for a store outside a running node: nothing is reported, and nothing repaired."""
     return ApplyHooks(
         deliver=_ignore,
         on_applied=_ignore,
@@ -55,6 +60,8 @@ def offline_hooks(on_fatal: Callable[[BaseException], None]) -> ApplyHooks:
         on_unreadable=_ignore,
         on_log_move=_ignore,
         on_corrupt=lambda _: False,
+        may_withhold=lambda _: True,
+        is_damaged=lambda: False,
         on_fatal=on_fatal,
         on_shortage=_ignore,
         sync_seconds=lambda: 0.0,

@@ -92,6 +92,7 @@ SHORT_SECONDS: Final = 0.02
 class _Installation:
     generation: int
     snapshot: SnapshotMeta
+    is_repair: bool
 
 
 class ApplyMachine:
@@ -368,7 +369,9 @@ class ApplyMachine:
         with self._lock:
             while self._queue and self._queue[0].index <= snapshot.index:
                 self._pending_bytes -= len(self._queue.popleft().data)
-            self._installation = _Installation(generation, snapshot)
+            pending = self._installation
+            is_repair = self._held or (pending is not None and pending.is_repair)
+            self._installation = _Installation(generation, snapshot, is_repair)
             self._changed.notify_all()
 
     @property
@@ -425,6 +428,7 @@ class ApplyMachine:
         # First, since threads that wait for these entries ask the store.
         _, _, self.auth.state = read_store_state(backend.writer, load_auth)
         was_lost = store.revision <= store.lost_revision
+        was_wrong = was_lost or installation.is_repair or self._hooks.is_damaged()
         self._outlast_shortage(partial(store.replace, backend))
         if (store.applied_index, store.applied_term) != (snapshot.index, snapshot.term):
             raise StorageError(
@@ -452,7 +456,7 @@ class ApplyMachine:
                 alarms,
                 members,
                 version,
-                was_lost,
+                was_wrong,
             )
         )
 
@@ -476,7 +480,9 @@ class ApplyMachine:
         log_move = self._applier.log_move
         rolling = self.rolling
         commands = map(read_entry, entries) if short is None else short
-        with self._store.write(stays_open=short is not None) as batch:
+        with self._store.write(
+            stays_open=short is not None, may_withhold=self._hooks.may_withhold
+        ) as batch:
             if short is not None and len(short) > 1:
                 batch.keys.prefetch(keys_of(short))
             for entry, command in zip(entries, commands, strict=True):

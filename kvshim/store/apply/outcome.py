@@ -108,8 +108,8 @@ class StoreReplaced:
     """A snapshot replaced the store: its content, for the components that cache a part of it.
 
     `compacted` is the revision up to which its rows are physically removed. `alarms` are pairs of
-    member and alarm, by etcd's numbers. `version` is the cluster's. `was_lost`: the old store held
-    revisions that the log in PostgreSQL has lost.
+    member and alarm, by etcd's numbers. `version` is the cluster's. `was_wrong`: the old store
+    needed a repair, or held revisions that the log in PostgreSQL has lost.
     """
 
     revision: Revision
@@ -119,7 +119,7 @@ class StoreReplaced:
     alarms: Sequence[tuple[int, int]]
     members: Sequence[Member]
     version: int
-    was_lost: bool
+    was_wrong: bool
 
 
 Outcome: TypeAlias = BatchOutcome | StoreReplaced

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvshim.base.errors import DamagedRow
 from kvshim.base.requests import Range
 from kvshim.base.types import KeyRange, KeyValue
 from kvshim.store.mvcc.ranges import RangeResult, execute_range, is_plain, rows_wanted
+from kvshim.store.mvcc.row_check import WITHHELD
+from kvshim.store.mvcc.txn import WriteTxn
 from kvshim.store.mvcc.view import ReadView
 
 RESPONSE_BYTES_MAX: Final = 512 << 20
@@ -22,10 +25,12 @@ class ResponseBudget:
     Once something exceeds the budget, nothing more fits.
     """
 
-    __slots__ = ("_left",)
+    __slots__ = ("_left", "met_damage")
 
     def __init__(self, size: int) -> None:
         self._left = size
+        self.met_damage = False
+        """True if the response lacks a range that has a damaged key."""
 
     @property
     def is_exceeded(self) -> bool:
@@ -39,10 +44,20 @@ class ResponseBudget:
 
     def spend_version(self, version: KeyValue) -> bool:
         """True if the response may contain this version."""
-        return self.spend(len(version.key) + len(version.value))
+        return version.value is not WITHHELD and self.spend(len(version.key) + len(version.value))
 
     def range(self, view: ReadView, request: Range) -> RangeResult | None:
-        """The answer to a range, or None if it is too large. A long list is measured first."""
+        """The answer to a range, or None if it is too large or withheld."""
+        try:
+            return self._range(view, request)
+        except DamagedRow as error:
+            if not isinstance(view, WriteTxn) or not view.may_withhold(error):
+                raise
+        self.met_damage = True
+        return None
+
+    def _range(self, view: ReadView, request: Range) -> RangeResult | None:
+        """A long list is measured first."""
         if self._left <= 0:
             self._left = -1
             return None

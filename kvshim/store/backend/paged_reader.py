@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Final
 
 import apsw
+from google_crc32c import extend
 
-from kvshim.base.errors import KvshimError, Outdated, StartupError, StorageError
+from kvshim.base.errors import DamagedRow, KvshimError, Outdated, StartupError, StorageError
 from kvshim.base.types import KeyRange
 from kvshim.store.backend import schema
 from kvshim.store.backend import statements as sql
@@ -70,9 +71,11 @@ _REPLACED_SIZES: Final = f"""SELECT h.id, h.key, CASE WHEN h.id <> h.create_id T
             WHERE p.id = ({_REPLACED_ID})) END
     FROM history h NOT INDEXED WHERE {_NEWEST_FIRST}"""
 
-_VALUE: Final = "SELECT CAST(value AS BLOB) FROM history WHERE id = ?1"
+_PIECES: Final = "h.id, h.key, h.crc, CAST(h.head || h.tail AS BLOB), CAST(h.value AS BLOB)"
 
-_EDIT: Final = f"""SELECT CAST(p.value AS BLOB), CAST(h.value AS BLOB)
+_VALUE: Final = f"SELECT {_PIECES} FROM history h WHERE id = ?1"
+
+_EDIT: Final = f"""SELECT {_PIECES.replace("h.", "p.")}, {_PIECES}
     FROM history h LEFT JOIN history p ON p.id = ({_REPLACED_ID}) WHERE h.id = ?1"""
 
 _COMPACTED: Final = "the store was compacted while it was being read: try again"
@@ -148,18 +151,29 @@ class PagedReader:
             self._require_current()
         if not rows:
             raise Outdated(_COMPACTED)
-        value: bytes = rows[0][0]
-        return value
+        return self._verified(rows[0])
 
     def edit(self, version_id: int) -> tuple[bytes | None, bytes]:
         """The value that a version replaced, if any, and its own."""
         rows = self._page(revision_of(version_id) - 1, _EDIT, (version_id,))
         if not rows:
             raise Outdated(_COMPACTED)
-        return rows[0][0], rows[0][1]
+        replaced, own = rows[0][:5], rows[0][5:]
+        return None if replaced[0] is None else self._verified(replaced), self._verified(own)
 
     def close(self) -> None:
         self._file.close()
+
+    def _verified(self, pieces: Row) -> bytes:
+        version_id, key, crc, around, value = pieces
+        if around and isinstance(value, bytes) and extend(extend(0, around), value) == crc:
+            return value
+        location = DamagedRow(
+            key if isinstance(key, bytes) else b"", revision_of(version_id)
+        ).location
+        raise StorageError(
+            f"{location} is damaged in {self.path}: read it from another member or a backup"
+        )
 
     def _newest_first(self, statement: str, after: int, through: int, *key: bytes) -> Iterator[Row]:
         last = last_id(through)

@@ -29,9 +29,8 @@ raises. A binary refuses a store that is newer than its `FORMAT_VERSION`.
 """
 
 # `tail` and `head` come before `value`: a column after a large value costs a walk along its
-# overflow pages. Virtual columns cost nothing until they are read. `kv` has all that a count, a
-# list of keys or the length of a response (`size`: bytes of the framed pair) needs, so none of them
-# touches `history`.
+# overflow pages. Virtual columns cost nothing until they are read. `kv` has all that a count or
+# the length of a response (`size`: bytes of the framed pair) needs, so neither touches `history`.
 CREATE_TABLES: Final = (
     """CREATE TABLE kv (
         key BLOB NOT NULL PRIMARY KEY,
@@ -124,8 +123,9 @@ ALL_LEASES: Final = "SELECT id, ttl, remaining_ttl FROM leases ORDER BY id"
 ONE_LEASE: Final = "SELECT id, ttl, remaining_ttl FROM leases WHERE id = ?"
 PUT_LEASE: Final = "INSERT OR REPLACE INTO leases VALUES (?, ?, ?)"
 DELETE_LEASE: Final = "DELETE FROM leases WHERE id = ?"
-# `lease <> 0` lets SQLite use the partial index.
-LEASE_KEYS: Final = "SELECT key FROM kv WHERE lease = ? AND lease <> 0 ORDER BY key LIMIT ?"
+# `lease <> 0` lets SQLite use the partial index. With each key comes the table's lease for it.
+LEASE_KEYS: Final = """SELECT key, (SELECT k.lease FROM kv k WHERE k.key = i.key) FROM kv i
+    WHERE lease = ? AND lease <> 0 ORDER BY key LIMIT ?"""
 
 ALL_ALARMS: Final = "SELECT member, type FROM alarms"
 PUT_ALARM: Final = "INSERT OR IGNORE INTO alarms VALUES (?, ?)"

@@ -53,53 +53,68 @@ class Ranged:
 
 # --- the live keyspace -------------------------------------------------------------------------
 
-_PAIR: Final = "head || value || tail"
 # Another program may have stored text or a number.
 _VALUE: Final = "CAST(v.value AS BLOB)"
-_COLUMNS: Final = f"v.key, v.create_id, v.id, v.version, v.lease, {_VALUE}"
+_LENGTH: Final = f"iif(typeof(v.value) = 'blob', length(v.value), length({_VALUE}))"
+_AROUND: Final = "CAST(v.head AS BLOB), CAST(v.tail AS BLOB)"
+_PIECES: Final = f"{_VALUE}, {_AROUND}, v.crc"
 
-# CROSS JOIN fixes the order: along the keys, with one lookup in `history` for each.
-_LIVE: Final = """FROM kv k CROSS JOIN history v ON v.id = k.id
-    WHERE k.:range ORDER BY k.key LIMIT ?4"""
 
-GET_LIVE_PAIR: Final = f"""SELECT CAST({_PAIR} AS BLOB) FROM history
-    WHERE id = (SELECT id FROM kv WHERE key = ?1)"""
+def _row(table: str, value: str = _VALUE) -> str:
+    """The columns of the version `v`, with the key and the numbers that `table` has for it."""
+    numbers = f"{table}.create_id, {table}.id, {table}.version, {table}.lease"
+    return f"{numbers}, {value}, {_AROUND}, CAST({table}.key AS BLOB), v.crc"
 
-GET_LIVE_ROW: Final = f"""SELECT {_COLUMNS} FROM history v
-    WHERE id = (SELECT id FROM kv WHERE key = ?1)"""
 
-# The columns that replacing a version and its event need.
-GET_LIVE_FULL: Final = f"""SELECT create_id, id, version, lease, {_VALUE}, head, tail
-    FROM history v WHERE id = (SELECT id FROM kv WHERE key = ?1)"""
 CREATE_ID: Final = 0
+ID: Final = 1
 VERSION: Final = 2
+LEASE: Final = 3
 VALUE: Final = 4
 HEAD: Final = 5
 TAIL: Final = 6
 KEY: Final = 7
-"""Positions in such a row. Only the rows of a range end with their key."""
+CRC: Final = 8
+DELETED: Final = 9
+"""Positions in such a row. Only the rows of events and exports have the last one."""
 
-LIVE_ROWS: Final = Ranged.of(f"SELECT {_COLUMNS} {_LIVE}")
+# Along the keys, with one lookup in `history` for each. A key that names a missing version, or
+# another one than its own, gets NULLs, which fail `mvcc.row_check`.
+_NAMED: Final = """LEFT JOIN history v
+    ON v.id = k.id AND v.key = k.key AND v.create_id = k.create_id AND v.version = k.version"""
 
-LIVE_FULL: Final = Ranged.of(f"""SELECT v.create_id, v.id, v.version, v.lease, {_VALUE}, v.head,
-    v.tail, v.key {_LIVE}""")
+_LIVE: Final = f"FROM kv k {_NAMED} WHERE k.:range ORDER BY k.key LIMIT ?4"
 
-LIVE_LIVES: Final = Ranged.of("SELECT key, create_id FROM kv WHERE :range ORDER BY key")
+GET_LIVE_PAIR: Final = f"SELECT {_PIECES}, k.id FROM kv k {_NAMED} WHERE k.key = ?1"
 
-# Without values: sorting, filtering and lists of keys do not touch `history`.
-LIVE_BARE: Final = Ranged.of("""SELECT key, create_id, id, version, lease, x''
-    FROM kv WHERE :range ORDER BY key LIMIT ?4""")
+GET_LIVE_ROW: Final = f"SELECT {_row('k')} FROM kv k {_NAMED} WHERE k.key = ?1"
 
-GET_PAIR: Final = f"SELECT CAST({_PAIR} AS BLOB) FROM history WHERE id = ?1"
+# The present version by two ways, for a key whose row in `kv` may be damaged.
+GET_LIVE_CANDIDATES: Final = f"""SELECT {_row("v")} FROM kv k CROSS JOIN history v
+    ON v.id IN (k.id, (SELECT max(s.id) FROM history s WHERE s.create_id = k.create_id))
+    WHERE k.key = ?1 AND v.key = k.key ORDER BY v.id DESC"""
+
+LIVE_ROWS: Final = Ranged.of(f"SELECT {_row('k')} {_LIVE}")
+
+# The life is NULL unless `history` confirms it.
+LIVE_LIVES: Final = Ranged.of(f"SELECT CAST(k.key AS BLOB), v.create_id {_LIVE}")
+
+# With the length in place of the value, which sorting, filtering and lists of keys do not read.
+LIVE_BARE: Final = Ranged.of(f"SELECT {_row('k', _LENGTH)} {_LIVE}")
+
+GET_PAIR: Final = f"SELECT {_PIECES}, v.id FROM history v WHERE v.id = ?1"
+
+# Pairs end to end, and the sum of their checksums, which a missing version changes too. Few keys
+# have a lease, and so a tail.
+_JOINED: Final = """CAST(group_concat(
+        CASE WHEN v.tail = x'' THEN v.head || v.value ELSE v.head || v.value || v.tail END, ''
+    ) AS BLOB), ifnull(sum(ifnull(v.crc, 1)), 0)"""
 
 # Joining in SQLite yields one row in place of one Python object per key, and holds no GIL: 1.4
 # times as fast as fetching the pairs and joining them in Python. The range is all of the chunk, so
 # that no inner SELECT copies each value once more. A test checks that SQLite walks `kv` along its
-# key. Few keys have a lease, and so a tail.
-LIVE_CHUNK: Final = Ranged.of("""SELECT CAST(group_concat(
-        CASE WHEN v.tail = x'' THEN v.head || v.value ELSE v.head || v.value || v.tail END, ''
-    ) AS BLOB)
-    FROM kv k CROSS JOIN history v ON v.id = k.id WHERE k.:range""")
+# key.
+LIVE_CHUNK: Final = Ranged.of(f"SELECT {_JOINED} FROM kv k {_NAMED} WHERE k.:range")
 
 LIVE_COUNT: Final = Ranged.of("SELECT count(*) FROM kv WHERE :range")
 
@@ -110,30 +125,40 @@ LIVE_EXTENT: Final = Ranged.of("""SELECT coalesce(sum(size), 0), count(*), max(k
 
 # The lives that contain a revision: at most one of each key, so the two halves are disjoint. The
 # newest version of an ended life is its deletion, which is newer than the revision.
-_LIVES: Final = """SELECT key, create_id, id, size FROM kv WHERE :range AND create_id <= ?3
-    UNION ALL SELECT key, create_id, delete_id, 0 FROM ended
+_LIVES: Final = """SELECT key, create_id, id, size, version FROM kv
+        WHERE :range AND create_id <= ?3
+    UNION ALL SELECT key, create_id, delete_id, 0, 0 FROM ended
         WHERE :range AND create_id <= ?3 AND delete_id > ?3"""
 
 # A life without later changes is at its newest version. Any other costs one seek.
 _VERSION_AT: Final = """CASE WHEN l.id <= ?3 THEN l.id ELSE (SELECT s.id FROM history s
     WHERE s.create_id = l.create_id AND s.id <= ?3 ORDER BY s.id DESC LIMIT 1) END"""
 
+# As `_NAMED`. An imported life may have no version that old, which is not damage.
+_NAMED_AT: Final = f"""LEFT JOIN history v ON v.id = {_VERSION_AT}
+        AND v.key = l.key AND v.create_id = l.create_id AND (l.id > ?3 OR v.version = l.version)
+    WHERE v.id IS NOT NULL OR {_VERSION_AT} IS NOT NULL"""
+
 # `LIMIT -1` keeps SQLite from dropping the inner ORDER BY, which merges the two halves by key as
 # they are read. Sorted outside instead, a page would cost the whole range.
-_AT: Final = f"""FROM ({_LIVES} ORDER BY key LIMIT -1) l
-    CROSS JOIN history v ON v.id = {_VERSION_AT} LIMIT ?4"""
+_AT: Final = f"FROM ({_LIVES} ORDER BY key LIMIT -1) l {_NAMED_AT} LIMIT ?4"
 
-_GET_AT: Final = f"""FROM ({_LIVES.replace(":range", "key = ?1")}) l
-    CROSS JOIN history v ON v.id = {_VERSION_AT}"""
+GET_PAIR_AT: Final = f"""SELECT {_PIECES}, ifnull(v.id, l.id)
+    FROM ({_LIVES.replace(":range", "key = ?1")}) l {_NAMED_AT}"""
 
-GET_PAIR_AT: Final = f"SELECT CAST({_PAIR} AS BLOB) {_GET_AT}"
 
-ROWS_AT: Final = Ranged.of(f"SELECT {_COLUMNS} {_AT}")
+def _rows_at(value: str) -> Ranged:
+    return Ranged.of(f"""SELECT l.create_id, ifnull(v.id, l.id), v.version, v.lease, {value},
+        {_AROUND}, CAST(l.key AS BLOB), v.crc {_AT}""")
 
-BARE_AT: Final = Ranged.of(f"""SELECT v.key, v.create_id, v.id, v.version, v.lease, x'' {_AT}""")
 
-CHUNK_AT: Final = Ranged.of(f"""SELECT CAST(group_concat({_PAIR}, '') AS BLOB)
-    FROM (SELECT v.head, v.value, v.tail {_AT})""")
+ROWS_AT: Final = _rows_at(_VALUE)
+
+BARE_AT: Final = _rows_at(_LENGTH)
+
+CHUNK_AT: Final = Ranged.of(
+    f"SELECT {_JOINED} FROM (SELECT v.head, v.value, v.tail, v.crc {_AT}) v"
+)
 
 # `length` of a BLOB column reads no byte of its value. The halves are merged as in `_AT`.
 EXTENT_AT: Final = Ranged.of(f"""SELECT coalesce(sum(CASE WHEN id <= ?3 THEN size ELSE
@@ -147,29 +172,30 @@ COUNT_AT: Final = Ranged.of(f"SELECT count(*) FROM ({_LIVES})")
 
 # The version before an event is the newest one of the same life and an older main revision.
 _PREV: Final = """LEFT JOIN history p ON p.id = (SELECT s.id FROM history s
-        WHERE s.create_id = h.create_id AND s.id < h.id >> 24 << 24
+        WHERE s.create_id = v.create_id AND s.id < v.id >> 24 << 24
         ORDER BY s.id DESC LIMIT 1)"""
 
 
 def _events(source: str, condition: str) -> tuple[str, str]:
-    """The statement without the replaced versions, and the one with them."""
-    columns = "h.id, h.key, h.deleted, h.create_id, CAST(h.head || h.value || h.tail AS BLOB)"
-    replaced = "CAST(p.head || p.value || p.tail AS BLOB)"
-    which = f"WHERE {condition} AND h.id >= ?3 AND h.id <= ?4 ORDER BY h.id"
+    """The statement without the replaced versions, and the one with them, as `GET_PAIR`'s."""
+    columns = f"{_row('v')}, v.deleted"
+    replaced = """CAST(p.value AS BLOB), CAST(p.head AS BLOB), CAST(p.tail AS BLOB),
+        iif(p.key = v.key, p.crc, NULL), p.id"""
+    which = f"WHERE {condition} AND v.id >= ?3 AND v.id <= ?4 ORDER BY v.id"
     return (
-        f"SELECT {columns}, NULL FROM {source} {which}",
+        f"SELECT {columns} FROM {source} {which}",
         f"SELECT {columns}, {replaced} FROM {source} {_PREV} {which}",
     )
 
 
-EVENTS_IN_RANGE: Final = [Ranged.of(text) for text in _events("history h NOT INDEXED", "h.:range")]
+EVENTS_IN_RANGE: Final = [Ranged.of(text) for text in _events("history v NOT INDEXED", "v.:range")]
 
 # A key's events are those of its lives, which are few even in a store with many changes.
 EVENTS_OF_KEY: Final = _events(
     """(SELECT create_id FROM kv WHERE key = ?1 AND ?2 IS NOT NULL
             UNION ALL SELECT create_id FROM ended WHERE key = ?1) l
-        CROSS JOIN history h INDEXED BY history_life""",
-    "h.create_id = l.create_id",
+        CROSS JOIN history v INDEXED BY history_life""",
+    "v.create_id = l.create_id",
 )
 
 # Versions after the id ?1, ?2 of them, each with the value that it replaced; NULL for a new key.
@@ -247,11 +273,11 @@ _DELETE_LIVE: Final = {
 
 LOOKED_UP_BYTES_MAX: Final = 64 << 10
 
-# For a longer version only the key is set.
+# For a longer version the columns of `history` are NULL.
 _LIVE_ROWS_OF: Final = {
-    count: f"""SELECT k.key, v.create_id, v.id, v.version, v.lease, {_VALUE}, v.head, v.tail
+    count: f"""SELECT {_row("k")}
     FROM (VALUES {",".join(["(?)"] * count)}) wanted CROSS JOIN kv k ON k.key = wanted.column1
-    LEFT JOIN history v ON v.id = k.id AND k.size <= {LOOKED_UP_BYTES_MAX}"""
+    {_NAMED} AND k.size <= {LOOKED_UP_BYTES_MAX}"""
     for count in ROW_COUNTS
 }
 
@@ -262,7 +288,7 @@ def delete_live(keys: int) -> str:
 
 
 def live_rows_of(keys: int) -> str:
-    """Like `GET_LIVE_FULL` for `keys` keys, one of `ROW_COUNTS`; each row begins with its key."""
+    """Like `GET_LIVE_ROW` for `keys` keys, one of `ROW_COUNTS`."""
     return _LIVE_ROWS_OF[keys]
 
 
@@ -317,10 +343,9 @@ HASHED_VERSIONS: Final = """SELECT id, CASE WHEN deleted THEN CAST(key AS BLOB) 
 
 # What a finished compaction leaves of the versions up to ?4, in order: everything above the compact
 # revision, the deletions made at it (?1 its first id, ?2 its last), and what is alive there. ?3 is
-# where the last slice ended. Only deletions return their key.
-EXPORTED_VERSIONS: Final = """SELECT id, CASE WHEN deleted THEN CAST(key AS BLOB) END, crc,
-        CAST(head AS BLOB), CAST(value AS BLOB), CAST(tail AS BLOB) FROM history h
+# where the last slice ended.
+EXPORTED_VERSIONS: Final = f"""SELECT {_row("v")}, deleted FROM history v
     WHERE id > ?3 AND id <= ?4 AND (id > ?2 OR CASE WHEN deleted THEN id >= ?1
         ELSE NOT EXISTS (SELECT 1 FROM history n
-            WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?2) END)
+            WHERE n.create_id = v.create_id AND n.id > v.id AND n.id <= ?2) END)
     ORDER BY id"""

@@ -17,14 +17,15 @@ from dataclasses import dataclass
 from typing import BinaryIO, Final
 
 from kvshim.auth.state import FIRST_REVISION
-from kvshim.base.errors import CorruptStore, RevisionCompacted
+from kvshim.base.errors import RevisionCompacted
 from kvshim.base.types import Revision
 from kvshim.store.apply.members import members_of, membership_of, removed_of
 from kvshim.store.backend import schema
 from kvshim.store.backend.version_ids import first_id, last_id, revision_of, sub_of
 from kvshim.store.bbolt.writer import BboltWriter
 from kvshim.store.exchange import buckets
-from kvshim.store.mvcc.encoding import checksum, encode_deletion, encode_tombstone, unframe
+from kvshim.store.mvcc.encoding import encode_tombstone, unframe
+from kvshim.store.mvcc.row_check import damaged, is_intact_change
 from kvshim.store.mvcc.store import Store
 from kvshim.store.mvcc.view import ReadView
 
@@ -58,8 +59,8 @@ class Export:
     def step(self) -> bool:
         """Write the next part. True if there is more to do.
 
-        Raises `RevisionCompacted` if the file needs versions that are gone, `CorruptStore` for a
-        checksum mismatch, `StorageError` and `OSError`.
+        Raises `RevisionCompacted` if the file needs versions that are gone, `DamagedRow`,
+        `StorageError` and `OSError`.
         """
         self._store.retained_revisions.renew(self._retained)
         with self._store.read() as view:
@@ -104,15 +105,13 @@ class Export:
         size = 0
         with closing(view.exported_versions(bounds, self._after_id, last)) as rows:
             self._after_id = last
-            for version_id, deleted_key, crc, head, value, tail in rows:
+            for row in rows:
+                _, version_id, _, _, value, head, tail, key, _, deleted = row
+                if not is_intact_change(row):
+                    raise damaged(key, version_id)
                 revision, sub = revision_of(version_id), sub_of(version_id)
-                deleted = deleted_key is not None
-                if checksum(head, tail, value) != crc or (
-                    deleted and encode_deletion(deleted_key, revision) != head
-                ):
-                    raise CorruptStore(f"the store is damaged at revision {revision}.{sub}")
                 if deleted:
-                    tombstone = encode_tombstone(deleted_key)
+                    tombstone = encode_tombstone(key)
                     pairs.append((buckets.tombstone_key(revision, sub), tombstone))
                 else:
                     pair = unframe(head) + value + tail

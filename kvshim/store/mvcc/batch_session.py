@@ -9,14 +9,16 @@ Runs in a batch, possibly on the event loop: must not block.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from typing import Any, Final
 
+from kvshim.base.errors import DamagedRow
 from kvshim.base.types import KeyRange
 from kvshim.store.backend import schema
 from kvshim.store.backend import statements as sql
 from kvshim.store.backend.redo_session import RedoSession
 from kvshim.store.backend.session import Row, Session
+from kvshim.store.mvcc.row_check import WITHHELD, damaged, has_numbers, is_intact_put
 
 VERSIONS_MAX: Final = 64
 """Versions that are buffered."""
@@ -34,11 +36,13 @@ ROWS_BYTES: Final = 64
 class BatchSession(Session):
     """`live`, `put` and `delete` are for single keys. All other methods work as on any session."""
 
-    __slots__ = ("_bytes", "_changed", "_ended", "_known", "_versions", "_writer")
+    __slots__ = ("_bytes", "_changed", "_ended", "_known", "_versions", "_writer", "may_withhold")
 
-    def __init__(self, session: RedoSession) -> None:
+    def __init__(self, session: RedoSession, may_withhold: Callable[[DamagedRow], bool]) -> None:
         super().__init__(session.db)
         self._writer = session
+        self.may_withhold = may_withhold
+        """See `ApplyHooks.may_withhold`."""
         self._known: dict[bytes, Row | None] = {}
         """Keys with their present versions, None for an absent key."""
         self._bytes = 0
@@ -49,20 +53,43 @@ class BatchSession(Session):
         """Buffered rows of the table `kv`, and the columns of those of `history` and `ended`."""
 
     def prefetch(self, keys: Iterable[bytes]) -> None:
-        """Fetch the keys that `live` will be asked for. Long values are left to `live`."""
+        """Fetch the keys that `live` will be asked for. Long or damaged rows are left to it."""
         for part in _parts([key for key in dict.fromkeys(keys) if key not in self._known], 1):
             self._known.update(dict.fromkeys(part))
             for row in super().all(sql.live_rows_of(len(part)), part):
-                if row[1] is None:
-                    self._known.pop(row[0], None)
+                if is_intact_put(row):
+                    self._remember(row[sql.KEY], row)
                 else:
-                    self._remember(row[0], row[1:])
+                    self._known.pop(row[sql.KEY], None)
 
     def live(self, key: bytes) -> Row | None:
-        """create_id, id, version, lease, value, head and tail of a key's present version."""
+        """create_id, id, version, lease, value, head and tail of a key's present version.
+
+        See `usable` for a damaged one.
+        """
         if key not in self._known:
-            self._remember(key, super().one(sql.GET_LIVE_FULL, (key,)))
+            row = super().one(sql.GET_LIVE_ROW, (key,))
+            self._remember(key, None if row is None else self.usable(row))
         return self._known[key]
+
+    def usable(self, row: Row) -> Row:
+        """Verify the row of a present key. Raises `DamagedRow`, unless its value may be `WITHHELD`.
+
+        The key's numbers are stored twice. Unless `history` has them intact, the damage is there,
+        and those of `kv` are right.
+        """
+        if is_intact_put(row):
+            return row
+        key = row[sql.KEY]
+        error = damaged(key, row[sql.ID])
+        if not self.may_withhold(error):
+            raise error
+        for candidate in super().all(sql.GET_LIVE_CANDIDATES, (key,)):
+            if is_intact_put(candidate):
+                return candidate
+        if not has_numbers(row):
+            raise error
+        return (*row[: sql.VALUE], WITHHELD, b"", b"", key)
 
     def put(self, key: bytes, row: Row, crc: int) -> None:
         """Make `row`, in the form of `live`, the key's next version."""

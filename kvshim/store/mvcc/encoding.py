@@ -50,6 +50,13 @@ def encode_put(  # noqa: PLR0917
     key: bytes, create_revision: int, mod_revision: int, version: int, value: bytes, lease: int
 ) -> tuple[bytes, bytes]:
     """(head, tail) of a version."""
+    return encode_around(key, create_revision, mod_revision, version, len(value), lease)
+
+
+def encode_around(  # noqa: PLR0917
+    key: bytes, create_revision: int, mod_revision: int, version: int, value_bytes: int, lease: int
+) -> tuple[bytes, bytes]:
+    """(head, tail) of a version whose value has this length."""
     fields = b"".join(
         (
             _KEY_TAG,
@@ -63,10 +70,10 @@ def encode_put(  # noqa: PLR0917
             varint(version),
         )
     )
-    if value:
-        fields += _VALUE_TAG + varint(len(value))
+    if value_bytes:
+        fields += _VALUE_TAG + varint(value_bytes)
     tail = _LEASE_TAG + varint(lease) if lease else b""
-    return PAIR_TAG + varint(len(fields) + len(value) + len(tail)) + fields, tail
+    return PAIR_TAG + varint(len(fields) + value_bytes + len(tail)) + fields, tail
 
 
 def encode_pair(  # noqa: PLR0917

@@ -18,7 +18,13 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, TypeVar
 
-from kvshim.base.errors import CorruptStore, FutureRevision, RevisionCompacted, StorageError
+from kvshim.base.errors import (
+    CorruptStore,
+    DamagedRow,
+    FutureRevision,
+    RevisionCompacted,
+    StorageError,
+)
 from kvshim.base.threads import start_thread
 from kvshim.base.types import LeaseID, Revision
 from kvshim.store.backend import schema
@@ -45,6 +51,10 @@ REVISIONS_SKIPPED: Final = 1_000_000_000
 """More revisions than a restored store can lack, by etcd's manual. `revision_jump` skips at least
 this many when it cannot go by the clock.
 """
+
+
+def _never(_error: DamagedRow) -> bool:
+    return False
 
 
 class Store:
@@ -192,12 +202,15 @@ class Store:
         """Like `read_short`, but may save a COMMIT. Batches and other reads wait for its end."""
         return SingleRead(self)
 
-    def write(self, *, stays_open: bool = False) -> WriteBatch:
+    def write(
+        self, *, stays_open: bool = False, may_withhold: Callable[[DamagedRow], bool] = _never
+    ) -> WriteBatch:
         """A context manager for a batch. At its end all reads see the changes. One at a time.
 
         With `stays_open` the batch is short, and may share its transaction with other short ones.
+        For `may_withhold`, see `ApplyHooks`.
         """
-        return WriteBatch(self, stays_open=stays_open)
+        return WriteBatch(self, may_withhold, stays_open=stays_open)
 
     @property
     def has_pending(self) -> bool:
@@ -360,8 +373,11 @@ class WriteBatch(BatchChanges):
         "_store",
     )
 
-    def __init__(self, store: Store, *, stays_open: bool) -> None:
-        super().__init__(BatchSession(store.backend.writer), store.revision, store.compact_revision)
+    def __init__(
+        self, store: Store, may_withhold: Callable[[DamagedRow], bool], *, stays_open: bool
+    ) -> None:
+        keys = BatchSession(store.backend.writer, may_withhold)
+        super().__init__(keys, store.revision, store.compact_revision)
         self._store = store
         self._stays_open = stays_open
         self._applied_index = store.applied_index

@@ -15,15 +15,17 @@ from array import array
 from collections.abc import Callable
 from typing import Final
 
+from kvshim.base.errors import DamagedRow
 from kvshim.base.types import EventKind, KeyRange, KeyValue, LeaseID, Revision
 from kvshim.store.backend import statements as sql
 from kvshim.store.backend.session import Row
-from kvshim.store.backend.statements import CREATE_ID, HEAD, KEY, TAIL, VALUE, VERSION
+from kvshim.store.backend.statements import CREATE_ID, HEAD, ID, KEY, TAIL, VALUE, VERSION
 from kvshim.store.backend.version_ids import first_id, revision_of, sub_of
 from kvshim.store.mvcc.batch_session import BatchSession
 from kvshim.store.mvcc.encoding import checksum, encode_deletion, encode_put
 from kvshim.store.mvcc.events import Event
-from kvshim.store.mvcc.view import ReadView, key_value
+from kvshim.store.mvcc.row_check import WITHHELD, damaged
+from kvshim.store.mvcc.view import ReadView, joined_pair, key_value
 
 _Pieces = tuple[bytes, ...]
 
@@ -86,16 +88,26 @@ class WriteTxn(ReadView):
         self._keys = batch.keys
 
     def get(self, key: bytes) -> KeyValue | None:
-        """The key's present version."""
+        """The key's present version. Here and in `select`, the value may be `WITHHELD`."""
         row = self._keys.live(key)
-        return None if row is None else key_value((key, *row[:5]))
+        return None if row is None else key_value(key, row, row[VALUE])
+
+    def _present(self, row: Row) -> KeyValue:
+        row = self._keys.usable(row)
+        return key_value(row[KEY], row, row[VALUE])
+
+    def may_withhold(self, error: DamagedRow) -> bool:
+        """See `ApplyHooks.may_withhold`."""
+        return self._keys.may_withhold(error)
 
     def pair(self, key: bytes, at: Revision) -> bytes | None:
         """One key's framed pair."""
         if at < self.revision:
             return super().pair(key, at)
         row = self._keys.live(key)
-        return None if row is None else b"".join((row[HEAD], row[VALUE], row[TAIL]))
+        if row is not None and row[VALUE] is WITHHELD:
+            raise damaged(key, row[ID])
+        return None if row is None else joined_pair(row)
 
     def put(self, key: bytes, value: bytes, lease: LeaseID) -> None:
         """Write a version."""
@@ -165,11 +177,13 @@ class WriteTxn(ReadView):
             if part.last_key is None:
                 return count
             here = keys.through(part.last_key)
-            if self._batch.events_bytes > EVENTS_BYTES_MAX and on_deleted is None:
+            needs_values = self._batch.events_bytes <= EVENTS_BYTES_MAX or on_deleted is not None
+            if not needs_values and (lives := self._confirmed_lives(here)):
                 self._drop_events(here)
-                self._delete_without_events(here)
+                self._delete_without_events(here, lives)
             else:
-                rows = self._session.all(*sql.LIVE_FULL.bind(here, None, -1))
+                rows = self._session.all(*sql.LIVE_ROWS.bind(here, None, -1))
+                rows = [self._keys.usable(row) for row in rows]
                 self._batch.events_bytes += sum([EVENT_BYTES + len(row[VALUE]) for row in rows])
                 if self._batch.events_bytes > EVENTS_BYTES_MAX:
                     self._drop_events(here)
@@ -180,10 +194,15 @@ class WriteTxn(ReadView):
                 return count
             keys = keys.after(part.last_key)
 
-    def _delete_without_events(self, keys: KeyRange) -> None:
+    def _confirmed_lives(self, keys: KeyRange) -> list[Row]:
+        """Each key with the id of its life; none if one of them is damaged."""
+        lives = self._session.all(*sql.LIVE_LIVES.bind(keys, None, -1))
+        return lives if all(life[1] is not None for life in lives) else []
+
+    def _delete_without_events(self, keys: KeyRange, lives: list[Row]) -> None:
         """Write the same rows as `_delete` would for each key, by fewer statements."""
         deletions: list[object] = []
-        for key, create_id in self._session.all(*sql.LIVE_LIVES.bind(keys)):
+        for key, create_id in lives:
             version_id = self._next_id()
             pair = encode_deletion(key, self.revision)
             crc = checksum(pair, b"", b"")
@@ -201,7 +220,7 @@ class WriteTxn(ReadView):
         self._batch.written.append(crc)
         self._batch.deletions += 1
         if on_deleted is not None:
-            on_deleted(key_value((key, *row[:5])))
+            on_deleted(key_value(key, row, row[VALUE]))
         if self._batch.events_bytes <= EVENTS_BYTES_MAX:
             self._events.append(
                 Event(
@@ -240,6 +259,8 @@ class WriteTxn(ReadView):
     def _original(self, key: bytes, row: Row | None) -> _Pieces | None:
         """The previous pair of an event: the version before this revision."""
         if key not in self._originals:
-            # row: create_id, id, version, lease, value, head, tail
-            self._originals[key] = None if row is None else (row[HEAD], row[VALUE], row[TAIL])
+            if row is None or row[VALUE] is WITHHELD:
+                self._originals[key] = None
+            else:
+                self._originals[key] = (row[HEAD], row[VALUE], row[TAIL])
         return self._originals[key]

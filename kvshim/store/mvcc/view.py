@@ -1,7 +1,8 @@
 """Reads of the store, all answered from one snapshot.
 
 A `ReadView` belongs to the thread that opened it and ends with its `with` block. The batch and the
-transaction of the writer are views too, and also see what they have written.
+transaction of the writer are views too, and also see what they have written. Every read of keys
+verifies the rows that it returns, and raises `DamagedRow` (ADR 0008).
 """
 
 from __future__ import annotations
@@ -9,15 +10,41 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final, NamedTuple
 
-from kvshim.base.errors import FutureRevision, RevisionCompacted, RevisionTooLarge
+from kvshim.base.errors import (
+    CorruptStore,
+    DamagedEvent,
+    DamagedRow,
+    FutureRevision,
+    RevisionCompacted,
+    RevisionTooLarge,
+)
 from kvshim.base.types import EventKind, KeyRange, KeyValue, LeaseID, Revision
 from kvshim.store.backend import schema
 from kvshim.store.backend import statements as sql
-from kvshim.store.backend.session import Session
+from kvshim.store.backend.session import Row, Session
+from kvshim.store.backend.statements import (
+    CREATE_ID,
+    DELETED,
+    HEAD,
+    ID,
+    KEY,
+    LEASE,
+    TAIL,
+    VALUE,
+    VERSION,
+)
 from kvshim.store.backend.version_ids import first_id, last_id, revision_of, sub_of
 from kvshim.store.mvcc.count_cache import CountCache
 from kvshim.store.mvcc.events import PastEvent
 from kvshim.store.mvcc.records import AuthRecords, KeyValueHash, LeaseRecord
+from kvshim.store.mvcc.row_check import (
+    damaged,
+    is_intact_change,
+    matches_encoding,
+    sum_of_checksums,
+    verified,
+    verified_pair,
+)
 
 SELECT_ROWS: Final = 256
 """Rows that `select` fetches at a time, so that no statement stays open between two fetches."""
@@ -82,12 +109,17 @@ class Chunk(NamedTuple):
     extent: RangeSize
 
 
-def key_value(row: tuple[Any, ...]) -> KeyValue:
-    """A version from the columns (key, create_id, id, version, lease, value)."""
-    key, create_id, version_id, version, lease, value = row
-    create, mod = revision_of(create_id), revision_of(version_id)
+def key_value(key: bytes, row: Row, value: bytes) -> KeyValue:
+    """A version with the numbers of a row."""
+    version_id, version, lease = row[ID], row[VERSION], row[LEASE]
+    create, mod = revision_of(row[CREATE_ID]), revision_of(version_id)
     # KeyValue's own constructor is interpreted, and takes longer than all the rest of a comparison.
     return _new(KeyValue, (key, value, create, mod, version, lease, sub_of(version_id)))
+
+
+def joined_pair(row: Row) -> bytes:
+    """The framed pair of a verified row."""
+    return b"".join((row[HEAD], row[VALUE], row[TAIL]))
 
 
 class ReadView:
@@ -124,7 +156,11 @@ class ReadView:
     def get(self, key: bytes) -> KeyValue | None:
         """The key's present version."""
         row = self._session.one(sql.GET_LIVE_ROW, (key,))
-        return None if row is None else key_value(row)
+        return None if row is None else self._present(row)
+
+    def _present(self, row: Row) -> KeyValue:
+        verified(row)
+        return key_value(row[KEY], row, row[VALUE])
 
     def select(self, keys: KeyRange, limit: int = 0) -> Iterator[KeyValue]:
         """Present versions in key order, the first `limit` of them if it is above 0."""
@@ -133,11 +169,11 @@ class ReadView:
             wanted = min(left, SELECT_ROWS)
             rows = self._session.all(*sql.LIVE_ROWS.bind(keys, None, wanted))
             for row in rows:
-                yield key_value(row)
+                yield self._present(row)
             if len(rows) < wanted:
                 return
             left -= wanted
-            keys = keys.after(rows[-1][0])
+            keys = keys.after(rows[-1][KEY])
 
     def count(self, keys: KeyRange, at: Revision | None = None) -> int:
         """Keys in the range, at present or at a readable revision."""
@@ -175,7 +211,7 @@ class ReadView:
             row = self._session.one(sql.GET_LIVE_PAIR, (key,))
         else:
             row = self._session.one(sql.GET_PAIR_AT, (key, None, last_id(at)))
-        return None if row is None else row[0]
+        return None if row is None else verified_pair(key, row)
 
     def parts(self, keys: KeyRange, at: Revision, limit: int) -> Iterator[RangePart]:
         """The first `limit` keys of a range in parts of about `CHUNK_BYTES`. Reads no value."""
@@ -203,7 +239,11 @@ class ReadView:
         statement = sql.LIVE_CHUNK if at >= self.revision else sql.CHUNK_AT
         row = self._session.one(*statement.bind(keys, last_id(at), -1))
         assert row is not None
-        return row[0] or b""
+        pairs: bytes = row[0] or b""
+        if sum_of_checksums(pairs) == row[1]:
+            return pairs
+        # Row by row, to find the damaged one.
+        return b"".join([joined_pair(each) for each in self._verified_rows(keys, at, -1)])
 
     def _short_extent(self, keys: KeyRange, at: Revision, rows: int) -> RangeSize:
         """As many of the first `rows` keys as do not make a very long chunk, at least one."""
@@ -222,23 +262,32 @@ class ReadView:
 
     def versions(self, keys: KeyRange, at: Revision, limit: int) -> list[KeyValue]:
         """Versions in key order; a `limit` of -1 means all."""
+        rows = self._verified_rows(keys, at, limit)
+        return [key_value(row[KEY], row, row[VALUE]) for row in rows]
+
+    def _verified_rows(self, keys: KeyRange, at: Revision, limit: int) -> list[Row]:
         statement = sql.LIVE_ROWS if at >= self.revision else sql.ROWS_AT
-        return [
-            key_value(row) for row in self._session.all(*statement.bind(keys, last_id(at), limit))
-        ]
+        rows = self._session.all(*statement.bind(keys, last_id(at), limit))
+        return [verified(row) for row in rows]
 
     def versions_without_values(self, keys: KeyRange, at: Revision, limit: int) -> list[KeyValue]:
         """Versions in key order, without their values; a `limit` of -1 means all."""
         statement = sql.LIVE_BARE if at >= self.revision else sql.BARE_AT
-        return [
-            key_value(row) for row in self._session.all(*statement.bind(keys, last_id(at), limit))
-        ]
+        rows = self._session.all(*statement.bind(keys, last_id(at), limit))
+        versions = []
+        while rows:  # frees each row at once: there may be a million
+            row = rows.pop()
+            if not matches_encoding(row, row[VALUE]):
+                raise damaged(row[KEY], row[ID])
+            versions.append(key_value(row[KEY], row, b""))
+        versions.reverse()
+        return versions
 
     def pair_of(self, version: KeyValue) -> bytes:
         """The framed pair of a version that this view has returned."""
         row = self._session.one(sql.GET_PAIR, (first_id(version.mod_revision) | version.sub,))
         assert row is not None
-        return bytes(row[0])
+        return verified_pair(version.key, row)
 
     # --- events ----------------------------------------------------------------------------------
 
@@ -256,7 +305,7 @@ class ReadView:
         In order of (revision, sub). Stops after the revision in which `max_bytes` are exceeded, and
         after `HISTORY_REVISIONS_MAX` revisions. At the compact revision itself only each key's last
         change is left, without what it replaced. Raises `RevisionCompacted` if `start` is below it,
-        and `RevisionTooLarge` for a revision that no response can hold.
+        `RevisionTooLarge` for a revision that no response can hold, and `DamagedEvent`.
         """
         if start < self.compact_revision:
             raise RevisionCompacted
@@ -286,28 +335,35 @@ class ReadView:
         else:
             rows = self._session.iterate(*sql.EVENTS_IN_RANGE[with_prev].bind(keys, first, last))
         compacted: dict[bytes, PastEvent] = {}
-        for version_id, key, deleted, create_id, pair, replaced in rows:
-            revision = revision_of(version_id)
-            prev = replaced
-            if with_prev and deleted and revision_of(create_id) == revision:
-                # The life began in this revision, so the previous version belongs to an earlier
-                # life.
-                prev = self.pair(key, Revision(revision - 1))
-            if revision != self.compact_revision and compacted:
+        for row in rows:
+            try:
+                event = self._past_event(row, with_prev)
+            except DamagedRow as error:
+                rows.close()  # the error's traceback would keep the statement open
+                raise DamagedEvent(error, revision_of(row[ID])) from None
+            if event.revision != self.compact_revision and compacted:
                 yield from sorted(compacted.values(), key=lambda event: event.sub)
                 compacted = {}
-            event = PastEvent(
-                EventKind.DELETE if deleted else EventKind.PUT,
-                revision,
-                sub_of(version_id),
-                pair,
-                prev if revision > self.compact_revision else None,
-            )
-            if revision == self.compact_revision:
-                compacted[key] = event
+            if event.revision == self.compact_revision:
+                compacted[row[KEY]] = event
             else:
                 yield event
         yield from sorted(compacted.values(), key=lambda event: event.sub)
+
+    def _past_event(self, row: Row, with_prev: int) -> PastEvent:
+        if not is_intact_change(row):
+            raise damaged(row[KEY], row[ID])
+        revision = revision_of(row[ID])
+        prev = None
+        if with_prev and revision > self.compact_revision:
+            if row[DELETED] and revision_of(row[CREATE_ID]) == revision:
+                # The life began in this revision, so the previous version belongs to an earlier
+                # life.
+                prev = self.pair(row[KEY], Revision(revision - 1))
+            elif row[-1] is not None:
+                prev = verified_pair(row[KEY], row[DELETED + 1 :])
+        kind = EventKind.DELETE if row[DELETED] else EventKind.PUT
+        return PastEvent(kind, revision, sub_of(row[ID]), joined_pair(row), prev)
 
     # --- everything, for hashing -----------------------------------------------------------------
 
@@ -345,8 +401,7 @@ class ReadView:
     def exported_versions(
         self, compact: tuple[int, int], after_id: int, until_id: int
     ) -> Generator[tuple[Any, ...], None, None]:
-        """(id, key if it is a deletion, checksum, head, value, tail) of what a finished compaction
-        leaves.
+        """The rows that a finished compaction leaves, for the caller to verify.
 
         `compact` are the first and last id of the compact revision.
         """
@@ -379,7 +434,10 @@ class ReadView:
 
     def lease_keys(self, lease: LeaseID, limit: int = -1) -> list[bytes]:
         """The live keys attached to a lease, in key order; the first `limit` of them."""
-        return [key for (key,) in self._session.all(schema.LEASE_KEYS, (lease, limit))]
+        rows = self._session.all(schema.LEASE_KEYS, (lease, limit))
+        if any(attached != lease for _, attached in rows):
+            raise CorruptStore("the store is corrupt: the index of leases does not match the keys")
+        return [key for key, _ in rows]
 
     def alarms(self) -> list[tuple[int, int]]:
         """(member id, alarm type) of the active alarms, in that order."""

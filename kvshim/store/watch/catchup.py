@@ -16,7 +16,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
 
-from kvshim.base.errors import RevisionTooLarge
+from kvshim.base.errors import DamagedEvent, RevisionTooLarge
 from kvshim.base.types import EventKind, KeyRange, Revision
 from kvshim.store.watch.batch import EventBatch
 from kvshim.store.watch.interfaces import HistoryStore, WatchedEvent
@@ -138,6 +138,20 @@ class CatchUp:
 
 def read_slice(store: HistoryStore, requests: Sequence[HistoryRequest]) -> HistorySlice:
     """Read the next events of a group on a reader thread, from one snapshot."""
+    try:
+        return _read_slice(store, requests)
+    except RevisionTooLarge as error:
+        unreadable = error.revision
+    except DamagedEvent as damage:
+        # The revision may be damaged too, and some watcher must end.
+        unreadable = max(damage.event_revision, min(request.start for request in requests))
+    # Treated as compacted: clients relist, and watch what follows.
+    after = Revision(unreadable + 1)
+    lost = [request.watcher for request in requests if request.start < after]
+    return HistorySlice(store.revision, after, after, {}, lost)
+
+
+def _read_slice(store: HistoryStore, requests: Sequence[HistoryRequest]) -> HistorySlice:
     with store.read() as view:
         head, compacted_at = view.revision, view.compact_revision
         compacted = [request.watcher for request in requests if request.start < compacted_at]
@@ -148,15 +162,9 @@ def read_slice(store: HistoryStore, requests: Sequence[HistoryRequest]) -> Histo
         if start > head:
             return HistorySlice(head, compacted_at, start, {}, compacted)
         with_prev = any(request.watcher.spec.prev_kv for request in live)
-        try:
-            events, following = view.history(
-                _cover(live), start, head, SLICE_BYTES, with_prev=with_prev
-            )
-        except RevisionTooLarge as error:
-            # Treated as compacted: clients relist, and watch what follows.
-            after = Revision(error.revision + 1)
-            lost = [request.watcher for request in requests if request.start < after]
-            return HistorySlice(head, after, start, {}, lost)
+        events, following = view.history(
+            _cover(live), start, head, SLICE_BYTES, with_prev=with_prev
+        )
     return HistorySlice(head, compacted_at, following, _distribute(events, live), compacted)
 
 

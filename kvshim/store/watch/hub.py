@@ -58,10 +58,7 @@ class Hub:
         progress_interval: float,
         logger: Logger,
         budget: WatchBudget | None = None,
-        *,
-        log_may_lose_writes: bool = False,
     ) -> None:
-        """`log_may_lose_writes` is for a log in PostgreSQL, which may lose acknowledged entries."""
         self.budget = budget or WatchBudget(WATCH_BYTES_DEFAULT, LimitHits(logger))
         self._store = store
         self._logger = logger
@@ -81,7 +78,6 @@ class Hub:
         self._closed = False
         self._behind_logged_at = -math.inf
         self.slow_watcher_count = 0
-        self._log_may_lose_writes = log_may_lose_writes
         self.event_counts = EventCounts()
 
     @property
@@ -156,24 +152,20 @@ class Hub:
         queued.
         """
         if was_wrong or revision < self._revision:
-            self._end_watches()
+            self.end_watches()
         self._recent.reset(revision)
         previous, self._revision = self._revision, revision
         self._send_to_history([KeyRange(b"", None)], Revision(previous + 1))
         self._feed_slow_watchers()
 
-    def _end_watches(self) -> None:
-        """End all watches, because events that they have received never happened.
+    def end_watches(self) -> None:
+        """End all watches, because their clients may have read wrong data.
 
-        Where lost writes are expected, watchers end as compacted, so that their clients relist.
-        Elsewhere the replaced store was corrupt, and the streams fail.
+        They end as compacted: after other errors, kube-apiserver resumes and keeps its cache.
         """
         compact_revision = Revision(max(1, self._store.compact_revision))
         for stream in list(self._streams):
-            if self._log_may_lose_writes:
-                stream.cancel_all_compacted(compact_revision)
-            else:
-                stream.fail(errors.CorruptCluster())
+            stream.cancel_all_compacted(compact_revision)
 
     def release_memory(self) -> None:
         """Drop old events from memory. Call it once a second."""

@@ -97,7 +97,9 @@ async def test_backup_of_a_damaged_store_is_skipped(member: Source) -> None:
     member.store.commit_pending()
     with closing(apsw.Connection(str(member.directory / "kv-1.db"))) as outside:
         outside.execute("UPDATE history SET crc = crc + 1").fetchall()
-    await member.copy()
+        await member.copy()
+        member.store.commit_pending()
+        outside.execute("UPDATE history SET crc = crc - 1").fetchall()  # for the comparison
     await assert_rebuilds(member)
     with closing(Store(Backend.open(member.directory.parent / "new.db"))) as store:
         assert not store_rebuild.find_damage(store)

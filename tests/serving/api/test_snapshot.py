@@ -91,4 +91,4 @@ def test_snapshot_of_a_damaged_store_fails_with_the_reason(tmp_path):
         with pytest.raises(grpc.RpcError) as caught:
             list(snapshot(etcd))
         etcd.close()
-    assert says(caught.value.details(), wording("export.store_damaged", revision=2, sub=0))
+    assert says(caught.value.details(), wording("export.store_damaged", revision=2))

@@ -321,9 +321,9 @@ def test_large_transaction_of_single_keys_may_share_a_commit(
 ) -> None:
     write, batches = member.store.write, []
 
-    def noted(*, stays_open: bool) -> object:
+    def noted(*, stays_open: bool, **options: object) -> object:
         batches.append((threading.current_thread().name, stays_open))
-        return write(stays_open=stays_open)
+        return write(stays_open=stays_open, **options)
 
     monkeypatch.setattr(member.store, "write", noted)
     for keys in (128, 129):

@@ -163,6 +163,6 @@ def test_export_refuses_and_reports_a_damaged_version(store: Store, tmp_path: Pa
         db.execute(f"UPDATE history SET {damage}")
     reported: list[CorruptStore] = []
     store.set_hooks(replace(NO_HOOKS, on_corrupt=reported.append))
-    with pytest.raises(CorruptStore, match=pattern(wording("export.store_damaged", sub=0))):
+    with pytest.raises(CorruptStore, match=pattern(wording("export.store_damaged"))):
         export(store, tmp_path / "s.db")
     assert len(reported) == 1

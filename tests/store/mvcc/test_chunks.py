@@ -79,7 +79,7 @@ def test_chunk_query_walks_keys_in_order(driver: Driver) -> None:
     db.close()
     assert plan == [
         "SEARCH k USING PRIMARY KEY (key>? AND key<?)",
-        "SEARCH v USING INTEGER PRIMARY KEY (rowid=?)",
+        "SEARCH v USING INTEGER PRIMARY KEY (rowid=?) LEFT-JOIN",
     ]
 
 

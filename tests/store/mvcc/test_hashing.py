@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.base.errors import RequestError, RevisionCompacted
+from kvshim.base.errors import DamagedRow, RequestError, RevisionCompacted
 from kvshim.base.types import KeyRange, LeaseID
 from kvshim.store.mvcc import hashing
+from kvshim.store.mvcc.encoding import checksum, encode_put
 from kvshim.store.mvcc.hashing import hash_all, hash_kv
 from kvshim.store.mvcc.records import LeaseRecord
 from kvshim.store.mvcc.store_hash import hash_store
@@ -147,13 +148,20 @@ def test_hash_all_covers_leases_and_alarms(driver: Driver) -> None:
 
 @pytest.mark.parametrize("value", ["'text'", "5", "2.5"])
 def test_text_stored_by_another_program_is_hashed_and_served(driver: Driver, value: str) -> None:
-    """sqlite3's shell stores typed values as text."""
+    """sqlite3's shell stores typed values as text. They are served only with their checksum."""
     driver.put(b"k", b"v")
     driver.put(b"other", b"v")
     before = answer(driver, 0)
     driver.store.backend.writer.run(f"UPDATE history SET value = {value} WHERE id = 2 << 24")
     assert answer(driver, 0) != before
     wanted = value.strip("'").encode()
+    with pytest.raises(DamagedRow), driver.store.read() as view:
+        view.get(b"k")
+    head, tail = encode_put(b"k", 2, 2, 1, wanted, 0)
+    matching = head, checksum(head, tail, wanted)
+    driver.store.backend.writer.run(
+        "UPDATE history SET head = ?, crc = ? WHERE id = 2 << 24", matching
+    )
     with driver.store.read() as view:
         (found,) = view.select(KeyRange.of(b"k", b""))
         assert found.value == wanted

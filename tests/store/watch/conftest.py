@@ -62,15 +62,11 @@ class Client:
 class Node:
     """Store, hub and service. `put`, `delete` and `write` commit and publish."""
 
-    def __init__(
-        self, store: FakeStore, interval: float, max_response_bytes: int, log_may_lose_writes: bool
-    ) -> None:
+    def __init__(self, store: FakeStore, interval: float, max_response_bytes: int) -> None:
         self.store = store
         self.log = FakeLog()
         self.readers = ThreadPoolExecutor(4)
-        self.hub = Hub(
-            self.store, self.readers, interval, self.log, log_may_lose_writes=log_may_lose_writes
-        )
+        self.hub = Hub(self.store, self.readers, interval, self.log)
         self.has_leader = True
         self.service = WatchService(
             self.hub, header_of, max_response_bytes, has_leader=lambda: self.has_leader
@@ -125,11 +121,6 @@ def max_response_bytes() -> int:
     return 2 << 20
 
 
-@pytest.fixture
-def log_may_lose_writes() -> bool:
-    return False
-
-
 @pytest.fixture(params=[FakeStore, RealStore])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> FakeStore:
     return RealStore(tmp_path) if request.param is RealStore else FakeStore()
@@ -137,8 +128,8 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> FakeStore:
 
 @pytest.fixture
 async def node(
-    store: FakeStore, progress_interval: float, max_response_bytes: int, log_may_lose_writes: bool
+    store: FakeStore, progress_interval: float, max_response_bytes: int
 ) -> AsyncIterator[Node]:
-    node = Node(store, progress_interval, max_response_bytes, log_may_lose_writes)
+    node = Node(store, progress_interval, max_response_bytes)
     yield node
     await node.stop()

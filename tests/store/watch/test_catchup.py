@@ -266,7 +266,6 @@ async def test_recent_events_are_bounded_and_drop_complete_revisions(
     assert await revisions(client, 5) == [2, 3, 4, 5, 6]
 
 
-@pytest.mark.parametrize("log_may_lose_writes", [True])
 async def test_log_that_lost_entries_cancels_watches_as_compacted(node: Node) -> None:
     client = node.client()
     await client.created(b"a")

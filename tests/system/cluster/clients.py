@@ -216,8 +216,8 @@ class Watcher:
         try:
             for response in self._call:
                 if response.canceled:
-                    # The member has no leader, or stops: the next endpoint is tried.
-                    if response.compact_revision:
+                    # The member has no leader, stops or was repaired: the next endpoint is tried.
+                    if response.compact_revision > self._next:
                         self.problem = f"compacted at {response.compact_revision}"
                         self._stop.set()
                     break

@@ -88,7 +88,7 @@ def _bad_page(fleet: Fleet) -> list[Service]:
 
 
 def _changed_value(fleet: Fleet) -> list[Service]:
-    """A value changes on the disk. Only the scrub notices that (ADR 0008)."""
+    """A value changes on the disk. Nobody reads it but the scrub (ADR 0008)."""
     value = min(fleet.record.keys()).upper()
 
     def damage(node: Service) -> None:

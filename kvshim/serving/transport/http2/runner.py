@@ -22,6 +22,7 @@ from kvshim.base.errors import (
     MalformedMessage,
     RequestError,
     ServerStopped,
+    client_error,
 )
 from kvshim.base.rpc import (
     Answer,
@@ -147,7 +148,7 @@ class MethodRunner(ABC):
                 drop_tracebacks(cancelled)
             except Exception as failure:
                 self._options.log_failure(self._path, failure)
-                error = InternalError()
+                error = client_error(failure)
             finally:
                 self._options.tasks.discard(task)
         self._finish(call, error)
@@ -271,7 +272,7 @@ class UnaryRunner(OneRequestRunner):
             error = refusal
         except Exception as failure:
             self._options.log_failure(self._path, failure)
-            error = InternalError()
+            error = client_error(failure)
         self._finish(call, error)
 
     def stop(self, call: Http2Call) -> None:

@@ -1,0 +1,48 @@
+"""Logs the damage that reads and apply find, and passes it to its handler. Any thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from kvshim.base.errors import CorruptStore, DamagedRow
+from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.logs import LogEvent
+
+ROWS_REMEMBERED: Final = 100
+"""Clients retry, but each of this many rows is logged once."""
+
+
+class FoundDamage:
+    """The `ApplyHooks` about damage.
+
+    The handler needs the machine, so it is created later, but before the machine starts.
+    """
+
+    def __init__(self, context: MemberContext, handler: Callable[[], CorruptionHandler]) -> None:
+        self._context = context
+        self._handler = handler
+        self._logged: set[tuple[int, str]] = set()
+
+    def on_corrupt(self, error: CorruptStore) -> bool:
+        if isinstance(error, DamagedRow):
+            self._log(error.location)
+        return self._handler().on_corrupt(error)
+
+    def may_withhold(self, error: DamagedRow) -> bool:
+        """A front end does not wait for a replacement either, but gets one at its next start."""
+        return not self._context.config.datastore_endpoint and not self.on_corrupt(error)
+
+    def is_damaged(self) -> bool:
+        return self._handler().is_damaged
+
+    def _log(self, location: str) -> None:
+        row = self._handler().replaced_total, location
+        if row in self._logged:
+            return
+        if len(self._logged) >= ROWS_REMEMBERED:
+            self._logged.clear()
+        self._logged.add(row)
+        reason = "the row differs from what was written"
+        self._context.logger.error(LogEvent.DAMAGE_FOUND, place=location, reason=reason)

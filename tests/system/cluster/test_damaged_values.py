@@ -1,0 +1,113 @@
+"""A running node neither serves nor keeps a damaged value."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing, suppress
+from pathlib import Path
+
+import grpc
+import pytest
+
+from kvshim.logs import LogEvent
+from kvshim.pb.etcd import rpc_pb2 as pb
+from tests.support.datastore import Datastore, Kind
+from tests.support.waiting import wait_until
+from tests.system.cluster.clients import client
+from tests.system.cluster.conftest import FormCluster
+from tests.system.cluster.repairs import (
+    CHANGE,
+    SECONDS_MAX,
+    alarms,
+    change,
+    lines,
+    put,
+    wait_repaired,
+)
+
+IS_RIGHT = pb.Compare(key=b"victim", target="VALUE", value=b"right")
+PUT_THEN = pb.RequestOp(request_put=pb.PutRequest(key=b"then"))
+
+
+def refusal(call: Callable[[], object]) -> str:
+    with pytest.raises(grpc.RpcError) as refused:
+        call()
+    assert refused.value.code() is grpc.StatusCode.DATA_LOSS
+    return refused.value.details()
+
+
+def test_sole_member_names_a_damaged_key_and_lets_it_be_overwritten(form: FormCluster) -> None:
+    cluster = form(1)
+    (member,) = cluster.members
+    put(member.target, b"victim", b"right")
+    member.stop()
+    change(member, CHANGE)
+    cluster.restart(member)
+    cluster.wait_leader()
+    with client(member.target) as etcd, etcd.watch_stream() as stream:
+        assert "victim" in refusal(lambda: etcd.range(b"victim"))
+        assert "victim" in refusal(lambda: etcd.list_prefix(b"v", revision=2))
+        stream.create(b"victim", start_revision=1)
+        assert stream.next().compact_revision == 3
+        ((named, alarm),) = wait_until(lambda: alarms(cluster), SECONDS_MAX, member.tail)
+        assert "victim" in lines(member, LogEvent.DAMAGE_FOUND)[0]["place"]
+
+        etcd.alarm(pb.AlarmRequest.DEACTIVATE, member_id=named, alarm=alarm)
+        refusal(lambda: etcd.put(b"victim", ignore_value=True))
+        refusal(lambda: etcd.txn([PUT_THEN], compare=[IS_RIGHT]))
+        stream.create(b"victim", prev_kv=True)
+        assert not etcd.put(b"victim", b"new", prev_kv=True).HasField("prev_kv")
+        (event,) = stream.events(1)
+        assert (event.kv.version, event.HasField("prev_kv")) == (2, False)
+        etcd.compact(etcd.revision(), physical=True)
+
+        wait_until(lambda: member.page("/readyz")[0] == 200, SECONDS_MAX, member.tail)
+        assert etcd.range(b"victim").kvs[0].value == b"new"
+
+
+def test_follower_is_repaired_before_it_compares_a_damaged_value(form: FormCluster) -> None:
+    cluster = form(3)
+    leader, victim = cluster.wait_leader(), cluster.followers()[0]
+    put(leader.target, b"victim", b"right")
+    cluster.wait_same_revision()
+    with client(victim.target) as damaged, damaged.watch_stream() as stream:
+        stream.create(b"other")
+        change(victim, CHANGE)
+        with client(leader.target) as etcd:
+            assert etcd.txn([PUT_THEN], compare=[IS_RIGHT]).succeeded
+        assert stream.next(SECONDS_MAX).compact_revision
+        wait_repaired(victim)
+        assert damaged.range(b"then").kvs
+    assert not lines(leader, LogEvent.ALARM_RAISED)
+
+
+def test_overwrite_on_a_sole_voter_waits_for_its_backups(form: FormCluster, tmp_path: Path) -> None:
+    (nas := tmp_path / "nas").mkdir()
+    (member,) = form(1, f"--backup-to={nas}").members
+    wait_until(lambda: lines(member, LogEvent.BACKUP_COPIED), SECONDS_MAX, member.tail)
+    put(member.target, b"victim", b"right")
+    change(member, CHANGE)
+    with client(member.target) as etcd:
+        with suppress(grpc.RpcError):  # the repair may outlast the request
+            assert etcd.put(b"victim", b"new", prev_kv=True).prev_kv.value == b"right"
+        wait_repaired(member)
+        assert [etcd.range(b"victim", revision=n).kvs[0].value for n in (2, 3)] == [
+            b"right",
+            b"new",
+        ]
+
+
+def test_front_end_ends_its_watches_and_rebuilds_its_cache(tmp_path: Path) -> None:
+    with Datastore(Kind.FRONT_END, tmp_path) as node:
+        with client(node.target) as etcd, etcd.watch_stream() as stream:
+            etcd.put(b"victim", b"right")
+            stream.create(b"other")
+            with closing(sqlite3.connect(max(node.data_dir.glob("kv-*.db")))) as db, db:
+                db.execute(CHANGE)
+            refusal(lambda: etcd.range(b"victim"))
+            assert stream.next(SECONDS_MAX).compact_revision
+        assert node.wait_exit(SECONDS_MAX) == 1
+        node.start()
+        with client(node.target) as etcd:
+            assert etcd.range(b"victim").kvs[0].value == b"right"
