@@ -17,9 +17,10 @@ from kvshim.cluster.operator.newest_data import End
 from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
 from kvshim.store.apply.members import founding_of, members_of
 from kvshim.store.backend.datadir import RAFT_NAME
-from kvshim.store.backend.opening import read_existing
+from kvshim.store.backend.opening import read_existing, read_untouched
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.backend.session import Session
+from kvshim.store.mvcc.scrub import first_damage
 from kvshim.store.mvcc.store import read_store_state
 from raft.interface import Index, LogError, Term
 from raft.storage.salvage import find_salvage
@@ -72,8 +73,22 @@ def read_local(facts: DataDirFacts) -> LocalData:
         generation = log.generation if log and log.generation in stores else max(stores)
         local = _with_store(local, facts.path / f"kv-{generation}.db", stores[generation])
     if facts.lost_wal is not None:  # opening its database would hide the loss
-        return replace(local, end=None, store=None, is_recoverable=True)
+        return replace(local, end=None, store=None, is_recoverable=_survives_lost_wal(facts))
     return local if log is None or facts.log_damage else _with_log(local, facts)
+
+
+def _survives_lost_wal(facts: DataDirFacts) -> bool:
+    """Is the store intact, and does the log continue it? `kvshim recover` needs both."""
+    log = facts.log
+
+    def is_usable(session: Session) -> bool:
+        applied, _, damage = read_store_state(session, first_damage)
+        return damage is None and (log is None or log.compacted_index <= applied)
+
+    if facts.log_exists and not facts.log_damage:
+        with suppress(KvshimError):
+            return read_untouched(facts.path / f"kv-{(log or facts.note).generation}.db", is_usable)
+    return False
 
 
 def _remembered_members(facts: DataDirFacts) -> Sequence[Peer]:

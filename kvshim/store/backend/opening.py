@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -25,6 +25,7 @@ from kvshim.store.backend.session import (
     open_writer,
     storage_error,
 )
+from kvshim.store.backend.untouched import UntouchedFile
 from kvshim.store.backend.wal_mark import check_wal_matches
 from raft.storage.database import has_content
 
@@ -63,6 +64,12 @@ def read_existing(
             return inside(session)
         finally:
             session.close()
+
+
+def read_untouched(path: Path, inside: Callable[[Session], _T]) -> _T:
+    """Like `read_existing`, but creates no WAL, which would hide that one was lost."""
+    with _errors(path), closing(UntouchedFile(path)) as file:
+        return inside(Session(file.db))
 
 
 @contextmanager

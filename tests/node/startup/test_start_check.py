@@ -10,6 +10,7 @@ import re
 import shutil
 import sqlite3
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,8 @@ import pytest
 from kvshim.base.errors import KvshimError, StartupError
 from kvshim.cli.data.import_data import run as import_data
 from kvshim.cli.data.recover import run as recover
+from kvshim.node.startup.data_dir_facts import gather
+from kvshim.node.startup.local_data import read_local
 from kvshim.pki.files import Pki
 from kvshim.store.apply.members import store_cluster
 from kvshim.store.backend.backend import Backend
@@ -392,6 +395,32 @@ async def test_lost_wal_of_an_inconsistent_store_is_not_accepted(
         recover(["--from-this-node", "--yes", "--data-dir", str(path)])
     with pytest.raises(StartupError, match=pattern(LOST_WAL)):
         await Life.begin(path)
+
+
+@pytest.mark.parametrize("wal", ["raft.db-wal", "kv-1.db-wal"])
+@pytest.mark.parametrize("store", ["intact", "zeroed page", "zeroed header", "missing"])
+async def test_recover_is_advised_after_a_lost_wal_only_if_it_works(
+    making: Making, tmp_path: Path, wal: str, store: str
+) -> None:
+    path = shutil.copytree((await making("home", "plain")).killed, tmp_path / "data")
+    for name in ("raft.db", "kv-1.db"):  # sqlite3 copies the WAL into the database, and removes it
+        with closing(sqlite3.connect(path / name)) as db:
+            db.execute("SELECT count(*) FROM sqlite_schema").fetchall()
+        (path / f"{name}-wal").touch()
+    (path / wal).unlink()
+    if store == "missing":
+        (path / "kv-1.db").unlink()
+    elif store != "intact":
+        with (path / "kv-1.db").open("r+b") as file:
+            file.seek(8192 if store == "zeroed page" else 0)
+            file.write(bytes(8192))
+    with closing(DataDir.open(path)) as directory:
+        is_advised = read_local(gather(directory)).is_recoverable
+    assert not (path / wal).exists()
+    works = False
+    with suppress(KvshimError):
+        works = recover(["--from-this-node", "--yes", "--data-dir", str(path)]) == 0
+    assert is_advised == works == (store == "intact")
 
 
 async def test_unfinished_join_begins_no_cluster(tmp_path: Path) -> None:
