@@ -43,6 +43,7 @@ from raft.storage.entry_layout import (
     LogEnd,
     sector_header,
 )
+from raft.storage.unreadable import erase_unreadable, is_unreadable, pages
 from raft.storage.witness import Witness, load_witness
 
 
@@ -112,6 +113,7 @@ class Extents:
         """For each sector of the file, 1 if this object has written it."""
         self._inherited: _Content | None = None
         """An open extent that another object has begun."""
+        self._met_unreadable = False
         self._file: EntryFile | None = None
         if flags == os.O_RDWR and not self._extents:
             flags |= os.O_CREAT
@@ -194,6 +196,8 @@ class Extents:
                 f"{self._path.with_name(self._log_name)} is missing its latest transactions: its"
                 f" WAL is damaged, or the file is older than {self._path.name}"
             )
+        if self._met_unreadable:  # even without entries there: a write to that page would fail
+            raise EntriesDamaged(f"{self._path} has a sector that the disk cannot read")
         if self._inherited is None:
             return LogEnd.WHOLE
         extent = self._extents[-1]
@@ -225,6 +229,11 @@ class Extents:
         if (extent := self._open_extent) is not None:
             extent.size = extent.capacity
         self._witness.transactions = max(self._witness.transactions, self.witnessed()[0])
+        assert self._file is not None
+        try:
+            erase_unreadable(self._file, self._path.stat().st_size)
+        except OSError as error:
+            raise _describe(error, self._path, "write") from error
 
     def append(self, entries: Sequence[Entry]) -> bool:
         """Add entries to the open extent, durably; False if there is none with space for them."""
@@ -354,11 +363,21 @@ class Extents:
             ) from None
 
     def _read(self, offset: int, size: int) -> bytes:
+        """Unreadable pages become zeros, unless format 3 could take those for a torn write."""
         assert self._file is not None
         try:
             return self._file.read(offset, size)
         except OSError as error:
+            extent = self._open_extent
+            if not is_unreadable(error) or (extent is not None and extent.layout is PLAIN):
+                raise _describe(error, self._path, "read") from error
+        try:
+            found = list(pages(self._file, offset, size))
+        except OSError as error:
             raise _describe(error, self._path, "read") from error
+        if not all(is_readable for _, is_readable in found):
+            self._met_unreadable = True
+        return b"".join([data for data, _ in found])
 
     def _write(self, offset: int, stored: bytes) -> None:
         assert self._file is not None

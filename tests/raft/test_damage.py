@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import itertools
+import os
 import random
 import shutil
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
-from raft.interface import Index, LogDamaged, Term
+from raft.interface import Index, LogDamaged, LogError, Term
 from raft.storage.entry_file import entries_path
 from raft.storage.entry_layout import SECTOR_BYTES, LogEnd
 from raft.storage.extents import EntriesDamaged
@@ -27,6 +29,7 @@ from tests.raft.logs import (
     read_all,
     replaced,
 )
+from tests.support.bad_page import PAGE_BYTES, BadPage
 from tests.support.messages import pattern, says, wording
 
 WAL_FRAME_BYTES = 4096 + 24
@@ -89,6 +92,39 @@ def test_tear_at_every_sector_of_a_frame_in_reused_space_is_dropped(
             assert storage.end is (LogEnd.TORN if written else LogEnd.WHOLE)
             assert not storage.awaits_refill
             storage.abandon()
+
+
+def test_each_unreadable_page_is_damage_that_the_salvage_removes(path: Path) -> None:
+    storage = LogStorage.open(path, OPTIONS)
+    storage.upgrade()
+    append_each(storage, entries(1, 40))
+    storage.abandon()
+    content = entries_path(path).read_bytes()
+    for offset in range(0, len(content), PAGE_BYTES):
+        copy = crashed_with(path, content)
+        page = BadPage(entries_path(copy), offset)
+        with patch.multiple(os, pread=page.pread, pwrite=page.pwrite):
+            with pytest.raises(EntriesDamaged):
+                LogStorage.open(copy, OPTIONS)
+
+            restart_with(copy, find_salvage(copy, Index(0), Term(0), OPTIONS), OPTIONS)
+
+            storage = LogStorage.open(copy, OPTIONS)
+            assert storage.awaits_refill
+            assert storage.last_index == min(40, max(0, offset // SECTOR_BYTES - 1))
+            assert not page.is_bad
+            storage.abandon()
+
+
+def test_unreadable_page_of_format_3_is_not_taken_for_a_torn_write(path: Path) -> None:
+    storage = LogStorage.open(path, OPTIONS)
+    storage.upgrade(3)
+    append_each(storage, entries(1, 40))
+    storage.abandon()
+    page = BadPage(entries_path(path), entries_path(path).stat().st_size - 1)
+    with patch.object(os, "pread", page.pread), pytest.raises(LogError) as refused:
+        LogStorage.open(path, OPTIONS)
+    assert not isinstance(refused.value, LogDamaged)
 
 
 def test_every_changed_byte_of_the_last_frame_is_damage_or_harmless(path: Path) -> None:

@@ -13,10 +13,11 @@ locked.
 
 from __future__ import annotations
 
+import os
 import shutil
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from queue import SimpleQueue
@@ -46,7 +47,7 @@ from kvshim.store.apply.join_tokens import forget_tokens
 from kvshim.store.apply.log_move import forget_log_move
 from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.apply.members import keep_only, members_of, store_cluster
-from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.datadir import RAFT_NAME, DataDir
 from kvshim.store.backend.disk_reserve import existing, require_space
 from kvshim.store.backend.files import remove_database, side_files
 from kvshim.store.backend.last_backup import BackupRecord, record_backup
@@ -58,7 +59,9 @@ from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
 from raft.interface import Index, LogError
+from raft.storage.entry_file import EntryFile, entries_path
 from raft.storage.log_storage import LogStorage
+from raft.storage.unreadable import pages
 
 BACKUPS_NAME: Final = "backups"
 
@@ -374,7 +377,11 @@ def backup_name(backups: Path) -> Path:
 def _copy(source: Path, target: Path) -> None:
     target.parent.mkdir(mode=0o700, exist_ok=True)
     create_private(target).close()
-    shutil.copyfile(source, target)
+    if source == entries_path(source.with_name(RAFT_NAME)):  # it may have unreadable sectors
+        with closing(EntryFile(source, os.O_RDONLY)) as file, target.open("wb") as copy:
+            copy.writelines(data for data, _ in pages(file, 0, source.stat().st_size))
+    else:
+        shutil.copyfile(source, target)
     sync(target)
     sync(target.parent)
 

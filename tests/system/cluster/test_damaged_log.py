@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
+import sys
 import time
+
+import pytest
 
 from kvshim.logs import LogEvent
 from raft.interface import Entry, Index
 from raft.storage.entry_layout import SECTOR_BYTES
 from raft.storage.log_storage import LogStorage
+from tests.support import bad_page
 from tests.support.advice import commands_in, paste
 from tests.support.datastore import Kind
 from tests.support.messages import says, wording
@@ -110,6 +115,40 @@ def test_damaged_follower_is_refilled_by_a_running_cluster(form: FormCluster) ->
     wait_logged(damaged, LogEvent.LOG_REFILLED)
     assert len(set(cluster.hashes(cluster.wait_same_revision()))) == 1
     assert keys_at(damaged) == KEYS
+
+
+def kill_and_lose_a_sector(member: Member) -> None:
+    put_all(member)
+    member.kill()
+    file = member.data_dir / "raft.db-entries"
+    offset = file.read_bytes().index(b"value of " + KEYS[-1])
+    member.program = [sys.executable, bad_page.__file__, str(file), str(offset)]
+
+
+def test_log_with_an_unreadable_sector_is_refilled(form: FormCluster) -> None:
+    cluster = formed(form, 3)
+    damaged = cluster.followers()[0]
+    kill_and_lose_a_sector(damaged)
+
+    cluster.restart(damaged)
+
+    wait_logged(damaged, LogEvent.LOG_REFILLED)
+    assert keys_at(damaged) == KEYS
+
+
+@pytest.mark.nightly(part="clusters")
+def test_sole_node_with_an_unreadable_sector_recovers_as_advised(form: FormCluster) -> None:
+    cluster = formed(form, 1)
+    (node,) = cluster.members
+    kill_and_lose_a_sector(node)
+
+    (command,) = commands_in(refusal_of(cluster, node))
+    paste(command.replace("kvshim", shlex.join(node.program), 1))
+
+    node.program = ()
+    cluster.restart(node)
+    cluster.wait_leader()
+    assert cluster.wait_same_revision() > REVISIONS_SKIPPED
 
 
 def test_sole_node_refuses_damage_and_its_advice_works(form: FormCluster) -> None:
