@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from raft.types import Entry, EntryKind
+from raft.types import Entry, EntryKind, Index, MemberId
 
 MARKS_MAX: Final = 64
 """The search for an entry with data goes back this far. Each election adds an empty one."""
@@ -29,7 +29,7 @@ def entry_crc(index: int, term: int, data: bytes, kind: int) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class EntryMark:
     """What is known of one entry. `crc` is its `entry_crc`, or 0 if that is unknown."""
 
     index: int
@@ -37,10 +37,10 @@ class Mark:
     crc: int = 0
 
     @staticmethod
-    def of(entry: Entry) -> Mark:
+    def of(entry: Entry) -> EntryMark:
         """Return an entry's mark."""
         crc = entry_crc(entry.index, entry.term, entry.data, entry.kind)
-        return Mark(entry.index, entry.term, crc)
+        return EntryMark(entry.index, entry.term, crc)
 
     @property
     def has_data(self) -> bool:
@@ -52,14 +52,26 @@ class Mark:
 class Evidence:
     """What is known of one history."""
 
-    marks: Sequence[Mark] = ()
+    marks: Sequence[EntryMark] = ()
     committed: int | None = None
     """A later leader may replace the entries after this one. None if all marks are final."""
     end: int | None = None
     """The last entry, only of a history that must have all that the other one has committed."""
 
 
-class Verdict(Enum):
+@dataclass(frozen=True, slots=True)
+class Fork:
+    """A member's durable record that `leader` is of another history."""
+
+    leader: MemberId
+    index: Index
+    """The record ends when a leader proves that it has the member's entries up to this one."""
+    last_index: Index
+    """The end of the log. If that grows, a version that ignores the record has made it void."""
+    reason: str
+
+
+class HistoryVerdict(Enum):
     """After any sign of a rollback or a fork, only SAME permits overwriting data."""
 
     SAME = auto()
@@ -71,17 +83,17 @@ class Verdict(Enum):
 class HistoryComparison:
     """A verdict on the entries up to `index`, which is 0 with UNKNOWN."""
 
-    verdict: Verdict
+    verdict: HistoryVerdict
     index: int = 0
 
     @property
     def is_forked(self) -> bool:
         """Is it proved that neither history may continue the other?"""
-        return self.verdict is Verdict.FORKED
+        return self.verdict is HistoryVerdict.FORKED
 
     def is_same_through(self, index: int) -> bool:
         """Is it proved that both have the same entries up to this one?"""
-        return self.verdict is Verdict.SAME and self.index >= index
+        return self.verdict is HistoryVerdict.SAME and self.index >= index
 
 
 def compare_histories(one: Evidence, other: Evidence) -> HistoryComparison:
@@ -93,16 +105,16 @@ def compare_histories(one: Evidence, other: Evidence) -> HistoryComparison:
     ]
     differing += _contradicted(one, other) + _contradicted(other, one)
     if differing:
-        return HistoryComparison(Verdict.FORKED, min(differing))
+        return HistoryComparison(HistoryVerdict.FORKED, min(differing))
     index = newest = max(pairs, default=0)
     while index in pairs:
         a, b = pairs[index]
         if a != b or not a.crc:
             break
         if a.has_data:
-            return HistoryComparison(Verdict.SAME, newest)
+            return HistoryComparison(HistoryVerdict.SAME, newest)
         index -= 1
-    return HistoryComparison(Verdict.UNKNOWN)
+    return HistoryComparison(HistoryVerdict.UNKNOWN)
 
 
 def _contradicted(one: Evidence, other: Evidence) -> list[int]:
@@ -115,6 +127,6 @@ def _contradicted(one: Evidence, other: Evidence) -> list[int]:
     return found
 
 
-def _final(evidence: Evidence) -> list[Mark]:
+def _final(evidence: Evidence) -> list[EntryMark]:
     committed = evidence.committed
     return [mark for mark in evidence.marks if committed is None or mark.index <= committed]

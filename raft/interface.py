@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from raft.history import Fork
 from raft.types import (
     ENTRY_BYTES_MAX,
     ConfChange,
@@ -82,6 +83,8 @@ class LogStatus:
     leader's log again, or leads."""
     awaits_refill: bool
     """Has the log lost entries, so that this member does not vote until a leader refills it?"""
+    fork: Fork | None
+    """The record behind a refusal that outlasts restarts."""
 
     def __init__(  # noqa: PLR0917
         self,
@@ -95,6 +98,7 @@ class LogStatus:
         matches: tuple[tuple[MemberId, Index], ...] = (),
         refusal: str = "",
         awaits_refill: bool = False,  # noqa: FBT001, FBT002
+        fork: Fork | None = None,
     ) -> None:
         self.member_id = member_id
         self.leader_id = leader_id
@@ -106,6 +110,7 @@ class LogStatus:
         self.matches = matches
         self.refusal = refusal
         self.awaits_refill = awaits_refill
+        self.fork = fork
 
     @property
     def leads(self) -> bool:

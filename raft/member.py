@@ -104,7 +104,9 @@ class Member:
         self._catching_up: dict[MemberId, int] = {}
         """By member, the bytes of entries above which the log is truncated anyway."""
         self._generations: dict[SnapshotMeta, int] = {}
-        start = StartState(storage.hard_state, machine.membership(), applied, storage.refill_term)
+        start = StartState(
+            storage.hard_state, machine.membership(), applied, storage.refill_term, storage.fork
+        )
         self.core = Node(options, storage, start, random or Random(), links)
 
     @property

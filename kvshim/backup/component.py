@@ -80,7 +80,9 @@ class Backups:
         self._now = asyncio.get_running_loop().time
         self._assignment = SenderAssignment(context.registry.own_id, self._now)
         contents = ContentHash(
-            context.store, context.reader.on_thread, lambda: corruption_handler.is_replacing
+            context.store,
+            context.reader.on_thread,
+            lambda: corruption_handler.is_replacing or bool(context.log.status().refusal),
         )
         self.sender: BackupSender | None = None
         if context.config.backup is not None:

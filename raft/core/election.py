@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raft.core import rollback
+from raft.core import forks, rollback
 from raft.core.forwarding import on_forward_refused, refuse_late
 from raft.core.messages import (
     AppendRequest,
@@ -73,6 +73,8 @@ def _answer_older_term(r: Replica, m: Message) -> bool:
     match m:
         case AppendRequest() | Heartbeat() | InstallSnapshot():
             r.send(NewerTerm(r.id, m.sender, r.term))
+        case PreVoteRequest() if m.nonce and m.last_index:
+            forks.on_question(r, m)
         case PreVoteRequest() if m.nonce:
             rollback.on_question(r, m)
         case PreVoteRequest():
@@ -224,7 +226,7 @@ def may_vote(r: Replica, candidate: MemberId) -> bool:
 def on_pre_vote_response(r: Replica, m: PreVoteResponse) -> None:
     """Count the answer if it belongs to the current pre-vote."""
     asked = m.term == r.term + 1 if m.granted else m.term == r.term
-    if r.role is Role.PRE_CANDIDATE and asked:
+    if r.role is Role.PRE_CANDIDATE and asked and not m.nonce:
         r.votes.setdefault(m.sender, m.granted)
         _count_pre_votes(r)
 
@@ -289,11 +291,13 @@ def check_transfer(r: Replica) -> None:
 
 def _may_campaign(r: Replica) -> bool:
     """A committed change of members must be applied before a campaign; see `membership`."""
+    if r.fork is not None and not _other_voters(r):
+        return False  # alone, it would be a second writer beside the other history
     return r.promotable and not r.has_unapplied_change()
 
 
 def _other_voters(r: Replica) -> list[MemberId]:
-    return sorted(r.membership.voters - {r.id})
+    return [each for each in sorted(r.membership.voters - {r.id}) if forks.shares_history(r, each)]
 
 
 def _outcome(r: Replica) -> bool | None:

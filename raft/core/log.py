@@ -18,6 +18,7 @@ from typing import Final, Protocol
 from zlib import crc32
 
 from raft.core.types import Compacted, Entry, EntryKind, InvariantBroken, SnapshotMeta
+from raft.history import MARKS_MAX, EntryMark
 from raft.interface import Index, Term
 
 _OBJECT_BYTES: Final = 256
@@ -126,10 +127,44 @@ class Log:
             return False
 
     def checksum(self, index: Index) -> int:
-        """Return the CRC-32 of an entry's data; 0 when the entry cannot be read."""
+        """Return the CRC-32 of an entry's data; 0 when it is empty or cannot be read."""
         if not self.first_index <= index <= self.last_index:
             return 0
         return crc32(self.entries(index, index, 0)[0].data)
+
+    def mark(self, index: Index) -> EntryMark:
+        """Return the mark of an entry from first_index - 1 on."""
+        if index < self.first_index:
+            return EntryMark(index, self.term_at(index))
+        return EntryMark.of(self.entries(index, index, 0)[0])
+
+    def marks(self, last: Index) -> tuple[EntryMark, ...]:
+        """Return the marks from `last` back to a command, or to where the log was compacted."""
+        marks: list[EntryMark] = []
+        index = last
+        while index >= self.first_index and len(marks) < MARKS_MAX:
+            entry = self.entries(index, index, 0)[0]
+            marks.append(EntryMark.of(entry))
+            if entry.data and entry.kind is EntryKind.NORMAL:
+                return tuple(marks)
+            index = Index(index - 1)
+        if index == self.first_index - 1:
+            marks.append(self.mark(index))
+        return tuple(marks)
+
+    def first_difference(self, entries: Sequence[Entry]) -> Entry | None:
+        """Return the first of these consecutive entries in whose place the log has another."""
+        if not entries:
+            return None
+        first, last = entries[0].index, min(entries[-1].index, self.last_index)
+        index = max(first, self.first_index)
+        while index <= last:
+            for own in self.entries(index, last, SPARE_BYTES_MAX):
+                entry = entries[own.index - first]
+                if entry.term != own.term or entry.data != own.data:
+                    return entry
+                index = Index(own.index + 1)
+        return None
 
     def is_up_to_date(self, last_index: Index, last_term: Term) -> bool:
         """Is a log with this end at least as complete as this one? (paper 5.4.1)"""

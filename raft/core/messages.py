@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raft.core.types import NO_INDEX, Entry, MemberId, Proposal, SnapshotMeta
+from raft.history import EntryMark
 from raft.interface import Index, Term
 
 
@@ -24,7 +25,8 @@ class Envelope:
 class PreVoteRequest(Envelope):
     """Asks whether the receiver would vote for the sender in `term`, a future term (thesis 9.6).
 
-    With a `nonce` and term 0, it only asks for the receiver's term; see `rollback`.
+    With a `nonce` and term 0, it only asks for the receiver's term; see `rollback`. With a
+    `last_index` too, it asks for the receiver's marks at that entry; see `forks`.
     """
 
     last_index: Index
@@ -42,6 +44,10 @@ class PreVoteResponse(Envelope):
     voters: tuple[MemberId, ...] = ()
     """With a nonce: the voters as of the entry `commit`."""
     commit: Index = NO_INDEX
+    marks: tuple[EntryMark, ...] = ()
+    """If the request asks for them: marks, the end of the sender's log, and whether it leads."""
+    last_index: Index = NO_INDEX
+    leads: bool = False
 
 
 @dataclass(slots=True)
@@ -65,7 +71,7 @@ class AppendRequest(Envelope):
     """AppendEntries (paper 5.3).
 
     While a leader probes, `last_index` is the end of its log and `prev_sum` the checksum of its
-    entry at `prev_index` (`Log.checksum`).
+    entry at `prev_index` (`Log.checksum`). `marks` go back from that entry (`Log.marks`).
     """
 
     prev_index: Index
@@ -74,6 +80,7 @@ class AppendRequest(Envelope):
     commit: Index
     last_index: Index
     prev_sum: int
+    marks: tuple[EntryMark, ...]
 
     def __init__(  # noqa: PLR0917
         self,
@@ -86,6 +93,7 @@ class AppendRequest(Envelope):
         commit: Index,
         last_index: Index = NO_INDEX,
         prev_sum: int = 0,
+        marks: tuple[EntryMark, ...] = (),
     ) -> None:
         self.sender = sender
         self.to = to
@@ -96,6 +104,7 @@ class AppendRequest(Envelope):
         self.commit = commit
         self.last_index = last_index
         self.prev_sum = prev_sum
+        self.marks = marks
 
 
 @dataclass(slots=True, init=False)
@@ -247,6 +256,8 @@ class ReadIndexResponse(Envelope):
     session: int
     sequence: int
     index: Index
+    unmatched: bool
+    """The leader has not found yet that the receiver's log matches its own."""
 
     def __init__(  # noqa: PLR0917
         self,
@@ -256,6 +267,7 @@ class ReadIndexResponse(Envelope):
         session: int,
         sequence: int,
         index: Index,
+        unmatched: bool = False,  # noqa: FBT001, FBT002
     ) -> None:
         self.sender = sender
         self.to = to
@@ -263,6 +275,7 @@ class ReadIndexResponse(Envelope):
         self.session = session
         self.sequence = sequence
         self.index = index
+        self.unmatched = unmatched
 
 
 Message = (

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final, assert_never
 
-from raft.core import election, forwarding, membership, read_index, replication, rollback
+from raft.core import election, forks, forwarding, membership, read_index, replication, rollback
 from raft.core import messages as msg
 from raft.core.links import LinkView
 from raft.core.log import Log, LogView
@@ -112,6 +112,10 @@ class Node:
             start.refill_term,
             links or LinkView(),
         )
+        self._last_fork = start.fork
+        if start.fork is not None:
+            self._replica.fork = start.fork
+            self._replica.out.conflicts.append(start.fork.reason)
         if start.refill_term == UNKNOWN_TERM:
             rollback.begin_survey(self._replica)
         self._last_hard_state, self._last_refill_term = hard, start.refill_term
@@ -131,6 +135,8 @@ class Node:
         elif r.survey is not None:
             rollback.on_tick(r, r.survey)
         else:
+            if r.fork is not None:
+                forks.on_tick(r)
             election.on_tick(r)
 
     def ticks_until_due(self) -> int:
@@ -144,7 +150,7 @@ class Node:
                 return TICKS_ALONE
             until = r.options.heartbeat_ticks - r.heartbeat_elapsed
             return max(1, min(until, r.options.election_ticks - r.election_elapsed))
-        if r.survey is not None:
+        if r.survey is not None or r.fork is not None:
             return 1
         until = election.timeout_ticks(r) - r.election_elapsed
         if until < 1 and not r.promotable and r.leader == NOBODY:
@@ -162,7 +168,10 @@ class Node:
             )
         if r.survey is not None:
             rollback.on_message(r, r.survey, message)
-        elif election.check_term(r, message):
+            return
+        if isinstance(message, msg.PreVoteResponse):
+            forks.on_answer(r, message)
+        if (r.fork is None or forks.admits(r, message)) and election.check_term(r, message):
             _dispatch(r, message)
 
     def propose(self, proposals: Sequence[Proposal]) -> int:
@@ -241,6 +250,7 @@ class Node:
             or out.rollback
             or out.snapshot_orders
             or r.flush_due
+            or r.fork is not self._last_fork
             or r.differs_from(self._last_hard_state)
             or r.role is not self._last_role
             or r.leader != self._last_leader
@@ -261,6 +271,7 @@ class Node:
             self._own_votes.append(_OwnVote(self._number, r.term))
         if hard_state is not None:
             self._last_hard_state, self._last_refill_term = hard_state, r.refill_term
+            self._last_fork = r.fork
         snapshot, entries = r.log.take_unwritten(self._number)
         committed = r.log.next_committed(r.options.apply_bytes_max)
         if committed:
@@ -293,6 +304,7 @@ class Node:
             saves_commit=saves_commit,
             refill_term=refill_term,
             rollback=out.rollback,
+            fork=r.fork,
         )
 
     def needs_storage(self, applied_max: int) -> bool:
@@ -395,8 +407,9 @@ class Node:
             r.log.commit,
             r.membership,
             tuple(matches),
-            r.refusal,
+            r.refusal if r.fork is None else r.fork.reason,
             r.awaits_refill,
+            r.fork,
         )
 
     def status(self) -> CoreStatus:
@@ -428,8 +441,10 @@ class Node:
             replication.flush(r)
 
     def _votes(self) -> bool:
-        """Has the term, the vote or the refill term changed since the last Ready?"""
+        """Has the term, the vote, the refill term or the fork changed since the last Ready?"""
         r, last = self._replica, self._last_hard_state
+        if r.fork is not self._last_fork:
+            return True
         return r.term != last.term or r.vote != last.vote or r.refill_term != self._last_refill_term
 
     def _saves_commit(self) -> bool:

@@ -100,11 +100,17 @@ def on_request(r: Replica, m: ReadIndexRequest) -> None:
     if r.role is not Role.LEADER:
         return
     if _confirms_by_asking(r, m.sender) and has_committed_in_term(r):
-        r.send(ReadIndexResponse(r.id, m.sender, r.term, m.session, m.sequence, r.log.commit))
+        _answer(r, m.sender, m.session, m.sequence, r.log.commit)
     else:
         source = (m.sender, m.session)
         if source in r.reads.remote or len(r.reads.remote) < r.options.sessions_max:
             r.reads.remote[source] = max(m.sequence, r.reads.remote.get(source, 0))
+
+
+def _answer(r: Replica, to: MemberId, session: int, sequence: int, index: Index) -> None:
+    progress = r.progress.get(to)
+    unmatched = progress is not None and progress.match == 0
+    r.send(ReadIndexResponse(r.id, to, r.term, session, sequence, index, unmatched))
 
 
 def _confirms_by_asking(r: Replica, sender: MemberId) -> bool:
@@ -122,6 +128,8 @@ def on_response(r: Replica, m: ReadIndexResponse) -> None:
     reads = r.reads
     if m.session != r.session:
         return
+    if m.unmatched and m.index <= r.log.commit:
+        return  # this member's entries may be of another history; the request is repeated
     while reads.asked and reads.asked[0][0] <= m.sequence:
         _, contexts = reads.asked.popleft()
         _serve(r, contexts, m.index)
@@ -147,7 +155,7 @@ def serve_confirmed(r: Replica) -> None:
         done = reads.rounds.popleft()
         _serve(r, done.local, done.index)
         for (member, session), sequence in done.remote.items():
-            r.send(ReadIndexResponse(r.id, member, r.term, session, sequence, done.index))
+            _answer(r, member, session, sequence, done.index)
 
 
 def confirmed_round(r: Replica) -> int:

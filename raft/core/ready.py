@@ -18,6 +18,7 @@ from dataclasses import dataclass
 
 from raft.core.messages import Message
 from raft.core.types import Entry, HardState, MemberId, ReadState, Role, SnapshotMeta
+from raft.history import Fork
 from raft.interface import Index, Term
 
 
@@ -57,6 +58,7 @@ class Ready:
         saves_commit: bool = False,
         refill_term: Term | None = None,
         rollback: str = "",
+        fork: Fork | None = None,
     ) -> None:
         self.number = number
         self.role = role
@@ -82,6 +84,8 @@ class Ready:
         """A new `StartState.refill_term`, to be written together with `hard_state`."""
         self.rollback = rollback
         """For the operator: how this member has just learned that it lost entries."""
+        self.fork = fork
+        """The current `StartState.fork`. A change comes with `hard_state`: write both together."""
 
     @property
     def writes(self) -> bool:

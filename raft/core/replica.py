@@ -37,6 +37,7 @@ from raft.core.types import (
     ReadState,
     Role,
 )
+from raft.history import Fork
 from raft.interface import Index, Term
 
 _STEPS: Final = {
@@ -95,6 +96,18 @@ class TermSurvey:
         self.answered: set[MemberId] = set()
         self.term = NO_TERM
         """The highest term in an answer."""
+
+
+class Inquiry:
+    """The question whether other members have the entry `index`; see `forks`."""
+
+    def __init__(self, nonce: int, index: Index) -> None:
+        self.nonce = nonce
+        self.index = index
+        self.heard: set[MemberId] = set()
+        """The senders of messages, which this member's membership may lack."""
+        self.same: set[MemberId] = set()
+        """The members that have the entry, or only earlier ones of this log."""
 
 
 class ReadyBuilder:
@@ -159,9 +172,12 @@ class Replica:
     leaving: MemberId = NOBODY
     """The member that this change removes or demotes, until it is applied."""
     refused_term: Term = NO_TERM
-    """The term whose leader this member does not follow, since it lacks committed entries."""
+    """A term with two leaders, neither of which this member follows."""
     refusal: str = ""
-    """See `LogStatus.refusal`."""
+    """The message about that; see `LogStatus.refusal`."""
+    fork: Fork | None = None
+    inquiry: Inquiry | None = None
+    inquiries: int = 0
     acknowledged: Index = NO_INDEX
     """An index that this member has acknowledged, according to its leader's heartbeats."""
     survey: TermSurvey | None = None
@@ -271,7 +287,7 @@ class Replica:
         """Lead this term, and probe every follower at the log's end (paper 5.3)."""
         self._become(Role.LEADER)
         self._reset_term_state(self.id)
-        self.refusal = ""
+        self.refusal, self.fork, self.inquiry = "", None, None
         for member in self.membership.members:
             self.progress[member] = self.new_progress()
         self.forwards_seen, self.forwards_term, self.forwards_kept = {}, self.term, True

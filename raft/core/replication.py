@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raft.core import rollback
+from raft.core import forks, rollback
 from raft.core.messages import (
     AppendRejected,
     AppendRequest,
@@ -21,7 +21,7 @@ from raft.core.messages import (
 from raft.core.progress import Flow, Progress, quorum_index
 from raft.core.ready import SnapshotOrder
 from raft.core.replica import Replica
-from raft.core.types import NO_INDEX, NOBODY, Compacted, MemberId, Role
+from raft.core.types import NOBODY, Compacted, MemberId, Role
 from raft.interface import Index, Term
 
 PROBE_BYTES_MAX: Final = 1_024
@@ -113,12 +113,14 @@ def send_append(r: Replica, to: MemberId, progress: Progress, *, empty: bool) ->
         return _order_snapshot(r, to, progress)
     if not entries and not empty:
         return False
-    end, prev_sum = NO_INDEX, 0
+    request = AppendRequest(r.id, to, r.term, prev, prev_term, entries, r.log.commit)
     if progress.flow is Flow.PROBE:
-        end, prev_sum = r.log.last_index, r.log.checksum(prev)
+        request.last_index = r.log.last_index
+        request.prev_sum, request.marks = r.log.checksum(prev), r.log.marks(prev)
         if entries and entries[0].size > PROBE_BYTES_MAX:
             entries, progress.paused = (), True
-    r.send(AppendRequest(r.id, to, r.term, prev, prev_term, entries, r.log.commit, end, prev_sum))
+            request.entries = entries
+    r.send(request)
     progress.sent(len(entries), sum(entry.size for entry in entries))
     progress.sent_commit = r.log.commit
     return bool(entries)
@@ -304,14 +306,14 @@ def send_timeout_now(r: Replica) -> None:
 
 def on_append_request(r: Replica, m: AppendRequest) -> None:
     """Append the entries if they fit the log (paper 5.3, figure 2)."""
-    if r.refused_term != m.term:
-        if m.prev_index <= r.log.commit:
-            _refuse_if_contradicted(r, m)
-        if m.prev_sum and r.log.matches(m.prev_index, m.prev_term):
-            _refuse_if_data_differs(r, m)
+    is_probe = m.last_index > 0
+    if is_probe or m.prev_index != r.log.last_index or m.prev_term != r.log.last_term:
+        forks.check_request(r, m)
     if not _follow(r, m.sender, m.term):
         return
-    if m.prev_index < r.log.commit:
+    if m.prev_index < r.log.commit and is_probe:
+        forks.ask(r, m.sender)
+    elif m.prev_index < r.log.commit:
         # The request is late or repeated: the leader has all entries committed here (5.4.3).
         r.send_after_persist(AppendResponse(r.id, m.sender, r.term, r.log.commit))
     elif r.log.matches(m.prev_index, m.prev_term):
@@ -328,53 +330,6 @@ def on_append_request(r: Replica, m: AppendRequest) -> None:
     else:
         hint, hint_term = r.log.conflict_hint(min(m.prev_index, r.log.last_index), m.prev_term)
         r.send_after_persist(AppendRejected(r.id, m.sender, r.term, m.prev_index, hint, hint_term))
-
-
-def _refuse_if_contradicted(r: Replica, m: AppendRequest) -> None:
-    """Refuse a leader whose log lacks entries that are committed here.
-
-    Every later leader has all committed entries (paper 5.4.3). If one lacks some, members have lost
-    durable entries and have elected a leader without them.
-    """
-    commit = r.log.commit
-    index = Index(min(m.prev_index + len(m.entries), commit))
-    term = m.entries[index - m.prev_index - 1].term if index > m.prev_index else m.prev_term
-    # An entry of the leader's own term may be newer than this request, which may be delayed.
-    if 0 < m.last_index < commit and r.log.term_at(commit) < m.term:
-        there = f"its log ends at {m.last_index}"
-    elif index >= r.log.first_index - 1 and r.log.term_at(index) != term:
-        there = f"its entry {index} has term {term}"
-        commit = index
-    else:
-        return
-    _refuse_leader(
-        r,
-        m.term,
-        f"entry {commit} of term {r.log.term_at(commit)} is committed on this member, but leader"
-        f" {m.sender:x} does not have it ({there}): the leader has lost data, so this member"
-        " refuses to follow it",
-    )
-
-
-def _refuse_if_data_differs(r: Replica, m: AppendRequest) -> None:
-    """Refuse a leader whose entry of the same index and term has other data.
-
-    Index and term identify an entry (paper 5.3, figure 3), unless two members led in that term.
-    That happens when members run on older copies of their disks and vote a second time.
-    """
-    if r.log.checksum(m.prev_index) not in (0, m.prev_sum):
-        _refuse_leader(
-            r,
-            m.term,
-            f"entry {m.prev_index} of term {m.prev_term} differs between this member and leader"
-            f" {m.sender:x}: members have lost data, so this member refuses to follow that leader",
-        )
-
-
-def _refuse_leader(r: Replica, term: Term, message: str) -> None:
-    r.refused_term, r.refusal = term, message
-    r.become_follower(term, NOBODY)
-    r.out.conflicts.append(message)
 
 
 def on_heartbeat(r: Replica, m: Heartbeat) -> None:
@@ -397,17 +352,20 @@ def on_heartbeat(r: Replica, m: Heartbeat) -> None:
 
 def on_install_snapshot(r: Replica, m: InstallSnapshot) -> None:
     """Restart the log after a snapshot, unless it already has the last entry (paper 7)."""
+    forks.check_snapshot(r, m)
     if not _follow(r, m.sender, m.term):
         return
     snapshot = m.snapshot
-    if snapshot.index > r.log.commit:
-        r.refusal = ""
-        if r.log.matches(snapshot.index, snapshot.term):
-            r.log.commit_to(snapshot.index)
-        else:
-            r.log.restore(snapshot)
-            r.membership = snapshot.membership
-            r.handed_changes.clear()
+    if snapshot.index <= r.log.commit:
+        forks.ask(r, m.sender)
+        return
+    r.refusal = ""
+    if r.log.matches(snapshot.index, snapshot.term):
+        r.log.commit_to(snapshot.index)
+    else:
+        r.log.restore(snapshot)
+        r.membership = snapshot.membership
+        r.handed_changes.clear()
     r.send_after_persist(AppendResponse(r.id, m.sender, r.term, r.log.commit))
 
 
@@ -416,16 +374,19 @@ def _follow(r: Replica, leader: MemberId, term: Term) -> bool:
 
     Any other candidate of this term has lost (paper 5.2).
     """
-    if r.refused_term == term:
+    if r.fork is not None:
         return False
     if r.term == term and r.leader not in (NOBODY, leader):
-        _refuse_leader(
-            r,
-            term,
+        r.refused_term = term
+        r.refusal = (
             f"member {leader:x} claims to be the leader of term {term}, which already had leader"
             f" {r.leader:x}: members have lost data and voted twice, so this member refuses to"
-            " follow it",
+            " follow it"
         )
+        r.become_follower(term, NOBODY)
+        r.out.conflicts.append(r.refusal)
+    if r.refused_term == term:
+        forks.ask(r, leader)
         return False
     if r.role is not Role.FOLLOWER or r.leader != leader:
         r.become_follower(term, leader)

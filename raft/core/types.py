@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from raft.history import Fork
 from raft.types import (
     ENTRY_OVERHEAD_BYTES,
     NOBODY,
@@ -163,3 +164,5 @@ class StartState:
     applied: Index = NO_INDEX
     refill_term: Term = NO_TERM
     """If the log has lost entries: a term after the last in which they were acknowledged."""
+    fork: Fork | None = None
+    """`Ready.fork`, as it was last written."""

@@ -81,6 +81,16 @@ class Entry(_message.Message):
     kind: int
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., data: _Optional[bytes] = ..., kind: _Optional[int] = ...) -> None: ...
 
+class Mark(_message.Message):
+    __slots__ = ("index", "term", "crc")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    CRC_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    term: int
+    crc: int
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., crc: _Optional[int] = ...) -> None: ...
+
 class PreVoteRequest(_message.Message):
     __slots__ = ("term", "last_index", "last_term", "nonce")
     TERM_FIELD_NUMBER: _ClassVar[int]
@@ -94,18 +104,24 @@ class PreVoteRequest(_message.Message):
     def __init__(self, term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., nonce: _Optional[int] = ...) -> None: ...
 
 class PreVoteResponse(_message.Message):
-    __slots__ = ("term", "granted", "nonce", "voters", "commit")
+    __slots__ = ("term", "granted", "nonce", "voters", "commit", "marks", "last_index", "leads")
     TERM_FIELD_NUMBER: _ClassVar[int]
     GRANTED_FIELD_NUMBER: _ClassVar[int]
     NONCE_FIELD_NUMBER: _ClassVar[int]
     VOTERS_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
+    MARKS_FIELD_NUMBER: _ClassVar[int]
+    LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    LEADS_FIELD_NUMBER: _ClassVar[int]
     term: int
     granted: bool
     nonce: int
     voters: _containers.RepeatedScalarFieldContainer[int]
     commit: int
-    def __init__(self, term: _Optional[int] = ..., granted: _Optional[bool] = ..., nonce: _Optional[int] = ..., voters: _Optional[_Iterable[int]] = ..., commit: _Optional[int] = ...) -> None: ...
+    marks: _containers.RepeatedCompositeFieldContainer[Mark]
+    last_index: int
+    leads: bool
+    def __init__(self, term: _Optional[int] = ..., granted: _Optional[bool] = ..., nonce: _Optional[int] = ..., voters: _Optional[_Iterable[int]] = ..., commit: _Optional[int] = ..., marks: _Optional[_Iterable[_Union[Mark, _Mapping]]] = ..., last_index: _Optional[int] = ..., leads: _Optional[bool] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("term", "last_index", "last_term", "transfer")
@@ -128,7 +144,7 @@ class VoteResponse(_message.Message):
     def __init__(self, term: _Optional[int] = ..., granted: _Optional[bool] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("term", "prev_index", "prev_term", "commit", "entries", "last_index", "prev_sum")
+    __slots__ = ("term", "prev_index", "prev_term", "commit", "entries", "last_index", "prev_sum", "marks")
     TERM_FIELD_NUMBER: _ClassVar[int]
     PREV_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREV_TERM_FIELD_NUMBER: _ClassVar[int]
@@ -136,6 +152,7 @@ class AppendRequest(_message.Message):
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREV_SUM_FIELD_NUMBER: _ClassVar[int]
+    MARKS_FIELD_NUMBER: _ClassVar[int]
     term: int
     prev_index: int
     prev_term: int
@@ -143,7 +160,8 @@ class AppendRequest(_message.Message):
     entries: _containers.RepeatedCompositeFieldContainer[Entry]
     last_index: int
     prev_sum: int
-    def __init__(self, term: _Optional[int] = ..., prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., last_index: _Optional[int] = ..., prev_sum: _Optional[int] = ...) -> None: ...
+    marks: _containers.RepeatedCompositeFieldContainer[Mark]
+    def __init__(self, term: _Optional[int] = ..., prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., last_index: _Optional[int] = ..., prev_sum: _Optional[int] = ..., marks: _Optional[_Iterable[_Union[Mark, _Mapping]]] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
     __slots__ = ("term", "index")
@@ -240,16 +258,18 @@ class ReadIndexRequest(_message.Message):
     def __init__(self, term: _Optional[int] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class ReadIndexResponse(_message.Message):
-    __slots__ = ("term", "session", "sequence", "index")
+    __slots__ = ("term", "session", "sequence", "index", "unmatched")
     TERM_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    UNMATCHED_FIELD_NUMBER: _ClassVar[int]
     term: int
     session: int
     sequence: int
     index: int
-    def __init__(self, term: _Optional[int] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
+    unmatched: bool
+    def __init__(self, term: _Optional[int] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., index: _Optional[int] = ..., unmatched: _Optional[bool] = ...) -> None: ...
 
 class SnapshotOffer(_message.Message):
     __slots__ = ("leader_term", "index", "term", "voters", "learners", "size", "sha256", "ballots")

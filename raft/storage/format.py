@@ -5,6 +5,7 @@ Only `raft/` reads or writes this file. The thread that owns the connection call
 log was compacted (the column `cut_index`). `extents` says where the entries are in
 `raft.db-entries` (`extents.py`). Until the file has that table, they are rows of `entries`.
 `witness` belongs to `witness.py`. `refill` has a row once the log has lost entries (docs/adr/0028).
+`fork` exists only while one is recorded; it needs no format, and 0.4.0 ignores it (docs/adr/0056).
 """
 
 from __future__ import annotations
@@ -15,10 +16,11 @@ from contextlib import suppress
 from dataclasses import astuple, dataclass
 from functools import cache
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import apsw
 
+from raft.history import Fork
 from raft.history import entry_crc as entry_crc  # noqa: PLC0414
 from raft.interface import Entry, EntryKind, Index, LogDamaged, LogError, MemberId, Term
 
@@ -94,6 +96,17 @@ LOAD_WITNESS: Final = "SELECT offset, tag, transactions, crc FROM witness"
 SAVE_REFILL: Final = "REPLACE INTO refill VALUES (1,?)"
 LOAD_REFILL: Final = "SELECT term FROM refill"
 DELETE_REFILL: Final = "DELETE FROM refill"
+
+ADD_FORK: Final = """
+CREATE TABLE fork(
+  cluster_id TEXT NOT NULL, leader TEXT NOT NULL, idx INTEGER NOT NULL,
+  last_index INTEGER NOT NULL, reason TEXT NOT NULL);
+INSERT INTO fork VALUES (?,?,?,?,?);
+"""
+LOAD_FORK: Final = (
+    "SELECT leader, idx, last_index, reason FROM fork WHERE cluster_id = ? AND last_index >= ?"
+)
+DROP_FORK: Final = "DROP TABLE IF EXISTS fork"
 
 SAVE_STATE: Final = "REPLACE INTO state VALUES (1,?,?,?,?,?,?,?,?,?)"
 LOAD_STATE: Final = (
@@ -185,6 +198,25 @@ def load_refill_term(db: apsw.Connection) -> Term:
     if db.pragma("user_version") < SECTORS_VERSION:
         return _NO_TERM
     return Term(db.execute(LOAD_REFILL).get or 0)
+
+
+def load_fork(db: apsw.Connection, cluster_id: int, last_index: Index) -> Fork | None:
+    """Return the recorded fork, unless the log has since grown or begun a new cluster."""
+    if not db.table_exists("main", "fork"):
+        return None
+    rows = db.execute(LOAD_FORK, (f"{cluster_id:016x}", last_index)).fetchall()
+    if not rows:
+        return None
+    row: tuple[Any, ...] = rows[0]
+    return Fork(MemberId(int(row[0], 16)), Index(row[1]), Index(row[2]), row[3])
+
+
+def save_fork(db: apsw.Connection, cluster_id: int, fork: Fork | None) -> None:
+    """Replace or remove the record, within a transaction."""
+    db.execute(DROP_FORK)
+    if fork is not None:
+        ids = f"{cluster_id:016x}", f"{fork.leader:016x}"
+        db.execute(ADD_FORK, (*ids, fork.index, fork.last_index, fork.reason)).fetchall()
 
 
 def checked_entry(row: tuple[int, int, int, bytes, int], path: Path) -> Entry:

@@ -14,7 +14,7 @@ from pathlib import Path
 import apsw
 
 from raft.core.types import Compacted
-from raft.history import MARKS_MAX, Mark
+from raft.history import MARKS_MAX, EntryMark
 from raft.interface import Entry, Index, LogError, Term
 from raft.storage import format as form
 from raft.storage.database import LogOptions, close_quietly, connect, described
@@ -50,12 +50,12 @@ def read_after(
         return _read_once(path, index, last, bytes_max, options)
 
 
-def marks_in(path: Path, last: int, count_min: int = 1) -> list[Mark]:
+def marks_in(path: Path, last: int, count_min: int = 1) -> list[EntryMark]:
     """Read the marks from `last` back to an entry with data, or to where the log was compacted.
 
     Raises `LogError`, also if the log ends before `last`.
     """
-    marks: list[Mark] = []
+    marks: list[EntryMark] = []
     for index in range(last, max(0, last - MARKS_MAX), -1):
         try:
             part = read_after(path, Index(index), Index(index), 0)
@@ -63,7 +63,7 @@ def marks_in(path: Path, last: int, count_min: int = 1) -> list[Mark]:
             break
         if part is None:
             raise LogError(f"{path} has no entry {index}")
-        marks.append(Mark(index, part.previous_term, part.previous_crc))
+        marks.append(EntryMark(index, part.previous_term, part.previous_crc))
         if len(marks) >= count_min and marks[-1].has_data:
             break
     return marks

@@ -24,6 +24,7 @@ import apsw
 from raft.core.ready import Ready
 from raft.core.types import Compacted, HardState
 from raft.former_names import either_name
+from raft.history import Fork
 from raft.interface import Entry, Index, LogDamaged, LogError, MemberId, Term
 from raft.shortage import cannot_open_now
 from raft.storage import format as form
@@ -66,6 +67,9 @@ class LogStorage:
         """What followed the last entry when the file was opened."""
         self.refill_term = form.load_refill_term(db)
         """See `raft.core.types.StartState`."""
+        self.fork: Fork | None = None
+        """See `raft.core.types.StartState`."""
+        self._saved_fork: Fork | None = None
         self._saved = form.load_state(db, path)
         self._state = self._saved  # its truncation point may be ahead of the file; see `write`
         self._commit = self._saved.commit_index  # may be ahead of both
@@ -210,7 +214,7 @@ class LogStorage:
         `generation` of the state machine's file must hold them durably. The log restarts empty
         after them.
         """
-        last = self.last_index
+        last, self.fork = self.last_index, None
         state = replace(
             self._current_state,
             cluster_id=cluster_id,
@@ -273,6 +277,7 @@ class LogStorage:
         Raises `ValueError` when the Readies do not fit the log.
         """
         through = compact_through if cut_through is None else cut_through
+        self.fork = readies[-1].fork
         self._write(merged(readies), through, generation)
 
     def append(
@@ -407,6 +412,7 @@ class LogStorage:
                     f" {index}"
                 )
             self._index.append(entry)
+        self.fork = self._saved_fork = form.load_fork(self._db, self.cluster_id, self.last_index)
 
     @property
     def _current_state(self) -> StateRow:
@@ -438,7 +444,9 @@ class LogStorage:
             raise ValueError("cannot write a snapshot and a truncation together")
         commit = self._commit if batch.hard_state is None else batch.hard_state.commit
         state = self._state_after(batch, generation)
-        saves = state is not self._state or batch.changes_members
+        saves = (
+            state is not self._state or batch.changes_members or self.fork is not self._saved_fork
+        )
         if batch.refill_term is not None:
             self.upgrade(form.SECTORS_VERSION)
             self.refill_term, saves = batch.refill_term, True
@@ -527,6 +535,9 @@ class LogStorage:
                 self.refill_term = Term(0)
             elif self.awaits_refill:
                 db.execute(form.SAVE_REFILL, (self.refill_term,))
+            if self.fork is not self._saved_fork:
+                form.save_fork(db, state.cluster_id, self.fork)
+                self._saved_fork = self.fork
             db.execute(form.SAVE_STATE, state.row())
         if extents is not None:
             extents.saved(state.term)

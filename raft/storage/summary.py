@@ -13,6 +13,7 @@ from pathlib import Path
 import apsw
 
 from raft.core.types import NO_TERM
+from raft.history import Fork
 from raft.interface import Index, LogError, Term
 from raft.storage import format as form
 from raft.storage.database import (
@@ -44,6 +45,7 @@ class LogSummary:
     """See `LogStorage.awaits_refill`."""
     damage: str = ""
     """What is wrong with the log's end, if that is damaged; the last entry is unknown then."""
+    fork: Fork | None = None
 
     @property
     def compacted_index(self) -> Index:
@@ -74,6 +76,7 @@ def summarize(path: Path, options: LogOptions | None = None) -> LogSummary | Non
                 except EntriesDamaged as error:
                     damage = error.finding
             refill_term = form.load_refill_term(db)
+            fork = form.load_fork(db, state.cluster_id, last_index)
         return LogSummary(
             state.cluster_id,
             state.member_id,
@@ -86,6 +89,7 @@ def summarize(path: Path, options: LogOptions | None = None) -> LogSummary | Non
             stored.version,
             last_term < refill_term,
             damage,
+            fork,
         )
 
 

@@ -6,7 +6,7 @@ of `protos/raft/peer.proto`.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Any, Final
 
@@ -31,6 +31,7 @@ from raft.core.messages import (
     VoteResponse,
 )
 from raft.core.types import Proposal
+from raft.history import EntryMark
 from raft.pb import peer_pb2 as pb
 from raft.transport.frames import FrameKind, ProtocolError, head
 from raft.types import Entry, EntryKind, Index, MemberId, Term
@@ -50,11 +51,6 @@ _PLAIN: Final[dict[type, tuple[FrameKind, Any, tuple[str, ...]]]] = {
         pb.PreVoteRequest,
         ("last_index", "last_term", "nonce"),
     ),
-    PreVoteResponse: (
-        FrameKind.PRE_VOTE_RESPONSE,
-        pb.PreVoteResponse,
-        ("granted", "nonce", "voters", "commit"),
-    ),
     VoteRequest: (FrameKind.VOTE_REQUEST, pb.VoteRequest, ("last_index", "last_term", "transfer")),
     VoteResponse: (FrameKind.VOTE_RESPONSE, pb.VoteResponse, ("granted",)),
     AppendRejected: (
@@ -71,7 +67,7 @@ _PLAIN: Final[dict[type, tuple[FrameKind, Any, tuple[str, ...]]]] = {
     ReadIndexResponse: (
         FrameKind.READ_INDEX_RESPONSE,
         pb.ReadIndexResponse,
-        ("session", "sequence", "index"),
+        ("session", "sequence", "index", "unmatched"),
     ),
 }
 
@@ -132,6 +128,8 @@ def _encode_append(message: AppendRequest) -> bytes:
         last_index=message.last_index,
         prev_sum=message.prev_sum,
     )
+    for mark in message.marks:
+        wire.marks.add(index=mark.index, term=mark.term, crc=mark.crc)
     add = wire.entries.add
     for entry in message.entries:
         add(index=entry.index, term=entry.term, data=entry.data, kind=entry.kind)
@@ -146,6 +144,7 @@ def _decode_append(sender: MemberId, to: MemberId, body: bytes) -> AppendRequest
             for entry in wire.entries
         ]
     )
+    last_index = Index(wire.last_index)
     return AppendRequest(
         sender,
         to,
@@ -154,9 +153,14 @@ def _decode_append(sender: MemberId, to: MemberId, body: bytes) -> AppendRequest
         Term(wire.prev_term),
         entries,
         Index(wire.commit),
-        Index(wire.last_index),
+        last_index,
         wire.prev_sum,
+        _decode_marks(wire.marks) if last_index else (),
     )
+
+
+def _decode_marks(marks: Iterable[pb.Mark]) -> tuple[EntryMark, ...]:
+    return tuple([EntryMark(mark.index, mark.term, mark.crc) for mark in marks])
 
 
 def _encode_append_response(message: AppendResponse) -> bytes:
@@ -168,12 +172,34 @@ def _decode_append_response(sender: MemberId, to: MemberId, body: bytes) -> Appe
     return AppendResponse(sender, to, Term(wire.term), Index(wire.index))
 
 
+def _encode_pre_vote_response(message: PreVoteResponse) -> bytes:
+    return pb.PreVoteResponse(
+        term=message.term,
+        granted=message.granted,
+        nonce=message.nonce,
+        voters=message.voters,
+        commit=message.commit,
+        marks=[pb.Mark(index=mark.index, term=mark.term, crc=mark.crc) for mark in message.marks],
+        last_index=message.last_index,
+        leads=message.leads,
+    ).SerializeToString()
+
+
 def _decode_pre_vote_response(sender: MemberId, to: MemberId, body: bytes) -> PreVoteResponse:
     wire = pb.PreVoteResponse.FromString(body)
     nonce = wire.nonce if wire.HasField("nonce") else None
     voters = tuple([MemberId(voter) for voter in wire.voters])
     return PreVoteResponse(
-        sender, to, Term(wire.term), wire.granted, nonce, voters, Index(wire.commit)
+        sender,
+        to,
+        Term(wire.term),
+        wire.granted,
+        nonce,
+        voters,
+        Index(wire.commit),
+        _decode_marks(wire.marks),
+        Index(wire.last_index),
+        wire.leads,
     )
 
 
@@ -195,6 +221,7 @@ _ENCODERS: Final[dict[type, tuple[FrameKind, _Encode]]] = {
 }
 _ENCODERS[AppendRequest] = FrameKind.APPEND_REQUEST, _encode_append
 _ENCODERS[AppendResponse] = FrameKind.APPEND_RESPONSE, _encode_append_response
+_ENCODERS[PreVoteResponse] = FrameKind.PRE_VOTE_RESPONSE, _encode_pre_vote_response
 _ENCODERS[Forward] = FrameKind.FORWARD, _encode_forward
 
 _DECODERS: Final[dict[int, _Decode]] = {

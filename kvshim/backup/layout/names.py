@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final, Self
 
-from raft.history import Evidence, Mark, Verdict, compare_histories
+from raft.history import EntryMark, Evidence, HistoryVerdict, compare_histories
 
 FULL_BACKUPS: Final = "copies/"
 BALLOT_BOXES: Final = "tie-breaker/"
@@ -66,17 +66,17 @@ class EntryName:
     crc: int = 0
 
     @property
-    def mark(self) -> Mark:
+    def mark(self) -> EntryMark:
         """The entry, for `compare_histories`."""
-        return Mark(self.index, self.term, self.crc)
+        return EntryMark(self.index, self.term, self.crc)
 
-    def compare(self, other: EntryName) -> Verdict:
+    def compare(self, other: EntryName) -> HistoryVerdict:
         """Compare the histories in which these two entries are committed."""
         return compare_histories(Evidence([self.mark]), Evidence([other.mark])).verdict
 
     def agrees(self, other: EntryName) -> bool:
         """Can both names refer to the same entry?"""
-        return self.index == other.index and self.compare(other) is not Verdict.FORKED
+        return self.index == other.index and self.compare(other) is not HistoryVerdict.FORKED
 
     def __str__(self) -> str:
         return f"{self.index:020}-{self.term}-{self.crc:08x}"

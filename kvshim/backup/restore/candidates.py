@@ -16,7 +16,14 @@ from kvshim.backup.layout.encryption import KeyFileError, keyring_in
 from kvshim.backup.layout.histories import History, not_replaced, read_histories, relatives
 from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.layout.times import format_time
-from raft.history import MARKS_MAX, Evidence, HistoryComparison, Mark, Verdict, compare_histories
+from raft.history import (
+    MARKS_MAX,
+    EntryMark,
+    Evidence,
+    HistoryComparison,
+    HistoryVerdict,
+    compare_histories,
+)
 from raft.interface import LogError
 from raft.storage.log_reader import marks_in
 
@@ -29,6 +36,8 @@ class OwnHistory:
     founding: int = 0
     committed: int = 0
     log_path: Path | None = None
+    has_fork: bool = False
+    """The node has recorded a fork, so other data is of its history only if that is proved."""
 
 
 async def find_backups(
@@ -50,8 +59,13 @@ async def find_backups(
     others = not_replaced(list(dict.fromkeys([*same, *relatives(latest, found)])), found)
     forks = [each for each in others if each is not latest and not each.is_dismissed]
     head = replace(Restorable.of(latest), surplus=await _surplus(destination, latest, after))
+    verdict = (await _compare(destination, latest, own, key_file)).verdict
     return [
-        (head, (await _compare(destination, latest, own, key_file)).is_forked),
+        (
+            head,
+            verdict is HistoryVerdict.FORKED
+            or (verdict is HistoryVerdict.UNKNOWN and own.has_fork),
+        ),
         *((Restorable.of(each), True) for each in forks),
     ]
 
@@ -80,12 +94,12 @@ async def _compare(
     index = min(own.committed, history.latest.end.entry.index)
     begun = [each for each in history.restorable_timelines if each.first_index <= index]
     if (path := own.log_path) is None or not begun:
-        return HistoryComparison(Verdict.UNKNOWN)
+        return HistoryComparison(HistoryVerdict.UNKNOWN)
     timeline = await catalog.with_changes(destination, begun[-1], index, index)
     ends = [each.name.at for each in timeline.full_backups]
     ends += [each.last for each in timeline.changes]
     sent = [each.mark for each in sorted(ends) if each.index <= index][-MARKS_MAX:]
-    logged: list[Mark] = []
+    logged: list[EntryMark] = []
     for last in {index, *(each.index for each in sent[-1:])}:
         with suppress(LogError):
             logged += await asyncio.to_thread(marks_in, path, last)
@@ -99,6 +113,8 @@ async def _compare(
             cipher = await asyncio.to_thread(timeline.cipher, keys)
             changes = await asyncio.to_thread(decode_changes, name, data, cipher)
             sent += [
-                Mark.of(each) for each in changes.entries if 0 <= index - each.index < MARKS_MAX
+                EntryMark.of(each)
+                for each in changes.entries
+                if 0 <= index - each.index < MARKS_MAX
             ]
     return compare_histories(Evidence(logged), Evidence(sent))

@@ -147,7 +147,7 @@ class MemberHost:
         context = self._context
         holds = any(member.id == context.registry.own_id for member in context.registry.holders)
         in_doubt = self._corruption_handler.is_replacing or context.alarms.own_corrupt
-        if not holds or not context.store.applied_index or in_doubt:
+        if not holds or not context.store.applied_index or in_doubt or self.log_status().refusal:
             return False
         with context.store.read_short() as view:
             return not view.meta(REHEARSAL)

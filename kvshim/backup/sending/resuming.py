@@ -17,7 +17,7 @@ from kvshim.backup.work.job_reports import (
     FoundHistory,
 )
 from raft.core.types import Compacted
-from raft.history import Verdict
+from raft.history import HistoryVerdict
 from raft.interface import Index, ProposalDropped
 from raft.storage.log_reader import read_after
 
@@ -48,9 +48,9 @@ class _Log(Enum):
 
 
 _BY_VERDICT: Final = {
-    Verdict.SAME: _Log.HOLDS,
-    Verdict.UNKNOWN: _Log.MAY_HOLD,
-    Verdict.FORKED: _Log.DIFFERS,
+    HistoryVerdict.SAME: _Log.HOLDS,
+    HistoryVerdict.UNKNOWN: _Log.MAY_HOLD,
+    HistoryVerdict.FORKED: _Log.DIFFERS,
 }
 
 

@@ -28,7 +28,7 @@ from kvshim.store.backend.files import remove_database
 from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 from raft.core.types import Compacted
-from raft.history import Verdict
+from raft.history import HistoryVerdict
 from raft.interface import Index, LogError
 from raft.storage.log_reader import read_after
 
@@ -113,11 +113,11 @@ class _Rebuild:
             if own is None or not own.crc or not named.crc:
                 continue
             verdict = own.compare(named)
-            if verdict is Verdict.FORKED:
+            if verdict is HistoryVerdict.FORKED:
                 raise DestinationError(
                     f"they are of another history: entry {named.index} differs from the raft log's"
                 )
-            if verdict is Verdict.SAME:
+            if verdict is HistoryVerdict.SAME:
                 return named
             empty = empty or named
         if empty is None or len(self._histories) > 1:

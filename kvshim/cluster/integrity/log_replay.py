@@ -10,7 +10,7 @@ from kvshim.store.apply.members import membership_of
 from kvshim.store.apply.replay import Replay
 from kvshim.store.mvcc.offline import opened_store
 from raft.core.types import Compacted
-from raft.history import Evidence, Mark, compare_histories
+from raft.history import EntryMark, Evidence, compare_histories
 from raft.interface import Index, LogError, SnapshotMeta, Term
 from raft.storage.log_reader import read_after
 
@@ -29,8 +29,11 @@ def replay_log(path: Path, log_path: Path, committed: int) -> SnapshotMeta:
                 raise StorageError(
                     f"cannot continue the copy from the raft log: {error}"
                 ) from error
-            logged = Evidence([Mark(index, part.previous_term)] if part else ())
-            if part is None or compare_histories(Evidence([Mark(index, term)]), logged).is_forked:
+            logged = Evidence([EntryMark(index, part.previous_term)] if part else ())
+            if (
+                part is None
+                or compare_histories(Evidence([EntryMark(index, term)]), logged).is_forked
+            ):
                 raise StorageError(f"the copy ends with an entry {index} that the raft log lacks")
             if index >= committed:
                 with store.read() as view:

@@ -27,7 +27,7 @@ from kvshim.store.apply.generations import REJECTED
 from kvshim.store.backend.datadir import RAFT_NAME
 from raft.core.messages import InstallSnapshot
 from raft.core.ready import SnapshotOrder
-from raft.history import Evidence, Mark, compare_histories
+from raft.history import EntryMark, Evidence, compare_histories
 from raft.interface import Index, LogError, MemberId, NotLeader, StateMachine
 from raft.raft_log import RaftLog
 from raft.snapshots import SnapshotSender
@@ -51,7 +51,7 @@ async def compare_logs(
     """
     theirs = await calls.ask(member, APPLIED_ENTRIES, last)
     ours = await asyncio.to_thread(marks_in, log_path, min(last, theirs.applied), COMPARED_ENTRIES)
-    applied = Evidence([Mark(*each) for each in theirs.entries])
+    applied = Evidence([EntryMark(*each) for each in theirs.entries])
     if (found := compare_histories(Evidence(ours, committed), applied)).is_forked:
         raise OtherHistory(f"its history differs from this member's at entry {found.index}")
     return theirs.applied

@@ -74,6 +74,7 @@ class DatalessMember:
         self._registry = context.registry
         self._leadership = context.leadership
         self._store = context.store
+        self._log = context.log
         self._logger = context.logger
         self._calls = calls
         self._local = local
@@ -160,6 +161,7 @@ class DatalessMember:
             not leadership.has_leader
             and leaderless_seconds > LEADERLESS_SECONDS
             and len(self._registry.members) > 1
+            and not self._log.status().refusal  # the answers would be of another history
         )
 
     async def _ask_any(self) -> bool:

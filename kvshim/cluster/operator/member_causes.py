@@ -60,10 +60,10 @@ def not_storing(member: str, member_id: int) -> Cause:
     return Cause(NOT_STORING, Severity.WARNING, text, advice, member_id)
 
 
-def refuses_leader(member: str, member_id: int, reason: str) -> Cause:
-    """A member has committed entries that its leader lacks."""
+def refuses_leader(member: str, member_id: int, reason: str, choice: str = "") -> Cause:
+    """A member has committed entries that its leader lacks. `choice` comes from a comparison."""
     text = f"{member} refuses the leader, and has writes that the other members have lost: {reason}"
-    advice = (
+    advice = choice or (
         f"keep all data directories; stop {member} and run `kvshim recover` on {member} to compare "
         "the two histories, then choose one"
     )

@@ -80,6 +80,12 @@ class Candidate:
     surplus: str = ""
     """What it has beyond this node's data, in revisions and time; empty if that is unknown."""
 
+    @property
+    def extent(self) -> str:
+        """The title, and where the data ends."""
+        end = f", up to entry {self.end.entry} of term {self.end.term}" if self.end else ""
+        return self.title + end
+
     def step(self, *, accepts_loss: bool = False) -> str:
         """The clause with the complete command."""
         if self.source:
@@ -157,9 +163,8 @@ class DataComparison:
     def lines(self) -> Iterator[str]:
         """Each candidate, with its loss and its command."""
         for each in self.candidates:
-            end = f", up to entry {each.end.entry} of term {each.end.term}" if each.end else ""
             fork = ", another history" if each.is_fork else ""
-            yield f"  {each.title}{end}{fork}: {self.loss(each)}"
+            yield f"  {each.extent}{fork}: {self.loss(each)}"
             yield f"    {self._step(each)}"
 
     def advice(self) -> str:
@@ -199,6 +204,21 @@ class DataComparison:
             if self.is_pair and each.origin is Origin.THIS_NODE and each not in self.choices:
                 text += f"; recovering {each.title} instead {self.loss(each)}"
         return self._with_unchecked(text)
+
+    def choice_of_history(self) -> str:
+        """How to keep either side of a running member's fork; empty unless both are known."""
+        own = [each for each in self.candidates if each.origin is Origin.THIS_NODE]
+        others = [each for each in self.choices if each.origin is Origin.MEMBER and each.is_fork]
+        if not own or not others:
+            return ""
+        if not self.rejoin:
+            return self.last_resort()
+        ours, theirs = own[0], max(others, key=lambda each: each.end or End(0, 0))
+        return (
+            "choose a history, which discards the writes that only the other has: to keep that of "
+            f"{theirs.extent}, stop {ours.machine.name}, {self.rejoin}; to keep that of "
+            f"{ours.extent}, stop all members, {ours.step(accepts_loss=True)}, and do what it says"
+        )
 
     def _start_loses_nothing(self) -> bool:
         """A sole voter elects itself, and never takes entries from a standby."""

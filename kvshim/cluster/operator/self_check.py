@@ -17,7 +17,7 @@ from urllib.parse import unquote
 from kvshim.admin.status import Cause, Severity
 from kvshim.base.errors import StartupError
 from kvshim.cluster.membership.context import MemberContext, own_name
-from kvshim.cluster.operator.member_causes import FILES_LOST, REPAIRING, refuses_leader
+from kvshim.cluster.operator.member_causes import FILES_LOST, REPAIRING
 from kvshim.config import Config
 from kvshim.config.backup_url import CLOUD_FILES
 from kvshim.pki.certificates import PkiError
@@ -56,8 +56,6 @@ class SelfCheck:
     def causes(self) -> Iterator[Cause]:
         """The causes for `kvshim status`."""
         name = own_name(self._context)
-        if refusal := self._context.log.status().refusal:
-            yield refuses_leader(name, self._id, refusal)
         yield from self._repairs(name)
         if lost := self._lost_files():
             text = (

@@ -87,7 +87,7 @@ async def compare(
     ours = [each for each in answered if _is_ours(each, local)]
     members = _listed(ours) or local.members
     voters = {each.id for each in members if not each.learner}
-    voting = voters & {each.peer.id for each in ours if not (each.log and each.log.awaits_refill)}
+    voting = voters & {each.peer.id for each in ours if _may_vote(each)}
     has_winner = any(each.log and each.log.leads_pair for each in ours if each.peer.id in voting)
     has_quorum = has_winner or 2 * len(voting) > len(voters)
     return DataComparison(
@@ -102,7 +102,7 @@ async def compare(
         silent=[each.name for each in answers if each.info is None],
         running=[each.name for each in ours],
         unchecked=[*_not_compared(local, answered), *backups.unchecked],
-        rejoin=_rejoin(local, members, [each for each in ours if each.peer.id in voting])
+        rejoin=_rejoin(local, members, [each for each in ours if each.peer.id in voting], name)
         if has_quorum
         else "",
         can_start=local.can_start and 2 * len(voters & {*voting, local.member_id}) > len(voters),
@@ -144,6 +144,10 @@ async def _members(local: LocalData, calls: AddressCalls) -> list[MemberAnswer]:
     return answers
 
 
+def _may_vote(answer: MemberAnswer) -> bool:
+    return answer.log is None or not (answer.log.awaits_refill or answer.log.has_fork)
+
+
 def _is_ours(answer: MemberAnswer, local: LocalData) -> bool:
     return answer.info is not None and answer.info.cluster_id == local.history.cluster_id
 
@@ -170,7 +174,7 @@ def _others(local: LocalData, answers: Sequence[MemberAnswer]) -> Iterator[Candi
             is_fork = local.end is not None and have_forked(
                 local.end, min(local.history.committed, local.end.entry), end, each.log.committed
             )
-            is_fork = is_fork or each.log.contradicts
+            is_fork = is_fork or each.log.contradicts or each.log.has_fork != local.history.has_fork
             title = f"member {each.name}"
             yield Candidate(
                 Origin.MEMBER,
@@ -199,7 +203,9 @@ def _not_compared(local: LocalData, answers: Sequence[MemberAnswer]) -> Iterator
             )
 
 
-def _rejoin(local: LocalData, members: Sequence[Peer], voters: Sequence[MemberAnswer]) -> str:
+def _rejoin(
+    local: LocalData, members: Sequence[Peer], voters: Sequence[MemberAnswer], own_name: str
+) -> str:
     voter = _machine(voters[0])
     own = next((each for each in members if each.id == local.member_id), None)
     if own is None:
@@ -207,10 +213,11 @@ def _rejoin(local: LocalData, members: Sequence[Peer], voters: Sequence[MemberAn
     name = own.name or f"{own.id:x}"
     if Pki.of(local.path).exists():
         step = voter.run(voter.kvshim("add-node", "--replace", name))
-        return f"{step}, and then the command that it prints on this machine"
+        return f"{step}, and then the command that it prints on {own_name or 'this machine'}"
     added = name, f"--peer-urls={','.join(own.peer_urls)}"
     step = voter.run(f"etcdctl member remove {own.id:x} && etcdctl member add {shell(*added)}")
-    return f"{step}, move this data directory aside, and start the node with the printed settings"
+    directory = f"the data directory of {own_name}" if own_name else "this data directory"
+    return f"{step}, move {directory} aside, and start the node with the printed settings"
 
 
 # -- backups

@@ -131,7 +131,12 @@ def _with_log(local: LocalData, facts: DataDirFacts) -> LocalData:
     committed = (
         log.last_index if is_sole_voter and not local.is_pair else min(known, log.last_index)
     )
-    history = replace(local.history, committed=committed, log_path=None if log.damage else path)
+    history = replace(
+        local.history,
+        committed=committed,
+        log_path=None if log.damage else path,
+        has_fork=log.fork is not None,
+    )
     local = replace(local, history=history, reached=max(local.reached, committed))
     if (
         applied is not None

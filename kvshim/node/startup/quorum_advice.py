@@ -21,12 +21,13 @@ from kvshim.cluster.membership.joined import Peer
 from kvshim.cluster.membership.member_calls import LOG_END, LogEndReply, LogEndRequest
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.leader_causes import last_resort
+from kvshim.cluster.operator.member_causes import refuses_leader
 from kvshim.cluster.operator.newest_data import End
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.logs import LogEvent
 from kvshim.store.apply.members import founding_of
 from kvshim.store.backend.datadir import RAFT_NAME
-from raft.history import Evidence, Mark, compare_histories
+from raft.history import MARKS_MAX, EntryMark, Evidence, compare_histories
 from raft.interface import LogError, LogStatus
 from raft.storage.log_reader import marks_in
 from raft.storage.summary import term_in
@@ -63,8 +64,12 @@ class QuorumAdvice:
 
     def causes(self) -> Iterator[Cause]:
         """The advice, unless the members or the log have changed since the comparison."""
-        if self._advice and self._compared == self._state():
-            yield last_resort(self._advice, self._context.registry.own_id)
+        context, own_id = self._context, self._context.registry.own_id
+        advice = self._advice if self._advice and self._compared == self._state() else ""
+        if refusal := context.log.status().refusal:
+            yield refuses_leader(own_name(context), own_id, refusal, advice)
+        elif advice:
+            yield last_resort(advice, own_id)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -85,14 +90,14 @@ class QuorumAdvice:
                 due = now() + REFRESH_SECONDS
 
     def _state(self) -> object:
-        peers, last_index = self._peers, self._context.log.status().last_index
-        return peers.leader_id(), set(peers.reached()), last_index, self._is_damaged()
+        peers, log = self._peers, self._context.log.status()
+        return peers.leader_id(), set(peers.reached()), log.last_index, log.fork, self._is_damaged()
 
     async def _log_end(self, request: LogEndRequest) -> LogEndReply:
         context = self._context
         status, registry, end = context.log.status(), context.registry, End(0, 0)
         path = context.data_dir / RAFT_NAME
-        logged: list[Mark] = []
+        logged: list[EntryMark] = []
         holds = any(each.id == registry.own_id for each in registry.holders)
         if holds and not context.alarms.own_corrupt and not self._is_damaged():
             try:
@@ -103,8 +108,8 @@ class QuorumAdvice:
                 raise CallRefused("refused", "the log cannot be read") from None
         # Only a deposed leader's uncommitted entries may differ from a committed one.
         final = status.commit_index if end.term < request.term else None
-        committed = [Mark(request.index, request.term, request.crc)]
-        committed += [Mark(*each) for each in request.earlier]
+        committed = [EntryMark(request.index, request.term, request.crc)]
+        committed += [EntryMark(*each) for each in request.earlier[:MARKS_MAX] if len(each) == 3]
         found = compare_histories(Evidence(logged, final), Evidence(committed))
         return LogEndReply(
             end.term,
@@ -115,6 +120,7 @@ class QuorumAdvice:
             self._machine.is_service,
             found.is_forked,
             context.leadership.leads and bool(status.membership.ballots),
+            status.fork is not None,
         )
 
     async def _compare(self) -> str:
@@ -132,11 +138,11 @@ class QuorumAdvice:
 
             with context.store.read_short() as view:
                 founding = founding_of(view)
-            path = context.data_dir
+            path, has_fork = context.data_dir, log.has_fork
             local = LocalData(
                 path,
                 context.registry.own_id,
-                OwnHistory(context.cluster_id, founding, committed, path / RAFT_NAME),
+                OwnHistory(context.cluster_id, founding, committed, path / RAFT_NAME, has_fork),
                 [Peer.of(each) for each in context.registry.members],
                 reached=committed,
                 end=End(log.term, log.index) if log.index else None,
@@ -149,7 +155,10 @@ class QuorumAdvice:
         except Exception as error:  # a bug in advice must not stop a member that has no quorum
             context.logger.error(LogEvent.FAULT, where="the advice", exc_info=error)
             return ""
-        return "" if found.rejoin else replace(found, running=["all members"]).last_resort()
+        found = replace(found, running=["all members"])
+        if has_fork:
+            return found.choice_of_history()
+        return "" if found.rejoin else found.last_resort()
 
 
 def _durable_end(path: Path, status: LogStatus) -> End:

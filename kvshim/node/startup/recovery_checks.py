@@ -40,6 +40,7 @@ def inspect_member(
         return found, replace(local, end=None, store=None, is_recoverable=False)
     end = End(found.last_term, found.last_index)
     can_start = not found.damage and not facts.note.move and _may_start(facts)
+    can_start = can_start and not local.history.has_fork
     return found, replace(local, end=end, is_recoverable=True, can_start=can_start)
 
 

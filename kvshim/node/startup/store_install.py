@@ -35,7 +35,7 @@ from kvshim.store.mvcc.store import read_store_state
 from kvshim.store.mvcc.view import ReadView
 from raft.core.ready import Ready
 from raft.core.types import NOBODY, HardState, Role
-from raft.history import Evidence, Mark, compare_histories
+from raft.history import EntryMark, Evidence, compare_histories
 from raft.interface import Index, Membership, SnapshotMeta, Term
 from raft.storage.database import LogOptions
 from raft.storage.log_storage import LogStorage
@@ -46,10 +46,10 @@ def store_damage(facts: DataDirFacts) -> str:
     """What is wrong with the store, if nothing else prevents a start; otherwise empty. Pure.
 
     A store of another cluster or a newer version is not damaged, nor is one that is ahead of the
-    log: it may be the only copy of its data.
+    log: it may be the only copy of its data. With a recorded fork, no copy can be trusted.
     """
     log = facts.log
-    if log is None or log.damage or not log.member_id or _may_start(facts):
+    if log is None or log.damage or log.fork or not log.member_id or _may_start(facts):
         return ""
     path = facts.path / f"kv-{log.generation}.db"
     store = facts.stores.get(log.generation, StoreSummary())
@@ -110,7 +110,7 @@ class LostStore:
         index, term, membership = check_copy(
             path, self.store_options, lambda session: read_store_state(session, self._check_content)
         )
-        last, logged = Mark(index, term), self._marks(index, self.committed)
+        last, logged = EntryMark(index, term), self._marks(index, self.committed)
         found = compare_histories(Evidence([last]), Evidence(logged, self.committed))
         meets_log = last in logged
         if found.is_forked or not (meets_log or (from_leader and index > self.committed)):
@@ -151,10 +151,10 @@ class LostStore:
         action = f"copied the store from {copy.source}" if copy else "created an empty store"
         end_repair(data_dir.path, Part.STORE, action)
 
-    def _marks(self, *indexes: int) -> list[Mark]:
+    def _marks(self, *indexes: int) -> list[EntryMark]:
         """Without checksums, since a store has none of its entries; see `compare_logs`."""
         terms = {each: term_in(self.data_dir.raft_path, each, self.log_options) for each in indexes}
-        return [Mark(index, term) for index, term in terms.items() if term is not None]
+        return [EntryMark(index, term) for index, term in terms.items() if term is not None]
 
     def _check_content(self, view: ReadView) -> Membership:
         refuse_damage(view)

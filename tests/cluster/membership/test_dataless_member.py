@@ -71,6 +71,8 @@ class World:
         context = SimpleNamespace(
             registry=self.registry, leadership=self.leadership, store=self, logger=LogBook()
         )
+        self.refusal = ""
+        context.log = SimpleNamespace(status=lambda: self)
         local = SimpleNamespace(
             attributes=lambda: MemberAttributesRequest(id=OWN, name="me"),
             has_data=lambda: self.has_data,
@@ -174,6 +176,15 @@ async def test_member_with_a_leader_asks_no_other(monkeypatch: Any) -> None:
     world.leadership.observe(1, 2)
     await world.run(0.4)
     assert world.others.asked == []
+
+
+async def test_member_that_refuses_its_leader_does_not_become_a_spare(monkeypatch: Any) -> None:
+    monkeypatch.setattr(dataless_member, "LEADERLESS_SECONDS", -1)
+    world = World([*CLUSTER[:3], member(OWN)], applied=3)
+    world.refusal = "it lacks entries"
+    world.answer(1, CLUSTER, leader_id=1, applied_index=9)
+    await world.run()
+    assert not world.registry.own.spare
 
 
 async def test_a_learner_by_hand_is_left_as_etcd_has_it() -> None:

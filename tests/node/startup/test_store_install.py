@@ -35,8 +35,11 @@ from kvshim.store.backend.repairs import (
 )
 from kvshim.store.mvcc.store import Store, WriteBatch
 from raft.core.types import HardState
+from raft.history import Fork
 from raft.interface import MemberId, Term
+from raft.storage.format import save_fork
 from raft.storage.log_storage import LogStorage
+from raft.storage.summary import summarize
 from tests.node.startup.data_dirs import KEYS, Life, Made, age, config_of, flags_of, formed
 from tests.support.messages import pattern, wording
 from tests.support.ports import free_ports
@@ -56,6 +59,12 @@ def lose_wal(directory: Path) -> None:
     """As `kvshim recover` leaves it, which has only looked."""
     (directory / f"{STORE}-wal").unlink()
     change_member(directory, lambda note: replace(note, lost_wal=f"{STORE}-wal"))
+
+
+def record_fork(directory: Path) -> None:
+    log = summarize(directory / "raft.db")
+    with closing(apsw.Connection(str(directory / "raft.db"))) as db:
+        save_fork(db, log.cluster_id, Fork(7, log.commit_index, log.last_index, "a reason"))
 
 
 def raise_version(directory: Path) -> None:
@@ -101,6 +110,7 @@ HARMS: dict[str, tuple[bool, Callable[[Made], object]]] = {
     "newer version": (False, lambda made: raise_version(made.clean)),
     "other cluster": (False, lambda made: copy_of(made.clean, lambda b: store_cluster(b, 7))),
     "ahead": (False, lambda made: copy_of(made.clean, lambda b: b.set_applied(99, 2))),
+    "fork": (False, lambda made: (zero_header(made.clean), record_fork(made.clean))),
     "old log too": (
         False,
         lambda made: (

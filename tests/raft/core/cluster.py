@@ -79,6 +79,7 @@ class Member:
         self.membership = start.membership
         self.applied = start.applied
         self.refill_term = start.refill_term
+        self.fork = start.fork
         self.disk_held = self.apply_held = False
         self.writes: list[Ready] = []
         self.to_apply: list[Ready] = []
@@ -96,7 +97,7 @@ class Member:
         self.node = Node(
             self.options,
             self.log,
-            StartState(self.hard_state, self.membership, self.applied, self.refill_term),
+            StartState(self.hard_state, self.membership, self.applied, self.refill_term, self.fork),
             Random(100 * self.id + self.lives),
             LinkView(self.links),
         )
@@ -114,7 +115,7 @@ class Member:
         if ready.entries:
             self.log.write(ready.entries)
         if ready.hard_state is not None:
-            self.hard_state = ready.hard_state
+            self.hard_state, self.fork = ready.hard_state, ready.fork
         if ready.refill_term is not None:
             self.refill_term = ready.refill_term
 
@@ -215,6 +216,7 @@ class Cluster:
         member = self.members[int(number)]
         disk = copy.deepcopy(self.copies[int(number)])
         member.log, member.hard_state, member.membership, member.applied = disk
+        member.fork = None
 
     # -- inputs
 

@@ -9,14 +9,16 @@ from raft.core import ConfChange, CoreStatus, Entry, EntryKind, Membership, Prop
 from raft.core.messages import Envelope, PreVoteResponse
 from raft.core.types import SnapshotMeta
 
-HIDDEN = ("session", "prev_sum", "nonce")
+HIDDEN = ("session", "prev_sum", "nonce", "marks")
 
 
 def message(m: Envelope) -> str:
     fields = []
     for field in dataclasses.fields(m)[3:]:
         shown = getattr(m, field.name)
-        if field.name in HIDDEN or (field.name in ("last_index", "stalled") and not shown):
+        if field.name in HIDDEN or (
+            field.name in ("last_index", "stalled", "unmatched") and not shown
+        ):
             continue
         if isinstance(m, PreVoteResponse) and not m.nonce and field.name != "granted":
             continue

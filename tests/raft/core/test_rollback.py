@@ -101,7 +101,8 @@ def test_entries_that_were_replaced_after_the_copy_are_not_applied() -> None:
 
 
 def test_status_shows_the_refusal_of_a_leader_until_it_ends() -> None:
-    cluster = Cluster().play("add 1 2 3", "campaign 1", "stabilize", "copy 2", "copy 3")
+    cluster = Cluster().play("add 1 2 3", "campaign 1", "stabilize", "propose 1 w", "stabilize")
+    cluster.play("copy 2", "copy 3")
     cluster.play("propose 1 x", *ROLL_BACK, "crash 2", "restore 2", "restart 2")
     cluster.play("campaign 2", "stabilize")
     node = cluster.members[1].node

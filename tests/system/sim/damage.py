@@ -48,8 +48,8 @@ class FragileDisk(MemoryDisk):
         return self.proof is not None or last_term < self.refill_term
 
     def image(self) -> FragileDisk:
-        image = FragileDisk(self._log.copy(), self._hard_state, self._checkpoint.copy())
-        image.refill_term = self.refill_term
+        image = type(self)(self._log.copy(), self._hard_state, self._checkpoint.copy())
+        image.refill_term, image.fork = self.refill_term, self.fork
         return image
 
     def lose_entries_after(self, last: Index) -> None:

@@ -12,6 +12,7 @@ from collections import deque
 
 from raft.core import HardState, Ready
 from raft.core.log import LogView
+from raft.history import Fork
 from raft.interface import Index, Term
 from tests.raft.core.memory_log import MemoryLog
 from tests.system.sim.machine import Registers
@@ -28,6 +29,7 @@ class Disk(ABC):
         self.store = store
         self.full_stops = 0
         self.refill_term = Term(0)
+        self.fork: Fork | None = None
         self.writing: deque[tuple[Ready, Registers | None]] = deque()
 
     @property
@@ -117,7 +119,7 @@ class MemoryDisk(Disk):
         if ready.entries:
             self._log.write(ready.entries)
         if ready.hard_state is not None:
-            self._hard_state = ready.hard_state
+            self._hard_state, self.fork = ready.hard_state, ready.fork
         return ready
 
     def crash(self, finished: int, *, power: bool) -> None:

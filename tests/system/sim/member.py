@@ -131,7 +131,7 @@ class Member:
         self.life += 1
         self.world.say(self.id, "starts at", disk.store.index)
         state = StartState(
-            disk.hard_state, disk.store.membership, disk.store.index, disk.refill_term
+            disk.hard_state, disk.store.membership, disk.store.index, disk.refill_term, disk.fork
         )
         random = Random(self.world.random.getrandbits(64))
         self.node = Node(self.options, disk.log, state, random)

@@ -35,6 +35,8 @@ class Safety:
 
     def stepped(self, member: int, life: int, r: Replica) -> None:
         """Check the cluster after a member has processed an input."""
+        if r.fork is not None:
+            raise Unsafe(f"false alarm: {member} records {r.fork}")
         if r.role is Role.LEADER:
             self._leads(member, r)
         known = self.known.get((member, life), min(self.first - 1, r.log.commit))

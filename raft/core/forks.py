@@ -1,0 +1,169 @@
+"""A member finds that its leader is of another history, and keeps its own (ADR 0056).
+
+Every leader has all committed entries (paper 5.4.3), unless members have lost durable ones. A
+request that contradicts this log proves that at any time. One that only ends too early may be late,
+so the member asks the leader for the committed entry.
+
+With a `Fork`, a member follows nobody. It keeps asking, and holds elections only with members that
+prove to be of its history. The record ends when a leader has its entries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raft.core.messages import (
+    AppendRequest,
+    AppendResponse,
+    Heartbeat,
+    InstallSnapshot,
+    Message,
+    PreVoteRequest,
+    PreVoteResponse,
+    VoteRequest,
+    VoteResponse,
+)
+from raft.core.replica import Inquiry, Replica
+from raft.core.types import NO_TERM, NOBODY, MemberId, Role
+from raft.history import EntryMark, Evidence, Fork, HistoryComparison, compare_histories
+from raft.interface import Index
+
+# -- proof in a leader's messages
+
+
+def check_request(r: Replica, m: AppendRequest) -> None:
+    """Record a fork if the request contradicts this log."""
+    log = r.log
+    marks = list(m.marks) or [EntryMark(m.prev_index, m.prev_term)]
+    if (entry := log.first_difference(m.entries)) is not None:
+        marks.append(EntryMark.of(entry))
+    # An entry of the leader's own term may be newer than this request, which may be delayed.
+    knows_end = m.last_index > 0 and log.term_at(log.commit) < m.term
+    found = _compare(r, marks, m.last_index if knows_end else None)
+    if found.is_forked:
+        _record_lack(r, m.sender, found.index)
+    elif not m.marks and _has_other_sum(r, m):
+        _record_lack(r, m.sender, m.prev_index)
+
+
+def _has_other_sum(r: Replica, m: AppendRequest) -> bool:
+    """A leader of 0.4.0 or earlier sends only this checksum."""
+    if not m.prev_sum or not r.log.matches(m.prev_index, m.prev_term):
+        return False
+    return r.log.checksum(m.prev_index) not in (0, m.prev_sum)
+
+
+def check_snapshot(r: Replica, m: InstallSnapshot) -> None:
+    """Record a fork if the snapshot's last entry contradicts this log."""
+    found = _compare(r, [EntryMark(m.snapshot.index, m.snapshot.term)], None)
+    if found.is_forked:
+        _record_lack(r, m.sender, found.index)
+
+
+def _compare(r: Replica, marks: Sequence[EntryMark], end: int | None) -> HistoryComparison:
+    log = r.log
+    own = {int(log.commit): EntryMark(log.commit, log.term_at(log.commit))}
+    for mark in marks:
+        index = Index(mark.index)
+        if log.first_index - 1 <= index <= log.last_index:
+            own[index] = log.mark(index) if mark.crc else EntryMark(index, log.term_at(index))
+    return compare_histories(Evidence(list(own.values()), log.commit), Evidence(marks, None, end))
+
+
+def _record_lack(r: Replica, leader: MemberId, index: int) -> None:
+    reason = (
+        f"leader {leader:x} does not have this member's entry {index}: members have lost data, so"
+        " this member refuses to follow that leader"
+    )
+    record(r, leader, Index(index), reason)
+
+
+def record(r: Replica, leader: MemberId, index: Index, reason: str) -> None:
+    """Follow no leader that lacks the entry `index` or a committed one, also after a restart."""
+    r.become_follower(r.term, NOBODY)
+    r.fork = Fork(leader, max(index, r.log.commit), r.log.last_index, reason)
+    r.inquiry = None
+    r.out.conflicts.append(reason)
+
+
+# -- asking
+
+
+def ask(r: Replica, member: MemberId) -> None:
+    """Ask for the entry that a leader must have. Every version answers a pre-vote of term 0."""
+    inquiry = _inquiry(r)
+    r.send(PreVoteRequest(r.id, member, NO_TERM, inquiry.index, NO_TERM, inquiry.nonce))
+
+
+def _inquiry(r: Replica) -> Inquiry:
+    """The same one while the entry stays the same, so that an answer may take any time."""
+    index = r.log.commit
+    if r.fork is not None:
+        index = max(index, min(r.fork.index, r.log.last_index))  # damage may have shortened the log
+    if r.inquiry is None or r.inquiry.index != index:
+        r.inquiries += 1
+        r.inquiry = Inquiry(r.session + r.inquiries, index)
+    return r.inquiry
+
+
+def on_question(r: Replica, m: PreVoteRequest) -> None:
+    """Answer with this log's marks at that entry, or at its end."""
+    answer = PreVoteResponse(r.id, m.sender, r.term, granted=False, nonce=m.nonce)
+    answer.marks = r.log.marks(min(m.last_index, r.log.last_index))
+    answer.last_index, answer.leads = r.log.last_index, r.role is Role.LEADER
+    r.send(answer)
+
+
+def on_answer(r: Replica, m: PreVoteResponse) -> None:
+    """Judge the answer to the current question. An answer of 0.3.0 has no nonce, and no marks."""
+    inquiry = r.inquiry
+    if inquiry is None or m.granted or (m.nonce is not None and m.nonce != inquiry.nonce):
+        return
+    # Entries that were committed after the question may be newer than the answer too.
+    is_short = m.leads and m.last_index < inquiry.index
+    found = _compare(r, m.marks, m.last_index if is_short else None)
+    is_same = not is_short and found.is_same_through(min(inquiry.index, m.last_index))
+    if r.fork is not None:
+        if not is_same:
+            inquiry.same.discard(m.sender)
+        elif m.leads and m.term >= r.term and m.term != r.refused_term:
+            r.fork, r.inquiry = None, None
+        else:
+            inquiry.same.add(m.sender)
+    elif m.term == r.term:
+        if m.leads and found.is_forked:
+            _record_lack(r, m.sender, found.index)
+        elif m.leads and not is_same and r.refused_term == r.term:
+            record(r, m.sender, inquiry.index, r.refusal)
+        elif m.sender == r.leader and (m.leads or not m.last_index):
+            r.inquiry = None
+            r.send_after_persist(AppendResponse(r.id, m.sender, r.term, inquiry.index))
+
+
+# -- with a record
+
+
+def on_tick(r: Replica) -> None:
+    """Ask all known members, once in an election timeout."""
+    if r.heartbeat_elapsed == 0:
+        for member in sorted(_inquiry(r).heard.union(r.membership.members) - {r.id}):
+            ask(r, member)
+    r.heartbeat_elapsed = (r.heartbeat_elapsed + 1) % r.options.election_ticks
+
+
+def admits(r: Replica, m: Message) -> bool:
+    """May a member with a record process this message, and adopt its term?"""
+    _inquiry(r).heard.add(m.sender)
+    if isinstance(m, PreVoteRequest) and m.nonce:
+        return True
+    if not shares_history(r, m.sender):
+        return False
+    if isinstance(m, Heartbeat):
+        ask(r, m.sender)  # a new leader may need this member before the next round
+        return m.term < r.term
+    return isinstance(m, (PreVoteRequest, PreVoteResponse, VoteRequest, VoteResponse))
+
+
+def shares_history(r: Replica, member: MemberId) -> bool:
+    """True without a record; with one, only if the member has proved it."""
+    return r.fork is None or (r.inquiry is not None and member in r.inquiry.same)

@@ -1,0 +1,133 @@
+"""A real voter gets an old image of its disk. Its standby keeps the lost writes safe."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import grpc
+import pytest
+
+from kvshim.cli.cluster.status import ask_node
+from kvshim.cluster.operator.member_causes import REFUSES_LEADER
+from tests.support.advice import commands_in, paste
+from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
+from tests.system.cluster.clients import client
+from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
+
+
+def put(node: Node, key: bytes) -> None:
+    def write() -> object:
+        with client(f"127.0.0.1:{node.client}") as etcd:
+            return etcd.put(key, b"v")
+
+    wait_on_nodes(write, node.tail)
+
+
+def keys(node: Node) -> set[bytes]:
+    with client(f"127.0.0.1:{node.client}") as etcd:
+        return {each.key for each in etcd.range(b"a", range_end=b"{").kvs}
+
+
+def wait_for_choices(node: Node) -> list[str]:
+    def choices() -> list[str]:
+        causes = [each for each in ask_node(node.data).health.causes if each.code == REFUSES_LEADER]
+        found[:] = [command for each in causes for command in commands_in(each.advice)]
+        return found
+
+    found: list[str] = []
+    wait_on_nodes(lambda: len(choices()) == 2, lambda: f"{found} {node.tail()}")
+    return found
+
+
+def wait_until_healthy(nodes: tuple[Node, Node], expected: set[bytes]) -> None:
+    for node in nodes:
+        wait_on_nodes(lambda node=node: keys(node) == expected, node.tail)
+        wait_on_nodes(
+            lambda node=node: ask_node(node.data).health.healthy,
+            lambda node=node: str(ask_node(node.data).health.causes),
+        )
+        assert node.roles() == {"voter": 1, "standby": 1}
+
+
+@pytest.fixture
+def flags() -> tuple[str, ...]:
+    return ()
+
+
+@pytest.fixture
+def forked(tmp_path: Path, flags: tuple[str, ...]) -> Iterator[tuple[Node, Node]]:
+    """The voter has reused a term, and written `new`. Only the standby has `lost`."""
+    (tmp_path / "nas").mkdir()
+    flags = tuple(each.format(nas=tmp_path / "nas") for each in flags)
+    voter, standby = Node(tmp_path, "one", *flags), Node(tmp_path, "two", *flags)
+    try:
+        voter.start()
+        put(voter, b"both")
+        join_all(voter, [standby])
+        wait_on_nodes(lambda: any(standby.data.glob("kv-[2-9].db")), standby.tail)
+        voter.stop_cleanly(SECONDS_MAX)
+        image = shutil.copytree(voter.data, tmp_path / "image")
+        voter.start()
+        for _ in range(10):
+            put(voter, b"lost")
+        wait_on_nodes(lambda: b"lost" in keys(standby), standby.tail)
+        voter.stop_cleanly(SECONDS_MAX)
+        shutil.rmtree(voter.data)
+        image.rename(voter.data)
+        voter.start()
+        put(voter, b"new")
+        yield voter, standby
+    finally:
+        for node in (voter, standby):
+            if node.running:
+                node.kill()
+
+
+def test_advice_for_a_fork_keeps_the_history_of_the_voter(forked: tuple[Node, Node]) -> None:
+    voter, standby = forked
+    replace, _ = wait_for_choices(voter)
+
+    standby.stop_cleanly(SECONDS_MAX)
+    standby.join(paste(replace))
+
+    wait_until_healthy(forked, {b"both", b"new"})
+
+
+def test_advice_for_a_fork_keeps_the_history_of_the_standby(forked: tuple[Node, Node]) -> None:
+    voter, standby = forked
+    _, recover = wait_for_choices(standby)
+
+    for node in forked:
+        node.stop_cleanly(SECONDS_MAX)
+    paste(recover)
+    standby.start()
+    put(standby, b"later")
+    shutil.rmtree(voter.data)
+    join_all(standby, [voter])
+
+    wait_until_healthy(forked, {b"both", b"lost", b"later"})
+
+
+@pytest.mark.nightly(part="clusters")
+@pytest.mark.parametrize("flags", [("--backup-to={nas}",)])
+def test_fork_outlasts_a_restart_and_holds_up_no_backup(forked: tuple[Node, Node]) -> None:
+    voter, standby = forked
+    choices = wait_for_choices(voter)
+    for node in forked:
+        node.kill()
+
+    standby.start()
+    wait_on_nodes(
+        lambda: REFUSES_LEADER in {each.code for each in ask_node(standby.data).health.causes},
+        standby.tail,
+    )
+    voter.start()
+    put(voter, b"later")
+
+    wait_sender(voter.data, after=time.time())
+    assert wait_for_choices(voter) == choices
+    with pytest.raises(grpc.RpcError):
+        keys(standby)
