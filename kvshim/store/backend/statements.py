@@ -96,8 +96,7 @@ GET_LIVE_CANDIDATES: Final = f"""SELECT {_row("v")} FROM kv k CROSS JOIN history
 
 LIVE_ROWS: Final = Ranged.of(f"SELECT {_row('k')} {_LIVE}")
 
-# The life is NULL unless `history` confirms it.
-LIVE_LIVES: Final = Ranged.of(f"SELECT CAST(k.key AS BLOB), v.create_id {_LIVE}")
+LIVE_LIVES: Final = Ranged.of("SELECT key, create_id FROM kv WHERE :range ORDER BY key")
 
 # With the length in place of the value, which sorting, filtering and lists of keys do not read.
 LIVE_BARE: Final = Ranged.of(f"SELECT {_row('k', _LENGTH)} {_LIVE}")

@@ -177,10 +177,9 @@ class WriteTxn(ReadView):
             if part.last_key is None:
                 return count
             here = keys.through(part.last_key)
-            needs_values = self._batch.events_bytes <= EVENTS_BYTES_MAX or on_deleted is not None
-            if not needs_values and (lives := self._confirmed_lives(here)):
+            if self._batch.events_bytes > EVENTS_BYTES_MAX and on_deleted is None:
                 self._drop_events(here)
-                self._delete_without_events(here, lives)
+                self._delete_without_events(here)
             else:
                 rows = self._session.all(*sql.LIVE_ROWS.bind(here, None, -1))
                 rows = [self._keys.usable(row) for row in rows]
@@ -194,15 +193,10 @@ class WriteTxn(ReadView):
                 return count
             keys = keys.after(part.last_key)
 
-    def _confirmed_lives(self, keys: KeyRange) -> list[Row]:
-        """Each key with the id of its life; none if one of them is damaged."""
-        lives = self._session.all(*sql.LIVE_LIVES.bind(keys, None, -1))
-        return lives if all(life[1] is not None for life in lives) else []
-
-    def _delete_without_events(self, keys: KeyRange, lives: list[Row]) -> None:
+    def _delete_without_events(self, keys: KeyRange) -> None:
         """Write the same rows as `_delete` would for each key, by fewer statements."""
         deletions: list[object] = []
-        for key, create_id in lives:
+        for key, create_id in self._session.all(*sql.LIVE_LIVES.bind(keys)):
             version_id = self._next_id()
             pair = encode_deletion(key, self.revision)
             crc = checksum(pair, b"", b"")

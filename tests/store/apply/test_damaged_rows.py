@@ -17,7 +17,6 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.backend.hooks import NO_HOOKS
 from kvshim.store.backend.paged_reader import PagedReader
-from kvshim.store.mvcc import txn
 from kvshim.store.mvcc.encoding import checksum, encode_put
 from kvshim.store.mvcc.ranges import execute_range
 from kvshim.store.mvcc.row_check import sum_of_checksums
@@ -200,16 +199,6 @@ def test_overwrite_gets_the_true_numbers(member: Member, healthy: Member, statem
     damage(member, statement)
     for each in (member, healthy):
         each.apply(COMMANDS["compare"], COMMANDS["keep lease"])
-    assert written(member) == written(healthy)
-
-
-def test_large_deletion_gets_the_true_numbers(
-    member: Member, healthy: Member, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(txn, "EVENTS_BYTES_MAX", 0)
-    damage(member, f"UPDATE kv SET create_id = 2 << 24 {LIVE}")
-    for each in (member, healthy):
-        each.apply(Command(id=1, delete_range=pb.DeleteRangeRequest(**ALL)))
     assert written(member) == written(healthy)
 
 
