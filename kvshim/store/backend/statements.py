@@ -92,7 +92,8 @@ GET_LIVE_ROW: Final = f"SELECT {_row('k')} FROM kv k {_NAMED} WHERE k.key = ?1"
 # The present version by two ways, for a key whose row in `kv` may be damaged.
 GET_LIVE_CANDIDATES: Final = f"""SELECT {_row("v")} FROM kv k CROSS JOIN history v
     ON v.id IN (k.id, (SELECT max(s.id) FROM history s WHERE s.create_id = k.create_id))
-    WHERE k.key = ?1 AND v.key = k.key ORDER BY v.id DESC"""
+    WHERE k.key = ?1 AND v.key = k.key AND (v.id = k.id OR v.version = k.version)
+    ORDER BY v.id DESC"""
 
 LIVE_ROWS: Final = Ranged.of(f"SELECT {_row('k')} {_LIVE}")
 

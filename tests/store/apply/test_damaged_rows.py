@@ -194,7 +194,7 @@ def test_without_a_source_the_value_is_withheld(member: Member, healthy: Member,
         assert b"\x0a\x01k" not in response.encode()
 
 
-@pytest.mark.parametrize("statement", DAMAGES)
+@pytest.mark.parametrize("statement", [*DAMAGES, f"DELETE FROM history {ROW}"])
 def test_overwrite_gets_the_true_numbers(member: Member, healthy: Member, statement: str) -> None:
     damage(member, statement)
     for each in (member, healthy):
