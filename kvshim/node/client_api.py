@@ -56,7 +56,7 @@ class ClientApi:
                 physical=parts.delivery.physical,
                 headers=headers,
                 txn_ops_max=config.max_txn_ops,
-                is_sole_voter=lambda: context.registry.is_sole_voter,
+                is_indispensable=lambda: context.registry.is_indispensable,
             ),
             RangeStreamService(reader, headers),
             self._watches(access),

@@ -34,14 +34,14 @@ class KVService:
         physical: PhysicalCompaction,
         headers: Headers,
         txn_ops_max: int,
-        is_sole_voter: Callable[[], bool],
+        is_indispensable: Callable[[], bool],
     ) -> None:
         self._proposals = changes
         self._reader = reader
         self._physical = physical
         self._headers = headers
         self._txn_ops_max = txn_ops_max
-        self._is_sole_voter = is_sole_voter
+        self._is_indispensable = is_indispensable
 
     def methods(self) -> list[Method]:
         """The service's table."""
@@ -108,7 +108,7 @@ class KVService:
 
     def _write(self, command: Command, call: Call) -> PendingReply | Awaitable[Reply]:
         needed = needed_values(command.request)
-        if needed and self._is_sole_voter():
+        if needed and self._is_indispensable():
             return self._verify_and_write(needed, command, call)
         return self._proposals.begin(command, call)
 
