@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
 from typing import Final
 
 from raft.storage.entry_file import EntryFile
@@ -25,6 +27,13 @@ def pages(file: EntryFile, offset: int, size: int) -> Iterator[tuple[bytes, bool
         length = min(end - offset, PAGE_BYTES - offset % PAGE_BYTES)
         yield _page(file, offset, length)
         offset += length
+
+
+def readable_content(path: Path) -> Iterator[bytes]:
+    """Yield a whole file for a copy, with zeros for its unreadable pages."""
+    with closing(EntryFile(path, os.O_RDONLY)) as file:
+        for data, _ in pages(file, 0, path.stat().st_size):
+            yield data
 
 
 def erase_unreadable(file: EntryFile, size: int) -> None:

@@ -13,12 +13,13 @@ from unittest.mock import patch
 import pytest
 
 from raft.interface import Index, LogDamaged, LogError, Term
-from raft.storage.entry_file import entries_path
+from raft.storage.entry_file import EntryFile, entries_path
 from raft.storage.entry_layout import SECTOR_BYTES, LogEnd
 from raft.storage.extents import EntriesDamaged
 from raft.storage.log_storage import LogStorage
 from raft.storage.salvage import find_salvage, restart_with
 from raft.storage.summary import summarize
+from raft.storage.unreadable import erase_unreadable
 from tests.raft.logs import (
     OPTIONS,
     append_each,
@@ -114,6 +115,17 @@ def test_each_unreadable_page_is_damage_that_the_salvage_removes(path: Path) -> 
             assert storage.last_index == min(40, max(0, offset // SECTOR_BYTES - 1))
             assert not page.is_bad
             storage.abandon()
+
+
+def test_crash_after_erasing_an_unreadable_page_leaves_the_log_damaged(path: Path) -> None:
+    _, after, changed = last_write(path, in_reused_space(path), size=600)
+    page = BadPage(entries_path(path), changed[-1])
+    file = EntryFile(entries_path(path), os.O_RDWR)
+    with patch.multiple(os, pread=page.pread, pwrite=page.pwrite):
+        erase_unreadable(file, len(after))
+    file.close()
+    with pytest.raises(EntriesDamaged):
+        LogStorage.open(path, OPTIONS)
 
 
 def test_unreadable_page_of_format_3_is_not_taken_for_a_torn_write(path: Path) -> None:

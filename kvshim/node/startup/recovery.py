@@ -13,11 +13,10 @@ locked.
 
 from __future__ import annotations
 
-import os
 import shutil
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from queue import SimpleQueue
@@ -59,9 +58,9 @@ from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
 from raft.interface import Index, LogError
-from raft.storage.entry_file import EntryFile, entries_path
+from raft.storage.entry_file import entries_path
 from raft.storage.log_storage import LogStorage
-from raft.storage.unreadable import pages
+from raft.storage.unreadable import readable_content
 
 BACKUPS_NAME: Final = "backups"
 
@@ -378,8 +377,8 @@ def _copy(source: Path, target: Path) -> None:
     target.parent.mkdir(mode=0o700, exist_ok=True)
     create_private(target).close()
     if source == entries_path(source.with_name(RAFT_NAME)):  # it may have unreadable sectors
-        with closing(EntryFile(source, os.O_RDONLY)) as file, target.open("wb") as copy:
-            copy.writelines(data for data, _ in pages(file, 0, source.stat().st_size))
+        with target.open("wb") as copy:
+            copy.writelines(readable_content(source))
     else:
         shutil.copyfile(source, target)
     sync(target)

@@ -28,6 +28,7 @@ from kvshim.base.json_values import from_json, to_json
 from kvshim.base.text import shell
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.own_files import DAMAGED_FOLDER, remove_own
+from raft.storage.unreadable import readable_content
 
 RECORD_NAME: Final = "repairs.json"
 
@@ -134,9 +135,8 @@ def keep_damaged(data_dir: Path, part: Part, files: Iterable[Path]) -> Path | No
 
 def _copy(file: Path, copy: Path) -> None:
     draft = copy.with_name("copy.tmp")
-    with file.open("rb") as source, create_private(draft) as target:
-        while piece := source.read(1 << 20):
-            target.write(piece)
+    with create_private(draft) as target:
+        target.writelines(readable_content(file))
     publish(draft, copy)
 
 
