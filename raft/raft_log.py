@@ -91,6 +91,7 @@ class RaftLog:
         self._outbox: deque[Sequence[Message]] = deque()
         self._snapshots: SnapshotSender | None = None
         self._offered: set[MemberId] = set()
+        self._sharers: set[int] = set()
         self._engine_or_none: RaftEngine | None = None
 
     @property
@@ -308,6 +309,14 @@ class RaftLog:
             self._offered.add(to)
             self._snapshots.send(SnapshotOrder(to, self._status.term, index_min))
 
+    def expect_shared_store(self, sender: int) -> None:
+        """A member is asked for its store although it need not lead.
+
+        Its snapshots no longer show that it leads, however late they arrive. Otherwise this member
+        would follow it, and then refuse the true leader of that term.
+        """
+        self._sharers.add(sender)
+
     async def adopt_store(
         self,
         index_min: Index | None = None,
@@ -401,7 +410,11 @@ class RaftLog:
             engine.member.accept(message.snapshot, generation)
             status = self._status
             # A follower that shares its store for an adoption does not claim to lead.
-            if message.term != status.term or status.leader_id in (0, message.sender):
+            if message.sender in self._sharers:
+                leads = engine.member.core.following == (message.sender, message.term)
+            else:
+                leads = message.term != status.term or status.leader_id in (0, message.sender)
+            if leads:
                 engine.member.core.step(message)
             adoption = engine.adoption
             if adoption is not None and message.snapshot.index >= adoption.index_min:

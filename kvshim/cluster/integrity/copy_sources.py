@@ -175,6 +175,8 @@ class _Search(StoreSearch[str]):
         registry = self._context.registry
         if registry.is_sole_voter:
             self._require_whole_log()
+        if not as_leader:
+            self._log.expect_shared_store(member)
         async with _held(self._machine) as held_at:
             request = StoreRequest(registry.own_id, held_at)
             await self._receive(member, request, self._adopt(held_at), as_leader=as_leader)

@@ -29,7 +29,7 @@ class Node:
         self.peers = Mock(calls=AsyncMock(), reached=lambda: {2, 3})
         self.peers.transport.is_receiving_snapshot = lambda: False
         self.status = Mock(first_index=1, last_index=10, membership=Membership.of((1, 2, 3)))
-        self.log = AsyncMock(status=lambda: self.status)
+        self.log = AsyncMock(status=lambda: self.status, expect_shared_store=Mock())
         self.compare_logs, self.rebuild = AsyncMock(return_value=10), AsyncMock()
         sources = copy_sources.CopySources(context, self.peers, Mock(), self.log, self.rebuild)
         self.resync = Resync(context, Mock(), sources)
@@ -61,6 +61,7 @@ async def test_rejected_copy_leads_to_the_next_source(node: Node, rejected: int)
     node.log.adopt_store.side_effect = [*[LogError("damaged")] * rejected, None]
     await node.resync.run("a bad page", any_source=True)
     assert node.requests() == [(3, SEND_STORE), (2, SHARE_STORE)][: rejected + 1]
+    assert node.log.expect_shared_store.called == bool(rejected)
     assert node.rebuild.called == (rejected == 2)
 
 

@@ -59,6 +59,23 @@ async def test_store_is_replaced_under_complete_log(world: World) -> None:
     assert world.equal()
 
 
+async def test_member_that_shares_its_store_is_not_taken_for_a_leader(
+    world: World, tmp_path: Path
+) -> None:
+    await world.put(range(10))
+    await world.wait_applied(11)
+    one = await world.follower()
+    sharer = next(each for each in world.members.values() if each is not one)
+    adopting = asyncio.create_task(one.node.adopt_store(await asyncio.to_thread(one.machine.hold)))
+    one.node.expect_shared_store(sharer.number)
+    await async_wait_until(lambda: sharer.store.applied_index >= one.store.applied_index)
+    snapshot = await asyncio.to_thread(sharer.machine.copy, tmp_path / "copy.db")
+    undecided_term = one.node.status().term + 1000
+    await sharer.send_snapshot(MemberId(one.number), undecided_term, snapshot, tmp_path / "copy.db")
+    await asyncio.wait_for(adopting, 20)
+    assert (await one.node.core_status()).term < undecided_term
+
+
 async def test_entries_during_store_replacement_are_applied_once(world: World) -> None:
     """Given a store of a later entry than the one held at, only later entries are applied."""
     await world.put(range(50))
