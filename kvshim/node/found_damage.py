@@ -32,7 +32,9 @@ class FoundDamage:
 
     def may_withhold(self, error: DamagedRow) -> bool:
         """A front end does not wait for a replacement either, but gets one at its next start."""
-        return not self._context.config.datastore_endpoint and not self.on_corrupt(error)
+        if self._context.config.datastore_endpoint:
+            return False
+        return not self.on_corrupt(error) or self._handler().has_failed
 
     def is_damaged(self) -> bool:
         return self._handler().is_damaged

@@ -23,8 +23,13 @@ class CorruptionHandler(CorruptMembers, Protocol):
         """How often this member's store was replaced since the node started."""
         ...
 
+    @property
+    def has_failed(self) -> bool:
+        """True once an attempt to replace the damaged store in use has failed. Any thread."""
+        ...
+
     def causes(self) -> Iterable[Cause]:
-        """That damage, for `kvshim status`."""
+        """The known damage, for `kvshim status`."""
         ...
 
     def jobs(self) -> Sequence[Job]:

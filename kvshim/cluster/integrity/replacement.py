@@ -57,6 +57,10 @@ class StoreReplacement(CorruptionHandler):
         return bool(self._self_repair.finding)
 
     @property
+    def has_failed(self) -> bool:
+        return self._self_repair.has_failed
+
+    @property
     def is_replacing(self) -> bool:
         return self._resync.is_replacing
 
@@ -104,7 +108,10 @@ class StoreReplacement(CorruptionHandler):
         here = "--data-dir", self._context.data_dir.absolute()
         recover = f"run `kvshim recover {shell(*here)}` on {name} to see where the newest data is"
         if not self._resync.has_source:
-            return f"stop {name}, and {recover}"
+            return (
+                f"stop {name}, and {recover}. To give up one damaged value instead, see"
+                " docs/self-repair.md#a-damaged-value"
+            )
         if self._self_repair.is_blocked:
             return f"to replace it anyway, run `kvshim repair {shell(*here)}` on {name}"
         return (

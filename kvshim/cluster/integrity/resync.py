@@ -69,6 +69,11 @@ class Resync:
             self._running.add_done_callback(self._ended)
         await shielded(self._running)
 
+    def resume(self) -> None:
+        """Let apply try the entry again at which damage has held it."""
+        if not self.is_replacing:
+            self._machine.release()
+
     async def stop(self) -> None:
         """Cancel a resync in progress; the store is then either the old one or the new one."""
         if (task := self._running) is not None:

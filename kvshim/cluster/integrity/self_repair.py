@@ -60,6 +60,7 @@ class SelfRepair:
         self._loop = asyncio.get_running_loop()
         self._found = asyncio.Event()
         self._damage: _Damage | None = None
+        self._unrepaired: _Damage | None = None
         self._is_unfinished = has_unfinished_repair(context.data_dir, Part.STORE)
         self._is_checked = False
         self._is_old_lost = False
@@ -77,6 +78,11 @@ class SelfRepair:
         """The known damage of the store in use; empty if there is none. Any thread."""
         damage = self._damage
         return damage.finding if damage and damage.backend is self._context.store.backend else ""
+
+    @property
+    def has_failed(self) -> bool:
+        """True once an attempt to repair that damage has failed. Any thread."""
+        return bool(self.finding) and self._unrepaired is self._damage
 
     def report(self, finding: str) -> None:
         """The store is damaged. Any thread."""
@@ -106,9 +112,11 @@ class SelfRepair:
                 try:
                     await self._replace(self.finding)
                 except RepairError as error:
-                    if self._context.registry.is_sole_voter or self.is_blocked:
+                    is_alone = self._context.registry.is_sole_voter or self.is_blocked
+                    if is_alone and self.has_failed:
                         raise DataLost(f"{self.finding}; {error}") from error
                     self._context.logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
+                    self._continue_unrepaired()
 
         await run_periodically(step, STARTING_SECONDS)
 
@@ -130,6 +138,7 @@ class SelfRepair:
             if self.problem != str(error):
                 self._context.logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
             self.problem = str(error)
+            self._continue_unrepaired()
             with suppress(RequestError):
                 await self._contain()
         if self.finding and not self._context.registry.is_sole_voter:
@@ -138,6 +147,11 @@ class SelfRepair:
         longest = max(PAUSE_SECONDS_MAX, PAUSE_FACTOR * (now - began))
         self._pause_seconds = min(2 * self._pause_seconds + 1, longest)
         self._due = now + self._pause_seconds
+
+    def _continue_unrepaired(self) -> None:
+        """Apply what needs no damaged value: the sources may never return."""
+        self._unrepaired = self._damage
+        self._resync.resume()
 
     async def _attempt(self) -> None:
         if self._needs_check():

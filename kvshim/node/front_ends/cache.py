@@ -36,6 +36,7 @@ class CacheDiscard(CorruptionHandler):
     """
 
     is_replacing = False
+    has_failed = False
     is_damaged = False
     replaced_total = 0
 

@@ -288,3 +288,46 @@ def test_leader_that_differs_is_repaired_automatically(form: FormCluster) -> Non
     wait_repaired(leader)
     until(leader, lambda: writable(cluster))
     assert len(set(cluster.hashes(cluster.wait_same_revision()))) == 1
+
+
+@nightly
+@pytest.mark.parametrize("when", ["running", "starting"])
+def test_damaged_key_is_overwritten_although_the_backups_are_away(
+    form: FormCluster, nas: Path, when: str
+) -> None:
+    cluster, member = backed_up(form, nas)
+    put(member.target, b"victim", b"right")
+    member.stop()
+    unplug(nas)
+    change(member, CHANGE)
+    if when == "starting":
+        data = Command(id=1, put=pb.PutRequest(key=b"victim", value=b"new")).SerializeToString()
+        with closing(LogStorage.open(member.data_dir / "raft.db")) as log:
+            log.append([Entry(Index(log.last_index + 1), log.last_term, data)])
+    cluster.restart(member)
+    if when == "running":
+        with suppress(grpc.RpcError):  # the search may outlast the request
+            put(cluster.wait_leader().target, b"victim", b"new")
+    assert_overwritten(cluster)
+
+
+@nightly
+def test_key_that_is_damaged_on_all_members_does_not_hold_the_log(form: FormCluster) -> None:
+    cluster = form(3)
+    leader = cluster.wait_leader()
+    put(leader.target, b"victim", b"right")
+    cluster.wait_same_revision()
+    for member in cluster.members:
+        change(member, CHANGE)
+    with suppress(grpc.RpcError):
+        put(leader.target, b"victim", b"new")
+    assert_overwritten(cluster)
+
+
+def assert_overwritten(cluster: Cluster) -> None:
+    def is_applied() -> bool:
+        with suppress(grpc.RpcError), client(cluster.members[0].target) as etcd:
+            return bool(alarms(cluster)) and etcd.range(b"victim").kvs[0].value == b"new"
+        return False
+
+    wait_until(is_applied, 2 * SECONDS_MAX, cluster.log_tails)
