@@ -110,7 +110,7 @@ class CopySources:
         draft = context.data_dir / "kv-rebuild.tmp"
         try:
             await self._rebuild(self._log_path, context.cluster_id, machine.applied_index(), draft)
-            async with _held(machine) as held_at:
+            async with _held(machine, self._log) as held_at:
                 snapshot = await asyncio.to_thread(replay_log, draft, self._log_path, held_at)
                 generation = await asyncio.to_thread(machine.accept, draft, snapshot)
                 await self._log.adopt_store(held_at, accepted=(snapshot, generation))
@@ -177,7 +177,7 @@ class _Search(StoreSearch[str]):
             self._require_whole_log()
         if not as_leader:
             self._log.expect_shared_store(member)
-        async with _held(self._machine) as held_at:
+        async with _held(self._machine, self._log) as held_at:
             request = StoreRequest(registry.own_id, held_at)
             await self._receive(member, request, self._adopt(held_at), as_leader=as_leader)
         return (
@@ -200,7 +200,9 @@ def _other_holders(context: MemberContext) -> dict[int, str]:
 
 
 @asynccontextmanager
-async def _held(machine: ApplyMachine) -> AsyncIterator[Index]:
+async def _held(machine: ApplyMachine, log: RaftLog) -> AsyncIterator[Index]:
+    if refusal := log.status().refusal:
+        raise StorageError(f"this store may be the only copy of some writes: {refusal}")
     try:
         yield await asyncio.to_thread(machine.hold)
     finally:

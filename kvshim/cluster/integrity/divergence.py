@@ -123,6 +123,7 @@ class Divergence:
         self._corruption_handler = corruption_handler
         self._comparing: defaultdict[int, PolledJob[StoreComparison]] = defaultdict(PolledJob)
         self._undecided_checks = 0
+        self._is_tie_checked = False
         self._settled: set[str] = set()
         """Compactions that differed only in versions which they removed."""
         self._comparison_lock = asyncio.Lock()
@@ -204,8 +205,9 @@ class Divergence:
     async def _compare_hashes(self) -> None:
         """Compare the hashes that members have without reading."""
         found = await self._new_difference(self._members())
-        if found is not None:
+        if found is not None and not (found.is_tie and self._is_tie_checked):
             found = await self._new_difference(await self._survey.check(self._members()))
+        self._is_tie_checked = found is not None and found.is_tie
         if found is None:
             self._undecided_checks = 0
         elif found.is_tie:
@@ -236,6 +238,7 @@ class Divergence:
         are_equal = tie.members <= found.equal
         if are_equal and tie.point.startswith(COMPACTION):
             self._settled.add(tie.point)
+            self._is_tie_checked = False
             return
         self._undecided_checks += 1
         if (are_equal and tie.vote.is_final) or self._undecided_checks > UNDECIDED_CHECKS_MAX:

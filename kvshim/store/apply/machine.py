@@ -344,6 +344,8 @@ class ApplyMachine:
 
     def copy(self, path: Path) -> SnapshotMeta:
         """Write the store as of one moment to a new file. Any thread; raises `LogError`."""
+        if self._hooks.is_damaged():  # a receiver of 0.4.0 would not notice
+            raise LogError("this member's store is damaged, and is not copied until it is repaired")
         try:
             index, term, members = self._store.copy(path, membership_of)
             keep_compaction_cursor(path, self._store.backend.options)

@@ -28,7 +28,9 @@ class Node:
         context.store.backend.bytes_in_use = 0
         self.peers = Mock(calls=AsyncMock(), reached=lambda: {2, 3})
         self.peers.transport.is_receiving_snapshot = lambda: False
-        self.status = Mock(first_index=1, last_index=10, membership=Membership.of((1, 2, 3)))
+        self.status = Mock(
+            refusal="", first_index=1, last_index=10, membership=Membership.of((1, 2, 3))
+        )
         self.log = AsyncMock(status=lambda: self.status, expect_shared_store=Mock())
         self.compare_logs, self.rebuild = AsyncMock(return_value=10), AsyncMock()
         sources = copy_sources.CopySources(context, self.peers, Mock(), self.log, self.rebuild)
@@ -108,3 +110,10 @@ async def test_backups_stand_in_for_the_leader_if_allowed_and_not_tried_just_now
             await node.resync.run("a bad page", any_source=True)
     assert (node.resync.resyncs_total, node.rebuild.await_count) == (1, 2)
     node.log.resign.assert_not_awaited()
+
+
+async def test_store_of_a_forked_member_is_not_replaced(node: Node):
+    node.status.refusal = "a fork"
+    with pytest.raises(RepairError, match="a fork"):
+        await node.resync.run("asked", any_source=True)
+    node.log.adopt_store.assert_not_called()

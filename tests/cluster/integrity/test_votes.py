@@ -79,8 +79,11 @@ async def test_member_is_outvoted_only_if_no_store_fails(failing: str) -> None:
 
 @pytest.mark.virtual_time
 @pytest.mark.parametrize(("point", "alarms"), [(COMPACTION, set()), ("a segment", {0})])
-async def test_tie_about_versions_that_were_compacted_away_raises_no_alarm(point, alarms) -> None:
-    stores = Stores("aa")
+@pytest.mark.parametrize("contents", ["aa", "aa-"])
+async def test_tie_about_versions_that_were_compacted_away_raises_no_alarm(
+    point, alarms, contents
+) -> None:
+    stores = Stores(contents)
     stores.points = {point: "ab"}
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(stores.divergence.run(), 20 * CHECK_SECONDS)

@@ -381,3 +381,9 @@ def test_front_end_makes_no_snapshot_of_a_damaged_store(ahead: Member, tmp_path:
     with pytest.raises(LogError, match=pattern(wording("store.copy_damaged"))):
         machine.copy(tmp_path / "damaged.db")
     on_corrupt.assert_called_once()
+
+
+def test_store_with_known_damage_is_not_copied(ahead: Member, tmp_path: Path) -> None:
+    machine = ApplyMachine(ahead.store, replace(ahead.machine._hooks, is_damaged=lambda: True))
+    with pytest.raises(LogError):
+        machine.copy(tmp_path / "copy.db")
