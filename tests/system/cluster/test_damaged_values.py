@@ -16,6 +16,7 @@ from tests.support.datastore import Datastore, Kind
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.conftest import FormCluster
+from tests.system.cluster.member_changes import with_learner
 from tests.system.cluster.repairs import (
     CHANGE,
     SECONDS_MAX,
@@ -96,6 +97,26 @@ def test_overwrite_on_a_sole_voter_waits_for_its_backups(form: FormCluster, tmp_
             b"right",
             b"new",
         ]
+
+
+@pytest.mark.nightly(part="clusters")
+def test_overwrite_on_a_sole_voter_continues_if_its_standby_is_down(form: FormCluster) -> None:
+    cluster = form(1)
+    voter, standby, _ = with_learner(cluster)
+    put(voter.target, b"victim", b"right")
+    standby.kill()
+    change(voter, CHANGE)
+
+    def is_overwritten() -> bool:
+        with client(voter.target) as etcd:
+            return etcd.range(b"victim").kvs[0].value == b"new"
+
+    with suppress(grpc.RpcError):  # the search for a copy may outlast the request
+        put(voter.target, b"victim", b"new")
+    wait_until(is_overwritten, SECONDS_MAX, voter.tail, ignoring=(grpc.RpcError,))
+    voter.kill()
+    cluster.restart(voter)
+    wait_until(is_overwritten, SECONDS_MAX, voter.tail, ignoring=(grpc.RpcError,))
 
 
 def test_front_end_ends_its_watches_and_rebuilds_its_cache(tmp_path: Path) -> None:
