@@ -311,6 +311,10 @@ class RaftEngine:
         snapshot, generation = adoption.received
         member = self.member
         if not member.uses(generation):  # the core installs it itself if the log lacks its entries
+            if (fork := self._storage.fork) is not None:  # its store may be the only copy
+                self.adoption = None
+                self.on_loop.fail(adoption.done, LogError(fork.reason))
+                return
             if snapshot.index > member.handed:
                 return
             member.adopt(snapshot, generation)

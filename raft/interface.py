@@ -85,6 +85,8 @@ class LogStatus:
     """Has the log lost entries, so that this member does not vote until a leader refills it?"""
     fork: Fork | None
     """The record behind a refusal that outlasts restarts."""
+    has_rival: bool
+    """Has this run met the leader that it refuses? It must not continue alone then."""
 
     def __init__(  # noqa: PLR0917
         self,
@@ -99,6 +101,7 @@ class LogStatus:
         refusal: str = "",
         awaits_refill: bool = False,  # noqa: FBT001, FBT002
         fork: Fork | None = None,
+        has_rival: bool = False,  # noqa: FBT001, FBT002
     ) -> None:
         self.member_id = member_id
         self.leader_id = leader_id
@@ -111,6 +114,7 @@ class LogStatus:
         self.refusal = refusal
         self.awaits_refill = awaits_refill
         self.fork = fork
+        self.has_rival = has_rival
 
     @property
     def leads(self) -> bool:

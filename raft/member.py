@@ -116,7 +116,7 @@ class Member:
 
     def begin(self) -> None:
         """Replay the entries that the state machine lacks; a sole voter campaigns at once."""
-        if self.alone:
+        if self.alone and self._storage.fork is None:  # otherwise it first asks the others
             self.core.campaign()
         self.work()
 

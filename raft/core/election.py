@@ -291,7 +291,7 @@ def check_transfer(r: Replica) -> None:
 
 def _may_campaign(r: Replica) -> bool:
     """A committed change of members must be applied before a campaign; see `membership`."""
-    if r.fork is not None and not _other_voters(r):
+    if r.fork is not None and r.has_rival and not _other_voters(r):
         return False  # alone, it would be a second writer beside the other history
     return r.promotable and not r.has_unapplied_change()
 

@@ -54,10 +54,17 @@ def _has_other_sum(r: Replica, m: AppendRequest) -> bool:
 
 
 def check_snapshot(r: Replica, m: InstallSnapshot) -> None:
-    """Record a fork if the snapshot's last entry contradicts this log."""
+    """Record a fork if the snapshot's last entry contradicts this log, or may well do so."""
+    has_led_alone = r.forwards_kept and r.membership.voters == {r.id}
     found = _compare(r, [EntryMark(m.snapshot.index, m.snapshot.term)], None)
     if found.is_forked:
         _record_lack(r, m.sender, found.index)
+    elif has_led_alone and r.awaits_refill:
+        reason = (
+            f"this member has served alone on an old disk, and leader {m.sender:x} cannot show that"
+            " it has those writes, so this member refuses to follow that leader"
+        )
+        record(r, m.sender, r.log.commit, reason)
 
 
 def _compare(r: Replica, marks: Sequence[EntryMark], end: int | None) -> HistoryComparison:
@@ -82,7 +89,7 @@ def record(r: Replica, leader: MemberId, index: Index, reason: str) -> None:
     """Follow no leader that lacks the entry `index` or a committed one, also after a restart."""
     r.become_follower(r.term, NOBODY)
     r.fork = Fork(leader, max(index, r.log.commit), r.log.last_index, reason)
-    r.inquiry = None
+    r.inquiry, r.has_rival = None, True
     r.out.conflicts.append(reason)
 
 
@@ -126,6 +133,7 @@ def on_answer(r: Replica, m: PreVoteResponse) -> None:
     if r.fork is not None:
         if not is_same:
             inquiry.same.discard(m.sender)
+            r.has_rival = r.has_rival or m.leads
         elif m.leads and m.term >= r.term and m.term != r.refused_term:
             r.fork, r.inquiry = None, None
         else:

@@ -410,6 +410,7 @@ class Node:
             r.refusal if r.fork is None else r.fork.reason,
             r.awaits_refill,
             r.fork,
+            r.has_rival if r.fork is not None else bool(r.refusal),
         )
 
     def status(self) -> CoreStatus:

@@ -176,6 +176,8 @@ class Replica:
     refusal: str = ""
     """The message about that; see `LogStatus.refusal`."""
     fork: Fork | None = None
+    has_rival: bool = False
+    """With a fork: has this run of the member met a leader of the other history?"""
     inquiry: Inquiry | None = None
     inquiries: int = 0
     acknowledged: Index = NO_INDEX

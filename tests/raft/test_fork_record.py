@@ -7,10 +7,14 @@ from pathlib import Path
 import pytest
 
 from raft.history import Fork
+from raft.interface import LogError, SnapshotMeta
+from raft.options import NodeOptions
+from raft.raft_log import RaftLog
 from raft.storage.log_storage import LogStorage
 from raft.storage.salvage import find_salvage, restart_with
 from raft.storage.summary import summarize
 from tests.raft.logs import entries, hard, path, ready, table  # noqa: F401 - fixtures
+from tests.raft.members import Machine
 
 FORK = Fork((1 << 64) - 1, 4, 5, "a reason")
 
@@ -56,3 +60,15 @@ def test_fork_ends(forked: Path, end) -> None:
     end(storage)
     storage.abandon()
     assert summarize(forked).fork is None
+
+
+async def test_member_with_a_fork_adopts_no_store(forked: Path) -> None:
+    options = NodeOptions(election_ticks=100_000)
+    log = RaftLog(LogStorage.open(forked), cluster_id=7, member_id=8, options=options)
+    await log.start(machine := Machine())
+    try:
+        with pytest.raises(LogError, match=FORK.reason):
+            await log.adopt_store(4, accepted=(SnapshotMeta(4, 1, machine.membership()), 2))
+    finally:
+        await log.stop()
+    assert summarize(forked).generation == 1

@@ -131,7 +131,7 @@ class TieBreaker:
         link = self._peers.transport.status().get(MemberId(self.pair.partner))
         if link is not None and link.recovered_into:
             return RECOVERED
-        if not self._not_running and self._context.log.status().refusal:
+        if not self._not_running and self._context.log.status().has_rival:
             return FORKED
         return self._not_running or self._damage()
 

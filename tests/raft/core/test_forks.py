@@ -105,6 +105,34 @@ def test_majority_outlives_an_image_from_when_its_member_was_the_only_voter() ->
     assert cluster.leaders() in ([2], [3])
 
 
+def test_sole_voter_continues_after_a_restart_once_the_other_leader_is_stopped() -> None:
+    cluster = Cluster().play("add 1 2 learners=2", "campaign 1", "stabilize", "copy 1")
+    for step in ("change 1 promote 2", "transfer 1 2", "change 2 demote 1", "propose 2 a"):
+        cluster.play(step, "stabilize")
+    cluster.play("crash 1", "restore 1", *RESTART_VOTER[1:], "crash 2", "restart 2").run_for(100)
+    assert cluster.leaders() == [1]
+    assert cluster.members[2].node.log_status(0).has_rival
+
+    cluster.play("crash 1", "crash 2", "restart 2").run_for(100)
+    assert cluster.leaders() == [2]
+    assert cluster.members[2].fork is None
+
+
+def test_image_that_has_written_alone_takes_no_snapshot_after_finding_its_rollback() -> None:
+    cluster = Cluster().play(
+        "options repairs_rollback=yes cache_bytes_max=0", "add 1 2 3 learners=2,3"
+    )
+    cluster.play("campaign 1", "stabilize", "copy 1")
+    for step in ("change 1 promote 2", "change 1 promote 3", "transfer 1 2", "transfer 2 3"):
+        cluster.play(step, "stabilize")
+    cluster.play("compact 2 6", "compact 3 6", "crash 1", "restore 1", "restart 1", "campaign 1")
+    cluster.play("stabilize 1", "propose 1 x", "stabilize 1", "drop")
+    before = cluster.run("log 1")
+    cluster.play("tick 3", "stabilize").run_for(200)
+    assert cluster.run("log 1") == before
+    assert [bool(each.fork) for each in cluster.members.values()] == [True, False, False]
+
+
 def test_repeated_probes_and_answers_are_no_proof() -> None:
     cluster, sent = Cluster().play("add 1 2 3", "campaign 1"), []
     for _ in range(4):

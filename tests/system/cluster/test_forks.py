@@ -5,13 +5,18 @@ from __future__ import annotations
 import shutil
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
+import apsw
 import grpc
 import pytest
 
 from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.operator.member_causes import REFUSES_LEADER
+from raft.history import Fork
+from raft.storage.format import save_fork
+from raft.storage.summary import summarize
 from tests.support.advice import commands_in, paste
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
 from tests.system.cluster.clients import client
@@ -131,3 +136,22 @@ def test_fork_outlasts_a_restart_and_holds_up_no_backup(forked: tuple[Node, Node
     assert wait_for_choices(voter) == choices
     with pytest.raises(grpc.RpcError):
         keys(standby)
+
+
+@pytest.mark.nightly(part="clusters")
+def test_sole_voter_with_a_fork_serves_after_a_restart_without_its_rival(tmp_path: Path) -> None:
+    node = Node(tmp_path, "one")
+    try:
+        node.start()
+        put(node, b"before")
+        node.stop_cleanly(SECONDS_MAX)
+        log = summarize(path := node.data / "raft.db")
+        with closing(apsw.Connection(str(path))) as db:
+            save_fork(db, log.cluster_id, Fork(7, log.commit_index, log.last_index, "a reason"))
+
+        node.start()
+        put(node, b"later")
+
+        assert keys(node) == {b"before", b"later"}
+    finally:
+        node.kill()

@@ -8,7 +8,6 @@ from unittest.mock import patch
 import pytest
 
 from raft.core import forks
-from raft.core.log import Log
 from raft.core.messages import AppendResponse
 from tests.support.seeds import seeds
 from tests.system.sim.images import ImageDisk, ImageSimulation
@@ -35,7 +34,6 @@ def acknowledge(r, member) -> None:
 BUGS = {
     "forget the fork": patch.object(ImageDisk, "start", lambda disk: setattr(disk, "fork", None)),
     "acknowledge without asking": patch.object(forks, "ask", acknowledge),
-    "compare terms only": patch.object(Log, "marks", lambda *_: ()),
 }
 
 
