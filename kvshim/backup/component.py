@@ -130,7 +130,7 @@ class Backups:
         """The known reports of members with --backup-to. Only the leader has all of them."""
         if not self._context.leadership.leads:
             return [] if self.sender is None else [self.sender.report()]
-        return [each.request.report for _, each in sorted(self._assignment.candidates().items())]
+        return self._assignment.reports()
 
     def causes(self) -> Iterable[Cause]:
         """Backup problems for `kvshim status`. Only the leader can report most of them."""

@@ -26,6 +26,7 @@ from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.names import PIN_NAME, cluster_named
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refuse_unreadable
+from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.backup_url import check_backup_url
 from kvshim.config.service_variables import service_data_dir, service_variables
@@ -73,8 +74,10 @@ class BackupSource:
 
     @classmethod
     def of(cls, url: str | None, key_files: Sequence[Path], data_dir: Callable[[], Path]) -> Self:
-        """Raises `KvshimError` if there is neither a URL nor a node with --backup-to."""
+        """Raises `KvshimError` if there is neither a URL nor a node with --backup-to, or if
+        the folder hangs."""
         if url is not None:
+            require_response(url)
             return cls(url, key_files)
         try:
             node = node_at(data_dir()).call(BACKUP_SETTINGS, Empty())
@@ -83,6 +86,7 @@ class BackupSource:
                 f"{error}; without a running node, pass the backup destination (the value of"
                 " --backup-to) as an argument"
             ) from None
+        require_response(node.url)
         own_key = [Path(node.key_file)] if node.key_file else []
         keys = [*key_files, *(file for file in own_key if not key_files or file.exists())]
         return cls(node.url, keys, node.cluster_id, node.founding)

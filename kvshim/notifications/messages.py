@@ -63,9 +63,18 @@ def compose(event: Occasion, causes: Collection[Cause], action: str, sender: str
 
 
 def trial_message(sender: str) -> Message:
-    """The message of `kvshim notify test`, and of a member that checks a URL which has failed."""
+    """The message of `kvshim notify test`."""
     body = f"Notifications reach you. There is nothing to do.\n\n{printable(sender)}"
     return Message(f"kvshim {Occasion.TEST}: notifications work", body, "info")
+
+
+def retry_message(sender: str) -> Message:
+    """The message of a member that checks a URL which has failed."""
+    body = (
+        "This member could not send an earlier notification, so it sent this test to check that it "
+        f"reaches you again. Run `kvshim status` to see current problems.\n\n{printable(sender)}"
+    )
+    return Message(f"kvshim {Occasion.TEST}: notifications work again", body, "info")
 
 
 def action_of(health: Health) -> str:

@@ -28,7 +28,14 @@ from kvshim.notifications.containment import contained
 from kvshim.notifications.delivery import HEARTBEAT, Recipients, recipients_of, try_all
 from kvshim.notifications.ledger import Ledger
 from kvshim.notifications.ledger_file import load_ledger, save_ledger
-from kvshim.notifications.messages import action_of, compose, signature, trial_message, utc_minute
+from kvshim.notifications.messages import (
+    action_of,
+    compose,
+    retry_message,
+    signature,
+    trial_message,
+    utc_minute,
+)
 from kvshim.notifications.not_serving import start_delay
 from kvshim.notifications.outbox import MessageOutbox
 from kvshim.notifications.problems import observation_of
@@ -156,7 +163,7 @@ class ClusterNotifier:
             await asyncio.gather(self._save(), self.agreement.exchange())
             self._context.logger.info(LogEvent.NOTIFIED, title=message.title)
         await self._save()
-        await outbox.retry(trial_message(self._signature()))
+        await outbox.retry(retry_message(self._signature()))
 
     async def _exchange(self) -> dict[str, Cause]:
         """Merge ledgers. Returns the finished repairs of all members; `advice` is what was done."""

@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from typing import Final
 
 from kvshim.admin.status import Cause, NodeStatus, Severity
+from kvshim.cluster.operator.backup_causes import is_backup_outage
 from kvshim.notifications.unclean_starts import UNCLEAN_STARTS
+
+_FOLLOW_FAILED_BACKUPS: Final = ("backup-behind", "backup-failing", "backup-not-deleted")
+"""While backups cannot be sent, other causes with these codes are no news."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +24,10 @@ class Observation:
 
     def would_show(self, problem: Cause) -> bool:
         """False if the problem may only be hidden by a worse one."""
+        if problem.code.startswith("backup-") and any(
+            map(is_backup_outage, self.problems.values())
+        ):
+            return False
         return self.has_quorum and problem.member_id not in self.unreachable
 
 
@@ -42,7 +51,13 @@ def observation_of(status: NodeStatus) -> Observation:
 
 def _causes(status: NodeStatus) -> Iterator[Cause]:
     missing = [each for each in status.view.members if each.role == "voter" and not each.reached]
+    outages = list(filter(is_backup_outage, status.health.causes))
+    failures = [each for each in outages if each.code == "backup-failing"]
+    for cause in failures or outages:
+        yield replace(cause, member_id=0)  # one problem, although the members take turns to try
     for cause in status.health.causes:
+        if cause in outages or (failures and cause.code in _FOLLOW_FAILED_BACKUPS):
+            continue
         if cause.code == "last-majority" and missing:
             # It lasts for a whole rolling reboot, although each member is only away briefly.
             for member in missing:

@@ -2,7 +2,7 @@
 
 from kvshim.admin.status import BackupReport
 from kvshim.base.json_values import from_json
-from kvshim.cluster.operator.backup_causes import causes_of
+from kvshim.cluster.operator.backup_causes import cannot_take_over, causes_of
 from tests.support.messages import wording
 
 ONE, TWO, THREE = 1, 2, 3
@@ -73,3 +73,12 @@ def test_new_timeline_without_its_full_backup_is_a_warning_after_ten_seconds():
     for awaits, expected in ((True, ["backup-behind"]), (False, [])):
         sender = state_of(ONE, sends=True, lag_seconds=11.0, awaits_full_backup=awaits)
         assert codes(sender, *rest) == expected
+
+
+def test_failure_beside_a_working_sender_only_prevents_a_takeover():
+    rest, harmless = (
+        (state_of(TWO, trouble="403"), state_of(THREE)),
+        cannot_take_over("two", TWO, "403"),
+    )
+    assert list(causes_of([state_of(ONE, sends=True), *rest], NAMES)) == [harmless]
+    assert harmless not in causes_of([state_of(ONE, sends=True, lag_seconds=31.0), *rest], NAMES)

@@ -9,14 +9,16 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from kvshim.admin.status import Cause, Health, Severity
+from kvshim.admin.status import BackupReport, Cause, Health, Severity
 from kvshim.base.blocking_calls import BlockingCalls
+from kvshim.cluster.operator.backup_causes import cannot_take_over, causes_of
 from kvshim.config.model import NotifyConfig
 from kvshim.notifications import ledger_file, notifier
 from kvshim.notifications.component import Notifications
 from kvshim.notifications.delivery import Recipients
 from kvshim.store.backend.member_file import MemberNote, write_member
 from kvshim.store.backend.repairs import Part, begin_repair, end_repair
+from tests.support.messages import wording
 from tests.support.receiver import Received
 
 pytestmark = pytest.mark.virtual_time
@@ -238,3 +240,35 @@ async def test_another_member_sends_for_one_that_cannot(site, tmp_path):
     site.start(1, urls=tmp_path / "other")
     await site.show(10 * MINUTE, DISK)
     assert site.events() == ["problem"]
+
+
+def sender_causes(member, **state):
+    return causes_of([BackupReport(member_id=member, sends=True, **state)], {})
+
+
+async def test_hung_backup_share_is_resolved_only_when_backups_work(site):
+    await site.show(HOUR, *sender_causes(1, lag_seconds=99.0, not_deleted="hangs"))
+    for member in IDS:
+        standby = cannot_take_over("other", member % 3 + 1, "hangs")
+        await site.show(HOUR, *sender_causes(member, lag_seconds=99.0))
+        await site.show(HOUR, *sender_causes(member, error="hangs"), standby)
+    assert site.events() == ["problem", "problem"]  # late, then failing
+    await site.show(HOUR)
+    assert set(site.events()[2:]) == {"resolved"}
+
+
+async def test_member_that_cannot_take_over_hides_no_backup_outage(site):
+    standby = cannot_take_over("m2", 2, "403")
+    await site.show(HOUR, standby)
+    await site.show(HOUR, standby, *sender_causes(1, error="hangs"))
+    await site.show(HOUR, standby)
+    assert site.events(text="hangs") == ["problem", "resolved"]
+    assert site.events(text="403") == ["problem"]
+
+
+async def test_unasked_test_message_says_why_it_was_sent(site):
+    site.dead_urls = {"first", "second"}
+    await site.show(HOUR, DISK)
+    site.dead_urls = set()
+    await asyncio.sleep(HOUR)
+    assert set(site.events(text=wording("notify.retried", sender=""))) == {"test"}

@@ -9,6 +9,7 @@ it. Event loop.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -46,6 +47,9 @@ FAILURE_SECONDS: Final = 60.0
 START_SECONDS_MAX: Final = 5.0
 """How long a sole voter waits for its backup destination before it serves clients."""
 
+OPEN_SECONDS: Final = 12.0
+"""The leader is told of a destination that takes longer to open. Less than `KNOWN_SECONDS`."""
+
 FLUSH_SECONDS_MAX: Final = 2.5
 """How long a shutdown waits for the last changes to be sent."""
 
@@ -70,6 +74,7 @@ class BackupSender:
         self._failed_at = self._tried_at = float("-inf")
         self._send_failure = ""
         self._was_late = False
+        self._opening_since = float("inf")
         self.sends = False
         self.failure = ""
         self._failures_total = 0
@@ -159,6 +164,7 @@ class BackupSender:
             self.sends = False
             return
         if not (self._destination.id or self.failure):
+            await self._report_slow_opening()
             return  # assignment needs the destination's id, which the next send reads
         is_in_touch = progress.moments.reach(self._clock.wall_ms())
         position = (
@@ -258,6 +264,14 @@ class BackupSender:
     def _require_data(self) -> None:
         if not self._host.can_send():
             raise KvshimError("this member has no valid copy of the data: run this on a voter")
+
+    async def _report_slow_opening(self) -> None:
+        """The leader takes a member that stays silent for one without --backup-to."""
+        self._opening_since = min(self._opening_since, self._clock.now())
+        if self._clock.now() >= self._opening_since + OPEN_SECONDS:
+            error = f"{self._destination.shown} is still being opened: check its server"
+            with suppress(Exception):  # a network error, or a leader on an older version
+                await self._host.ask_leader(AssignmentRequest(replace(self.report(), error=error)))
 
     def _set_sending(self, *, sends: bool) -> None:
         if sends and not self.sends:

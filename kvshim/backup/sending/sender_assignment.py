@@ -11,7 +11,7 @@ fails.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import PurePath
 from typing import Annotated, Any, Final, Self
 
@@ -155,6 +155,20 @@ class SenderAssignment:
             if candidate.asked_at > late
         }
         return self._candidates
+
+    def reports(self) -> list[BackupReport]:
+        """The members' last reports, with at most one sender for each destination.
+
+        A replaced sender's report is out of date. A member that cannot open its destination is
+        assigned an unknown one, which does not count beside a known one with the same URL.
+        """
+        by_age = sorted(self.candidates().values(), key=lambda each: each.asked_at)
+        reports = [each.request.report for each in by_age]
+        senders = {each.destination_id: each for each in reports if each.sends}
+        if "" in senders and any(r.destination_id and r.url == senders[""].url for r in reports):
+            del senders[""]
+        shown = (replace(each, sends=each in senders.values()) for each in reports)
+        return sorted(shown, key=lambda each: each.member_id)
 
     def _rank(self, member: int, state: _DestinationState) -> tuple[bool, bool, bool, bool, int]:
         request, is_sender = self._candidates[member].request, member == state.sender

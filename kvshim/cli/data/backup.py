@@ -33,6 +33,7 @@ from kvshim.cli.backup_source import BackupSource, check_pin, cluster_option, ke
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.data import backup_list, backup_prune
 from kvshim.cli.output import say
+from kvshim.cli.slow_destination import waiting_for_node
 from kvshim.config.values import parse_duration
 
 NODE_SECONDS_MAX: Final = 2 * 3600.0
@@ -112,7 +113,8 @@ def _now(pin: str | None, data_dir: Path) -> int:
     pin, node = check_pin(pin), node_at(data_dir_to_change(data_dir), NODE_SECONDS_MAX)
     if pin and node.call(BACKUP_SETTINGS, Empty()).cluster_id is None:
         raise CommandUsageError("the running node is too old to pin backups: upgrade it first")
-    done = node.call(BACKUP_NOW, BackupNowRequest(pin))
+    with waiting_for_node():
+        done = node.call(BACKUP_NOW, BackupNowRequest(pin))
     say(f"Sent a full backup of revision {done.revision} to {done.url}, as {done.name}.")
     if not done.verified:
         say(f"It is not verified{', and not pinned' if pin else ''}: {done.reason}.")
@@ -142,7 +144,8 @@ def _dismiss(data_dir: Path) -> None:
 
     This ends the warning about the earlier backups, which can still be restored.
     """
-    done = node_at(data_dir_to_change(data_dir), NODE_SECONDS_MAX).call(BACKUP_DISMISS, Empty())
+    with waiting_for_node():
+        done = node_at(data_dir_to_change(data_dir), NODE_SECONDS_MAX).call(BACKUP_DISMISS, Empty())
     for label in done.clusters:
         say(f"Dismissed the warning about cluster {label}. Its backups are kept.")
     if not done.clusters:
@@ -178,9 +181,10 @@ def _prune(
             "only a running cluster knows its retention: omit the URL and run this on a member, or"
             " pass --cluster to delete all backups of a cluster"
         )
-    done = node_at(data_dir_to_change(data_dir), NODE_SECONDS_MAX).call(
-        BACKUP_PRUNE, PruneRequest(dry_run)
-    )
+    with waiting_for_node():
+        done = node_at(data_dir_to_change(data_dir), NODE_SECONDS_MAX).call(
+            BACKUP_PRUNE, PruneRequest(dry_run)
+        )
     backup_prune.say_expired(done, dry_run=dry_run)
     return 0
 

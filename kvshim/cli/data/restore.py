@@ -55,6 +55,7 @@ from kvshim.cli.data.restore_steps import (
 )
 from kvshim.cli.output import say
 from kvshim.cli.progress import SuccessiveBars
+from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.membership.own_address import peer_url
 from kvshim.cluster.operator.newest_data import AFTER_A_PAIR
@@ -138,6 +139,7 @@ def run(
         )
     if replaces and rehearse:
         raise CommandUsageError("a rehearsal never replaces data: omit --replace")
+    require_response(source)
     if data_dir is not None:
         if not replaces:
             check_unoccupied(data_dir)

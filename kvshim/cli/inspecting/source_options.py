@@ -31,6 +31,7 @@ from kvshim.cli.backup_source import (
     key_file_option,
     refuse_backup_file,
 )
+from kvshim.cli.slow_destination import require_response
 from kvshim.cli.time_option import parse_time
 from kvshim.inspection.inspector import Decoding, Inspector, Target
 from kvshim.inspection.kubernetes.encryption import BadEncryptionConfig, EncryptionConfig
@@ -330,6 +331,7 @@ def _encryption(path: Path | None) -> EncryptionConfig | None:
 
 def _stored_at(source: str) -> Path | None:
     """The file or directory of a store that --from names; None for a backup destination."""
+    require_response(source)
     path = folder_of(source)
     if path is None or holds_backups(path):
         return None

@@ -13,6 +13,8 @@ LAG_SECONDS_MAX: Final = 30.0
 LOSS_SECONDS_MAX: Final = 10.0
 """The data loss bound in the manual. A new timeline cannot meet it before its full backup."""
 
+_TAKE_OVER_ADVICE: Final = "fix this before the member that sends them stops"
+
 
 def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> Iterator[Cause]:
     """What is wrong with backups.
@@ -42,13 +44,7 @@ def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> It
     for each in reports:
         if each.error:
             name = holders.get(each.member_id) or f"{each.member_id:x}"
-            yield Cause(
-                "backup-failing",
-                Severity.WARNING,
-                f"member {name} cannot send backups: {each.error}",
-                "new writes are not backed up until this is fixed",
-                each.member_id,
-            )
+            yield _failure(each, name, reports)
     for each in reports:
         if not each.sends or each.error:
             continue
@@ -61,7 +57,7 @@ def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> It
                 "wait for the upload; this is expected after a key change, an upgrade or an outage",
                 each.member_id,
             )
-        elif each.lag_seconds > LAG_SECONDS_MAX + (each.interval_seconds or 0):
+        elif _lags(each):
             yield Cause(
                 "backup-behind",
                 Severity.WARNING,
@@ -84,8 +80,12 @@ def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> It
 def cannot_take_over(member: str, member_id: int, reason: str) -> Cause:
     """The key file or the credentials of a member that does not send no longer work."""
     text = f"member {member} could not take over sending backups: {reason}"
-    advice = "fix this before the member that sends them stops"
-    return Cause("backup-failing", Severity.WARNING, text, advice, member_id)
+    return Cause("backup-failing", Severity.WARNING, text, _TAKE_OVER_ADVICE, member_id)
+
+
+def is_backup_outage(cause: Cause) -> bool:
+    """Does the cause say that writes are not backed up? `cannot_take_over` only shares a code."""
+    return cause.code in ("backup-behind", "backup-failing") and cause.advice != _TAKE_OVER_ADVICE
 
 
 def not_mounted(member: str, member_id: int, mount_point: str) -> Cause:
@@ -96,6 +96,18 @@ def not_mounted(member: str, member_id: int, mount_point: str) -> Cause:
     )
     advice = f"mount the backup volume on {member}, or give it a --backup-to of its own"
     return Cause("backup-not-mounted", Severity.WARNING, text, advice, member_id)
+
+
+def _lags(report: BackupReport) -> bool:
+    return report.lag_seconds > LAG_SECONDS_MAX + (report.interval_seconds or 0)
+
+
+def _failure(report: BackupReport, name: str, reports: Sequence[BackupReport]) -> Cause:
+    if not report.sends and any(each.sends and not (each.error or _lags(each)) for each in reports):
+        return cannot_take_over(name, report.member_id, report.error)
+    text = f"member {name} cannot send backups: {report.error}"
+    advice = "fix the cause, then check with `kvshim backup now`; new writes are not backed up"
+    return Cause("backup-failing", Severity.WARNING, text, advice, report.member_id)
 
 
 def _housekeeping_causes(report: BackupReport, name: str) -> Iterator[Cause]:

@@ -319,8 +319,14 @@ def _missing_advice(facts: ClusterFacts) -> str:
 
 def _bring_back(members: Sequence[MemberFacts]) -> str:
     """Advice about missing voters. A voter that was recovered elsewhere does not come back."""
-    if missing := missing_voters(m for m in members if _is_missing(m) and not m.recovered_into):
-        return f"bring back {missing}: {_CHECK_MEMBER}"
+    missing = [m for m in members if _is_missing(m) and not m.recovered_into]
+    steps = []
+    if names := missing_voters(m for m in missing if not m.reached):
+        steps.append(f"bring back {names}: {_CHECK_MEMBER}")
+    if names := missing_voters(m for m in missing if m.reached):
+        steps.append(f"follow the advice in the warning about {names}")
+    if steps:
+        return "; ".join(steps)
     return "first decide which cluster to keep: this one, or the one that was recovered from it"
 
 

@@ -382,3 +382,17 @@ async def test_relieved_sender_does_not_go_back_to_an_older_position(pair):
     member.assignment.ask = lambda *_: Assignment(may_send=False, position=older)
     await async_wait_until(lambda: not member.sender.sends, 30)
     assert member.sender.progress.position.at.index == 41
+
+
+async def test_member_whose_destination_does_not_open_tells_the_leader(pair):
+    member = pair.member
+    await member.kill()
+    member.assignment = SenderAssignment(member.number, lambda: 0.0)
+    restarted = member.make_sender()
+    await restarted.ask_for_assignment()
+    assert not member.assignment.candidates()
+    member.uptime_skipped += sender.OPEN_SECONDS
+    await restarted.ask_for_assignment()
+    (report,) = member.assignment.reports()
+    assert says(report.error, wording("backup_sender.still_opening"))
+    assert not restarted.sends

@@ -163,3 +163,11 @@ def test_assignment_request_keeps_the_keys_of_0_2_0():
 
 def test_assignment_from_a_leader_on_0_2_0_has_no_position():
     assert from_json(Assignment, {"turn": True}) == Assignment(may_send=True)
+
+
+def test_reports_show_no_replaced_sender_and_none_without_a_destination(assignment, clock):
+    assert assignment.turn(THREE, sending())
+    clock.now += SILENT_SECONDS
+    assert assignment.turn(TWO, sending())
+    assert assignment.turn(LEADER, sending(place="", trouble="hangs"))
+    assert [each.sends for each in assignment.reports()] == [False, True, False]

@@ -103,7 +103,13 @@ def test_diagnosis_does_not_count_a_lagging_voter() -> None:
     assert (near.failures_tolerated, codes(near)) == (1, [])
     far = diagnose(facts([a, b, replace(c, lag_entries=LAG_ENTRIES_MAX + 1)]))
     assert (far.failures_tolerated, codes(far)) == (0, ["last-majority", "lagging"])
-    assert says(far.causes[0].advice, wording("diagnosis.bring_back", members="c…"))
+    assert says(far.causes[0].advice, wording("diagnosis.see_warning", members="c"))
+
+
+def test_diagnosis_does_not_doubt_that_a_reached_voter_runs() -> None:
+    a, b, c = members(True, True, True)
+    cause = only(diagnose(facts([a, b, replace(c, disk_hangs=True)])))
+    assert cause.advice == wording("diagnosis.see_warning", members="c")
 
 
 @pytest.mark.parametrize(
