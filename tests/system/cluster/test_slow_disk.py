@@ -166,6 +166,18 @@ def test_leader_with_the_slowest_disk_hands_over_and_status_says_so(form: FormCl
     assert cluster.wait_leader() is successor
 
 
+@pytest.mark.nightly(part="clusters")
+def test_stopping_leader_hands_over_to_the_faster_of_two_level_voters(form: FormCluster) -> None:
+    cluster = form(3, prepare=adjustable)
+    leader = cluster.wait_leader()
+    # Between equal voters, the higher id would win.
+    fast, slow = sorted(cluster.followers(), key=lambda member: member.status().header.member_id)
+    set_disk(slow, 400)
+    write_at_each([slow] * 5)
+    leader.stop()
+    assert cluster.wait_leader() is fast
+
+
 def test_explicit_election_timeout_does_not_wait_for_a_slow_leader(form: FormCluster) -> None:
     cluster = form(3, "--election-timeout=500", prepare=adjustable)
     leader = cluster.wait_leader()
