@@ -48,6 +48,6 @@ async def test_proposer_learns_of_a_replaced_store(parts: Components) -> None:
     proposer = delivery.proposer = Mock()
     members, version = delivery.members.members, delivery.version.current
     delivery._replaced(
-        StoreReplaced(Revision(1), 3, Revision(0), (), (), members, version, was_lost=False)
+        StoreReplaced(Revision(1), 3, Revision(0), (), (), members, version, was_wrong=False)
     )
     proposer.store_replaced.assert_called_once_with()
