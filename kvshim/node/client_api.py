@@ -56,7 +56,7 @@ class ClientApi:
                 physical=parts.delivery.physical,
                 headers=headers,
                 txn_ops_max=config.max_txn_ops,
-                is_indispensable=lambda: context.registry.is_indispensable,
+                verifies_values=not config.datastore_endpoint,  # a cache can always be rebuilt
             ),
             RangeStreamService(reader, headers),
             self._watches(access),

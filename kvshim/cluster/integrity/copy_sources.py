@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 
 from kvshim.base.errors import KvshimError, StorageError
 from kvshim.cluster.integrity.log_replay import replay_log
+from kvshim.cluster.integrity.store_check import DAMAGED_TOO
 from kvshim.cluster.integrity.store_search import StoreSearch
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.integrity_messages import StoreRequest
@@ -142,7 +143,8 @@ class _Search(StoreSearch[str]):
 
     @property
     def has_candidates(self) -> bool:
-        return bool(_other_holders(self._context).keys() - self._rejected)
+        members = _other_holders(self._context).keys() - self._rejected
+        return any(DAMAGED_TOO not in self._reasons.get(each, "") for each in members)
 
     async def _members(self) -> AbstractSet[int]:
         return _other_holders(self._context).keys()

@@ -23,7 +23,8 @@ from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.removed_alarms import clear_removed_alarms
 from kvshim.cluster.integrity.repair import Repair
 from kvshim.cluster.integrity.resync import Resync
-from kvshim.cluster.integrity.self_repair import SelfRepair
+from kvshim.cluster.integrity.self_repair import SHARED_ADVICE, SelfRepair
+from kvshim.cluster.integrity.store_check import DAMAGED_TOO
 from kvshim.cluster.integrity.store_sharing import StoreSharing
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import REPAIR
@@ -114,6 +115,8 @@ class StoreReplacement(CorruptionHandler):
             )
         if self._self_repair.is_blocked:
             return f"to replace it anyway, run `kvshim repair {shell(*here)}` on {name}"
+        if DAMAGED_TOO in self._self_repair.problem:
+            return f"start any member that is down, and kvshim tries again. {SHARED_ADVICE}"
         return (
             f"fix that, and kvshim tries again. If that is not possible, stop {name}, and {recover}"
         )

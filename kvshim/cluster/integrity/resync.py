@@ -24,6 +24,12 @@ class RepairError(KvshimError):
     """The store could not be replaced or compared. The message is one sentence."""
 
 
+def refuse_if_forked(context: MemberContext) -> None:
+    """Raise `RepairError` if this member's history differs from its leader's."""
+    if refusal := context.log.status().refusal:
+        raise RepairError(f"its store may be the only copy of some writes: {refusal}")
+
+
 class Resync:
     """Replaces this member's store."""
 
@@ -84,6 +90,7 @@ class Resync:
 
     async def _run(self, reason: str, *, any_source: bool) -> None:
         self.require_source()
+        refuse_if_forked(self._context)
         began = time.monotonic()
         self._logger.warn(LogEvent.RESYNC_STARTED, reason=reason)
         try:

@@ -18,8 +18,8 @@ from kvshim.base.errors import DataLost, KvshimError, RequestError
 from kvshim.base.periodic import run_periodically
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.repair import Repair
-from kvshim.cluster.integrity.resync import RepairError, Resync
-from kvshim.cluster.integrity.store_check import ROWS_DAMAGED, check_store
+from kvshim.cluster.integrity.resync import RepairError, Resync, refuse_if_forked
+from kvshim.cluster.integrity.store_check import DAMAGED_TOO, ROWS_DAMAGED, check_store
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.logs import LogEvent
 from kvshim.store.backend.backend import Backend
@@ -39,6 +39,14 @@ STARTING_SECONDS: Final = 0.5
 PAUSE_SECONDS_MAX: Final = 60.0
 PAUSE_FACTOR: Final = 10
 """Attempts that read a whole store or backup without success take a tenth of the time at most."""
+
+SHARED_PAUSE_SECONDS: Final = 30.0
+"""Between attempts while other members are damaged too: each one makes a leader resign."""
+
+SHARED_ADVICE: Final = (
+    "If every member has the same damage, see docs/self-repair.md#a-damaged-value: give up the"
+    " value or, if writes hang, use `kvshim recover --from-this-node --accept-data-loss`"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,8 +73,9 @@ class SelfRepair:
         self._is_checked = False
         self._is_old_lost = False
         self._needs_alarm = False
-        """A sole voter raises its alarm once for each finding, so the operator can disarm it."""
+        """The alarm is raised once for each finding, so the operator can disarm it."""
         self._due = 0.0
+        self._check_due = 0.0
         self._pause_seconds = 0.0
         self.problem = ""
         """Why the store has not been replaced; empty before the first attempt has ended."""
@@ -87,8 +96,9 @@ class SelfRepair:
     def report(self, finding: str) -> None:
         """The store is damaged. Any thread."""
         if not self.finding:
-            self._damage = _Damage(self._context.store.backend, finding)
-            self._needs_alarm = self._context.config.self_repair
+            context = self._context
+            self._needs_alarm = context.config.self_repair or not context.registry.is_sole_voter
+            self._damage = _Damage(context.store.backend, finding)
             with suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._found.set)
 
@@ -115,8 +125,12 @@ class SelfRepair:
                     is_alone = self._context.registry.is_sole_voter or self.is_blocked
                     if is_alone and self.has_failed:
                         raise DataLost(f"{self.finding}; {error}") from error
-                    self._context.logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
+                    is_shared = DAMAGED_TOO in str(error)
+                    reason = f"{error}. {SHARED_ADVICE}" if is_shared else str(error)
+                    self._context.logger.error(LogEvent.RESYNC_FAILED, reason=reason)
                     self._continue_unrepaired()
+                    if is_shared and not is_alone:
+                        await asyncio.sleep(SHARED_PAUSE_SECONDS)
 
         await run_periodically(step, STARTING_SECONDS)
 
@@ -142,7 +156,9 @@ class SelfRepair:
             with suppress(RequestError):
                 await self._contain()
         if self.finding and not self._context.registry.is_sole_voter:
-            return  # asking the leader again is cheap
+            if DAMAGED_TOO in self.problem and not self._needs_alarm:
+                self._due = began + SHARED_PAUSE_SECONDS
+            return  # otherwise asking the leader again is cheap
         now = self._loop.time()
         longest = max(PAUSE_SECONDS_MAX, PAUSE_FACTOR * (now - began))
         self._pause_seconds = min(2 * self._pause_seconds + 1, longest)
@@ -155,13 +171,14 @@ class SelfRepair:
 
     async def _attempt(self) -> None:
         if self._needs_check():
-            backend = self._context.store.backend
+            backend, began = self._context.store.backend, self._loop.time()
             if not (finding := await check_store(self._context)):
                 self._damage = None
             elif backend is self._context.store.backend:
                 self.report(finding)
                 self._found.clear()
             self._is_checked = True
+            self._check_due = began + PAUSE_FACTOR * (self._loop.time() - began)
         if self.finding:
             await self._replace(self.finding)
         elif point := await self._outvoted_at():
@@ -175,7 +192,7 @@ class SelfRepair:
         if not self.finding:
             return not self._is_checked and (self._is_unfinished or context.config.self_repair)
         is_accepted = not self._needs_alarm and not context.alarms.own_corrupt
-        return is_accepted and context.registry.is_sole_voter and not self._resync.is_held
+        return is_accepted and self._loop.time() >= self._check_due and not self._resync.is_held
 
     async def _outvoted_at(self) -> str:
         context = self._context
@@ -190,8 +207,7 @@ class SelfRepair:
         context = self._context
         self._resync.require_source()
         self.is_blocked = False
-        if refusal := context.log.status().refusal:
-            raise RepairError(f"its store may be the only copy of some writes: {refusal}")
+        refuse_if_forked(context)
         enabled = context.config.self_repair or not context.registry.is_sole_voter
         if obstacle := repair_obstacle(context.data_dir, Part.STORE, enabled=enabled):
             self.is_blocked = True
@@ -228,10 +244,9 @@ class SelfRepair:
         context = self._context
         if not self.finding:
             return
-        has_other_voters = not context.registry.is_sole_voter
-        if has_other_voters and self.is_blocked:
+        if self.is_blocked and not context.registry.is_sole_voter:
             await context.log.resign()  # an alarm would stop the healthy voters too
-        elif has_other_voters or self._needs_alarm:
+        elif self._needs_alarm:
             if not context.alarms.own_corrupt:
                 await context.proposals.raise_corrupt()
             self._needs_alarm = False

@@ -23,7 +23,14 @@ from queue import SimpleQueue
 from typing import Final, TypeAlias
 
 from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
-from kvshim.base.errors import CorruptStore, DataLost, MemberNotFound, os_errors_as
+from kvshim.base.errors import (
+    CorruptStore,
+    DamagedRow,
+    DataLost,
+    MemberNotFound,
+    StorageError,
+    os_errors_as,
+)
 from kvshim.base.files import create_private, publish, rename_durably, sync
 from kvshim.cluster.joining.admission import hosts_of
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
@@ -46,6 +53,7 @@ from kvshim.store.apply.join_tokens import forget_tokens
 from kvshim.store.apply.log_move import forget_log_move
 from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.apply.members import keep_only, members_of, store_cluster
+from kvshim.store.apply.replay import Replay
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir
 from kvshim.store.backend.disk_reserve import existing, require_space
 from kvshim.store.backend.files import remove_database, side_files
@@ -57,7 +65,7 @@ from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
-from raft.interface import Index, LogError
+from raft.interface import Entry, Index, LogError
 from raft.storage.entry_file import entries_path
 from raft.storage.log_storage import LogStorage
 from raft.storage.unreadable import readable_content
@@ -189,7 +197,12 @@ def build_store(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
                 sync(path)
                 sync(path.parent)
             with opened_store(path) as store:
-                replay(log, store)
+                try:
+                    replay(log, store)
+                except RecoverError as error:
+                    if _damaged_row(error) is None:
+                        raise
+                    _replay_past_damage(log, store, on_step)
                 skipped_from = store.revision
                 _start_new_cluster(store, plan)
                 revision = store.revision
@@ -319,6 +332,31 @@ def replay(log: LogStorage, store: Store) -> None:
                 at = outcome
     finally:
         machine.stop()
+
+
+def _replay_past_damage(log: LogStorage, store: Store, on_step: OnStep) -> None:
+    """Apply the remaining entries one by one, except those that compare or keep a damaged value.
+
+    A damaged store is recovered only with --accept-data-loss, and no other member will apply them.
+    """
+    remaining = Replay(store)
+    while store.applied_index < log.last_index:
+        for entry in log.entries(Index(store.applied_index + 1), log.last_index, _CHUNK_BYTES):
+            try:
+                remaining.apply([entry])
+            except StorageError as error:
+                if (row := _damaged_row(error)) is None:
+                    raise
+                remaining = Replay(store)
+                remaining.apply([Entry(entry.index, entry.term, b"")])
+                on_step(f"Discarded the write in entry {entry.index}: {row.location} is damaged.")
+
+
+def _damaged_row(error: BaseException | None) -> DamagedRow | None:
+    """The damaged row among the causes of an error."""
+    while error is not None and not isinstance(error, DamagedRow):
+        error = error.__cause__
+    return error
 
 
 def _start_new_cluster(store: Store, plan: RecoveryPlan) -> None:

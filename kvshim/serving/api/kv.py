@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from functools import partial
 
 from kvshim.base import requests
@@ -34,14 +34,14 @@ class KVService:
         physical: PhysicalCompaction,
         headers: Headers,
         txn_ops_max: int,
-        is_indispensable: Callable[[], bool],
+        verifies_values: bool,
     ) -> None:
         self._proposals = changes
         self._reader = reader
         self._physical = physical
         self._headers = headers
         self._txn_ops_max = txn_ops_max
-        self._is_indispensable = is_indispensable
+        self._verifies_values = verifies_values
 
     def methods(self) -> list[Method]:
         """The service's table."""
@@ -108,7 +108,7 @@ class KVService:
 
     def _write(self, command: Command, call: Call) -> PendingReply | Awaitable[Reply]:
         needed = needed_values(command.request)
-        if needed and self._is_indispensable():
+        if needed and self._verifies_values:
             return self._verify_and_write(needed, command, call)
         return self._proposals.begin(command, call)
 

@@ -10,9 +10,11 @@ import pytest
 from kvshim.base.errors import StorageError
 from kvshim.cluster.integrity import copy_sources, store_search
 from kvshim.cluster.integrity.resync import RepairError, Resync
+from kvshim.cluster.integrity.store_check import DAMAGED_TOO
 from kvshim.cluster.integrity.store_sharing import OtherHistory
 from kvshim.cluster.membership.member_calls import SEND_STORE, SHARE_STORE
 from kvshim.pb.kvshim.member_pb2 import Member
+from raft.transport import CallRefused
 from raft.types import LogError, Membership
 
 pytestmark = pytest.mark.virtual_time
@@ -32,6 +34,7 @@ class Node:
             refusal="", first_index=1, last_index=10, membership=Membership.of((1, 2, 3))
         )
         self.log = AsyncMock(status=lambda: self.status, expect_shared_store=Mock())
+        context.log = self.log
         self.compare_logs, self.rebuild = AsyncMock(return_value=10), AsyncMock()
         sources = copy_sources.CopySources(context, self.peers, Mock(), self.log, self.rebuild)
         self.resync = Resync(context, Mock(), sources)
@@ -112,8 +115,18 @@ async def test_backups_stand_in_for_the_leader_if_allowed_and_not_tried_just_now
     node.log.resign.assert_not_awaited()
 
 
+async def test_search_ends_once_every_member_is_damaged_too(node: Node):
+    node.log.adopt_store = lambda _: asyncio.Event().wait()
+    node.peers.calls.ask.side_effect = CallRefused("refused", DAMAGED_TOO)
+    node.rebuild.side_effect = StorageError("no backup")
+    with pytest.raises(RepairError, match=DAMAGED_TOO):
+        async with asyncio.timeout(copy_sources.LEADER_SECONDS_MAX / 2):
+            await node.resync.run("a bad page", any_source=True)
+
+
 async def test_store_of_a_forked_member_is_not_replaced(node: Node):
     node.status.refusal = "a fork"
+    node.compare_logs.side_effect = OtherHistory("its history differs")
     with pytest.raises(RepairError, match="a fork"):
         await node.resync.run("asked", any_source=True)
     node.log.adopt_store.assert_not_called()

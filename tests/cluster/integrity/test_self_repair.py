@@ -121,11 +121,12 @@ async def test_interrupted_repair_continues_from_a_check(
     assert node.replace.await_count == bool(finding)
 
 
-async def test_sole_voter_raises_the_alarm_once_its_log_answers(
-    tmp_path: Path, check: AsyncMock
+@pytest.mark.parametrize("is_sole_voter", [True, False])
+async def test_member_raises_the_alarm_once_its_log_answers(
+    tmp_path: Path, check: AsyncMock, is_sole_voter: bool
 ) -> None:
     node = Node(tmp_path)
-    node.context.registry.is_sole_voter = True
+    node.context.registry.is_sole_voter = is_sole_voter
     node.replace.side_effect = RepairError("no copy")
     node.context.proposals.raise_corrupt.side_effect = [RequestTimedOut(), RequestTimedOut(), None]
     check.return_value = "a damaged row"

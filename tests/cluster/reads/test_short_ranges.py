@@ -52,7 +52,7 @@ async def service(driver: Driver, busy_threads: ThreadPoolExecutor) -> KVService
 def serving(driver: Driver, log: Log, threads: ThreadPoolExecutor) -> KVService:
     reader = Reader(driver.store, cast("ReplicatedLog", log), threads, 5.0, log.leadership)
     return KVService(
-        is_indispensable=lambda: True,
+        verifies_values=True,
         changes=cast("ClientProposals", None),
         reader=reader,
         physical=cast("PhysicalCompaction", None),

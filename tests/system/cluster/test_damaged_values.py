@@ -11,12 +11,17 @@ import grpc
 import pytest
 
 from kvshim.logs import LogEvent
+from kvshim.node.startup.offline_member import opened_log
 from kvshim.pb.etcd import rpc_pb2 as pb
+from kvshim.pb.kvshim.command_pb2 import Command
+from kvshim.store.backend.datadir import DataDir
+from raft.interface import Entry
 from tests.support.datastore import Datastore, Kind
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
+from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
-from tests.system.cluster.member_changes import with_learner
+from tests.system.cluster.member_changes import recover, with_learner
 from tests.system.cluster.repairs import (
     CHANGE,
     SECONDS_MAX,
@@ -65,6 +70,73 @@ def test_sole_member_names_a_damaged_key_and_lets_it_be_overwritten(form: FormCl
 
         wait_until(lambda: member.page("/readyz")[0] == 200, SECONDS_MAX, member.tail)
         assert etcd.range(b"victim").kvs[0].value == b"new"
+
+
+def give_up_the_value(cluster: Cluster) -> None:
+    """Follow "A damaged value" in docs/self-repair.md."""
+    first = cluster.wait_leader()
+
+    def follow_steps() -> bool:
+        with client(first.target) as etcd:
+            for named, alarm in alarms(cluster):
+                etcd.alarm(pb.AlarmRequest.DEACTIVATE, member_id=named, alarm=alarm)
+            etcd.compact(etcd.put(b"victim", b"new", prev_kv=True).header.revision, physical=True)
+        return True
+
+    wait_until(follow_steps, SECONDS_MAX, first.tail, ignoring=(grpc.RpcError,))
+
+
+@pytest.mark.nightly(part="clusters")
+def test_value_that_is_damaged_on_all_members_can_be_given_up(form: FormCluster) -> None:
+    cluster = form(3)
+    first = cluster.members[0]
+    put(first.target, b"victim", b"right")
+    cluster.wait_same_revision()
+    for member in cluster.members:
+        change(member, CHANGE)
+    for member in cluster.members:
+        with client(member.target) as etcd:
+            refusal(lambda: etcd.put(b"victim", ignore_value=True))
+            refusal(lambda: etcd.txn([PUT_THEN], compare=[IS_RIGHT]))
+    wait_until(
+        lambda: len(alarms(cluster)) == 3, SECONDS_MAX, first.tail, ignoring=(grpc.RpcError,)
+    )
+
+    give_up_the_value(cluster)
+
+    for member in cluster.members:
+        wait_repaired(member)
+        assert member.page("/readyz")[0] == 200
+    assert not alarms(cluster)
+    put(first.target, b"after", b"x")
+
+
+def test_recovery_discards_a_logged_write_that_needs_a_damaged_value(form: FormCluster) -> None:
+    cluster = form(3)
+    leader = cluster.wait_leader()
+    put(leader.target, b"victim", b"right")
+    for member in cluster.members:
+        member.stop()
+    change(leader, CHANGE)
+    requests = [
+        pb.PutRequest(key=b"before"),
+        pb.PutRequest(key=b"victim", ignore_value=True),
+        pb.PutRequest(key=b"after"),
+    ]
+    with closing(DataDir.open(leader.data_dir)) as directory, opened_log(directory) as log:
+        for request in requests:  # as a member of 0.4.0 proposes them
+            data = Command(id=1, put=request).SerializeToString()
+            log.append([Entry(log.last_index + 1, log.hard_state.term, data)])
+
+    assert recover(leader.data_dir, "--yes").returncode == 1
+    done = recover(leader.data_dir, "--yes", "--accept-data-loss")
+    assert (done.returncode, "victim" in done.stdout) == (0, True), done.stderr
+
+    cluster.restart(leader)
+    give_up_the_value(cluster)
+    with client(leader.target) as etcd:
+        values = [etcd.range(each.key).kvs[0].value for each in requests]
+    assert values == [b"", b"new", b""]
 
 
 def test_follower_is_repaired_before_it_compares_a_damaged_value(form: FormCluster) -> None:
