@@ -61,6 +61,13 @@ def joining_context(ca_certificate: bytes) -> ssl.SSLContext:
     return context
 
 
+def survey_context(ca_certificate: bytes) -> ssl.SSLContext:
+    """As `joining_context`, but whatever this machine's clock says. Send no secret over it."""
+    context = joining_context(ca_certificate)
+    context.verify_flags |= _NO_CHECK_TIME
+    return context
+
+
 def shown_ca(connection: ssl.SSLObject, ca_fingerprint: str) -> bytes:
     """Find the certificate with this fingerprint (DER) among those that the server presented.
 

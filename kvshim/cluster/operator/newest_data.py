@@ -122,6 +122,8 @@ class DataComparison:
     """With a tie-breaker. A voter that provably has every write needs no recovery."""
     may_win: bool = False
     """This voter of a pair, or its running partner, is intact."""
+    unverified: Sequence[str] = ()
+    """The members that answer, but cannot be compared because TLS fails."""
 
     @property
     def choices(self) -> list[Candidate]:
@@ -231,7 +233,12 @@ class DataComparison:
         return one.step(accepts_loss=self.is_pair or bool(self.ahead_of(one)))
 
     def _with_unchecked(self, text: str) -> str:
-        return "; but ".join([text, *self.unchecked])
+        unverified = (
+            f"{name} is running, may have newer data, and cannot be compared because TLS fails: "
+            "first check the clocks and certificates, or stop it"
+            for name in self.unverified
+        )
+        return "; but ".join([text, *unverified, *self.unchecked])
 
 
 def have_forked(one: End, one_committed: int, other: End, other_committed: int) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,7 +24,7 @@ from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.node.startup.cluster_info import NoReceiver
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest
 from kvshim.pki.files import Pki
-from kvshim.pki.tls_contexts import joining_context, probe_context
+from kvshim.pki.tls_contexts import probe_context, survey_context
 from raft.interface import LogError
 from raft.transport import CallRefused, Formats, Identity, PeerTransport, TransportOptions
 
@@ -38,6 +38,8 @@ class MemberAnswer:
     """None without an answer."""
     log: LogEndReply | None = None
     """None also from 0.3.0."""
+    fails_tls: bool = False
+    """A process answered, but the TLS handshake failed."""
 
     @property
     def name(self) -> str:
@@ -63,19 +65,23 @@ async def ask_members(
 
     async def ask_at(peer: Peer, url: str) -> MemberAnswer:
         info, log = None, None
-        with suppress(OSError, CallRefused, LogError):
+        try:
             async with asyncio.timeout(seconds):
                 question = ClusterInfoRequest()
                 info = await ask_address(transport, url, CLUSTER_INFO, question, seconds)
                 log = await ask_address(transport, url, LOG_END, entry, seconds)
-        if info is None or info.founding:
+        except (OSError, CallRefused, LogError) as error:
+            if info is None:
+                return MemberAnswer(peer, fails_tls=isinstance(error, ssl.SSLError))
+        if info.founding:
             return MemberAnswer(peer)
         listed = (Peer.of(each) for each in info.members.members if each.id == info.member_id)
         return MemberAnswer(next(listed, peer), info, log)
 
     async def ask(peer: Peer) -> MemberAnswer:
         answers = await asyncio.gather(*(ask_at(peer, url) for url in peer.peer_urls))
-        return next((each for each in answers if each.info is not None), MemberAnswer(peer))
+        unknown = MemberAnswer(peer, fails_tls=any(each.fails_tls for each in answers))
+        return next((each for each in answers if each.info is not None), unknown)
 
     return await asyncio.gather(*map(ask, peers))
 
@@ -85,7 +91,7 @@ def _client_tls(directory: Path, setup: NodeSetup) -> ssl.SSLContext | None:
     pki = Pki.of(directory)
     try:
         if pki.exists() and not setup.peer_cert_file:
-            return joining_context(pki.ca_certificate())
+            return survey_context(pki.ca_certificate())
         context = probe_context()  # as with --peer-auto-tls
         if setup.peer_ca_file:
             context.verify_mode = ssl.CERT_REQUIRED

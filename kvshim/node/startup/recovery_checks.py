@@ -75,6 +75,11 @@ def refuse_if_behind(compared: DataComparison) -> None:
             f"this node lacks data of {' and '.join(each.title for each in ahead)}, so nothing was "
             f"changed. Pass {ACCEPT_LOSS} to discard that data; otherwise {compared.advice()}"
         )
+    if compared.unverified:
+        raise RecoverError(
+            f"cannot compare this node with {', '.join(compared.unverified)}, so nothing was "
+            f"changed. Pass {ACCEPT_LOSS} to recover anyway; otherwise {compared.advice()}"
+        )
     if compared.is_pair:
         raise RecoverError(
             f"{PARTNER_MAY_BE_AHEAD}, so nothing was changed. Pass {ACCEPT_LOSS} to discard any "

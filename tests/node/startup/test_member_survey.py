@@ -1,0 +1,56 @@
+"""A member that answers is never taken for silent."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+
+import pytest
+
+from kvshim.cluster.membership.joined import Peer
+from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, DataComparison, End
+from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.node.startup.data_survey import compare_now
+from kvshim.node.startup.local_data import LocalData
+from kvshim.node.startup.offline_member import RecoverError
+from kvshim.node.startup.recovery_checks import refuse_if_behind
+from kvshim.pki.files import Pki
+from kvshim.pki.tls_contexts import PeerContexts
+
+
+def founded(path: Path, days_ahead: int = 0) -> Pki:
+    path.mkdir(exist_ok=True)
+    pki = Pki.of(path)
+    pki.found(1, 2, ["127.0.0.1"], time.time() + days_ahead * 86400)
+    return pki
+
+
+async def survey(path: Path, other: Pki) -> tuple[DataComparison, bytes]:
+    """The result, and the first byte that the other member got."""
+    received = bytearray()
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        received.extend(await reader.read(1))
+        writer.transport.abort()
+
+    tls = PeerContexts(other).server
+    async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=tls) as server:
+        url = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        members = [Peer(2, "two", (url,), learner=False)]
+        local = LocalData(path, 1, members=members, end=End(2, 5), is_recoverable=True)
+        return await asyncio.to_thread(compare_now, local, NodeSetup()), bytes(received)
+
+
+@pytest.mark.parametrize("days_ahead", [3, -4000])
+async def test_member_is_asked_whatever_the_clock_says(tmp_path: Path, days_ahead: int) -> None:
+    _, received = await survey(tmp_path, founded(tmp_path, days_ahead))
+    assert received
+
+
+async def test_member_that_fails_tls_prevents_a_recovery(tmp_path: Path) -> None:
+    founded(tmp_path / "one")
+    compared, received = await survey(tmp_path / "one", founded(tmp_path / "two"))
+    assert (compared.silent, compared.unverified, received) == ([], ["two"], b"")
+    with pytest.raises(RecoverError, match=ACCEPT_LOSS):
+        refuse_if_behind(compared)
