@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from kvshim.base.errors import DataLost, StartupError
+from kvshim.base.errors import DataLost, StartupError, os_errors_as
 from kvshim.cluster.operator.newest_data import (
     ACCEPT_LOSS,
     PARTNER_MAY_BE_AHEAD,
@@ -13,6 +13,7 @@ from kvshim.cluster.operator.newest_data import (
     Origin,
 )
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
+from kvshim.node.startup.file_access import access_problem
 from kvshim.node.startup.local_data import LocalData, read_local
 from kvshim.node.startup.offline_member import OfflineMember, RecoverError, read_offline_member
 from kvshim.node.startup.recovery import check_store_intact, record_lost_wal, store_damage
@@ -30,6 +31,9 @@ def inspect_member(
     try:
         found = _read_member(directory, facts)
     except DataLost as finding:
+        with os_errors_as(RecoverError, f"cannot read {directory.path}"):
+            if problem := access_problem(directory):
+                raise RecoverError(problem) from None
         found = finding
     local = read_local(replace(gather(directory), lost_wal=None))  # the loss is recorded now
     if isinstance(found, DataLost):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import sqlite3
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -13,9 +14,11 @@ from kvshim.pb.etcd.rpc_pb2 import DeleteRangeRequest
 from kvshim.pb.kvshim.command_pb2 import Command
 from raft.interface import Entry, Index
 from raft.storage.log_storage import LogStorage
+from tests.support.advice import commands_in
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
+from tests.support.program import KVSHIM
 from tests.system.crash.support import WITHOUT_ROOT, ProcessResult, contents, datastore, run_to_end
 
 pytestmark = pytest.mark.long
@@ -89,6 +92,22 @@ def test_start_is_refused_without_permission_for_a_file(store: Datastore, name: 
     assert name in ended.sentence
     assert "ermission denied" in ended.sentence
     assert contents(data) == before
+
+
+def test_advice_for_a_forbidden_store_gives_it_back(store: Datastore) -> None:
+    file = store.directory / "data" / "kv-1.db"
+    before = contents(file.parent)
+    file.chmod(0o000)
+
+    (command,) = commands_in(run_to_end(store, WITHOUT_ROOT).sentence)
+
+    assert command.startswith("chown ")
+    recover = [*WITHOUT_ROOT, str(KVSHIM), "recover", f"--data-dir={file.parent}"]
+    done = subprocess.run(recover, capture_output=True, text=True, timeout=60, check=False)
+    assert commands_in(done.stdout + done.stderr) == [command]
+    subprocess.run(["sh", "-c", command], check=True)
+    assert file.stat().st_mode & 0o777 == 0o600
+    assert contents(file.parent) == before
 
 
 def test_start_is_refused_without_permission_to_create_the_directory(tmp_path: Path) -> None:
