@@ -43,6 +43,7 @@ from kvshim.node.startup.recovery import (
 )
 from kvshim.node.startup.recovery_checks import inspect_member, is_sole_member, refuse_if_behind
 from kvshim.node.startup.recovery_plan import RecoveryPlan
+from kvshim.node.startup.second_writer import refuse_beside_quorum
 from kvshim.node.startup.start_check import recover_command
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
@@ -68,7 +69,7 @@ from kvshim.store.backend.member_file import MEMBER_NAME
     " compromised.",
 )
 @click.option(
-    ACCEPT_LOSS, is_flag=True, help="Recover even if a member or the backups have newer data."
+    ACCEPT_LOSS, is_flag=True, help="Recover even if newer data exists, or the cluster still runs."
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def run(
@@ -113,6 +114,7 @@ def run(
             raise RecoverError(with_advice(found, compared))
         if not accept_data_loss:
             refuse_if_behind(compared)
+            refuse_beside_quorum(compared, ACCEPT_LOSS)
         for clause in compared.unchecked:
             say(f"Warning: {clause}.")
         if is_sole_member(facts, found) and not new_ca:

@@ -73,6 +73,7 @@ from kvshim.node.startup.restored_member import (
     restore,
 )
 from kvshim.node.startup.restored_peers import needs_own_ca, peer_urls_by_flags
+from kvshim.node.startup.second_writer import ALLOW_RUNNING
 from kvshim.store.backend.datadir import RAFT_NAME
 
 
@@ -92,6 +93,11 @@ from kvshim.store.backend.datadir import RAFT_NAME
     is_flag=True,
     help="Replace the data of a stopped node in --data-dir. Its files are kept in"
     " <data-dir>/backups.",
+)
+@click.option(
+    ALLOW_RUNNING,
+    is_flag=True,
+    help="With --replace: restore even if the node's cluster still runs.",
 )
 @choice_options
 @click.option(
@@ -114,6 +120,7 @@ def run(
     source: str,
     data_dir: Path | None,
     replaces: bool,
+    allow_running: bool,
     choice: Choice,
     address: str,
     dry_run: bool,
@@ -166,7 +173,11 @@ def run(
         say(*start_lines(node, starts=start), *rehearsal_lines(node))
         return _start(node) if start else 0
     node = as_sole_member(given_flags(flags, data_dir, starts=start))
-    target = replacing(data_dir, say) if replaces else nullcontext(node.config.data_dir)
+    target = (
+        replacing(data_dir, say, allows_running=allow_running)
+        if replaces
+        else nullcontext(node.config.data_dir)
+    )
     if file is not None:
         with target as path:
             import_data.import_file(file, path, accepts_loss=choice.point.allow_missing)

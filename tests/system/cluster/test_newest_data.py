@@ -268,6 +268,22 @@ def test_stale_survivor_is_sent_to_the_backups(nodes: list[Node], tmp_path: Path
 
 
 @nightly
+def test_restore_beside_a_quorum_needs_consent(nodes: list[Node], nas: Path) -> None:
+    one, two, _ = nodes
+    start(one)
+    join_all(one, [two])
+    wait_sender(one.data)
+    wait_on_nodes(lambda: count(two, b"any") == 0, two.tail)
+    two.stop_cleanly(SECONDS_MAX)
+    restore = "restore", f"--from={nas}", f"--data-dir={two.data}", "--address=127.0.0.1"
+
+    assert "--accept-data-loss" in recover(two, "--from-this-node", "--yes", code=1)
+    assert "--allow-running" in kvshim(*restore, "--replace", code=1)
+    assert not (two.data / "backups").exists()
+    kvshim(*restore, "--replace", "--allow-running")
+
+
+@nightly
 def test_member_without_a_log_is_sent_to_the_others(nodes: list[Node], tmp_path: Path) -> None:
     one, two, three = nodes
     three_with_one_behind(nodes, tmp_path)

@@ -1,0 +1,63 @@
+"""Refuses to make a new cluster in a member's directory while its old cluster still writes.
+
+Blocks. The caller has the directory locked.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final
+
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.operator.newest_data import DataComparison, End, Origin
+from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.node.startup.data_dir_facts import gather
+from kvshim.node.startup.data_survey import compare_now
+from kvshim.node.startup.local_data import read_local
+from kvshim.node.startup.offline_member import RecoverError
+from kvshim.store.backend.datadir import DataDir
+
+ALLOW_RUNNING: Final = "--allow-running"
+WATCH_SECONDS: Final = 7.0
+"""Longer than the default of --backup-send-interval."""
+
+
+def refuse_beside_quorum(compared: DataComparison, flag: str) -> None:
+    """Raise `RecoverError` if the other members can write without this one."""
+    if compared.rejoin:
+        raise _still_running(f"on {', '.join(compared.running)}", flag, compared.advice())
+
+
+def refuse_beside_writer(directory: DataDir, on_step: Callable[[str], None]) -> None:
+    """For a restore. A recovery need not watch the backups: it refuses if they are ahead at all."""
+    try:
+        local = read_local(gather(directory))
+    except (KvshimError, OSError):
+        return  # a restore is the remedy for an unreadable directory
+    if all(each.id == local.member_id for each in local.members):
+        return
+    setup = NodeSetup.recorded(directory.path)
+    compared = compare_now(local, setup)
+    refuse_beside_quorum(compared, ALLOW_RUNNING)
+    before = _end_of_backups(compared)
+    if before is None or (local.end is not None and before <= local.end):
+        return
+    on_step(f"Checking for {WATCH_SECONDS:g} seconds that the old cluster has stopped.")
+    time.sleep(WATCH_SECONDS)
+    after = _end_of_backups(compare_now(local, setup))
+    if after is not None and after > before:
+        advice = "restore network connectivity, and start this node"
+        raise _still_running("and sending backups", ALLOW_RUNNING, advice)
+
+
+def _end_of_backups(compared: DataComparison) -> End | None:
+    backups = (each for each in compared.candidates if each.origin is Origin.BACKUPS)
+    return next((each.end for each in backups if not each.is_fork), None)
+
+
+def _still_running(sign: str, flag: str, advice: str) -> RecoverError:
+    return RecoverError(
+        f"this node's cluster is still running {sign}, so nothing was changed. To replace it, "
+        f"stop all its members first, or pass {flag} to run two clusters; otherwise {advice}"
+    )
