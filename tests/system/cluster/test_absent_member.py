@@ -136,6 +136,8 @@ def retire(voter: Node, successor: Node) -> None:
     command("roles", "--standbys=2", f"--data-dir={voter.data}")
     join_and_write(successor, voter)
     wait_on_nodes(lambda: roles.served_by(successor) != roles.served_by(voter), successor.tail)
+    # Only a write through its own log shows that it is connected in both directions.
+    wait_on_nodes(lambda: roles.put(successor, b"role", b"standby"), successor.tail)
     command("remove-node", voter.name, f"--data-dir={voter.data}")
     assert voter.wait_exit(FIND_SECONDS_MAX) == 0
 
