@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -40,6 +40,7 @@ from raft.interface import LogError
 from raft.storage.log_reader import marks_in
 
 SECONDS_MAX: Final = 5.0
+CLOSE_SECONDS_MAX: Final = 1.0
 
 
 def advised(finding: DataLost, data_dir: DataDir, config: Config) -> DataLost:
@@ -73,7 +74,10 @@ def compare_now(local: LocalData, setup: NodeSetup) -> DataComparison:
             except Exception as error:
                 result.set_exception(error)
 
-    start_thread(run, "survey")
+    thread = start_thread(run, "survey")
+    wait([result])
+    # Closing the loop starts a thread, which can crash Python 3.11.2 if that is already exiting.
+    thread.join(CLOSE_SECONDS_MAX)
     return result.result()
 
 
