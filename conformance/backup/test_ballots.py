@@ -42,16 +42,27 @@ async def test_simultaneous_claims_never_both_win(kind, url, races):
         assert winners == {1: races}
 
 
-@pytest.mark.parametrize("lost", [b"/claim ", b"/ticket-2 "])
+@pytest.mark.parametrize("kind", ["gofakes3"])
+async def test_claim_reads_back_a_void_whose_answer_was_lost(kind, url, server, set_variables):
+    await issued(await box_at(url))
+    async with relay_to(server(kind).port) as relay:
+        set_variables(server(kind).variables(relay.port))
+        box = await box_at(url)
+        relay.set_fault(ConnectionFault(cut_answer_to=b"/ticket-2 "))
+        assert await claim_as(1, box) is BallotState.CLAIMED
+        assert relay.is_answer_cut
+        assert await claim_as(2, box) is BallotState.LOST
+
+
 @pytest.mark.parametrize("kind", ["gofakes3"])
 async def test_claim_fails_at_a_lost_answer_and_wins_the_next_time(
-    kind, url, lost, server, set_variables
+    kind, url, server, set_variables
 ):
     await issued(await box_at(url))
     async with relay_to(server(kind).port) as relay:
         set_variables(server(kind).variables(relay.port))
         box = await box_at(url)
-        relay.set_fault(ConnectionFault(cut_answer_to=lost))
+        relay.set_fault(ConnectionFault(cut_answer_to=b"/claim "))
         with pytest.raises(DestinationError):
             await claim_as(1, box)
         assert await claim_as(1, box) is BallotState.CLAIMED
