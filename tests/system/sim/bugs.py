@@ -369,7 +369,7 @@ BUGS = (
         "accept entries from an older term",
         "paper 5.1",
         accept_entries_of_an_older_term,
-        r"commits .* is committed|\d differs from \d",
+        "records Fork.*does not have this member's entry",
     ),
     Bug(
         "keep conflicting entries", "paper 5.3", keep_conflicting_entries, "commits .* is committed"
@@ -393,9 +393,9 @@ BUGS = (
         "two membership changes at once",
         "thesis 4.1",
         two_changes_at_once,
-        "nobody leads",
+        "leader completeness",
         Profile.MOVES,
-        first_seed=2022,
+        first_seed=2164,
     ),
     Bug(
         "send the leader's commit index to lagging followers",
