@@ -38,6 +38,7 @@ from kvshim.config.environment import CONFIG_FILE_VARIABLE, as_flags
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.normalize import expand_path
 from kvshim.config.service_variables import (
+    SERVICE_BACKUP_DIR,
     SERVICE_DATA_DIR,
     VARIABLES,
     service_data_dir,
@@ -219,6 +220,7 @@ def install(flags: Sequence[str], data_dir: Path) -> None:
     before = systemd.ServiceState.now()
     try:
         texts |= share_url_files(texts, USER, _service_may_read)
+        _make_local_backup_folder(texts.get("backup-to", ""), user)
         systemd.stop()
         systemd.write_unit()
         systemd.write(systemd.DROP_IN, "".join(drop_in))
@@ -260,6 +262,14 @@ def install(flags: Sequence[str], data_dir: Path) -> None:
         say(f"Warning: {failure}; correct that, then run kvshim install-service", file=sys.stderr)
     if _lacks_backups(flags, data_dir):
         say(BACKUP_ADVICE)
+
+
+def _make_local_backup_folder(backup_to: str, user: str) -> None:
+    """A joining node inherits only the flag. Any other folder may be on an unmounted share."""
+    folder = Path(backup_to.removeprefix("file://"))
+    if folder == SERVICE_BACKUP_DIR and not os.path.lexists(folder):
+        folder.mkdir(mode=0o700, parents=True)
+        shutil.chown(folder, user)
 
 
 def _lacks_backups(flags: Sequence[str], data_dir: Path) -> bool:

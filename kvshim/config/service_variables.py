@@ -17,6 +17,9 @@ VARIABLES: Final = Path("/etc/default/kvshim")
 SERVICE_DATA_DIR: Final = Path("/var/lib/kvshim")
 """The unit's data directory, unless the variables name another one."""
 
+SERVICE_BACKUP_DIR: Final = Path("/var/backups/kvshim")
+"""The backup folder that a migration uses by default. Each machine has its own."""
+
 _ASSIGNMENT: Final = re.compile(r"\s*(\w+)\s*=")
 _PLAIN: Final = re.compile(r"[\w@%+=:,./\[\]-]*", re.ASCII)
 _ESCAPED: Final = re.compile(r'["\\$`]')

@@ -17,7 +17,12 @@ from kvshim.base.progress import Progress
 from kvshim.base.text import shell
 from kvshim.config.model import QUOTA_BYTES_DEFAULT
 from kvshim.config.own_host import is_own_host
-from kvshim.config.service_variables import SERVICE_DATA_DIR, VARIABLES, service_variables
+from kvshim.config.service_variables import (
+    SERVICE_BACKUP_DIR,
+    SERVICE_DATA_DIR,
+    VARIABLES,
+    service_variables,
+)
 from kvshim.migration.contents import api_server_hosts, clusters_in
 from kvshim.migration.distribution import (
     ENDPOINT,
@@ -34,7 +39,7 @@ from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.node.startup.import_staging import StagingError, check_unoccupied
 from kvshim.store.backend.disk_reserve import require_space
 
-LOCAL_BACKUPS: Final = "/var/backups/kvshim"
+LOCAL_BACKUPS: Final = str(SERVICE_BACKUP_DIR)
 
 _COPIES_ON_DISK: Final = 3
 """The store, the source's snapshot or a backup's copy, and that backup's verification."""

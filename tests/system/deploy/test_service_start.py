@@ -85,6 +85,16 @@ def test_slow_single_node_is_waited_for_and_gets_the_guard(manager: Systemd, cap
     assert manager.variables()[GUARD] == "existing"
 
 
+def test_only_the_local_backup_folder_is_created(manager: Systemd, tmp_path, monkeypatch) -> None:
+    local, share = tmp_path / "backups/kvshim", tmp_path / "unmounted"
+    monkeypatch.setattr(service, "SERVICE_BACKUP_DIR", local)
+    monkeypatch.setattr(systemd, "wait_until_ready", lambda _seconds: True)
+    for folder in (share, local, local):
+        manager.install(f"--backup-to={folder}")
+    assert local.stat().st_mode & 0o777 == 0o700
+    assert not share.exists()
+
+
 def test_start_that_does_not_end_is_no_success(manager: Systemd, monkeypatch) -> None:
     manager.delay = 1000
     monkeypatch.setattr(service, "START_SECONDS_MAX", 0.1)
