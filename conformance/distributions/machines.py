@@ -11,24 +11,13 @@ from pathlib import Path
 
 import psutil
 
-from conformance.distributions.stand_ins import CERT, K0S, K3S, KEY, SNAP
+from conformance.distributions.stand_ins import CERT, K3S, KEY, KUBECONFIG, SNAP
 from tests.support.datastore import REPOSITORY
-from tests.support.distributions import k0s_files, k3s_files, microk8s_files
+from tests.support.distributions import SECRET, k3s_files, microk8s_files
 from tests.support.program import KVSHIM
 
 ENVIRONMENT = {"PATH": "/run/lab/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
 COMMAND_SECONDS_MAX = 400
-KUBECONFIG = {
-    "clusters": [
-        {
-            "name": "lab",
-            "cluster": {"server": "https://127.0.0.1:6443", "certificate-authority": CERT},
-        }
-    ],
-    "users": [{"name": "lab", "user": {"client-certificate": CERT, "client-key": KEY}}],
-    "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": "lab"}}],
-    "current-context": "lab",
-}
 
 
 @dataclass
@@ -36,6 +25,10 @@ class Machine:
     address: str
     enter: Sequence[str]
     distribution: str = ""
+
+    @property
+    def name(self) -> str:
+        return self.address.replace("192.0.2.", "node-")
 
     def run(self, script: str, stdin: str = "", code: int = 0) -> str:
         """Run bash as root, up to the first failure. Returns all output."""
@@ -69,19 +62,13 @@ class Machine:
     def install_k3s(self, *flags: str) -> None:
         tls = [K3S / "tls/etcd" / name for name in ("server-ca", "client")]
         self._install("k3s", k3s_files(*flags), K3S / "cred/admin.kubeconfig", tls)
+        self.run(f"cd {K3S}; echo {SECRET} > token; chmod 700 . cred tls; chmod 600 token cred/*")
         self.run("mkdir -p /etc/rancher/k3s; systemctl enable --now k3s")
 
     def install_k0s(self, *flags: str) -> None:
         """As `k0s install controller`, this does not start it."""
-        names = ("etcd/ca", "etcd/server", "etcd/peer", "apiserver-etcd-client", "server")
-        tls = [K0S / "pki" / name for name in names]
-        self._install("k0s", k0s_files(*flags), K0S / "pki/admin.conf", tls)
-        self.run(f"""
-            for user in etcd kube-apiserver; do id $user || useradd --system $user; done
-            cd {K0S}; chown kube-apiserver pki/*.key; chown etcd pki/etcd/*.key
-            ln -s /run/lab/bin bin
-            systemctl enable k0scontroller
-        """)
+        self.distribution = "k0s"
+        self.run(shlex.join(["k0s", "install", "controller", *flags]))
 
     def install_microk8s(self) -> None:
         tls = [SNAP / "certs/ca", SNAP / "var/kubernetes/backend/cluster"]

@@ -1,8 +1,9 @@
-"""Stand-ins for systemctl, systemd-run, journalctl and snap, on the machines of `boot.sh`.
+"""Stand-ins for systemctl, systemd-run, journalctl, snap and apt, on the machines of `boot.sh`.
 
 They run a unit's command with its environment and user. They have no sandbox, order or restarts.
 """
 
+import argparse
 import os
 import pwd
 import select
@@ -18,11 +19,11 @@ from pathlib import Path
 UNITS, RUNNING, ENABLED = Path("/etc/systemd/system"), Path("/run/units"), Path("/etc/enabled")
 
 
-def as_user(name: str) -> list[str]:
-    """The prefix of a command. It stays root's if only root can read the checkout."""
+def as_user(name: str, group: str | None = None) -> list[str]:
+    """The prefix of a command. Without `env`, root's capabilities would still open the program."""
     user = pwd.getpwnam(name)
-    ids = [f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups"]
-    return ["setpriv", *ids] if Path("/run/lab/others-can-run").exists() else []
+    ids = [f"--reuid={user.pw_uid}", f"--regid={group or user.pw_gid}", "--clear-groups"]
+    return ["setpriv", *ids, "env"]
 
 
 def signal_unit(unit: str, number: int = 0) -> bool:
@@ -107,9 +108,24 @@ def systemctl(*arguments: str) -> bool:
     return True
 
 
-def systemd_run(_collect: str, unit: str, user: str, *command: str) -> bool:
-    spawn(unit.removeprefix("--unit="), [*as_user(user.removeprefix("--uid=")), *command], {})
+def systemd_run(*arguments: str) -> bool:
+    """Like the real one, it succeeds even if the program cannot run."""
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--collect", action="store_true")
+    for name in ("--unit", "--uid", "--gid"):
+        parser.add_argument(name)
+    parser.add_argument("command", nargs=argparse.REMAINDER)
+    given = parser.parse_args(arguments)
+    spawn(given.unit, [*as_user(given.uid, given.gid), *given.command], {})
     return True
+
+
+def apt(_install: str, package: str) -> bool:
+    """A package is a link to a release's sources. Any other name stands for this checkout."""
+    release = Path("/run/lab/release")
+    release.unlink(missing_ok=True)
+    release.symlink_to(Path(package).resolve())
+    return systemctl("restart", "kvshim")
 
 
 def journalctl(_flag: str, unit: str, *_others: str) -> bool:

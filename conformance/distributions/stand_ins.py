@@ -6,6 +6,7 @@ kine or etcd. kine stands in for k8s-dqlite. They share no code with kvshim.migr
 
 import argparse
 import io
+import json
 import os
 import socket
 import subprocess
@@ -18,6 +19,7 @@ from pathlib import Path
 import yaml
 
 from conformance.distributions.service_managers import as_user
+from tests.support.distributions import k0s_files
 
 K3S, K0S = Path("/var/lib/rancher/k3s/server"), Path("/var/lib/k0s")
 SNAP = Path("/var/snap/microk8s/current")
@@ -27,10 +29,25 @@ ADDRESS = NAME.replace("node-", "192.0.2.")
 PEER = f"https://{ADDRESS}:2380"
 LOCAL = "https://127.0.0.1:2379"
 CERT, KEY = "/etc/lab.crt", "/etc/lab.key"
+KUBECONFIG = {
+    "clusters": [
+        {
+            "name": "lab",
+            "cluster": {"server": "https://127.0.0.1:6443", "certificate-authority": CERT},
+        }
+    ],
+    "users": [{"name": "lab", "user": {"client-certificate": CERT, "client-key": KEY}}],
+    "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": "lab"}}],
+    "current-context": "lab",
+}
 
 
 def run(*command: str | Path) -> str:
     return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def bash(script: str) -> None:
+    run("bash", "-ec", script)
 
 
 def become(*command: str) -> None:
@@ -44,7 +61,7 @@ def kubectl(config: Path, arguments: Sequence[str]) -> None:
 def api_server(flags: Sequence[str], user: str = "root") -> None:
     os.environ["GOGC"] = "600"  # starts with less CPU
     become(
-        *(*as_user(user), "kube-apiserver", *flags, f"--advertise-address={ADDRESS}"),
+        *(*as_user(user, "0"), "kube-apiserver", *flags, f"--advertise-address={ADDRESS}"),
         *(f"--client-ca-file={CERT}", f"--tls-cert-file={CERT}", f"--tls-private-key-file={KEY}"),
         *(f"--service-account-key-file={KEY}", f"--service-account-signing-key-file={KEY}"),
         *("--service-account-issuer=https://lab", "--service-cluster-ip-range=10.96.0.0/16"),
@@ -56,13 +73,13 @@ def etcd_flags(url: str, *files: str | None) -> list[str]:
     return [f"--etcd-{name}={value}" for name, value in named if value]
 
 
-def start_kine(database: str | Path, listen: Path = Path("/run/kine.sock")) -> list[str]:
+def start_kine(database: str | Path, listen: Path, user: str = "root") -> list[str]:
     if isinstance(database, Path):
         database.parent.mkdir(mode=0o700, exist_ok=True)
         database = f"sqlite://{database}?_journal=WAL&_busy_timeout=30000&_txlock=immediate"
     listen.unlink(missing_ok=True)
     flags = [f"--endpoint={database}", f"--listen-address=unix://{listen}"]
-    subprocess.Popen(["kine", *flags, "--metrics-bind-address=0"])
+    subprocess.Popen([*as_user(user, "0"), "kine", *flags, "--metrics-bind-address=0"])
     while not listen.exists():
         time.sleep(0.05)
     return etcd_flags(f"unix://{listen}")
@@ -87,7 +104,7 @@ def start_etcd(data: Path, user: str = "root", server: str = "") -> list[str]:
     flags += [f"--listen-client-urls={LOCAL}", f"--advertise-client-urls={LOCAL}"]
     for flag in (f"trusted-ca-file={CERT}", f"cert-file={CERT}", f"key-file={KEY}"):
         flags += [f"--{flag}", f"--peer-{flag}"]
-    subprocess.Popen([*as_user(user), "etcd", *flags, f"--listen-peer-urls={PEER}"])
+    subprocess.Popen([*as_user(user, "0"), "etcd", *flags, f"--listen-peer-urls={PEER}"])
     return etcd_flags(LOCAL, CERT, CERT, KEY)
 
 
@@ -114,7 +131,10 @@ def k3s(command: str, *arguments: str) -> None:
     given, data = k3s_settings(arguments), K3S / "db/etcd"
     url = given.datastore_endpoint or ""
     assert not (url and given.disable_apiserver)
+    # K3s makes this folder whatever its store is.
+    bash(f"umask 077; mkdir -p {data}; echo {NAME} > {data}/name")
     if given.cluster_reset:
+        data.rename(f"{data}-old-{time.time_ns()}")
         assert not any((url, given.server, given.etcd_s3))
         run("etcdutl", "snapshot", "restore", given.cluster_reset_restore_path, *member_flags(data))
         return
@@ -124,7 +144,7 @@ def k3s(command: str, *arguments: str) -> None:
         files = (given.datastore_cafile, given.datastore_certfile, given.datastore_keyfile)
         flags = etcd_flags(url, *files)
     else:
-        flags = start_kine(url or K3S / "db/state.db")
+        flags = start_kine(url or K3S / "db/state.db", K3S / "kine.sock")
     if not given.disable_apiserver:
         api_server(flags)
 
@@ -132,20 +152,64 @@ def k3s(command: str, *arguments: str) -> None:
 def k0s(command: str, *arguments: str) -> None:
     if command == "kubectl":
         kubectl(K0S / "pki/admin.conf", arguments)
+    elif command == "controller":
+        k0s_controller(arguments)
+    elif command == "install":
+        for path, text in k0s_files(*arguments[1:]).items():
+            with Path("/", path).open("x") as unit:
+                unit.write(text)
+        bash("for user in etcd kube-apiserver; do id $user || useradd --system $user; done")
+        run("systemctl", "enable", "k0scontroller")
+    elif command == "token":
+        run("k0s", "kubectl", "get", "--raw=/readyz")
+        print(ADDRESS)
+    elif command == "reset":
+        assert not Path("/run/units/k0scontroller").exists()
+        bash(f"rm -r {K0S} /etc/systemd/system/k0scontroller.service")
+    else:
+        assert command == "config"
+
+
+def k0s_certificate(name: str, user: str) -> None:
+    """k0s keeps a certificate that it finds, unless it has issued it."""
+    path = K0S / "pki" / name
+    if not path.with_suffix(".crt").exists():
+        bash(f"install -m 644 {CERT} {path}.crt; install -m 640 {KEY} {path}.key")
+    bash(f"chown {user} {path}.{{crt,key}}")
+
+
+def k0s_controller(arguments: Sequence[str]) -> None:
+    """Each component has its own user, and root's group."""
     file = Path("/etc/k0s/k0s.yaml")
     spec = (file.exists() and yaml.safe_load(file.read_text())["spec"]) or {}
     storage = spec.get("storage") or {"type": "kine" if "--single=true" in arguments else "etcd"}
-    if command == "config":
-        return
+    client = [f"{K0S}/pki/apiserver-etcd-client.{suffix}" for suffix in ("crt", "key")]
+    bash(f"""
+        install -d -m 755 {K0S}/{{,bin}}; cd {K0S}; install -d -m 751 pki
+        install -m 600 <(echo '{json.dumps(KUBECONFIG)}') pki/admin.conf
+    """)
+    k0s_certificate("server", "kube-apiserver")
+    if storage["type"] == "etcd":
+        bash(f"""
+            cd {K0S}; install -d -o etcd -m 700 etcd; install -d -o etcd -m 711 pki/etcd
+            install -m 750 /run/lab/bin/etcd bin/etcd
+        """)
     if storage["type"] == "kine":
-        flags = start_kine(K0S / "db/state.db")
-        run("chown", "kube-apiserver", "/run/kine.sock")
+        bash(f"install -d -o kube-apiserver -m 750 {K0S}/db /run/kine")
+        flags = start_kine(K0S / "db/state.db", Path("/run/kine/kine.sock"), "kube-apiserver")
     elif cluster := (storage.get("etcd") or {}).get("externalCluster"):
         files = map(cluster.get, ("caFile", "clientCertFile", "clientKeyFile"))
         flags = etcd_flags(",".join(cluster["endpoints"]), *files)
         flags.append(f"--etcd-prefix={cluster['etcdPrefix']}")
     else:
-        flags = start_etcd(K0S / "etcd", "etcd", "" if NAME == "node-1" else "192.0.2.1")
+        for name in ("ca", "server", "peer"):
+            k0s_certificate(f"etcd/{name}", "etcd")
+        k0s_certificate("apiserver-etcd-client", "kube-apiserver")
+        token = dict(word.partition("=")[::2] for word in arguments).get("--token-file")
+        start_etcd(K0S / "etcd", "etcd", Path(token).read_text().strip() if token else "")
+        flags = etcd_flags(LOCAL, CERT, *client)
+    if storage["type"] == "etcd" and "--enable-metrics-scraper" in arguments:
+        run("cat", *client)
     api_server(flags, "kube-apiserver")
 
 

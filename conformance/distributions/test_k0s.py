@@ -22,8 +22,11 @@ def test_two_controllers_move_from_etcd_and_back(boot):
     first, second = controllers = boot(2)
     for machine in controllers:
         machine.write(CONFIG, K0S_CONFIG)
-        machine.install_k0s(f"--config={CONFIG}")
-        restart(machine)
+    first.install_k0s(f"--config={CONFIG}")
+    restart(first)
+    second.write("/etc/k0s/token", first.run("k0s token create --role=controller"))
+    second.install_k0s(f"--config={CONFIG}", "--token-file=/etc/k0s/token")
+    restart(second)
     first.kubectl("create configmap before")
     plan = PrintedPlan(controllers)
 

@@ -170,7 +170,7 @@ class K0s(Distribution):
         common = self._from("etcd", etcd, etcd.member_hosts(self.unit), data)
         lines = [
             "systemd-run --collect --unit=k0s-old-etcd",
-            f'--uid="$(stat -c %U {shell(data)})"',
+            f'--uid="$(stat -c %U {shell(data)})" --gid=0',
             shell(self._data / "bin/etcd", f"--data-dir={data}"),
             '--name="$(hostname)" --initial-cluster-state=existing',
             f"--{{listen,advertise}}-client-urls={ENDPOINT}",
