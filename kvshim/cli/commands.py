@@ -82,6 +82,11 @@ GROUPS: Final = {
             "kvshim certs client --into /etc/kubernetes/pki/kvshim",
             "kvshim certs client --into alice --name alice --days 90",
         )),
+        CliCommand("certs install", "cluster.install_cert",
+                   "Renew the certificate of K3s, k0s or MicroK8s", (
+            "kvshim certs install",
+            "kvshim certs install --from /root/client",
+        )),
         CliCommand("notify", "cluster.notify", "Test notifications", (
             "kvshim notify test",
         )),

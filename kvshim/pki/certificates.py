@@ -193,6 +193,13 @@ def fingerprint(certificate_der: bytes) -> str:
     return hashlib.sha256(certificate_der).hexdigest()
 
 
+def is_issued_by_kvshim(certificate_der: bytes) -> bool:
+    """Whether it names a CA of any kvshim cluster as its issuer. This verifies nothing."""
+    issuer = _load_certificate(certificate_der).issuer
+    names = issuer.get_attributes_for_oid(oid.NameOID.ORGANIZATION_NAME)
+    return [name.value for name in names] == ["kvshim"]
+
+
 def inspect(certificate_der: bytes) -> CertificateInfo:
     """Parse a certificate. Raises `PkiError`."""
     certificate = _load_certificate(certificate_der)

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import ssl
+import stat
 import time
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvshim.base.errors import os_errors_as
-from kvshim.base.files import write_atomically
+from kvshim.base.files import create_private, rename_durably, sync_file
 from kvshim.pki.certificates import PkiError, key_pem, new_key
 from kvshim.pki.client_ca import ClientAuthority
 from kvshim.pki.files import Pki, certificate_in
@@ -19,6 +21,17 @@ _CA: Final = "ca.crt"
 _CERTIFICATE: Final = "client.crt"
 _KEY: Final = "client.key"
 FILE_NAMES: Final = (_CA, _CERTIFICATE, _KEY)
+_KEY_MODE_MAX: Final = 0o660
+
+
+class ClientFiles(NamedTuple):
+    ca: Path
+    certificate: Path
+    key: Path
+
+    @classmethod
+    def in_folder(cls, folder: Path) -> ClientFiles:
+        return cls(folder / _CA, folder / _CERTIFICATE, folder / _KEY)
 
 
 def issue_into(folder: Path, pki: Pki, authority: ClientAuthority, name: str, days: int) -> bytes:
@@ -30,9 +43,22 @@ def issue_into(folder: Path, pki: Pki, authority: ClientAuthority, name: str, da
     )
     if not (folder / _CA).exists():  # written first: a later run recognizes the folder by it
         _write(folder / _CA, ssl.DER_cert_to_PEM_cert(pki.ca_certificate()).encode())
-    _write(folder / _KEY, key_pem(key))
+    _write(folder / _KEY, key_pem(key), _KEY_MODE_MAX)
     _write(folder / _CERTIFICATE, ssl.DER_cert_to_PEM_cert(certificate).encode())
     return certificate
+
+
+def copy_over(new: ClientFiles, old: ClientFiles) -> None:
+    """Replace a client's files. Raises `PkiError`."""
+    if len(set(old)) < len(old):
+        raise PkiError(
+            f"cannot replace {old.certificate}: CA, certificate and key need a file each"
+        )
+    with os_errors_as(PkiError, f"cannot read {new.key.parent}"):
+        ca, certificate, key = (path.read_bytes() for path in new)
+    _write(old.ca, ca)
+    _write(old.key, key, _KEY_MODE_MAX)
+    _write(old.certificate, certificate)
 
 
 def _check_folder(folder: Path, pki: Pki) -> None:
@@ -49,7 +75,24 @@ def _check_folder(folder: Path, pki: Pki) -> None:
     )
 
 
-def _write(path: Path, data: bytes) -> None:
+def _write(path: Path, data: bytes, mode_max: int = 0o664) -> None:
+    """A new file is private. A replaced one keeps its readers: k0s's API server is not root."""
+    draft = path.with_name(f"{path.name}.tmp")
     with os_errors_as(PkiError, f"cannot write {path}"):
         path.parent.mkdir(parents=True, exist_ok=True)
-        write_atomically(path, data)
+        with create_private(draft) as file:
+            with suppress(FileNotFoundError, PermissionError):  # only root gives files away
+                _copy_access(path.stat(), file.fileno(), mode_max)
+            file.write(data)
+            file.flush()
+            sync_file(file.fileno())
+        rename_durably(draft, path)
+
+
+def _copy_access(old: os.stat_result, fd: int, mode_max: int) -> None:
+    """Changes only what differs, since file systems without owners and modes refuse the calls."""
+    new = os.fstat(fd)
+    if (old.st_uid, old.st_gid) != (new.st_uid, new.st_gid):
+        os.fchown(fd, old.st_uid, old.st_gid)
+    if old.st_mode != new.st_mode:
+        os.fchmod(fd, stat.S_IMODE(old.st_mode) & mode_max)

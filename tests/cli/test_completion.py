@@ -25,7 +25,7 @@ CASES = {
     "kvshim join host:2380 --failure": {"--failure-domain"},
     "kvshim help fl": {"flags"},
     "kvshim help backup v": {"verify"},
-    "kvshim help certs ": {"client"},
+    "kvshim help certs ": {"client", "install"},
 }
 
 BASH = """

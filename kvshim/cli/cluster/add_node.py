@@ -17,6 +17,7 @@ from kvshim.cli.admin_options import (
     data_dir_to_change,
     node_at,
 )
+from kvshim.cli.distributions import added_node_lines
 from kvshim.cli.output import say
 from kvshim.config.url import is_local
 
@@ -63,6 +64,9 @@ def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
     if replace:
         where = "on the replacing machine, with --install-service or the node's usual flags"
     _hint(f"Run it {where}. The token can be used once, within {minutes} minutes.")
+    if not renew:
+        for line in added_node_lines(data_dir):
+            _hint(line)
     if is_local(answer.address):
         _hint(
             f"{answer.address} is reachable only from this machine: to join other machines,"

@@ -1,7 +1,7 @@
 """`kvshim certs`: shows the cluster's certificates on this node and their expiry.
 
-The command reads only files, so the node need not run. `kvshim certs client` is a separate command,
-in `client_cert`.
+The command reads only files, so the node need not run. Its subcommands are in `client_cert` and
+`install_cert`.
 """
 
 from __future__ import annotations
@@ -48,6 +48,10 @@ def run(arguments: Sequence[str]) -> int:
         from kvshim.cli.cluster import client_cert
 
         return client_cert.run(arguments[1:])
+    if arguments[:1] == ["install"]:
+        from kvshim.cli.cluster import install_cert
+
+        return install_cert.run(arguments[1:])
     return run_command(_certs, arguments)
 
 

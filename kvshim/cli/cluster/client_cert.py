@@ -7,6 +7,7 @@ addresses on which clients reach the members.
 from __future__ import annotations
 
 import json
+import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -25,6 +26,7 @@ from kvshim.cli.admin_options import (
     node_at,
 )
 from kvshim.cli.cluster.missing_certs import why_none
+from kvshim.cli.distributions import unread_folder_lines
 from kvshim.cli.output import say
 from kvshim.pki.certificates import PkiError, inspect
 from kvshim.pki.client_ca import CLIENT_VALIDITY, ClientAuthority
@@ -33,6 +35,7 @@ from kvshim.pki.clock import is_set
 from kvshim.pki.files import Pki
 
 _PLACEHOLDER_URL: Final = "https://HOST:2379"
+_API_SERVER: Final = "kube-apiserver"
 _DAYS_MAX: Final = 20 * 365
 _ASK_SECONDS_MAX: Final = 5.0
 
@@ -49,7 +52,7 @@ _ASK_SECONDS_MAX: Final = 5.0
 @click.option(
     "--name",
     metavar="NAME",
-    default="kube-apiserver",
+    default=_API_SERVER,
     show_default=True,
     help="Common name of the certificate; with authentication enabled, the user name.",
 )
@@ -65,7 +68,7 @@ def run(folder: Path, name: str, days: int, data_dir: Path) -> None:
     """Issue a certificate for a client of nodes that run with --client-tls. Run this on a voter.
 
     Writes ca.crt, client.crt and client.key, and prints the settings for an API server. Run it
-    again to renew the certificate.
+    again to renew the certificate; the files keep their owners.
     """
     pki = Pki.of(data_dir_to_change(data_dir))
     authority = _authority(pki, data_dir)
@@ -79,6 +82,9 @@ def run(folder: Path, name: str, days: int, data_dir: Path) -> None:
     say(*_settings(folder, servers or [_PLACEHOLDER_URL]))
     if not servers:
         say("", "Replace HOST with a node that has --client-tls and an https:// client URL.")
+    if name == _API_SERVER:
+        for line in unread_folder_lines(data_dir, folder):
+            say(line, file=sys.stderr)
 
 
 def _authority(pki: Pki, data_dir: Path) -> ClientAuthority:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import click
 
 from kvshim.admin.calls import REMOVE_NODE, MemberRequest, RemoveNodeReply
 from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change, node_at
+from kvshim.cli.distributions import removed_node_lines
 from kvshim.cli.output import say
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.store.backend.member_file import read_member
@@ -33,3 +35,5 @@ def run(member: str, data_dir: Path) -> None:
         answer = RemoveNodeReply(note.member_id, "")
     name = f" ({answer.name})" if answer.name else ""
     say(f"Removed member {answer.id:x}{name}.")
+    for line in removed_node_lines(data_dir):
+        say(line, file=sys.stderr)

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress, no_progress
 from kvshim.base.text import format_size
 from kvshim.cli.admin_options import (
@@ -23,6 +22,7 @@ from kvshim.cli.admin_options import (
     data_dir_to_read,
     run_command,
 )
+from kvshim.cli.distributions import distribution_option, installed_distribution
 from kvshim.cli.output import LABELS, Style, say, table
 from kvshim.cli.progress import PassingBars
 from kvshim.config.backup_url import absolute_destination, check_backup_url
@@ -33,12 +33,6 @@ if TYPE_CHECKING:  # the library loads grpc, which help and completion do not ne
 
 _WIDTH: Final = 80
 _MARKS: Final = {"^OK": Style.GREEN, "^FAILED": Style.RED, "^SKIPPED": Style.YELLOW}
-
-_distribution_option = click.option(
-    "--distribution",
-    type=click.Choice(["k3s", "k0s", "microk8s"], case_sensitive=False),
-    help="The distribution to use, if several are installed.",
-)
 
 
 def run(arguments: Sequence[str]) -> int:
@@ -60,7 +54,7 @@ def _migrate() -> None:
     metavar="URL",
     help="Folder or object store for kvshim's backups. Default: /var/backups/kvshim.",
 )
-@_distribution_option
+@distribution_option
 def _plan(backup_to: str | None, distribution: str | None) -> None:
     """Print the commands that move this cluster to kvshim, and the way back. Changes nothing.
 
@@ -74,7 +68,7 @@ def _plan(backup_to: str | None, distribution: str | None) -> None:
         check_backup_url(backup_to)
     except ValueError as error:
         raise CommandUsageError(f"invalid --backup-to: {error}") from None
-    found = _find(distribution)
+    found = installed_distribution(distribution)
     with _progress() as bars:
         plan = make_plan(found, backup_to, bars)
     styles = {**LABELS, r"^B?\d+\.|^The (move|way back)$": Style.BOLD}
@@ -83,7 +77,7 @@ def _plan(backup_to: str | None, distribution: str | None) -> None:
 
 @_migrate.command("check")
 @data_dir_option
-@_distribution_option
+@distribution_option
 def _check(data_dir: Path, distribution: str | None) -> int:
     """Check that the move to kvshim is complete. Run this on every control plane node.
 
@@ -92,7 +86,7 @@ def _check(data_dir: Path, distribution: str | None) -> int:
     """
     from kvshim.migration.check import CheckMark, check_migration
 
-    found, marks = _find(distribution), Counter[CheckMark]()
+    found, marks = installed_distribution(distribution), Counter[CheckMark]()
     with _progress() as bars:
         for name, line in check_migration(found, data_dir_to_read(data_dir), bars):
             marks[line.mark] += 1
@@ -111,14 +105,6 @@ def _check(data_dir: Path, distribution: str | None) -> int:
 
 def _progress() -> AbstractContextManager[Progress]:
     return closing(PassingBars()) if sys.stderr.isatty() else nullcontext(no_progress)
-
-
-def _find(chosen: str | None) -> Distribution:
-    from kvshim.migration.detection import find_distribution
-
-    if os.geteuid() != 0:
-        raise KvshimError("only root can read a distribution's files: run this command with sudo")
-    return find_distribution(Path("/"), chosen)
 
 
 def _facts(found: Distribution, plan: MigrationPlan) -> Iterator[str]:

@@ -25,6 +25,7 @@ from kvshim.cli.admin_options import (
     data_dir_to_change,
 )
 from kvshim.cli.backup_source import use_service_credentials
+from kvshim.cli.distributions import added_node_lines, new_certificate_lines
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
 from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, AFTER_A_PAIR, DataComparison, Origin
@@ -132,6 +133,8 @@ def run(
     if compared.is_pair or found.has_tie_breaker:
         say(*AFTER_A_PAIR)
     _print_next_steps(data_dir, has_own_ca=found.has_own_ca, others=bool(found.others))
+    if ca:
+        _print_client_steps(data_dir)
 
 
 def _if_service_lost(data_dir: Path) -> str:
@@ -158,6 +161,8 @@ def _resume(directory: DataDir, plan: RecoveryPlan, *, finishes: bool) -> None:
     say("Resuming an interrupted recovery; the new cluster is already committed.")
     finish(directory, plan, _print_wrapped)
     _print_next_steps(directory.path, has_own_ca=Pki.of(directory.path).exists())
+    if plan.new_ca:
+        _print_client_steps(directory.path)
 
 
 def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: DataComparison) -> None:
@@ -303,6 +308,7 @@ def _print_next_steps(data_dir: Path, *, has_own_ca: bool, others: bool = True) 
             "Then add each other machine: stop its node and empty its data directory, then run",
             f"  kvshim add-node --data-dir {shell(data_dir)}",
             "on this node, and run the command that it prints on that machine.",
+            *added_node_lines(data_dir),
         )
     else:
         say(
@@ -311,6 +317,10 @@ def _print_next_steps(data_dir: Path, *, has_own_ca: bool, others: bool = True) 
             "and start it with --initial-cluster-state=existing and an --initial-cluster that",
             "lists this node and the new one.",
         )
+
+
+def _print_client_steps(data_dir: Path) -> None:
+    say("With --client-tls, each client needs a new certificate.", *new_certificate_lines(data_dir))
 
 
 def _print_wrapped(line: str) -> None:

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from kvshim.base.text import shell
 from kvshim.cli import kubeadm
 from kvshim.cli.data.restore_flags import NodeFlags, client_urls
+from kvshim.cli.distributions import new_certificate_lines
 from kvshim.config.checks import same_addresses
 from kvshim.config.joiner_flags import flags_for_joiner
 from kvshim.config.url import is_local
 from kvshim.node.startup.restored_member import TOKEN_SECONDS, OldCluster, RestoredMember
 from kvshim.node.startup.restored_peers import needs_own_ca
-
-_CERTIFICATES: Final = "/etc/kubernetes/pki/kvshim"
-"""The folder that the manual uses for the API server's certificate."""
 
 
 def new_cluster_lines(made: RestoredMember) -> Iterator[str]:
@@ -110,9 +107,7 @@ def client_lines(flags: NodeFlags, old: OldCluster) -> Iterator[str]:
     if not config.client_tls.uses_cluster_ca:
         return
     yield "The cluster has a new CA, so clients are refused until they have new certificates."
-    yield "Once the node is running, rename the old certificate directory and run:"
-    yield f"  {_certs_command(flags, _CERTIFICATES)}"
-    yield "Copy the new directory to every API server, and restart them."
+    yield from new_certificate_lines(config.data_dir)
     if any(url.tls for url in before) and not any(member.shared_flags for member in old.members):
         yield (
             "If the old members ran with --cert-file, use their TLS flags instead of --client-tls:"

@@ -34,7 +34,10 @@ NAME_CHARACTERS_MAX: Final = 64
 """The limit of X.509 for a common name, which TLS libraries do not enforce."""
 
 _DAY_SECONDS: Final = 86_400
-_ADVICE: Final = "renew it and restart the client; with kubeadm, run `kubeadm certs renew all`"
+_ADVICE: Final = (
+    "renew it and restart the client; for K3s, k0s or MicroK8s run `kvshim certs install` on the"
+    " client's machine, and if kubeadm issued it, `kubeadm certs renew all`"
+)
 
 Use: TypeAlias = socket.socket | asyncio.Task[Any]
 """A certificate is in use until this connection is closed, or this call has ended."""

@@ -1,0 +1,106 @@
+"""This machine's K3s, k0s or MicroK8s, and advice that names its services and files.
+
+Advice comes from its configuration. Where that cannot be read, names are left to the user.
+kvshim.migration is imported late, because it loads grpc.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from kvshim.base.errors import KvshimError
+from kvshim.base.text import shell
+from kvshim.config.service_variables import service_data_dir
+
+if TYPE_CHECKING:
+    from kvshim.migration.distribution import Distribution
+    from kvshim.pki.client_files import ClientFiles
+
+ROOT: Final = Path("/")
+
+distribution_option = click.option(
+    "--distribution",
+    type=click.Choice(["k3s", "k0s", "microk8s"], case_sensitive=False),
+    help="The distribution to use, if several are installed.",
+)
+
+
+def installed_distribution(chosen: str | None) -> Distribution:
+    """The distribution on this machine. Raises `KvshimError`."""
+    from kvshim.migration.detection import find_distribution
+
+    if os.geteuid() != 0:
+        raise KvshimError("only root can read a distribution's files: run this command with sudo")
+    return find_distribution(ROOT, chosen)
+
+
+def new_certificate_lines(data_dir: Path) -> Iterator[str]:
+    """How API servers get certificates from a new CA."""
+    found = _served_by(data_dir)
+    if found is None or (files := _files_of(found)) is None:
+        yield "Once the node is running, issue one into a new directory DIR:"
+        yield f"  kvshim certs client {shell(f'--data-dir={data_dir.absolute()}')} --into=DIR"
+        yield "Copy the three files over those that each API server reads, and restart it."
+        return
+    yield f"On this machine, {found.name} reads {_listed(files)}."
+    yield "When all members run, replace these files. On every control plane node, run:"
+    yield f"  kvshim certs install && systemctl restart {found.unit}"
+
+
+def unread_folder_lines(data_dir: Path, folder: Path) -> Iterator[str]:
+    """A note if the API server does not read the certificate that was issued into a folder."""
+    found = _served_by(data_dir)
+    if found is None or (files := _files_of(found)) is None:
+        return
+    if files.certificate.resolve() != (folder / "client.crt").resolve():
+        yield f"Note: on this machine, {found.name} reads {_listed(files)} instead."
+        yield "To renew those, run `kvshim certs install`."
+
+
+def added_node_lines(data_dir: Path) -> Iterator[str]:
+    """What a machine needs besides the join command."""
+    if (found := _served_by(data_dir)) is not None:
+        yield (
+            f"Add --install-service to the join command. A new machine joins {found.name} only"
+            f" after that: see {found.page}."
+        )
+
+
+def removed_node_lines(data_dir: Path) -> Iterator[str]:
+    """What remains of a removed member. Its Node may have another name."""
+    if (found := _served_by(data_dir)) is not None:
+        yield f"{found.name} on that machine now has no datastore. If it still runs, stop it:"
+        yield f"  systemctl disable --now {found.unit} kvshim"
+        yield f"If it has a Node, delete that on a remaining machine ({found.page}):"
+        yield f"  {shell(*found.kubectl)} delete node NAME"
+
+
+def _served_by(data_dir: Path) -> Distribution | None:
+    """The distribution that uses the node of this data directory, if that is the service's."""
+    if data_dir.resolve() != service_data_dir().resolve():
+        return None
+    from kvshim.migration.api_server import uses_this_machine
+    from kvshim.migration.detection import find_distribution
+
+    with suppress(KvshimError, OSError):
+        if uses_this_machine(found := find_distribution(ROOT)):
+            return found
+    return None
+
+
+def _files_of(found: Distribution) -> ClientFiles | None:
+    from kvshim.migration.api_server import ApiServerCertificate
+
+    with suppress(KvshimError, OSError):
+        return ApiServerCertificate.of(found).files
+    return None
+
+
+def _listed(files: ClientFiles) -> str:
+    return f"{files.ca}, {files.certificate} and {files.key}"

@@ -1,0 +1,66 @@
+"""The API server that a distribution runs beside kvshim's service, and its client certificate."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from kvshim.base.errors import KvshimError
+from kvshim.config.own_host import is_own_host
+from kvshim.config.url import parse_url
+from kvshim.migration.distribution import Distribution, MigrationError
+from kvshim.migration.sources import StoreEndpoint
+from kvshim.pki.certificates import is_issued_by_kvshim
+from kvshim.pki.client_files import ClientFiles, copy_over
+from kvshim.pki.files import certificates_in
+
+
+@dataclass(frozen=True, slots=True)
+class ApiServerCertificate:
+    """The files from `kvshim certs client` with which an API server connects to `url`."""
+
+    url: str
+    files: ClientFiles
+
+    @classmethod
+    def of(cls, found: Distribution) -> ApiServerCertificate:
+        """Raises `KvshimError` if the API server has other files, which may have other uses."""
+        if found.external is None:
+            raise MigrationError(f"{found.name} {found.own_store}: see {found.page}")
+        login = found.external.credentials
+        if not (login.ca_file and login.cert_file and login.key_file):
+            raise MigrationError(f"{found.name} uses no client certificate: see {found.page}")
+        files = ClientFiles(login.ca_file, login.cert_file, login.key_file)
+        for path in files:
+            if not path.is_absolute() or not path.is_file():
+                raise MigrationError(
+                    f"cannot find {path}, which {found.name} reads: create it as {found.page} says"
+                )
+        for path in (files.ca, files.certificate):
+            if not all(map(is_issued_by_kvshim, certificates_in(path))):
+                raise MigrationError(
+                    f"{found.name} reads {path}, which kvshim did not issue: renew it with the"
+                    " program that did"
+                )
+        return cls(found.external.url, files)
+
+    def replace(self, new: ClientFiles) -> None:
+        """Try the new files first: they may be of another cluster. Raises `KvshimError`."""
+        try:
+            StoreEndpoint.of(self.url, *new).get("/registry/health")
+        except KvshimError as error:
+            raise MigrationError(
+                f"nothing was changed, because a read with the new certificate failed: {error};"
+                " check `kvshim status`, and that the certificate is from this cluster"
+            ) from None
+        copy_over(new, self.files)
+
+
+def uses_this_machine(found: Distribution) -> bool:
+    """Whether the distribution expects an external etcd on its own machine."""
+    if found.external is None:
+        return False
+    try:
+        url = parse_url(found.external.url)
+    except ValueError:
+        return False
+    return url.is_unix or is_own_host(url.host)
