@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvshim.base.errors import DamagedRow
 from kvshim.base.requests import Compare, Operation, Txn
 from kvshim.base.types import KeyRange, KeyValue, LeaseID, Revision
-from kvshim.store.mvcc.row_check import value_of
+from kvshim.store.mvcc.row_check import WITHHELD
 from kvshim.store.mvcc.view import ReadView
 
 _ABSENT: Final = KeyValue(b"", b"", Revision(0), Revision(0), 0, LeaseID(0))
@@ -49,24 +50,35 @@ def _holds(view: ReadView, compare: Compare) -> bool:
         found = False
         for version in view.select(KeyRange.of(compare.key, compare.range_end)):
             found = True
-            if not _matches(compare, version):
+            if not _matches(view, compare, version):
                 return False
         if found:
             return True
     elif (present := view.get(compare.key)) is not None:
-        return _matches(compare, present)
+        return _matches(view, compare, present)
     # An absent key has zero revisions, version and lease, but no value, so no value equals it.
-    return compare.target != Compare.VALUE and _matches(compare, _ABSENT)
+    return compare.target != Compare.VALUE and _matches(view, compare, _ABSENT)
 
 
-def _matches(compare: Compare, version: KeyValue) -> bool:
+def _order_of_withheld(view: ReadView, compare: Compare, version: KeyValue) -> int:
+    """A checksum tells whether values are equal, but not which is greater. Raises `DamagedRow`."""
+    if view.lost_value(version.key).equals(compare.value):
+        return 0
+    if compare.result in (Compare.GREATER, Compare.LESS):
+        raise DamagedRow(version.key, version.mod_revision)
+    return 1
+
+
+def _matches(view: ReadView, compare: Compare, version: KeyValue) -> bool:
     # A missing operand counts as zero or the empty value.
     target, result = compare.target, compare.result
     order = 0
     if target == Compare.MOD:
         order = version.mod_revision - compare.number
+    elif target == Compare.VALUE and version.value is WITHHELD:
+        order = _order_of_withheld(view, compare, version)
     elif target == Compare.VALUE:
-        value = value_of(version)
+        value = version.value
         order = (value > compare.value) - (value < compare.value)
     elif target == Compare.CREATE:
         order = version.create_revision - compare.number

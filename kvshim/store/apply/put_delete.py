@@ -15,7 +15,7 @@ from kvshim.base.requests import DeleteRange, Put
 from kvshim.base.types import NO_LEASE, KeyRange, KeyValue, LeaseID
 from kvshim.store.apply.response_budget import ResponseBudget
 from kvshim.store.mvcc.encoding import encode_pair, varint
-from kvshim.store.mvcc.row_check import value_of
+from kvshim.store.mvcc.row_check import WITHHELD
 from kvshim.store.mvcc.store import WriteTxn
 from kvshim.store.mvcc.view import ReadView
 
@@ -43,9 +43,12 @@ def execute_put(txn: WriteTxn, request: Put, budget: ResponseBudget) -> list[byt
     if request.ignore_value or request.ignore_lease:
         if current is None:
             raise KeyNotFound  # unreachable: the checks, also the transaction's, have found the key
-        value = value_of(current) if request.ignore_value else value
+        value = current.value if request.ignore_value else value
         lease = current.lease if request.ignore_lease else lease
-    txn.put(request.key, value, lease)
+    if value is WITHHELD:
+        txn.keep_withheld(request.key, lease)
+    else:
+        txn.put(request.key, value, lease)
     if request.prev_kv and current is not None and budget.spend_version(current):
         return [_pair_of(current)]
     return []

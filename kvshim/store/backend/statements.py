@@ -99,6 +99,10 @@ LIVE_ROWS: Final = Ranged.of(f"SELECT {_row('k')} {_LIVE}")
 
 LIVE_LIVES: Final = Ranged.of("SELECT key, create_id FROM kv WHERE :range ORDER BY key")
 
+FIRST_UNCONFIRMED: Final = Ranged.of(
+    f"SELECT k.key FROM kv k {_NAMED} WHERE k.:range AND v.id IS NULL LIMIT 1"
+)
+
 # With the length in place of the value, which sorting, filtering and lists of keys do not read.
 LIVE_BARE: Final = Ranged.of(f"SELECT {_row('k', _LENGTH)} {_LIVE}")
 

@@ -135,11 +135,11 @@ class BatchSession(Session):
         self._insert(sql.INSERT_ENDED, ended)
 
     def run(self, sql: str, parameters: Row = ()) -> None:
-        self._write_and_invalidate()
+        self.write_and_invalidate()
         self._writer.run(sql, parameters)
 
     def many(self, sql: str, rows: Iterable[Row]) -> None:
-        self._write_and_invalidate()
+        self.write_and_invalidate()
         self._writer.many(sql, rows)
 
     def one(self, sql: str, parameters: Row = ()) -> Row | None:
@@ -155,7 +155,7 @@ class BatchSession(Session):
         self.write()
         return super().iterate(sql, parameters)
 
-    def _write_and_invalidate(self) -> None:
+    def write_and_invalidate(self) -> None:
         """Write the buffer and clear the cache: the next statement may change any key."""
         self.write()
         self._known.clear()
@@ -164,7 +164,7 @@ class BatchSession(Session):
     def _remember(self, key: bytes, row: Row | None) -> None:
         self._bytes += len(key) + KEY_BYTES + (0 if row is None else len(row[sql.VALUE]))
         if self._bytes > BYTES_MAX:
-            self._write_and_invalidate()
+            self.write_and_invalidate()
         self._known[key] = row
 
     def _write_if_full(self) -> None:

@@ -11,7 +11,6 @@ from typing import Final
 from google_crc32c import value as checksum_of
 
 from kvshim.base.errors import DamagedRow
-from kvshim.base.types import KeyValue
 from kvshim.store.backend.session import Row
 from kvshim.store.backend.statements import (
     CRC,
@@ -43,13 +42,6 @@ def damaged(key: object, version_id: object) -> DamagedRow:
         key if isinstance(key, bytes) else b"",
         revision_of(version_id) if isinstance(version_id, int) else 0,
     )
-
-
-def value_of(version: KeyValue) -> bytes:
-    """The value, for a command that compares or keeps it. Raises `DamagedRow`."""
-    if version.value is WITHHELD:
-        raise DamagedRow(version.key, version.mod_revision)
-    return version.value
 
 
 def matches_checksum(value: object, head: object, tail: object, crc: object) -> bool:

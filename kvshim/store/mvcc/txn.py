@@ -111,6 +111,16 @@ class WriteTxn(ReadView):
 
     def put(self, key: bytes, value: bytes, lease: LeaseID) -> None:
         """Write a version."""
+        self._put(key, value, lease, 0)
+
+    def keep_withheld(self, key: bytes, lease: LeaseID) -> None:
+        """Write a version with the key's damaged value, which fails its checksum as before."""
+        lost = self.lost_value(key)
+        self._batch.events_bytes += EVENTS_BYTES_MAX + 1  # only events of the history are verified
+        self._put(key, lost.stored, lease, lost.checksum_error())
+        self._keys.write_and_invalidate()  # a cached row counts as verified
+
+    def _put(self, key: bytes, value: bytes, lease: LeaseID, checksum_error: int) -> None:
         version_id = self._next_id()
         revision = self.revision
         row = self._keys.live(key)
@@ -120,7 +130,7 @@ class WriteTxn(ReadView):
             create_id, version = row[CREATE_ID], row[VERSION] + 1
         create = revision_of(create_id)
         head, tail = encode_put(key, create, revision, version, value, lease)
-        crc = checksum(head, tail, value)
+        crc = checksum(head, tail, value) ^ checksum_error
         self._keys.put(key, (create_id, version_id, version, lease, value, head, tail), crc)
         self._batch.written.append(crc)
         self._batch.puts += 1
@@ -177,7 +187,8 @@ class WriteTxn(ReadView):
             if part.last_key is None:
                 return count
             here = keys.through(part.last_key)
-            if self._batch.events_bytes > EVENTS_BYTES_MAX and on_deleted is None:
+            needs_values = self._batch.events_bytes <= EVENTS_BYTES_MAX or on_deleted is not None
+            if not needs_values and self._names_own_versions(here):
                 self._drop_events(here)
                 self._delete_without_events(here)
             else:
@@ -192,6 +203,10 @@ class WriteTxn(ReadView):
             if part.is_last:
                 return count
             keys = keys.after(part.last_key)
+
+    def _names_own_versions(self, keys: KeyRange) -> bool:
+        """True if `history` confirms these keys: a deletion gives each a valid checksum."""
+        return self._session.one(*sql.FIRST_UNCONFIRMED.bind(keys)) is None
 
     def _delete_without_events(self, keys: KeyRange) -> None:
         """Write the same rows as `_delete` would for each key, by fewer statements."""

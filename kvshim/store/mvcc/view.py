@@ -36,6 +36,7 @@ from kvshim.store.backend.statements import (
 from kvshim.store.backend.version_ids import first_id, last_id, revision_of, sub_of
 from kvshim.store.mvcc.count_cache import CountCache
 from kvshim.store.mvcc.events import PastEvent
+from kvshim.store.mvcc.lost_value import LostValue
 from kvshim.store.mvcc.records import AuthRecords, KeyValueHash, LeaseRecord
 from kvshim.store.mvcc.row_check import (
     damaged,
@@ -161,6 +162,13 @@ class ReadView:
     def _present(self, row: Row) -> KeyValue:
         verified(row)
         return key_value(row[KEY], row, row[VALUE])
+
+    def lost_value(self, key: bytes) -> LostValue:
+        """What is known of a present key's value that is `WITHHELD`. Raises `DamagedRow`."""
+        row = self._session.one(sql.GET_LIVE_ROW, (key,))
+        if row is None:
+            raise damaged(key, None)
+        return LostValue(row)
 
     def select(self, keys: KeyRange, limit: int = 0) -> Iterator[KeyValue]:
         """Present versions in key order, the first `limit` of them if it is above 0."""

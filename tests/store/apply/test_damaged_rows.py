@@ -17,6 +17,7 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.backend.hooks import NO_HOOKS
 from kvshim.store.backend.paged_reader import PagedReader
+from kvshim.store.mvcc import txn
 from kvshim.store.mvcc.encoding import checksum, encode_put
 from kvshim.store.mvcc.ranges import execute_range
 from kvshim.store.mvcc.row_check import sum_of_checksums
@@ -202,11 +203,62 @@ def test_overwrite_gets_the_true_numbers(member: Member, healthy: Member, statem
     assert written(member) == written(healthy)
 
 
-@pytest.mark.parametrize("name", WITH_VALUE)
-def test_entry_that_needs_a_withheld_value_gets_no_result(member: Member, name: str) -> None:
+@pytest.mark.parametrize("statement", DAMAGES)
+@pytest.mark.parametrize("operand", [b"right", b"wrong", b"other"])
+def test_comparison_of_a_withheld_value_is_right_or_has_no_result(
+    member: Member, healthy: Member, statement: str, operand: bytes
+) -> None:
+    damage(member, statement)
+    for result in ("EQUAL", "NOT_EQUAL", "LESS"):
+        for each in (member, healthy):
+            each.apply(put_if(key=b"k", target="VALUE", result=result, value=operand))
+        wait_until(lambda: member.failures or member.store.applied_index == member.handed)
+        if member.failures:
+            assert member.store.applied_index == member.handed - 1
+            if statement == VALUE:
+                assert (operand, result) in ((b"wrong", "EQUAL"), (b"other", "LESS"))
+            return
+        assert written(member) == written(healthy)
+
+
+def test_kept_value_stays_damaged(member: Member, healthy: Member) -> None:
     damage(member, VALUE)
-    member.apply(COMMANDS[name])
-    wait_until(lambda: member.failures)
+    keep = put(b"k", ignore_value=True, prev_kv=True)
+    for each in (member, healthy):
+        each.apply(keep, keep, COMMANDS["compare values"], COMMANDS["get"])
+    assert str(written(member)).replace("wrong", "right") == str(written(healthy))
+    assert b"wrong" not in sent(member)
+    for read in (ranged(key=b"k"), events(KeyRange.of(b"k", b""), 7)):
+        with pytest.raises(DamagedRow):
+            answer(member, read)
+
+
+def sent(member: Member) -> bytes:
+    """The events and responses of the last batch."""
+    member.wait_applied()
+    outcome = member.outcomes[-1]
+    responses = [each.encode() for _, each in outcome.answers if not isinstance(each, Exception)]
+    return b"".join([*responses, *(each.encoded(with_prev=True) for each in outcome.events)])
+
+
+@pytest.mark.parametrize("prev_kv", [True, False])
+def test_large_deletion_passes_on_no_damaged_value(member: Member, monkeypatch, prev_kv) -> None:
+    monkeypatch.setattr(txn, "EVENTS_BYTES_MAX", txn.EVENT_BYTES)
+    damage(member, VALUE)
+    member.apply(Command(id=1, delete_range=pb.DeleteRangeRequest(**ALL, prev_kv=prev_kv)))
+    assert b"wrong" not in sent(member)
+    assert member.outcomes[-1].in_history
+    with pytest.raises(DamagedRow):
+        answer(member, events(KeyRange(b"a", b"z"), 6))
+
+
+@pytest.mark.parametrize("change", ["key = x'6a'", "create_id = 2 << 24"])
+def test_large_deletion_of_a_damaged_key_waits(member: Member, monkeypatch, change: str) -> None:
+    monkeypatch.setattr(txn, "EVENTS_BYTES_MAX", txn.EVENT_BYTES)
+    set_hooks(member.machine, on_corrupt=lambda _: True, may_withhold=lambda _: False)
+    damage(member, f"UPDATE kv SET {change} {LIVE}")
+    member.apply(Command(id=1, delete_range=pb.DeleteRangeRequest(**ALL)))
+    wait_until(lambda: member.machine.is_held or member.store.applied_index == member.handed)
     assert member.store.applied_index == member.handed - 1
 
 
