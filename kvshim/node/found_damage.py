@@ -23,21 +23,27 @@ class FoundDamage:
     def __init__(self, context: MemberContext, handler: Callable[[], CorruptionHandler]) -> None:
         self._context = context
         self._handler = handler
+        self._is_front_end = bool(context.config.datastore_endpoint)
         self._logged: set[tuple[int, str]] = set()
 
     def on_corrupt(self, error: CorruptStore) -> bool:
-        if isinstance(error, DamagedRow):
-            self._log(error.location)
-        return self._handler().on_corrupt(error)
+        """One damaged row stops no Raft member: without a source, it waits for the operator."""
+        has_source = self._report(error)
+        return has_source or (isinstance(error, DamagedRow) and not self._is_front_end)
 
     def may_withhold(self, error: DamagedRow) -> bool:
         """A front end does not wait for a replacement either, but gets one at its next start."""
-        if self._context.config.datastore_endpoint:
+        if self._is_front_end:
             return False
-        return not self.on_corrupt(error) or self._handler().has_failed
+        return not self._report(error) or self._handler().has_failed
 
     def is_damaged(self) -> bool:
         return self._handler().is_damaged
+
+    def _report(self, error: CorruptStore) -> bool:
+        if isinstance(error, DamagedRow):
+            self._log(error.location)
+        return self._handler().on_corrupt(error)
 
     def _log(self, location: str) -> None:
         row = self._handler().replaced_total, location

@@ -42,7 +42,12 @@ from kvshim.node.startup.recovery import (
     unfinished,
     why_new_ca,
 )
-from kvshim.node.startup.recovery_checks import inspect_member, is_sole_member, refuse_if_behind
+from kvshim.node.startup.recovery_checks import (
+    inspect_member,
+    is_sole_member,
+    may_be_stuck,
+    refuse_if_behind,
+)
 from kvshim.node.startup.recovery_plan import RecoveryPlan
 from kvshim.node.startup.second_writer import refuse_beside_quorum
 from kvshim.node.startup.start_check import recover_command
@@ -118,7 +123,7 @@ def run(
             refuse_beside_quorum(compared, ACCEPT_LOSS)
         for clause in compared.unchecked:
             say(f"Warning: {clause}.")
-        if is_sole_member(facts, found) and not new_ca:
+        if is_sole_member(facts, found) and not new_ca and not may_be_stuck(directory, found):
             _recover_sole_member(directory, facts, found, yes=yes)
             return
         ca = why_new_ca(Pki.of(data_dir), requested=new_ca) if found.has_own_ca else ""

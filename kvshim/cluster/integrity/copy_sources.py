@@ -15,7 +15,6 @@ from typing import Final, TypeAlias
 
 from kvshim.base.errors import KvshimError, StorageError
 from kvshim.cluster.integrity.log_replay import replay_log
-from kvshim.cluster.integrity.store_check import DAMAGED_TOO
 from kvshim.cluster.integrity.store_search import StoreSearch
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.integrity_messages import StoreRequest
@@ -68,17 +67,20 @@ class CopySources:
         """True if there is a source to try. Any thread."""
         return self._rebuild is not None or bool(_other_holders(self._context))
 
-    async def replace_store(self, *, any_source: bool) -> str:
+    async def replace_store(self, *, any_source: bool, majority: AbstractSet[int]) -> str:
         """Replace the store, and return what was done. Raises `NoCopy`.
 
-        Without `any_source`, a member that has other voters takes only the leader's store.
+        Without `any_source`, a member that has other voters takes only the leader's store. If a
+        `majority` has outvoted it, the leader must be one of those members.
         """
         context, give_up_at = self._context, time.monotonic()
         any_source |= context.registry.is_sole_voter
         if self._can_follow():
             give_up_at += LEADER_SECONDS_MAX
             await self._hand_over_leadership()
-        search = _Search(context, self._peers, self._machine, self._log, any_source=any_source)
+        search = _Search(
+            context, self._peers, self._machine, self._log, any_source=any_source, majority=majority
+        )
         now = time.monotonic()
         return await search.find(
             self._from_backups if any_source and self._rebuild else None,
@@ -135,16 +137,17 @@ class _Search(StoreSearch[str]):
         log: RaftLog,
         *,
         any_source: bool,
+        majority: AbstractSet[int],
     ) -> None:
         store_bytes = context.store.backend.bytes_in_use
         super().__init__(peers.calls, peers.transport, context.data_dir / RAFT_NAME, store_bytes)
         self._context, self._peers, self._machine, self._log = context, peers, machine, log
         self._any_source = any_source
+        self._majority = majority
 
     @property
     def has_candidates(self) -> bool:
-        members = _other_holders(self._context).keys() - self._rejected
-        return any(DAMAGED_TOO not in self._reasons.get(each, "") for each in members)
+        return bool(_other_holders(self._context).keys() - self._rejected - self._damaged)
 
     async def _members(self) -> AbstractSet[int]:
         return _other_holders(self._context).keys()
@@ -167,6 +170,8 @@ class _Search(StoreSearch[str]):
             raise ConnectionError("it is unreachable")
         if not self._any_source and not self._may_lead(member):
             raise KvshimError("it does not lead")
+        if self._majority and member not in self._majority:
+            raise KvshimError("its store is not known to equal the majority's")
         committed = self._log.status().commit_index
         applied = await self._compare(member, committed, committed)
         if self._context.registry.is_sole_voter:

@@ -29,6 +29,7 @@ from kvshim.base.periodic import run_periodically
 from kvshim.cluster.integrity.majority import (
     UNKNOWN_MEMBER,
     Disagreement,
+    Outvote,
     find_disagreement,
     is_outvoted,
 )
@@ -292,20 +293,20 @@ class Divergence:
 
     # -- this member
 
-    async def outvoted_at(self) -> str:
-        """A point at which this store differs from a majority of all voters; empty without one.
+    async def outvoted_at(self) -> Outvote | None:
+        """A point at which this store differs from a majority of all voters; None without one.
 
         Neither this store nor one of that majority has failed its check.
         """
         if not await self._outvoted_by(self._members()):
-            return ""
+            return None
         return await self._outvoted_by(await self._survey.check(self._members()))
 
-    async def _outvoted_by(self, asked: AbstractSet[int]) -> str:
+    async def _outvoted_by(self, asked: AbstractSet[int]) -> Outvote | None:
         own, voters = self._registry.own_id, self._voters()
         for point, values in (await self._survey.hashes(asked)).items():
             if is_outvoted(values, own, self._leadership.leader_id, voters):
-                return point
+                return Outvote.by(self._leadership.leader_id, point, values)
         revision = int(self._store.revision)
         found = await self._survey.contents(asked, revision)
         comparable = {m: a for m, a in found.items() if own in found and a[1] == found[own][1]}
@@ -315,10 +316,10 @@ class Divergence:
         }
         for point, hashes in stored.items():
             if is_outvoted(hashes, own, self._leadership.leader_id, voters):
-                return point
+                return Outvote.by(self._leadership.leader_id, point, hashes)
             if self._leadership.leads and own in find_disagreement(hashes, voters).wrong:
                 await self._log.resign()  # it was elected again
-        return ""
+        return None
 
     def _voters(self) -> frozenset[int]:
         return frozenset(member.id for member in self._registry.holders if not member.learner)

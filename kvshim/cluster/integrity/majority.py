@@ -24,6 +24,19 @@ class Disagreement:
 EQUAL: Final = Disagreement(frozenset())
 
 
+@dataclass(frozen=True, slots=True)
+class Outvote:
+    """A member's store differs at `point` from those of the `majority`."""
+
+    point: str
+    majority: frozenset[int]
+
+    @classmethod
+    def by(cls, leader: int, point: str, values: Mapping[int, Hashable]) -> Outvote:
+        """The vote of the members that agree with the leader."""
+        return cls(point, frozenset(m for m, held in values.items() if held == values[leader]))
+
+
 def is_outvoted(
     values: Mapping[int, Hashable], member: int, leader: int, voters: Collection[int]
 ) -> bool:

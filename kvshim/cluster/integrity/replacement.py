@@ -24,7 +24,6 @@ from kvshim.cluster.integrity.removed_alarms import clear_removed_alarms
 from kvshim.cluster.integrity.repair import Repair
 from kvshim.cluster.integrity.resync import Resync
 from kvshim.cluster.integrity.self_repair import SHARED_ADVICE, SelfRepair
-from kvshim.cluster.integrity.store_check import DAMAGED_TOO
 from kvshim.cluster.integrity.store_sharing import StoreSharing
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import REPAIR
@@ -108,6 +107,12 @@ class StoreReplacement(CorruptionHandler):
     def _advice(self, name: str) -> str:
         here = "--data-dir", self._context.data_dir.absolute()
         recover = f"run `kvshim recover {shell(*here)}` on {name} to see where the newest data is"
+        if not self._resync.has_source and self._resync.is_held:
+            discard = shell("--from-this-node", "--accept-data-loss", "--yes", *here)
+            return (
+                "all writes wait for one that needs the damaged key, which the log names. To"
+                f" discard that write, stop {name}, run `kvshim recover {discard}`, and start it"
+            )
         if not self._resync.has_source:
             return (
                 f"stop {name}, and {recover}. To give up one damaged value instead, see"
@@ -115,7 +120,7 @@ class StoreReplacement(CorruptionHandler):
             )
         if self._self_repair.is_blocked:
             return f"to replace it anyway, run `kvshim repair {shell(*here)}` on {name}"
-        if DAMAGED_TOO in self._self_repair.problem:
+        if self._self_repair.is_shared:
             return f"start any member that is down, and kvshim tries again. {SHARED_ADVICE}"
         return (
             f"fix that, and kvshim tries again. If that is not possible, stop {name}, and {recover}"

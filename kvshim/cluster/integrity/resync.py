@@ -10,10 +10,12 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Set as AbstractSet
 
 from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.integrity.copy_sources import CopySources
+from kvshim.cluster.integrity.store_search import SourceDamaged
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.logs import LogEvent
 from kvshim.store.apply.machine import ApplyMachine
@@ -22,6 +24,10 @@ from raft.aio.futures import shielded
 
 class RepairError(KvshimError):
     """The store could not be replaced or compared. The message is one sentence."""
+
+
+class SharedDamage(RepairError):
+    """The store could not be replaced, and another member's is damaged too."""
 
 
 def refuse_if_forked(context: MemberContext) -> None:
@@ -65,13 +71,17 @@ class Resync:
                 "this is the only member, so there is no other store to copy: restore from a backup"
             )
 
-    async def run(self, reason: str, *, any_source: bool = False) -> None:
+    async def run(
+        self, reason: str, *, any_source: bool = False, majority: AbstractSet[int] = frozenset()
+    ) -> None:
         """Replace the store. Concurrent calls wait for the same resync. Raises `RepairError`.
 
-        With `any_source`, other members and the backups may stand in for the leader.
+        For the options, see `CopySources.replace_store`.
         """
         if self._running is None:
-            self._running = asyncio.create_task(self._run(reason, any_source=any_source))
+            self._running = asyncio.create_task(
+                self._run(reason, any_source=any_source, majority=majority)
+            )
             self._running.add_done_callback(self._ended)
         await shielded(self._running)
 
@@ -88,15 +98,18 @@ class Resync:
     def _ended(self, _task: asyncio.Task[None]) -> None:
         self._running = None
 
-    async def _run(self, reason: str, *, any_source: bool) -> None:
+    async def _run(self, reason: str, *, any_source: bool, majority: AbstractSet[int]) -> None:
         self.require_source()
         refuse_if_forked(self._context)
         began = time.monotonic()
         self._logger.warn(LogEvent.RESYNC_STARTED, reason=reason)
         try:
-            self.action = await self._sources.replace_store(any_source=any_source)
+            self.action = await self._sources.replace_store(
+                any_source=any_source, majority=majority
+            )
         except KvshimError as error:
-            raise RepairError(f"no copy of the store is available ({error})") from error
+            failure = SharedDamage if isinstance(error, SourceDamaged) else RepairError
+            raise failure(f"no copy of the store is available ({error})") from error
         await asyncio.to_thread(self._machine.wait_installed)
         self.resyncs_total += 1
         self._logger.info(LogEvent.RESYNC_DONE, took_seconds=round(time.monotonic() - began, 3))

@@ -10,6 +10,7 @@ docs/adr/0011 gives the reasons. Event loop; damage may be reported on any threa
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -17,9 +18,10 @@ from typing import Final
 from kvshim.base.errors import DataLost, KvshimError, RequestError
 from kvshim.base.periodic import run_periodically
 from kvshim.cluster.integrity.divergence import Divergence
+from kvshim.cluster.integrity.majority import Outvote
 from kvshim.cluster.integrity.repair import Repair
-from kvshim.cluster.integrity.resync import RepairError, Resync, refuse_if_forked
-from kvshim.cluster.integrity.store_check import DAMAGED_TOO, ROWS_DAMAGED, check_store
+from kvshim.cluster.integrity.resync import RepairError, Resync, SharedDamage, refuse_if_forked
+from kvshim.cluster.integrity.store_check import ROWS_DAMAGED, check_store
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.logs import LogEvent
 from kvshim.store.backend.backend import Backend
@@ -81,6 +83,8 @@ class SelfRepair:
         """Why the store has not been replaced; empty before the first attempt has ended."""
         self.is_blocked = False
         """True if the reason is that automatic repairs are turned off, or have stopped."""
+        self.is_shared = False
+        """True if one reason is that another member's store is damaged too."""
 
     @property
     def finding(self) -> str:
@@ -112,27 +116,32 @@ class SelfRepair:
         await run_periodically(self.step, CHECK_SECONDS, wake=self._found.wait)
 
     async def run_while_starting(self) -> None:
-        """Repair damage that is found while the log is replayed, until cancelled.
+        """Repair damage that is found while the log is replayed.
 
-        Raises `DataLost` if the replay cannot continue: the node would never serve or report.
+        Returns if an entry waits although there is no source: the node then starts, and reports
+        that. Raises `DataLost` if its sources have failed, and the replay cannot continue.
         """
+        while True:
+            await asyncio.sleep(STARTING_SECONDS)
+            if not self.finding or not self._resync.is_held:
+                continue
+            if not self._resync.has_source:
+                return
+            try:
+                await self._replace(self.finding)
+            except RepairError as error:
+                await self._failed_while_starting(error)
 
-        async def step() -> None:
-            if self.finding and self._resync.is_held:
-                try:
-                    await self._replace(self.finding)
-                except RepairError as error:
-                    is_alone = self._context.registry.is_sole_voter or self.is_blocked
-                    if is_alone and self.has_failed:
-                        raise DataLost(f"{self.finding}; {error}") from error
-                    is_shared = DAMAGED_TOO in str(error)
-                    reason = f"{error}. {SHARED_ADVICE}" if is_shared else str(error)
-                    self._context.logger.error(LogEvent.RESYNC_FAILED, reason=reason)
-                    self._continue_unrepaired()
-                    if is_shared and not is_alone:
-                        await asyncio.sleep(SHARED_PAUSE_SECONDS)
-
-        await run_periodically(step, STARTING_SECONDS)
+    async def _failed_while_starting(self, error: RepairError) -> None:
+        is_alone = self._context.registry.is_sole_voter or self.is_blocked
+        if is_alone and self.has_failed:
+            raise DataLost(f"{self.finding}; {error}") from error
+        is_shared = isinstance(error, SharedDamage)
+        reason = f"{error}. {SHARED_ADVICE}" if is_shared else str(error)
+        self._context.logger.error(LogEvent.RESYNC_FAILED, reason=reason)
+        self._continue_unrepaired()
+        if is_shared and not is_alone:
+            await asyncio.sleep(SHARED_PAUSE_SECONDS)
 
     async def step(self) -> None:
         """Take the next step, if one is due."""
@@ -151,12 +160,12 @@ class SelfRepair:
         except KvshimError as error:
             if self.problem != str(error):
                 self._context.logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
-            self.problem = str(error)
+            self.problem, self.is_shared = str(error), isinstance(error, SharedDamage)
             self._continue_unrepaired()
             with suppress(RequestError):
                 await self._contain()
         if self.finding and not self._context.registry.is_sole_voter:
-            if DAMAGED_TOO in self.problem and not self._needs_alarm:
+            if self.problem and self.is_shared and not self._needs_alarm:
                 self._due = began + SHARED_PAUSE_SECONDS
             return  # otherwise asking the leader again is cheap
         now = self._loop.time()
@@ -181,8 +190,9 @@ class SelfRepair:
             self._check_due = began + PAUSE_FACTOR * (self._loop.time() - began)
         if self.finding:
             await self._replace(self.finding)
-        elif point := await self._outvoted_at():
-            await self._replace(f"the store differs from a majority of the voters at {point}")
+        elif vote := await self._outvoted_at():
+            finding = f"the store differs from a majority of the voters at {vote.point}"
+            await self._replace(finding, vote.majority)
         if self._is_unfinished:
             await self._finish()
 
@@ -194,16 +204,16 @@ class SelfRepair:
         is_accepted = not self._needs_alarm and not context.alarms.own_corrupt
         return is_accepted and self._loop.time() >= self._check_due and not self._resync.is_held
 
-    async def _outvoted_at(self) -> str:
+    async def _outvoted_at(self) -> Outvote | None:
         context = self._context
         if context.registry.is_sole_voter:
-            return ""
+            return None
         if not context.config.self_repair or not context.alarms.own_corrupt:
-            return ""
+            return None
         await context.proposals.list_alarms()  # fails unless this member follows the leader
         return await self._divergence.outvoted_at()
 
-    async def _replace(self, finding: str) -> None:
+    async def _replace(self, finding: str, majority: AbstractSet[int] = frozenset()) -> None:
         context = self._context
         self._resync.require_source()
         self.is_blocked = False
@@ -216,7 +226,7 @@ class SelfRepair:
         await asyncio.to_thread(self._begin, finding)
         # A store that only differs gives way only to the majority, which includes the leader.
         any_source = context.config.self_repair and bool(self.finding)
-        await self._resync.run(finding, any_source=any_source)
+        await self._resync.run(finding, any_source=any_source, majority=majority)
         self._is_checked, self.problem = True, ""
 
     def _begin(self, finding: str) -> None:

@@ -16,9 +16,6 @@ from kvshim.store.mvcc.scrub import Scrub
 ROWS_DAMAGED: Final = "stored data failed verification"
 """Names no key, because findings are sent in notifications."""
 
-DAMAGED_TOO: Final = "its store is damaged too"
-"""A member's refusal to send its store. Other members recognize it by this text."""
-
 PAUSE_FACTOR: Final = 10
 """Checks after repeated doubts take a tenth of the time at most."""
 
@@ -61,7 +58,7 @@ class OwnStore(Protocol):
 def why_unfit(context: MemberContext, store: OwnStore) -> str:
     """Why this member's store may neither count in a comparison nor be copied; else empty."""
     if store.is_damaged:
-        return DAMAGED_TOO
+        return "its store is damaged too"
     if store.is_replacing:
         return "its store is being replaced"
     if context.log.status().refusal:

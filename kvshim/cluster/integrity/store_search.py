@@ -19,7 +19,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, StorageError
-from kvshim.cluster.integrity.store_sharing import OtherHistory, compare_logs
+from kvshim.cluster.integrity.store_sharing import STORE_DAMAGED, OtherHistory, compare_logs
 from kvshim.cluster.membership.integrity_messages import StoreRequest
 from kvshim.cluster.membership.member_calls import SEND_STORE, SHARE_STORE, MemberCalls
 from raft.interface import LogError
@@ -44,6 +44,10 @@ class NoCopy(KvshimError):
     """Why each source has failed."""
 
 
+class SourceDamaged(NoCopy):
+    """One of the reasons is that another member's store is damaged too."""
+
+
 class StoreSearch(ABC, Generic[_Copy]):
     """One search for a copy of about `store_bytes`.
 
@@ -58,6 +62,8 @@ class StoreSearch(ABC, Generic[_Copy]):
         self._reasons: dict[int | str, str] = {}
         """By member or other source, why it has not provided a copy."""
         self._rejected: set[int] = set()
+        self._damaged: set[int] = set()
+        """The members whose last refusal said so. They are asked again: they may be repaired."""
         self._disputes_log = False
         """Has a member applied entries that this log lacks?"""
 
@@ -95,7 +101,8 @@ class StoreSearch(ABC, Generic[_Copy]):
                     except _FAILURES as error:
                         self._reasons["backups"], from_backups = str(error), None
                 if not self.has_candidates or waited >= wait_seconds:
-                    raise NoCopy(self.reasons)
+                    failure = SourceDamaged if self._damaged else NoCopy
+                    raise failure(self.reasons)
             await asyncio.sleep(POLL_SECONDS)
 
     async def _from_members(self) -> _Copy | None:
@@ -137,6 +144,10 @@ class StoreSearch(ABC, Generic[_Copy]):
             self._disputes_log |= isinstance(error, OtherHistory)
             if isinstance(error, OtherHistory | StorageError):
                 self._rejected.add(member)
+            if isinstance(error, CallRefused) and error.code == STORE_DAMAGED:
+                self._damaged.add(member)
+            else:
+                self._damaged.discard(member)
             return None
 
     # -- for subclasses

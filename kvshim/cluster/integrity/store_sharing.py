@@ -32,10 +32,13 @@ from raft.interface import Index, LogError, MemberId, NotLeader, StateMachine
 from raft.raft_log import RaftLog
 from raft.snapshots import SnapshotSender
 from raft.storage.log_reader import marks_in
-from raft.transport.options import CallPeer
+from raft.transport.options import CallPeer, CallRefused
 
 COMPARED_ENTRIES: Final = 8
 """At least this many are compared, since the last ones may be uncommitted."""
+
+STORE_DAMAGED: Final = "store-damaged"
+"""The code of a `CallRefused` from a member that will not send its store for that reason."""
 
 
 class OtherHistory(KvshimError):
@@ -95,7 +98,7 @@ class StoreSharing:
 
     def _require_fit(self) -> None:
         if reason := why_unfit(self._context, self._store):
-            raise MemberRefused(reason)
+            raise CallRefused(STORE_DAMAGED if self._store.is_damaged else "refused", reason)
         if self._context.alarms.own_corrupt:
             raise MemberRefused("its CORRUPT alarm is active")
 

@@ -19,7 +19,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from queue import SimpleQueue
 from typing import Final, TypeAlias
 
 from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
@@ -27,8 +26,8 @@ from kvshim.base.errors import (
     CorruptStore,
     DamagedRow,
     DataLost,
+    KvshimError,
     MemberNotFound,
-    StorageError,
     os_errors_as,
 )
 from kvshim.base.files import create_private, publish, rename_durably, sync
@@ -48,10 +47,8 @@ from kvshim.node.startup.offline_member import (
 from kvshim.node.startup.recovery_plan import RecoveryPlan, forget_plan
 from kvshim.pki.certificates import key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
-from kvshim.store.apply.hooks import offline_hooks
 from kvshim.store.apply.join_tokens import forget_tokens
 from kvshim.store.apply.log_move import forget_log_move
-from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.apply.members import keep_only, members_of, store_cluster
 from kvshim.store.apply.replay import Replay
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir
@@ -197,12 +194,8 @@ def build_store(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
                 sync(path)
                 sync(path.parent)
             with opened_store(path) as store:
-                try:
-                    replay(log, store)
-                except RecoverError as error:
-                    if _damaged_row(error) is None:
-                        raise
-                    _replay_past_damage(log, store, on_step)
+                # A damaged store gets here only with --accept-data-loss.
+                replay(log, store, on_discarded=on_step)
                 skipped_from = store.revision
                 _start_new_cluster(store, plan)
                 revision = store.revision
@@ -315,48 +308,31 @@ STEPS_AFTER_COMMIT: Final = STEPS[STEPS.index(commit) + 1 :]
 # -- helpers
 
 
-def replay(log: LogStorage, store: Store) -> None:
-    """Apply the entries that the store lacks, as a running node does. Raises `KvshimError`."""
-    outcomes: SimpleQueue[Index | BaseException] = SimpleQueue()
-    machine = ApplyMachine(store, replace(offline_hooks(outcomes.put), on_applied=outcomes.put))
-    machine.start()
-    try:
-        at = machine.applied_index()
-        while at < log.last_index:
-            entries = log.entries(Index(at + 1), log.last_index, _CHUNK_BYTES)
-            machine.apply(entries)
-            while at < entries[-1].index:
-                outcome = outcomes.get()
-                if isinstance(outcome, BaseException):
-                    raise RecoverError(f"cannot apply the log: {outcome}") from outcome
-                at = outcome
-    finally:
-        machine.stop()
+def replay(log: LogStorage, store: Store, on_discarded: OnStep | None = None) -> None:
+    """Apply the entries that the store lacks, as a running node does. Raises `KvshimError`.
 
-
-def _replay_past_damage(log: LogStorage, store: Store, on_step: OnStep) -> None:
-    """Apply the remaining entries one by one, except those that compare or keep a damaged value.
-
-    A damaged store is recovered only with --accept-data-loss, and no other member will apply them.
+    With `on_discarded`, it skips a write whose effect is unknown because of a damaged value.
     """
-    remaining = Replay(store)
     while store.applied_index < log.last_index:
-        for entry in log.entries(Index(store.applied_index + 1), log.last_index, _CHUNK_BYTES):
-            try:
-                remaining.apply([entry])
-            except StorageError as error:
-                if (row := _damaged_row(error)) is None:
-                    raise
-                remaining = Replay(store)
-                remaining.apply([Entry(entry.index, entry.term, b"")])
-                on_step(f"Discarded the write in entry {entry.index}: {row.location} is damaged.")
+        entries = log.entries(Index(store.applied_index + 1), log.last_index, _CHUNK_BYTES)
+        _apply_or_discard(store, entries, on_discarded)
 
 
-def _damaged_row(error: BaseException | None) -> DamagedRow | None:
-    """The damaged row among the causes of an error."""
-    while error is not None and not isinstance(error, DamagedRow):
-        error = error.__cause__
-    return error
+def _apply_or_discard(store: Store, entries: Sequence[Entry], on_discarded: OnStep | None) -> None:
+    """A batch fails as a whole, so it is halved until the entry is found."""
+    try:
+        Replay(store).apply(entries)
+    except KvshimError as error:
+        row = error.__cause__
+        if on_discarded is None or not isinstance(row, DamagedRow):
+            raise RecoverError(f"cannot apply the log: {error}") from error
+        if half := len(entries) // 2:
+            _apply_or_discard(store, entries[:half], on_discarded)
+            _apply_or_discard(store, entries[half:], on_discarded)
+        else:
+            (entry,) = entries
+            Replay(store).apply([Entry(entry.index, entry.term, b"")])
+            on_discarded(f"Discarded the write in entry {entry.index}: {row.location} is damaged.")
 
 
 def _start_new_cluster(store: Store, plan: RecoveryPlan) -> None:

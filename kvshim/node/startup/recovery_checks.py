@@ -97,3 +97,9 @@ def is_sole_member(facts: DataDirFacts, found: OfflineMember) -> bool:
         return False  # the revisions of lost writes must not be used again
     has_others = found.others or facts.is_pair
     return not has_others and not found.member.learner and not facts.note.move
+
+
+def may_be_stuck(directory: DataDir, found: OfflineMember) -> bool:
+    """True if the store is damaged and lacks entries of the log, which may need what is damaged."""
+    lacks_entries = found.applied_index < found.last_index
+    return lacks_entries and bool(store_damage(directory.generation_path(found.generation)))

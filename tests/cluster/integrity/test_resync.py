@@ -9,9 +9,8 @@ import pytest
 
 from kvshim.base.errors import StorageError
 from kvshim.cluster.integrity import copy_sources, store_search
-from kvshim.cluster.integrity.resync import RepairError, Resync
-from kvshim.cluster.integrity.store_check import DAMAGED_TOO
-from kvshim.cluster.integrity.store_sharing import OtherHistory
+from kvshim.cluster.integrity.resync import RepairError, Resync, SharedDamage
+from kvshim.cluster.integrity.store_sharing import STORE_DAMAGED, OtherHistory
 from kvshim.cluster.membership.member_calls import SEND_STORE, SHARE_STORE
 from kvshim.pb.kvshim.member_pb2 import Member
 from raft.transport import CallRefused
@@ -115,11 +114,19 @@ async def test_backups_stand_in_for_the_leader_if_allowed_and_not_tried_just_now
     node.log.resign.assert_not_awaited()
 
 
+async def test_outvoted_member_takes_no_copy_from_a_leader_outside_the_majority(node: Node):
+    with pytest.raises(RepairError):
+        await node.resync.run("it differs", majority={2, 4, 5})
+    node.context.leadership.leader_id = 2
+    await node.resync.run("it differs", majority={2, 4, 5})
+    assert (node.requests(), node.rebuild.called) == ([(2, SEND_STORE)], False)
+
+
 async def test_search_ends_once_every_member_is_damaged_too(node: Node):
     node.log.adopt_store = lambda _: asyncio.Event().wait()
-    node.peers.calls.ask.side_effect = CallRefused("refused", DAMAGED_TOO)
+    node.peers.calls.ask.side_effect = CallRefused(STORE_DAMAGED, "any words")
     node.rebuild.side_effect = StorageError("no backup")
-    with pytest.raises(RepairError, match=DAMAGED_TOO):
+    with pytest.raises(SharedDamage):
         async with asyncio.timeout(copy_sources.LEADER_SECONDS_MAX / 2):
             await node.resync.run("a bad page", any_source=True)
 

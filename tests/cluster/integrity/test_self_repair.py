@@ -10,6 +10,7 @@ import pytest
 from kvshim.base.errors import RequestTimedOut
 from kvshim.cluster.integrity import self_repair
 from kvshim.cluster.integrity.divergence import Divergence, StoreComparison
+from kvshim.cluster.integrity.majority import Outvote
 from kvshim.cluster.integrity.resync import RepairError
 from kvshim.cluster.membership.integrity_messages import CompareReply, CompareRequest
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -42,7 +43,7 @@ class Node:
         self._new_store("")
         self.replace = AsyncMock(side_effect=self._new_store)
         self.compare = AsyncMock(return_value=CompareReply(1, equal=True))
-        self.outvoted_at = AsyncMock(return_value="")
+        self.outvoted_at = AsyncMock(return_value=None)
         self.repair = self_repair.SelfRepair(
             context,
             Mock(run=self.replace, action="copied", is_held=False),
@@ -58,12 +59,14 @@ class Node:
 async def test_alarm_leads_to_a_repair_only_if_outvoted(tmp_path: Path, hindrance: str) -> None:
     node = Node(tmp_path)
     node.context.alarms.own_corrupt = True
-    node.outvoted_at.return_value = "" if hindrance == "equal store" else "revision 5"
+    vote = Outvote("revision 5", frozenset({2, 3}))
+    node.outvoted_at.return_value = None if hindrance == "equal store" else vote
     node.refusal = "it lacks entries" if hindrance == "refuses its leader" else ""
     node.context.config.self_repair = hindrance != "turned off"
     await node.repair.step()
     assert node.replace.await_count == node.compare.await_count == (0 if hindrance else 1)
-    assert not any(call.kwargs["any_source"] for call in node.replace.await_args_list)
+    for call in node.replace.await_args_list:
+        assert call.kwargs == {"any_source": False, "majority": {2, 3}}
 
 
 async def test_record_says_if_the_old_store_was_not_kept(tmp_path: Path, monkeypatch) -> None:

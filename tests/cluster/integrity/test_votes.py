@@ -74,7 +74,8 @@ async def test_only_stores_that_pass_are_voted_on(contents, failing, tables, ala
 async def test_member_is_outvoted_only_if_no_store_fails(failing: str) -> None:
     stores = Stores("abb", failing=failing)
     stores.context.leadership.configure_mock(leads=False, leader_id=2)
-    assert bool(await stores.divergence.outvoted_at()) == (not failing)
+    vote = await stores.divergence.outvoted_at()
+    assert (vote and vote.majority) == (None if failing else {2, 3})
 
 
 @pytest.mark.virtual_time

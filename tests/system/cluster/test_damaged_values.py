@@ -10,17 +10,21 @@ from pathlib import Path
 import grpc
 import pytest
 
+from kvshim.base.errors import KvshimError
+from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
 from kvshim.node.startup.offline_member import opened_log
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.backend.datadir import DataDir
 from raft.interface import Entry
+from tests.support.advice import commands_in, paste
 from tests.support.datastore import Datastore, Kind
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
+from tests.system.cluster.member import Member
 from tests.system.cluster.member_changes import recover, with_learner
 from tests.system.cluster.repairs import (
     CHANGE,
@@ -33,6 +37,7 @@ from tests.system.cluster.repairs import (
 )
 
 IS_RIGHT = pb.Compare(key=b"victim", target="VALUE", value=b"right")
+IS_LESS = pb.Compare(key=b"victim", target="VALUE", result="LESS", value=b"s")
 PUT_THEN = pb.RequestOp(request_put=pb.PutRequest(key=b"then"))
 
 
@@ -111,6 +116,63 @@ def test_value_that_is_damaged_on_all_members_can_be_given_up(form: FormCluster)
     put(first.target, b"after", b"x")
 
 
+def append_writes(member: Member, *commands: Command) -> None:
+    """Log the commands between two puts, as if the stopped member had not applied them yet."""
+    before, after = (Command(id=1, put=pb.PutRequest(key=key)) for key in (b"before", b"after"))
+    with closing(DataDir.open(member.data_dir)) as directory, opened_log(directory) as log:
+        for command in (before, *commands, after):
+            data = command.SerializeToString()
+            log.append([Entry(log.last_index + 1, log.hard_state.term, data)])
+
+
+def restart_with_damage(cluster: Cluster, *logged: Command) -> Member:
+    (member,) = cluster.members
+    put(member.target, b"victim", b"right")
+    member.stop()
+    change(member, CHANGE)
+    append_writes(member, *logged)
+    cluster.restart(member)
+    cluster.wait_leader()
+    found = wait_until(lambda: lines(member, LogEvent.DAMAGE_FOUND), SECONDS_MAX, member.tail)
+    assert "victim" in found[0]["place"]
+    return member
+
+
+def test_sole_member_applies_logged_writes_that_need_a_damaged_value(form: FormCluster) -> None:
+    cluster = form(1)
+    member = restart_with_damage(
+        cluster,
+        Command(id=1, put=pb.PutRequest(key=b"victim", ignore_value=True)),
+        Command(id=1, txn=pb.TxnRequest(compare=[IS_RIGHT], success=[PUT_THEN])),
+    )
+    wait_until(lambda: alarms(cluster), SECONDS_MAX, member.tail)
+    with client(member.target) as etcd:
+        assert "victim" in refusal(lambda: etcd.range(b"victim"))
+        assert [etcd.range(key).kvs[0].mod_revision for key in (b"then", b"after")] == [5, 6]
+    give_up_the_value(cluster)
+    wait_until(lambda: member.page("/readyz")[0] == 200, SECONDS_MAX, member.tail)
+
+
+def test_sole_member_keeps_running_at_a_write_that_it_cannot_apply(form: FormCluster) -> None:
+    cluster = form(1)
+    member = restart_with_damage(cluster, Command(id=1, txn=pb.TxnRequest(compare=[IS_LESS])))
+
+    def advised() -> list[str]:
+        commands = commands_in(ask_node(member.data_dir).health.causes[0].advice)
+        return [each for each in commands if "--accept-data-loss" in each]
+
+    for _ in range(2):  # at the second start, the entry is known to be committed
+        cluster.start_all()
+        (command,) = wait_until(advised, SECONDS_MAX, member.tail, ignoring=(KvshimError,))
+        member.stop()
+
+    assert "victim" in paste(command)
+    cluster.restart(member)
+    give_up_the_value(cluster)
+    with client(member.target) as etcd:
+        assert etcd.range(b"after").kvs
+
+
 def test_recovery_discards_a_logged_write_that_needs_a_damaged_value(form: FormCluster) -> None:
     cluster = form(3)
     leader = cluster.wait_leader()
@@ -118,15 +180,7 @@ def test_recovery_discards_a_logged_write_that_needs_a_damaged_value(form: FormC
     for member in cluster.members:
         member.stop()
     change(leader, CHANGE)
-    requests = [
-        pb.PutRequest(key=b"before"),
-        pb.PutRequest(key=b"victim", ignore_value=True),
-        pb.PutRequest(key=b"after"),
-    ]
-    with closing(DataDir.open(leader.data_dir)) as directory, opened_log(directory) as log:
-        for request in requests:  # as a member of 0.4.0 proposes them
-            data = Command(id=1, put=request).SerializeToString()
-            log.append([Entry(log.last_index + 1, log.hard_state.term, data)])
+    append_writes(leader, Command(id=1, txn=pb.TxnRequest(compare=[IS_LESS])))
 
     assert recover(leader.data_dir, "--yes").returncode == 1
     done = recover(leader.data_dir, "--yes", "--accept-data-loss")
@@ -135,7 +189,7 @@ def test_recovery_discards_a_logged_write_that_needs_a_damaged_value(form: FormC
     cluster.restart(leader)
     give_up_the_value(cluster)
     with client(leader.target) as etcd:
-        values = [etcd.range(each.key).kvs[0].value for each in requests]
+        values = [etcd.range(key).kvs[0].value for key in (b"before", b"victim", b"after")]
     assert values == [b"", b"new", b""]
 
 
