@@ -194,6 +194,11 @@ class RaftLog:
         if self._engine_or_none is not None:
             self._engine.mailbox.put(partial(self._upgrade, version))
 
+    def save_commit(self) -> None:
+        """Have the commit index made durable, for a state machine that commits rarely."""
+        if self._runs:
+            self._engine.mailbox.put(self._storage.save_commit)
+
     def propose(self, command: bytes) -> None:
         """See `ReplicatedLog.propose`. Raises `TooManyProposals`, `NoLeader`."""
         engine = self._engine_or_none

@@ -40,7 +40,8 @@ class Pair:
     compared,
     and 200,000 fsyncs would take most of the time."""
 
-    def __init__(self, trial: Kind) -> None:
+    def __init__(self, trial: Kind, batch_interval: str = "1s") -> None:
+        self._batch_interval = batch_interval
         self._kinds = (Kind.ETCD, trial)
         self._directory = Path()
         self._stores: list[Datastore] = []
@@ -56,7 +57,9 @@ class Pair:
     def start(self) -> None:
         self._directory = directory_in_memory("differential-")
         self._stores = [
-            Datastore(kind, self._directory / f"{number}-{kind.value}", _flags(kind))
+            Datastore(
+                kind, self._directory / f"{number}-{kind.value}", _flags(kind, self._batch_interval)
+            )
             for number, kind in enumerate(self._kinds)
         ]
         start_together(self._stores)
@@ -92,11 +95,11 @@ class Pair:
         return Run(client).run(steps)
 
 
-def _flags(kind: Kind) -> tuple[str, ...]:
+def _flags(kind: Kind, batch_interval: str) -> tuple[str, ...]:
     match kind:
         case Kind.ETCD:
             return (*ALIKE, "--unsafe-no-fsync")
         case Kind.KVSHIM:
-            return ALIKE
+            return (*ALIKE, f"--backend-batch-interval={batch_interval}")
         case Kind.KINE:
             return ()

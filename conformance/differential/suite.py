@@ -82,7 +82,7 @@ def run(trial: Kind, seeds: Sequence[str], requests: int, workers: int = WORKERS
 def run_share(share: Share) -> Report:
     """The work of one process."""
     report = Report(0, 0, [])
-    with Pair(share.trial) as pair:
+    with Pair(share.trial, batch_interval="5m" if share.first % 2 else "1s") as pair:
         for seed in share.seeds:
             _run_seed(pair, share, seed, report)
     return report

@@ -118,7 +118,7 @@ class Backups:
             await self.sender.flush()
 
     def _is_rehearsal(self) -> bool:
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             return bool(view.meta(REHEARSAL))
 
     async def _until_rehearsal(self) -> None:
@@ -176,7 +176,7 @@ class Backups:
         config = self._context.config.backup
         if config is None:
             raise _no_backups()
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             founding = founding_of(view)
         return BackupSettings(
             config.url, str(config.key_file or ""), self._context.cluster_id, founding

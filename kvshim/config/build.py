@@ -42,6 +42,9 @@ from kvshim.config.values import parse_duration, parse_strings
 
 PROGRESS_INTERVAL_S_DEFAULT = 600.0
 PROGRESS_INTERVAL_S_MIN = 0.1
+BATCH_INTERVAL_S_MIN = 1.0
+BATCH_INTERVAL_S_MAX = 300.0
+
 SCRUB_INTERVAL_S_MIN = 1.0
 STREAMS_UNLIMITED = 2**32 - 1
 KEEPALIVE_S_DEFAULTS = (7200.0, 20.0)
@@ -102,6 +105,7 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
         max_txn_ops=settings.number("max-txn-ops"),
         auto_compaction=_auto_compaction(settings),
         wal_bytes_max=settings.number("wal-bytes-max"),
+        batch_interval_s=_batch_interval(settings.seconds("backend-batch-interval")),
         scrub_interval_s=max(SCRUB_INTERVAL_S_MIN, settings.seconds("scrub-interval")),
         notify=build_notify(settings),
         backup=_backup(settings, notices),
@@ -192,6 +196,11 @@ def _retention_ms(settings: Settings, name: str) -> int | None:
     if not settings.given(name) or settings.seconds(name) < _BACKUP_SECONDS_MIN[name]:
         return None
     return settings.nanoseconds(name) // 1_000_000
+
+
+def _batch_interval(seconds: float) -> float:
+    """No value is refused, since a configuration for etcd may have any."""
+    return min(max(seconds, BATCH_INTERVAL_S_MIN), BATCH_INTERVAL_S_MAX)
 
 
 def _quota(given: int) -> int:

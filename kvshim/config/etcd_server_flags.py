@@ -79,8 +79,9 @@ MEMBER: tuple[Flag, ...] = (
         "Type of bbolt's freelist: array or map.", _NO_BBOLT,
     ),
     Flag(
-        _M, "backend-batch-interval", Kind.DURATION, "0s", _A,
-        "Maximum time between bbolt commits.", _NO_BBOLT,
+        _M, "backend-batch-interval", Kind.DURATION, "0s", _O,
+        "Maximum time between commits of the store, from 1s to 5m; other values mean the nearest"
+        " of these. A longer interval writes less. Every write is still synced to the log.",
     ),
     Flag(
         _M, "backend-batch-limit", Kind.INT, "0", _A,

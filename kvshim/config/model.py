@@ -257,6 +257,7 @@ class Config:
     max_txn_ops: int
     auto_compaction: AutoCompaction | None
     wal_bytes_max: int
+    batch_interval_s: float
     scrub_interval_s: float
     notify: NotifyConfig | None
     backup: BackupConfig | None

@@ -253,7 +253,14 @@ async def build(
     expiry_log = ExpiryLog(logger, asyncio.get_running_loop())
     lease_clock = LeaseClock(asyncio.get_running_loop().time, own_log.stalled_seconds)
     delivery = _dispatcher(
-        context, readers, disk, reports, on_fatal, expiry_log=expiry_log, lease_clock=lease_clock
+        context,
+        readers,
+        disk,
+        reports,
+        on_fatal,
+        expiry_log=expiry_log,
+        lease_clock=lease_clock,
+        own_log=own_log,
     )
     core = _Core(
         context,
@@ -330,6 +337,7 @@ def _dispatcher(
     *,
     expiry_log: ExpiryLog,
     lease_clock: LeaseClock,
+    own_log: OwnLog,
 ) -> OutcomeDispatcher:
     loop, config, store = asyncio.get_running_loop(), context.config, context.store
     quota = Quota(
@@ -367,7 +375,7 @@ def _dispatcher(
         proposer=context.proposer,
         reader=context.reader,
         physical=PhysicalCompaction(store.physically_compacted, lambda: store.compact_revision),
-        idle_commit=IdleCommit(loop, store),
+        idle_commit=IdleCommit(loop, store, own_log.save_commit),
         reports=reports,
         on_fatal=on_fatal,
     )

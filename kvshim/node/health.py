@@ -36,7 +36,7 @@ class NodeHealth:
 
     async def serializable_read(self) -> None:
         """Read this member's own store."""
-        self._parts.context.reader.read_on_loop(lambda view: view.get(PROBE_KEY))
+        await self._parts.context.reader.read_short(lambda view: view.get(PROBE_KEY))
 
     def alarms(self) -> list[int]:
         """Types of the active alarms. Known damage counts as CORRUPT, even without the alarm."""

@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
 from kvshim.admin.status import PairMode
-from kvshim.base.types import KeyRange
 from kvshim.base.version import ETCD_VERSION, etcd_cluster_version
 from kvshim.cluster.joining.certificate_expiry import expiries
 from kvshim.cluster.membership.component import ClusterMembership
@@ -18,7 +17,6 @@ from kvshim.metrics.instruments import Values
 from kvshim.node.components import Components
 from kvshim.node.peer_metering import wire_peers
 from kvshim.store.backend.disk_reserve import DiskUsage, disk_usage
-from kvshim.store.mvcc.store import Store
 
 if TYPE_CHECKING:
     from kvshim.backup.sending.sender import BackupSender
@@ -138,7 +136,7 @@ def _wire_store(parts: Components) -> None:
     mvcc.damaged.read_from(lambda: parts.integrity.scrubber.damaged_total)
     mvcc.differing.read_from(lambda: parts.integrity.divergence.differences_total)
     mvcc.resyncs.read_from(lambda: parts.integrity.corruption_handler.replaced_total)
-    mvcc.keys.read_from(lambda: _count_keys(store))
+    mvcc.keys.read_from(store.count_keys)
     mvcc.current_revision.read_from(lambda: store.revision)
     mvcc.compact_revision.read_from(lambda: store.compact_revision)
     mvcc.physically_compacted_revision.read_from(lambda: store.physically_compacted)
@@ -181,12 +179,6 @@ def _wire_compaction(parts: Components) -> None:
     work, metrics = parts.context.store.compactions, parts.metrics.compaction
     metrics.removed.read_from(lambda: work.removed_total)
     metrics.finished_at.read_from(lambda: int(work.finished_at))
-
-
-def _count_keys(store: Store) -> int:
-    """Count the live keys, on the thread that renders the page. Takes tens of milliseconds."""
-    with store.read() as view:
-        return view.count(KeyRange(b"", None))
 
 
 def _wire_watch_and_leases(parts: Components) -> None:

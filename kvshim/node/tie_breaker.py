@@ -24,7 +24,7 @@ def tie_breaker_hooks(
 
         if (backup := context.config.backup) is None:
             raise KvshimError("it has none: restart it with the same --backup-to as its partner")
-        with context.store.read_short() as view:
+        with context.store.read_meta() as view:
             founding, is_rehearsal = founding_of(view), view.meta(REHEARSAL)
             has_data = bool(members_of(view))
         if is_rehearsal:

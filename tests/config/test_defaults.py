@@ -63,6 +63,11 @@ def test_quota_of_0_is_the_default_and_below_0_is_none(text, quota):
     assert config_of([f"--quota-backend-bytes={text}"]).quota_backend_bytes == quota
 
 
+@pytest.mark.parametrize(("text", "seconds"), [("-1s", 1), ("100ms", 1), ("30s", 30), ("1h", 300)])
+def test_batch_interval_is_between_a_second_and_five_minutes(text, seconds):
+    assert config_of([f"--backend-batch-interval={text}"]).batch_interval_s == seconds
+
+
 PERIODIC, REVISION = CompactionMode.PERIODIC, CompactionMode.REVISION
 
 

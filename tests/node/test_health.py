@@ -15,7 +15,7 @@ from tests.support.messages import says, wording
 async def test_node_is_not_ready_during_an_outage_although_reads_work(parts: Components) -> None:
     async def succeed() -> None: ...
 
-    reader = SimpleNamespace(confirmed=succeed, read_on_loop=parts.context.reader.read_on_loop)
+    reader = SimpleNamespace(confirmed=succeed, read_short=parts.context.reader.read_short)
     health = NodeHealth(
         SimpleNamespace(
             context=SimpleNamespace(reader=reader),

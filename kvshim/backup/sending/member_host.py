@@ -112,20 +112,20 @@ class MemberHost:
         return self._context.version.current
 
     def founding(self) -> int:
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             return founding_of(view)
 
     def predecessors(self) -> Sequence[Predecessor]:
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             return predecessors_of(view)
 
     def restored_from(self) -> int:
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             return restored_from(view)
 
     def retention(self) -> ClusterRetention:
         """This member's own flags count even before they are published."""
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             kept, own = retention_of(view), self._context.config.backup_retention
         return ClusterRetention(
             max(kept.keep_ms, own.keep_ms or 0),
@@ -149,7 +149,7 @@ class MemberHost:
         in_doubt = self._corruption_handler.is_replacing or context.alarms.own_corrupt
         if not holds or not context.store.applied_index or in_doubt or self.log_status().refusal:
             return False
-        with context.store.read_short() as view:
+        with context.store.read_meta() as view:
             return not view.meta(REHEARSAL)
 
     async def ask_leader(self, request: AssignmentRequest) -> Assignment:

@@ -27,7 +27,7 @@ async def _step(context: MemberContext) -> None:
     alarms = context.alarms
     if not alarms.active or not context.leadership.leads or not context.config.self_repair:
         return
-    with context.store.read_short() as view:
+    with context.store.read_meta() as view:
         removed = removed_of(view)  # an operator's alarm may name an id that was never a member
     for member in sorted(alarms.corrupt & removed):
         await context.proposals.change_corrupt(member, raised=False)

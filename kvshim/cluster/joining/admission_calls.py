@@ -86,7 +86,7 @@ class LoggedCluster:
 
         Waits while another change of the members is in progress.
         """
-        if self._reader.read_on_loop(lambda view: member.id in removed_of(view)):
+        if await self._reader.read_short(lambda view: member.id in removed_of(view)):
             raise AdmissionRefused(
                 "this node was removed while it was joining: empty its data directory, then run "
                 "`kvshim add-node` for a new join command"
@@ -137,7 +137,7 @@ class LoggedCluster:
     async def token(self, token_id: bytes) -> Token | None:
         """The token, or None. A linearizable read."""
         await self._reader.confirmed()
-        return self._reader.read_on_loop(lambda view: find_token(view, token_id))
+        return await self._reader.read_short(lambda view: find_token(view, token_id))
 
     async def propose(self, command: Command, response: type[_M]) -> _M:
         """See `Proposer.propose`."""

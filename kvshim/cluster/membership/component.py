@@ -114,7 +114,7 @@ class ClusterMembership(LocalMember):
 
     def held_numbers(self) -> RoleNumbers | None:
         """The target numbers of voters and standbys, according to this member's store."""
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             return role_numbers_of(view)
 
     def wanted_numbers(self) -> RoleNumbers:
@@ -140,7 +140,7 @@ class ClusterMembership(LocalMember):
 
     def has_data(self) -> bool:
         own_id = self._context.registry.own_id
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             return any(m.id == own_id and not m.spare for m in members_of(view))
 
     def holders(self) -> Sequence[Member]:

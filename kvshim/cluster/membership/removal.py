@@ -67,7 +67,7 @@ class MemberRemoval:
 
     def is_removed(self, member_id: int) -> bool:
         """Was this member permanently removed? One that became a spare is still a member."""
-        with self._store.read_short() as view:
+        with self._store.read_meta() as view:
             return member_id in removed_of(view)
 
     def refused(self) -> None:

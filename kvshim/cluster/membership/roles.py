@@ -119,7 +119,7 @@ class Roles:
     def _has_tie_breaker(self) -> bool:
         if self._version.current < TIE_BREAKER_VERSION:
             return False
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             return tie_breaker_of(view).enabled
 
     def _is_retiring(self, members: Sequence[pb.Member], now: float) -> bool:

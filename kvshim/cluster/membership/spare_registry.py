@@ -161,7 +161,7 @@ class SpareRegistry:
     def _read(self) -> FollowAnswer:
         # Read first: the snapshot below is at this index or a later one.
         applied_index = self._store.applied_index
-        with self._store.read_short() as view:
+        with self._store.read_meta() as view:
             members = members_of(view)
         answer = FollowAnswer(members=members, leader_id=self._leadership.leader_id)
         encoded = answer.SerializeToString(deterministic=True)

@@ -108,7 +108,10 @@ class Operator:
 
     async def _commit(self, _request: calls.Empty) -> calls.CommitReply:
         context = self._context
-        context.store.commit_pending()
+        if context.store.backend.has_long_commit:
+            await context.reader.on_thread(context.store.commit_pending)
+        else:  # all reader threads may be busy
+            context.store.commit_pending()
         own = context.registry.own
         return calls.CommitReply(own is not None and own.spare, context.leadership.has_leader)
 

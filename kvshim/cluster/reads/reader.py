@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Executor
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from kvshim.base.errors import (
     ClusterHasNoLeader,
@@ -36,6 +36,9 @@ from raft.aio.futures import retrieve_error
 from raft.waiters import IndexWaiters
 
 _T = TypeVar("_T")
+
+BATCH_SECONDS: Final = 0.002
+"""A read waits this long for a batch, before it has an extended transaction committed."""
 
 
 class Reader:
@@ -245,9 +248,19 @@ class Reader:
             self._indices.fail_waiting()
         self._waiters.fail(ServerStopped())
 
+    @property
+    def may_read_on_loop(self) -> bool:
+        """False while `read_on_loop` would wait for a long COMMIT."""
+        return self._store.backend.may_read_now
+
     def read_on_loop(self, function: Callable[[ReadView], _T]) -> _T:
-        """Run a read that takes microseconds on the event loop."""
+        """Run a read that takes microseconds on the event loop, at once."""
         return self._shared_snapshot.read(function)
+
+    async def read_short(self, function: Callable[[ReadView], _T]) -> _T:
+        """The same, as soon as it does not hold up the event loop."""
+        await self.wait_for_next_iteration()
+        return self.read_on_loop(function)
 
     @property
     def iteration_is_long(self) -> bool:
@@ -258,6 +271,10 @@ class Reader:
         """Wait for an iteration of the loop with time for reads, which is cheaper than a thread."""
         while self._shared_snapshot.is_long:  # noqa: ASYNC110 - only a new iteration changes it
             await asyncio.sleep(0)
+        if not self.may_read_on_loop:
+            await asyncio.sleep(BATCH_SECONDS)
+        if not self.may_read_on_loop:
+            await self.on_thread(self._store.commit_pending)
 
     async def read(self, function: Callable[[ReadView], _T]) -> _T:
         """Run a read that may be long on a reader thread."""

@@ -120,6 +120,6 @@ class PairView:
     def _applied(self) -> TieBreakerState:
         """While the store cannot be read, the last known state. The log decides by its own."""
         if self._is_outdated and self._context.version.current >= TIE_BREAKER_VERSION:
-            with suppress(KvshimError), self._context.store.read_short() as view:
+            with suppress(KvshimError), self._context.store.read_meta() as view:
                 self._state, self._is_outdated = tie_breaker_of(view), False
         return self._state

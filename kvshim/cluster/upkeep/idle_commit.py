@@ -1,4 +1,4 @@
-"""Commits the transaction that short batches leave open in the store, once it is a second old.
+"""Commits the transaction that short batches leave open in the store, after the commit interval.
 
 The node's clients do not need this, because their reads see the open transaction. Other programs
 that open kv.db see only committed data.
@@ -8,13 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 from kvshim.base.errors import StorageError
+from kvshim.store.backend.options import COMMIT_SECONDS
 from kvshim.store.mvcc.store import Store
 
-COMMIT_DELAY_SECONDS: Final = 1.0
+SAVE_COMMIT_SECONDS: Final = 30.0
+"""While a transaction stays open, the log saves its commit index this often. After a crash, a
+member defends only writes that it knows to be committed against another history (docs/adr/0056).
+"""
 
 _EARLY_SECONDS_MAX: Final = 0.1
 """Committing this much too early is cheaper than waking again."""
@@ -23,25 +28,41 @@ _EARLY_SECONDS_MAX: Final = 0.1
 class IdleCommit:
     """Owns at most one timer, and none while nothing is written. Event loop."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, store: Store) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, store: Store, save_commit: Callable[[], None]
+    ) -> None:
         self._loop = loop
         self._store = store
+        self._save_commit = save_commit
+        self._saved_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
     def observe(self) -> None:
         """Called after each applied batch."""
         if self._timer is None and self._store.has_pending:
-            self._timer = self._loop.call_later(self._seconds_left(), self._on_timer)
+            # A long interval ends early when the disk fills up.
+            delay = min(self._seconds_left(), COMMIT_SECONDS)
+            self._timer = self._loop.call_later(delay, self._on_timer)
 
     def _seconds_left(self) -> float:
-        return self._store.backend.pending_since + COMMIT_DELAY_SECONDS - time.monotonic()
+        backend = self._store.backend
+        return backend.pending_since + backend.commit_delay_seconds - time.monotonic()
 
     def _on_timer(self) -> None:
         self._timer = None
-        if self._seconds_left() > _EARLY_SECONDS_MAX:  # A read has committed; this one is newer.
+        if self._seconds_left() > _EARLY_SECONDS_MAX:
+            self._save_commit_if_due()
             self.observe()
+        elif self._store.backend.has_long_commit:
+            self._store.backend.checkpointer.commit_soon()
         else:
             self._commit()
+
+    def _save_commit_if_due(self) -> None:
+        now, since = time.monotonic(), max(self._saved_at, self._store.backend.pending_since)
+        if self._store.has_pending and now - since >= SAVE_COMMIT_SECONDS:
+            self._saved_at = now
+            self._save_commit()
 
     def _commit(self) -> None:
         with suppress(StorageError):  # the store has reported it, and the node stops

@@ -47,6 +47,7 @@ async def bootstrap_front_end(config: Config, data_dir: DataDir, logger: Logger)
 
     Raises `StartupError`, `LogError`.
     """
+    # Without `--backend-batch-interval`: no log is beside a cache, which may be the last copy.
     options = BackendOptions(wal_bytes_max=config.wal_bytes_max, reader_connections=READER_THREADS)
     note = read_cache_note(data_dir) or MemberNote()
     database = await _find(config, data_dir, note)

@@ -379,7 +379,7 @@ class LogMove(Mover):
 
     async def _check(self, address: str) -> None:
         """Answer `LOG_MOVE_CHECK`. Raises `LogMoveRefused`."""
-        with self._context.store.read_short() as view:
+        with self._context.store.read_meta() as view:
             tie_breaker = tie_breaker_of(view)
         if tie_breaker.enabled or tie_breaker.ballots:
             here = self._context.data_dir.absolute()

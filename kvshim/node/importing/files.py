@@ -10,7 +10,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.node.importing.importer import KINE_LIMITS, WATCH_SECONDS, Importer, kine_versions
 from kvshim.node.importing.members import load_dqlite_members, load_etcd_members
 from kvshim.node.importing.options import ImportOptions, ImportReport
-from kvshim.node.importing.own_store import load_own_store
+from kvshim.node.importing.own_store import commit_running_node, load_own_store
 from kvshim.node.startup.import_staging import make_data
 from kvshim.store.backend.kine import KineDatabase, has_damaged_wal, is_sqlite
 from kvshim.store.backend.saved_store import is_store
@@ -47,7 +47,10 @@ def import_files(
             with options.progress("Unpacking"):
                 unpack(source, scratch)
             source = scratch
-        return source if is_store(source) else None
+        if not is_store(source):
+            return None
+        commit_running_node(source)
+        return source
 
     def fill(store: Store, scratch: Path) -> ImportReport:
         importer = Importer(store, options)

@@ -5,9 +5,12 @@ from __future__ import annotations
 import time
 from contextlib import closing, suppress
 from pathlib import Path
+from typing import Final
 
+from kvshim.admin.calls import COMMIT, Empty
 from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
 from kvshim.base.errors import KvshimError
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
 from kvshim.cluster.operator.newest_data import AFTER_A_PAIR, PARTNER_MAY_BE_AHEAD, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.node.importing.importer import Importer
@@ -26,12 +29,21 @@ from kvshim.store.backend.saved_store import saved_revision
 from kvshim.store.exchange.load import summary
 from kvshim.store.exchange.saved_store import load_saved_store
 
+_COMMIT_SECONDS_MAX: Final = 10.0
+
+
+def commit_running_node(store: Path) -> None:
+    """Have the node that uses this kv-N.db, if any, commit its open transaction."""
+    with suppress(AdminError):
+        AdminClient(store.with_name(SOCKET_NAME), _COMMIT_SECONDS_MAX).call(COMMIT, Empty())
+
 
 def load_own_store(source: Path, importer: Importer) -> None:
     """Convert the importer's store, which is a copy of `source`."""
     store = importer.store
 
     def later_write() -> str:
+        commit_running_node(source)
         revision = saved_revision(source)
         return "" if revision == store.revision else f"it is now at revision {revision}"
 

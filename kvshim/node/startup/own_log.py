@@ -116,6 +116,10 @@ class OwnLog(Protocol):
         """This member has won these ballots. Only Raft has any."""
         return
 
+    def save_commit(self) -> None:
+        """See `RaftLog.save_commit`. PostgreSQL has only committed entries."""
+        return
+
     def follow_version(self, version: ClusterVersion) -> None:
         """Upgrade the log's format whenever the cluster version allows it."""
         ...

@@ -136,7 +136,7 @@ class QuorumAdvice:
             from kvshim.node.startup.data_survey import compare
             from kvshim.node.startup.local_data import LocalData
 
-            with context.store.read_short() as view:
+            with context.store.read_meta() as view:
                 founding = founding_of(view)
             path, has_fork = context.data_dir, log.has_fork
             local = LocalData(

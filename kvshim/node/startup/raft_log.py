@@ -156,6 +156,9 @@ class RaftOwnLog(OwnLog):
     def report_won(self, ballots: frozenset[int]) -> None:
         self._node.report_won(ballots)
 
+    def save_commit(self) -> None:
+        self._node.save_commit()
+
     def follow_version(self, version: ClusterVersion) -> None:
         def upgrade() -> None:
             if formats := [each for least, each in LOG_FORMATS.items() if least <= version.current]:

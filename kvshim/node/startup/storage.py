@@ -62,7 +62,9 @@ class Storage:
     def open(cls, data_dir: DataDir, config: Config) -> Storage:
         """Open the files. Raises `StartupError`; the data is then unchanged."""
         options = BackendOptions(
-            wal_bytes_max=config.wal_bytes_max, reader_connections=READER_THREADS
+            wal_bytes_max=config.wal_bytes_max,
+            commit_seconds=config.batch_interval_s,
+            reader_connections=READER_THREADS,
         )
         return cls.open_files(data_dir, LogOptions(), options, self_repair=config.self_repair)
 
@@ -140,7 +142,7 @@ class Storage:
         peers.pop(self.log.member_id, None)
         with suppress(StartupError, StorageError):  # the next change or start tries again
             change_member(self.data_dir.path, lambda note: replace(note, peers=peers))
-            with self.store.read_short() as view:
+            with self.store.read_meta() as view:
                 if view.format_version < TIE_BREAKER_VERSION:
                     return
                 has_ballots = bool(tie_breaker_of(view).ballots)
@@ -191,7 +193,7 @@ class Storage:
         """See `kvshim.store.apply.members.founding_of`; None while there is no data. Event loop."""
         if self.store.applied_index == 0:
             return None
-        with self.store.read_short() as view:
+        with self.store.read_meta() as view:
             return founding_of(view)
 
     def begin_cluster(

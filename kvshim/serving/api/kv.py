@@ -63,7 +63,8 @@ class KVService:
         """Read a range. A short one needs no task if the store may be read right away."""
         validate.check_range(request)
         may_read = request.serializable or self._reader.is_linearizable()
-        if not may_read or (request.range_end and self._reader.iteration_is_long):
+        is_late = bool(request.range_end) and self._reader.iteration_is_long
+        if not may_read or is_late or not self._reader.may_read_on_loop:
             return self._read_after_wait(request)
         return self._read_on_loop(request) or self._read_long(request)
 
@@ -124,7 +125,7 @@ class KVService:
         verify = partial(verify_values, needed)
         try:
             if len(needed) == 1 and needed[0].is_single:
-                self._reader.read_on_loop(verify)
+                await self._reader.read_short(verify)
             else:
                 await self._reader.read(verify)
         except DamagedRow:

@@ -43,7 +43,7 @@ from kvshim.store.apply.members import apply_change, members_of, membership_of
 from kvshim.store.apply.outcome import BatchOutcome, Effect, StoreReplaced
 from kvshim.store.apply.response_budget import RESPONSE_BYTES_MAX
 from kvshim.store.apply.rolling_hash import RollingHash
-from kvshim.store.apply.short_commands import LONE_OPERATIONS_MAX, keys_of, short_commands
+from kvshim.store.apply.short_commands import keys_of, sharing_commands, short_commands
 from kvshim.store.apply.states import ApplyState
 from kvshim.store.backend.copying import keep_compaction_cursor
 from kvshim.store.mvcc.events import Event
@@ -263,7 +263,7 @@ class ApplyMachine:
 
     def membership(self) -> Membership:
         """The members as of `applied_index`."""
-        with self._store.read() as view:
+        with self._store.read_committed() as view:
             return membership_of(view)
 
     def applied_index(self) -> Index:
@@ -301,7 +301,7 @@ class ApplyMachine:
 
     def _apply_and_upkeep(self, entries: list[Entry]) -> bool:
         """Apply the entries, if any, and run the store's upkeep. True if more upkeep is waiting."""
-        if entries and not self._try_batch(entries, short_commands(entries, LONE_OPERATIONS_MAX)):
+        if entries and not self._try_batch(entries, None):
             return True
         try:
             return self._store.run_upkeep()
@@ -313,7 +313,7 @@ class ApplyMachine:
         """Apply the entries.
 
         If the store turns out to be damaged, hold applying and return False. `short` has their
-        commands if they are a short batch.
+        commands if they are known to be a short batch.
         """
         applied = self._store.applied_index
         if entries[0].index != applied + 1:
@@ -322,7 +322,7 @@ class ApplyMachine:
                 " Restart the node; if the error repeats, replace this member or restore a backup"
             )
         try:
-            self._apply_batch(entries, short)
+            self._apply_batch(entries, short or sharing_commands(entries, self._store))
         except CorruptStore as error:
             self._hold_on_damage(error, entries if self._store.applied_index == applied else [])
             return False
@@ -513,7 +513,7 @@ class ApplyMachine:
                     self.txns_total += command.kind == "txn"
                 rolling.applied(entry.index, batch)
             rolling.fold(batch)
-            batch.set_applied(entries[-1].index, entries[-1].term)
+            batch.set_applied(entries[-1].index, entries[-1].term, data_bytes(entries))
             self._applier.auth.publish()
         self._batch_seconds = time.perf_counter() - started
         if self._applier.log_move is not log_move:

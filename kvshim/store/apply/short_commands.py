@@ -9,8 +9,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvshim.base.requests import DeleteRange, Operation, Put, Range, Txn
+from kvshim.base.types import LeaseID
 from kvshim.store.apply.commands import Command
 from kvshim.store.apply.entries import UnreadableCommand, read_entry
+from kvshim.store.mvcc.store import Store
 from raft.interface import Entry, EntryKind
 from raft.types import data_bytes
 
@@ -22,13 +24,15 @@ OPERATIONS_MAX: Final = 8
 LONE_OPERATIONS_MAX: Final = 128
 """The same for the only entry of a batch on the apply thread: no more work than a full batch."""
 
+REVOKED_KEYS_MAX: Final = 256
+
 
 def short_commands(
-    entries: Sequence[Entry], lone_max: int = OPERATIONS_MAX
+    entries: Sequence[Entry], lone_max: int = OPERATIONS_MAX, kinds: tuple[str, ...] = ()
 ) -> list[Command | None] | None:
     """The commands of these entries, with None for an entry without a command.
 
-    Returns None if a command may take long or cannot be decoded.
+    Returns None if a command may take long or cannot be decoded. Commands of `kinds` pass.
     """
     if len(entries) > ENTRIES_MAX or data_bytes(entries) > BYTES_MAX:
         return None
@@ -38,10 +42,24 @@ def short_commands(
         command = read_entry(entry)
         if entry.kind is EntryKind.CONF_CHANGE or isinstance(command, UnreadableCommand):
             return None
-        if command is not None and not _is_short(command, limit):
+        if command is not None and not _is_short(command, limit) and command.kind not in kinds:
             return None
         commands.append(command)
     return commands
+
+
+def sharing_commands(entries: Sequence[Entry], store: Store) -> list[Command | None] | None:
+    """Like `short_commands`, for the apply thread: those that may share a transaction.
+
+    Kubernetes' Events expire every minute, and would otherwise cause a COMMIT each time.
+    """
+    commands = short_commands(entries, LONE_OPERATIONS_MAX, ("lease_revoke", "lease_checkpoint"))
+    revoked = [
+        LeaseID(command.request.ID)
+        for command in commands or []
+        if command is not None and command.kind == "lease_revoke"
+    ]
+    return None if revoked and not store.has_few_keys(revoked, REVOKED_KEYS_MAX) else commands
 
 
 def keys_of(commands: list[Command | None]) -> list[bytes]:

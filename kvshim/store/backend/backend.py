@@ -21,7 +21,7 @@ from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.gate import Gate
 from kvshim.store.backend.hooks import NO_HOOKS, StoreHooks
 from kvshim.store.backend.opening import open_or_create
-from kvshim.store.backend.options import BackendOptions
+from kvshim.store.backend.options import COMMIT_SECONDS, BackendOptions
 from kvshim.store.backend.readers import ReaderPool, ShortReaders
 from kvshim.store.backend.redo_session import RedoSession
 from kvshim.store.backend.session import Session, open_reader, open_writer, storage_error
@@ -34,6 +34,8 @@ _T = TypeVar("_T")
 
 SHORT_READERS: Final = 2
 """One for the snapshot that clients' reads share, and one for a read of the node meanwhile."""
+
+EXTENDED_CACHE_BYTES: Final = 12 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +70,8 @@ class Backend:
             checkpoint_session, self.gate, options, self._writer, self._failed
         )
         writer.db.pragma("journal_size_limit", options.wal_bytes_max)
+        if options.has_long_interval:  # or changed pages would go to the WAL before their COMMIT
+            writer.db.pragma("cache_size", -(EXTENDED_CACHE_BYTES >> 10))
         writer.db.set_wal_hook(self._on_commit)
 
     @classmethod
@@ -153,6 +157,7 @@ class Backend:
 
     def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
         """`Session.check_pages`, on a new connection, which has no page cached. Any thread."""
+        self._writer.commit_pending()
         session = self._open_reader()
         ticket = self.gate.enter_copy()
         try:
@@ -164,9 +169,13 @@ class Backend:
 
     # --- transactions ------------------------------------------------------------------------
 
+    def before_read(self) -> None:
+        """Commit, so that the read which follows sees all batches. Raises `StorageError`."""
+        self._writer.before_read()
+
     def begin_read(self) -> tuple[Session, int]:
         """A pooled connection inside a transaction. Its first statement takes the snapshot."""
-        self._writer.before_read()
+        self._writer.raise_if_writes_lost()
         session = self._readers.acquire()
         ticket = self.gate.enter_read()
         try:
@@ -195,7 +204,7 @@ class Backend:
         Neither the reader pool nor a checkpoint delays it. The gate does not count these reads: a
         checkpoint that meets one retries a moment later.
         """
-        self._writer.before_read()
+        self._writer.raise_if_writes_lost()
         session = self._short_readers.acquire()
         try:
             session.run("BEGIN")
@@ -228,8 +237,24 @@ class Backend:
 
     @property
     def may_write_now(self) -> bool:
-        """True while no checkpoint needs the writer to wait."""
-        return self.checkpointer.wal_has_space() and not self.gate.blocks_writes
+        """True while neither a checkpoint nor a long COMMIT needs the writer to wait."""
+        has_space = self.checkpointer.wal_has_space()
+        return has_space and not self.gate.blocks_writes and self._writer.may_write_now
+
+    @property
+    def may_read_now(self) -> bool:
+        """True if a short read would neither run nor await a long COMMIT."""
+        return self._writer.may_read_now
+
+    @property
+    def has_long_commit(self) -> bool:
+        """True if the event loop must leave `commit_pending` to another thread."""
+        return self._writer.is_extended
+
+    @property
+    def commit_delay_seconds(self) -> float:
+        """How long a transaction may stay open at present."""
+        return self.options.commit_seconds if self._writer.may_extend else COMMIT_SECONDS
 
     @property
     def may_sync(self) -> bool:

@@ -15,13 +15,16 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 import apsw
 
 from kvshim.base.errors import StorageError
 from kvshim.base.threads import start_thread
-from kvshim.store.backend.database_sync import sync_database
+from kvshim.store.backend.checkpoint_schedule import CheckpointSchedule, Due
+from kvshim.store.backend.database_sync import sync_database, sync_wal
+from kvshim.store.backend.disk_reserve import disk_usage
 from kvshim.store.backend.gate import Gate
 from kvshim.store.backend.hooks import NO_HOOKS, StoreHooks
 from kvshim.store.backend.options import BackendOptions
@@ -39,10 +42,8 @@ URGENT_PAUSE_SECONDS: Final = 10.0
 waits longer for them, and pauses between such attempts.
 """
 
-POSTPONED_TICKS_MAX: Final = 5
-"""How often in a row a checkpoint by time is left out while commits continue. Each checkpoint
-copies nearly the same few pages and syncs three times, however little was written.
-"""
+AMPLE_SPACE_FACTOR: Final = 4
+"""Commits and checkpoints are postponed only while this many times the WAL's limit is free."""
 
 PINNED_AFTER_SECONDS: Final = 2.0
 """After this long without progress or a read by this process, another process pins the WAL."""
@@ -89,11 +90,13 @@ class Checkpointer:
         self._wal_bytes = 0
         self._stopping = False
         self._worker: threading.Thread | None = None
-        self._frames_at_last = 0
+        self._directory = Path(session.db.filename).parent
+        self._schedule = CheckpointSchedule(options)
+        self._frames = self._frames_synced = 0
         self._needs_checkpoint = True
         self._unfinished = False
-        self._committed_since_tick = False
-        self._ticks_postponed = 0
+        self._is_asked = self._is_commit_asked = False
+        self._was_postponed = False
         self._stalled_frame = -1
         self._stalled_since = 0.0
         self._pinned_since: float | None = None
@@ -118,10 +121,17 @@ class Checkpointer:
     def start(self, on_tick: Callable[[], None]) -> None:
         """Start the thread. It calls `on_tick` each time that it wakes up."""
         self._on_tick = on_tick
+        self._writer.may_extend = self._options.has_long_interval and self._has_ample_space()
         self._worker = start_thread(self._run, "checkpoint")
 
     def wake(self) -> None:
-        """Run a checkpoint soon: a reader that blocked the WAL has ended."""
+        """Run a checkpoint soon, for example because a reader that blocked the WAL has ended."""
+        self._is_asked = True
+        self._wake.set()
+
+    def commit_soon(self) -> None:
+        """Commit the open transaction on this thread, in place of the event loop."""
+        self._is_commit_asked = True
         self._wake.set()
 
     def stop(self) -> None:
@@ -139,7 +149,7 @@ class Checkpointer:
         """
         if self.wal_has_space() or self._worker is None:
             return
-        self._wake.set()
+        self.wake()
         with self._checkpoint_done:
             self._checkpoint_done.wait_for(self.wal_has_space, timeout=WRITER_WAIT_SECONDS)
 
@@ -152,12 +162,28 @@ class Checkpointer:
     def committed(self, wal_frames: int) -> None:
         """Record the WAL's length after the writer's commit. Runs inside the commit."""
         self._wal_bytes = wal_frames * self._frame_bytes
-        self._needs_checkpoint = self._committed_since_tick = True
-        if wal_frames < self._frames_at_last:  # The WAL has started over.
-            self._frames_at_last = 0
-        grown = wal_frames - self._frames_at_last
-        if grown * self._frame_bytes >= self._options.checkpoint_bytes:
+        self._needs_checkpoint = True
+        self._schedule.written(0)
+        if wal_frames <= self._frames:  # The WAL has started over.
+            self._frames_synced = 0
+        self._frames = wal_frames
+        if self._unsynced_bytes >= self._options.checkpoint_bytes:
             self._wake.set()
+
+    def applied(self, replay_bytes: int) -> None:
+        """Count a batch, committed or not, by what it adds to the replay after a crash."""
+        self._schedule.written(replay_bytes)
+        if self._schedule.has_long_replay:
+            self._wake.set()
+
+    def compacted(self) -> None:
+        """Catch up on postponed checkpoints: a compaction has ended, and its pages are final."""
+        if self._was_postponed:
+            self.wake()
+
+    @property
+    def _unsynced_bytes(self) -> int:
+        return (self._frames - self._frames_synced) * self._frame_bytes
 
     def pinned_seconds(self) -> float:
         """Seconds for which an outside reader has pinned the WAL; 0 without one."""
@@ -168,6 +194,7 @@ class Checkpointer:
         """Copy what can be copied, and reset the WAL if it is too long. Raises `StorageError`."""
         with self._lock, self._writer.without_sharing():
             began = time.perf_counter()
+            self._schedule.checkpoint_begins()
             try:
                 self._writer.commit_pending()
                 self._unfinished = not self._copy()
@@ -180,17 +207,49 @@ class Checkpointer:
             self._hooks.on_checkpoint(time.perf_counter() - began)
 
     def tick(self, *, is_asked: bool) -> None:
-        """Run a checkpoint if one is due. The thread calls this each time that it wakes up."""
-        is_busy, self._committed_since_tick = self._committed_since_tick, False
-        may_wait = is_busy and not is_asked and not self._unfinished
-        if may_wait and self._ticks_postponed < POSTPONED_TICKS_MAX:
-            self._ticks_postponed += 1
-            return
-        self._ticks_postponed = 0
+        """Run the checkpoint or sync that is due. The thread calls this each time it wakes up."""
+        writer = self._writer
+        if self._is_commit_asked:
+            self._is_commit_asked = False
+            writer.commit_pending()
         # A checkpoint that runs between a COMMIT and the update of `applied_index` copies
         # everything and records too low a durable index. The next checkpoint corrects it.
-        if self._needs_checkpoint or self._writer.applied_index > self.durable_index:
+        has_low_index = writer.applied_index > self.durable_index
+        if not (self._needs_checkpoint or has_low_index or writer.has_pending):
+            self._schedule.checkpoint_begins()
+            return
+        has_space = self._has_ample_space()
+        writer.may_extend = has_space and self._options.has_long_interval
+        # A new cluster can add no member before its first checkpoint.
+        may_postpone = has_space and self._options.is_durable and self.durable_index > 0
+        due = self._schedule.tick(self._wal_bytes, self._unsynced_bytes, may_postpone=may_postpone)
+        if due is Due.CHECKPOINT or is_asked or self._unfinished:
             self.run_once()
+            # The WAL starts over only after a checkpoint that no commit overlapped: a short one.
+            if self._needs_checkpoint and not self._unfinished:
+                self.run_once()
+            self._was_postponed = False
+        elif due is Due.WAL_SYNC:
+            self._was_postponed = True
+            self._sync_wal()
+
+    def _has_ample_space(self) -> bool:
+        try:
+            free = disk_usage(self._directory).free
+        except OSError:  # the checkpoint fails with a better message
+            return False
+        return free >= AMPLE_SPACE_FACTOR * self._options.wal_bytes_max
+
+    def _sync_wal(self) -> None:
+        """Leaves the durable index, so that the log still has all that only the WAL holds."""
+        with self._lock:
+            if self._frames == self._frames_synced:
+                return
+            self._frames_synced = self._frames
+            try:
+                sync_wal(self._session.db)
+            except apsw.Error as error:
+                raise storage_error(error) from error
 
     def truncate(self) -> bool:
         """Copy everything and empty the WAL, at start and end.
@@ -208,19 +267,20 @@ class Checkpointer:
                 raise storage_error(error) from error
             self.durable_index = max(self.durable_index, applied)
             self.marks_copied = marks
-            self._frames_at_last = 0
+            self._frames = self._frames_synced = 0
             self._clear_pinned()
             return True
 
     def _run(self) -> None:
         while not self._stopping:
             interval = self._options.checkpoint_seconds
-            woken = self._wake.wait(min(interval, _RETRY_SECONDS) if self._unfinished else interval)
+            self._wake.wait(min(interval, _RETRY_SECONDS) if self._unfinished else interval)
             self._wake.clear()
             if self._stopping:
                 return
+            is_asked, self._is_asked = self._is_asked, False
             try:
-                self.tick(is_asked=woken)
+                self.tick(is_asked=is_asked)
             except StorageError as error:
                 self._on_failure(error)
                 return
@@ -235,7 +295,7 @@ class Checkpointer:
             log, copied = self._session.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
         except apsw.BusyError:
             return False  # Another program runs a checkpoint.
-        self._frames_at_last = log
+        self._frames_synced = log
         self.blocked_bytes = (log - copied) * self._frame_bytes
         if log == copied:
             self.durable_index = max(self.durable_index, applied)
@@ -279,7 +339,7 @@ class Checkpointer:
             self._wal_bytes = 0  # The next write restarts it.
             self.durable_index = max(self.durable_index, applied)
             self.marks_copied = marks
-            self._frames_at_last = 0
+            self._frames = self._frames_synced = 0
             self._clear_pinned()
             return True
 

@@ -50,6 +50,11 @@ class Gate:
         """True while a checkpoint keeps new read transactions waiting."""
         return self._state is GateState.CLOSED
 
+    @property
+    def is_writer_free(self) -> bool:
+        """True if the writer could be claimed without waiting."""
+        return not (self.blocks_writes or self._writing)
+
     def enter_write(self) -> None:
         """Wait until the writer may begin a transaction."""
         with self._lock:

@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+COMMIT_SECONDS: Final = 1.0
+"""The default interval between commits, which is also the shortest."""
+
 
 @dataclass(frozen=True, slots=True)
 class BackendOptions:
@@ -17,13 +20,19 @@ class BackendOptions:
     vfs: str | None = None
     is_durable: bool = True
 
+    commit_seconds: float = COMMIT_SECONDS
+    """How long a transaction may stay open: `--backend-batch-interval`."""
+
     checkpoint_bytes: int = 4 << 20
-    """A passive checkpoint runs when the WAL has grown by this much."""
+    """A checkpoint runs after this much of the log, and a sync after this much of the WAL."""
 
     checkpoint_seconds: float = 5.0
-    """A passive checkpoint also runs after this long without a commit, and after six times as long
-    in any case, if there is anything to copy.
-    """
+    """The length of a tick of `checkpoint_schedule`."""
+
+    @property
+    def has_long_interval(self) -> bool:
+        """True if a transaction may stay open for longer than by default."""
+        return self.commit_seconds > COMMIT_SECONDS
 
 
 SCRATCH: Final = BackendOptions(is_durable=False)

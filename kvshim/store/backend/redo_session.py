@@ -30,7 +30,11 @@ class RedoSession(Session):
         """Count added data. Beyond `bytes_max` no more statements are kept, with their values."""
         self.bytes_added += size
         if self.bytes_added > self.bytes_max:
-            self.statements = None
+            self.end_sharing()
+
+    def end_sharing(self) -> None:
+        """Make the batch under way commit at its end."""
+        self.statements = None
 
     def run(self, sql: str, parameters: Row = ()) -> None:
         super().run(sql, parameters)

@@ -47,6 +47,8 @@ class Vacuum:
         # Only a checkpoint shortens the file. Batches wait for one only where that is urgent.
         if is_done and kept_bytes == 0:
             backend.checkpointer.run_once()
+        elif is_done:
+            backend.checkpointer.wake()
         if is_done:
             self._requests.popleft()
             if done.set_running_or_notify_cancel():

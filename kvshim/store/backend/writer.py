@@ -8,6 +8,9 @@ batch that fails is rolled back with the transaction, and the batches before it 
 A transaction stays open only while it is small, and never after a batch that closely followed such
 a read: where both are frequent, a read finds everything committed. Where they are rare, a short
 read borrows this connection instead, and causes no COMMIT.
+
+With a long `--backend-batch-interval` a transaction may be *extended* beyond those limits. Its
+COMMIT takes too long for the event loop, which therefore asks `may_write_now` and `may_read_now`.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from typing import Final
 from kvshim.base.errors import StorageError
 from kvshim.store.backend import schema
 from kvshim.store.backend.gate import Gate
+from kvshim.store.backend.options import COMMIT_SECONDS
 from kvshim.store.backend.redo_session import RedoSession
 from kvshim.store.backend.session import Row, Session
 
@@ -35,6 +39,9 @@ READ_RECENT_SECONDS: Final = 0.1
 
 LOANS_MAX: Final = 8
 """Reads that may borrow the connection between two batches. More are cheaper after a COMMIT."""
+
+EXTENSION_FACTOR: Final = 8
+"""An extended transaction may have this many times the rows, bytes and loans."""
 
 _COMMITS_KEPT: Final = 256
 
@@ -64,6 +71,13 @@ class Writer:
         """True if a batch has left its transaction open."""
         self.pending_since = 0.0
         """When the first batch of that transaction ended, by `time.monotonic`."""
+        self.may_extend = False
+        """Set by the checkpointer, which watches the disk's space."""
+        self.is_extended = False
+        self._is_commit_due = False
+        """The open transaction is full, or a thread commits it or waits to do so."""
+        self._bytes_counted = 0
+        """What an extended transaction had added when its pages were last counted."""
         self._pending: list[tuple[str, Row]] = []
         """The statements of the batches that have ended in the open transaction."""
         self._state: Row | None = None
@@ -91,8 +105,8 @@ class Writer:
         """
         self._gate.enter_write()
         try:
-            self._raise_if_writes_lost()
-            if self.has_pending and not stays_open:
+            self.raise_if_writes_lost()
+            if self.has_pending and not (stays_open and self.may_write_now):
                 self._commit()
                 self._gate.committed()
             if not self.has_pending:
@@ -118,6 +132,8 @@ class Writer:
                 if not self.has_pending:
                     self.pending_since = time.monotonic()
                 self.has_pending = True
+                if self.may_extend or self.is_extended:
+                    self._extend_if_needed()
             else:
                 self._commit(state)
             self._read_at, self._loans, self._follows_checkpoint = None, 0, False
@@ -139,12 +155,26 @@ class Writer:
         self._read_at = time.monotonic()
         self.commit_pending()
 
+    @property
+    def may_write_now(self) -> bool:
+        """False if a short batch would run or await the COMMIT of an extended transaction."""
+        return not (self.is_extended and self._is_commit_due)
+
+    @property
+    def may_read_now(self) -> bool:
+        """The same for a short read."""
+        return not self.is_extended or (self._has_loans_left and self._gate.is_writer_free)
+
+    @property
+    def _has_loans_left(self) -> bool:
+        return self._loans < LOANS_MAX * (EXTENSION_FACTOR if self.may_extend else 1)
+
     def lend(self) -> Session | None:
         """The connection in its open transaction, for one short read; `take_back` must follow.
 
         None without such a transaction, or if it is in use. Raises `StorageError`.
         """
-        if self._loans >= LOANS_MAX or not self._gate.try_enter_write():
+        if not self._has_loans_left or not self._gate.try_enter_write():
             return None
         if self._state is None:
             self._gate.leave_write()
@@ -176,7 +206,7 @@ class Writer:
 
         Waits only for a batch that uses the open transaction.
         """
-        if self.has_pending and self._gate.enter_pending_commit(lambda: self.has_pending):
+        if self.has_pending and self._gate.enter_pending_commit(self._ask_for_commit):
             try:
                 self._commit()
             except StorageError as error:
@@ -185,7 +215,13 @@ class Writer:
                 raise
             finally:
                 self._gate.leave_write()
-        self._raise_if_writes_lost()
+        self.raise_if_writes_lost()
+
+    def _ask_for_commit(self) -> bool:
+        """True if there is something to commit. Batches then cannot extend it any further."""
+        if self.has_pending:
+            self._is_commit_due = True
+        return self.has_pending
 
     @contextmanager
     def without_sharing(self) -> Iterator[None]:
@@ -239,16 +275,38 @@ class Writer:
         return (self.pages - self.free_pages) * self.page_size
 
     def _may_stay_open(self) -> bool:
+        if self.is_extended:  # whoever needs the COMMIT runs it, or the next batch when it begins
+            return True
         read_at = self._read_at
         if read_at is not None and time.monotonic() - read_at < READ_RECENT_SECONDS:
             return False
         if self._sharing_paused or self._follows_checkpoint:
             return False
-        return self.session.db.total_changes() - self._rows_before <= OPEN_ROWS_MAX
+        return self.may_extend or self._rows_changed() <= OPEN_ROWS_MAX
+
+    def _rows_changed(self) -> int:
+        return self.session.db.total_changes() - self._rows_before
+
+    def _extend_if_needed(self) -> None:
+        """After a batch that stays open: extend the transaction, or note that it is full."""
+        # Counting the pages corrects the estimate, and leaves the next batch space below its limit.
+        if self.session.bytes_added > OPEN_BYTES_MAX // 2:
+            self._bytes_counted += self.session.bytes_added
+            self._measure()
+        rows = self._rows_changed()
+        is_old = time.monotonic() - self.pending_since > COMMIT_SECONDS
+        if is_old or rows > OPEN_ROWS_MAX or self._bytes_counted > 0:
+            self.is_extended = True
+        if (
+            rows > EXTENSION_FACTOR * OPEN_ROWS_MAX
+            or self._bytes_counted > EXTENSION_FACTOR * OPEN_BYTES_MAX
+        ):
+            self._is_commit_due = True
 
     def _commit(self, state: Row | None = None) -> None:
         """Commit, with this state or else that of the batches which have ended."""
         began = time.perf_counter()
+        self._is_commit_due = True
         state = state or self._state
         if state is not None:
             self.session.run(schema.WRITE_STATE, state)
@@ -258,9 +316,13 @@ class Writer:
             self.applied_index = state[2]
             self._checkpoints_at_commit = self._checkpoints_at_begin
         self.marks_committed = self.marks
-        self._pending, self._state = [], None
-        self.has_pending = False  # Other threads may read as soon as they see this.
+        self._forget_pending()
         self._commits.append(time.perf_counter() - began)
+
+    def _forget_pending(self) -> None:
+        self._pending, self._state, self._bytes_counted = [], None, 0
+        self.has_pending = False  # Other threads may read as soon as they see this.
+        self.is_extended = self._is_commit_due = False
 
     def _undo(self) -> None:
         """Return to where the batch began.
@@ -287,11 +349,11 @@ class Writer:
             self.writes_lost = StorageError(
                 "the store lost recent writes: restart the node to replay them from the log"
             )
-        self._pending, self._state = [], None
-        self.has_pending = False
+        self._forget_pending()
         if self.session.db.in_transaction:
             self.session.run("ROLLBACK")
 
-    def _raise_if_writes_lost(self) -> None:
+    def raise_if_writes_lost(self) -> None:
+        """Raise `StorageError` if writes that reads saw were rolled back."""
         if self.writes_lost is not None:
             raise self.writes_lost

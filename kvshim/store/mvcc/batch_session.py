@@ -112,7 +112,7 @@ class BatchSession(Session):
 
     def delete_range(self, keys: KeyRange, deletions: list[object]) -> None:
         """Delete all keys of a range; `deletions` has the columns of `INSERT_DELETIONS`."""
-        self._writer.count_bytes(self._writer.bytes_max + 1)  # too large to share its transaction
+        self._writer.end_sharing()
         self.run(*sql.DELETE_LIVE_RANGE.bind(keys))
         self._insert(sql.INSERT_DELETIONS, deletions)
         self.run(sql.INSERT_ENDED_SINCE, (deletions[0],))

@@ -145,6 +145,7 @@ class Compaction:
         hooks.on_compaction_slice(now - began)
         if is_done:
             self.finished = target
+            self._backend.checkpointer.compacted()
             self._work.finished_at = time.time()
             hooks.on_compaction_time(now - self._began)
             if self._hash is not None:

@@ -10,17 +10,19 @@ import threading
 from kvshim.store.backend.backend import Backend
 from kvshim.store.mvcc.count_cache import CountCache
 from kvshim.store.mvcc.hashing import CompactionHashes
+from kvshim.store.mvcc.key_count import KeyCount
 
 
 class Generation:
     """A database with the hashes and counts that belong to it: the next one may differ."""
 
-    __slots__ = ("_left", "_lock", "_users", "backend", "counts", "hashes")
+    __slots__ = ("_left", "_lock", "_users", "backend", "counts", "hashes", "keys")
 
     def __init__(self, backend: Backend, hashes: CompactionHashes) -> None:
         self.backend = backend
         self.hashes = hashes
         self.counts = CountCache()
+        self.keys = KeyCount()
         self._lock = threading.Lock()
         self._users = 1
         self._left = threading.Event()

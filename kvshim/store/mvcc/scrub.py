@@ -36,8 +36,8 @@ class Damage:
 class Readable(Protocol):
     """The store that a scrub reads."""
 
-    def read(self) -> AbstractContextManager[ReadView]:
-        """A snapshot."""
+    def read_committed(self) -> AbstractContextManager[ReadView]:
+        """A snapshot of what the files hold."""
 
     def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
         """See `Session.check_pages`."""
@@ -97,12 +97,12 @@ class Scrub:
                 after = last
 
     def _row(self, statement: str, parameters: tuple[Any, ...]) -> tuple[Any, ...]:
-        with self._store.read() as view:
+        with self._store.read_committed() as view:
             return view.rows(statement, parameters)[0]
 
     def _check_small_tables(self) -> list[Damage]:
         checks = [sql.SMALL_TABLES]
-        with self._store.read() as view:
+        with self._store.read_committed() as view:
             if view.rows(HAS_AUTH, ()):
                 checks.append(sql.AUTH_TABLES)
             is_valid = all(view.rows(check, ())[0][0] for check in checks)
@@ -126,7 +126,7 @@ class Scrub:
         after, size = self._after_id, 0
         self._after_id = self._newest_id
         with (
-            self._store.read() as view,
+            self._store.read_committed() as view,
             closing(view.iterate(sql.VERSIONS, (after, STEP_ROWS))) as rows,
         ):
             for row in rows:
@@ -155,7 +155,7 @@ def first_damage(view: ReadView) -> Damage | None:
 class _SingleView:
     view: ReadView
 
-    def read(self) -> AbstractContextManager[ReadView]:
+    def read_committed(self) -> AbstractContextManager[ReadView]:
         return nullcontext(self.view)
 
     def check_pages(self, is_cancelled: Callable[[], bool]) -> str:

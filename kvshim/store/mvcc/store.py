@@ -52,6 +52,9 @@ REVISIONS_SKIPPED: Final = 1_000_000_000
 this many when it cannot go by the clock.
 """
 
+CHANGE_BYTES: Final = 128
+"""Replaying an entry or a deletion counts as much as this many bytes of data."""
+
 
 def _never(_error: DamagedRow) -> bool:
     return False
@@ -198,6 +201,27 @@ class Store:
         """
         return ShortSnapshot(self)
 
+    def read_committed(self) -> Snapshot:
+        """Like `read`, but causes no COMMIT: keys and leases may be one commit interval old."""
+        return Snapshot(self, commits=False)
+
+    def read_meta(self) -> ShortSnapshot:
+        """Like `read_short`, but causes no COMMIT: only `meta` and the version are up to date."""
+        return ShortSnapshot(self, commits=False)
+
+    def count_keys(self) -> int:
+        """The number of live keys. Not for the event loop."""
+        generation = self._generation
+        if (known := generation.keys.known()) is not None:
+            return known
+        with self.read() as view:
+            return generation.keys.count(view)
+
+    def has_few_keys(self, leases: list[LeaseID], keys_max: int) -> bool:
+        """Are at most `keys_max` keys attached to these leases? For the thread that applies."""
+        with self.read_once() as view:
+            return sum([len(view.lease_keys(lease, keys_max + 1)) for lease in leases]) <= keys_max
+
     def read_once(self) -> SingleRead:
         """Like `read_short`, but may save a COMMIT. Batches and other reads wait for its end."""
         return SingleRead(self)
@@ -222,7 +246,11 @@ class Store:
 
         Any thread. Raises `StorageError`.
         """
-        self.backend.commit_pending()
+        generation = self.enter()
+        try:
+            generation.backend.commit_pending()
+        finally:
+            generation.leave()
 
     def release_memory(self) -> None:
         """Shrink the caches of the database. Event loop."""
@@ -238,7 +266,7 @@ class Store:
 
     @property
     def may_write_now(self) -> bool:
-        """True if a batch would begin without waiting for a checkpoint. Any thread."""
+        """True if a batch would begin without waiting for a checkpoint or COMMIT. Any thread."""
         return self.backend.may_write_now
 
     def compactions_committed(self, compactions: list[tuple[Revision, Revision]]) -> None:
@@ -258,10 +286,11 @@ class Store:
 class Snapshot:
     """One read transaction on a pooled connection."""
 
-    __slots__ = ("_generation", "_session", "_store", "_ticket")
+    __slots__ = ("_commits", "_generation", "_session", "_store", "_ticket")
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, *, commits: bool = True) -> None:
         self._store = store
+        self._commits = commits
         self._generation: Generation | None = None
         self._session: Session | None = None
         self._ticket = 0
@@ -312,6 +341,8 @@ class Snapshot:
             self._generation.leave()
 
     def _begin(self, backend: Backend) -> tuple[Session, int]:
+        if self._commits:
+            backend.before_read()
         return backend.begin_read()
 
     def _end(self, backend: Backend, session: Session, ticket: int) -> None:
@@ -324,6 +355,8 @@ class ShortSnapshot(Snapshot):
     __slots__ = ()
 
     def _begin(self, backend: Backend) -> tuple[Session, int]:
+        if self._commits:
+            backend.before_read()
         return backend.begin_short_read(), 0
 
     def _end(self, backend: Backend, session: Session, ticket: int) -> None:
@@ -369,6 +402,7 @@ class WriteBatch(BatchChanges):
         "_applied_term",
         "_changes_small_tables",
         "_compactions",
+        "_log_bytes",
         "_stays_open",
         "_store",
     )
@@ -384,6 +418,7 @@ class WriteBatch(BatchChanges):
         self._applied_term = store.applied_term
         self._compactions: list[tuple[Revision, Revision]] = []
         self._changes_small_tables = False
+        self._log_bytes = 0
 
     def __enter__(self) -> WriteBatch:
         self._store.backend.begin_write(stays_open=self._stays_open)
@@ -412,6 +447,10 @@ class WriteBatch(BatchChanges):
         store.backend.commit(
             self.revision, self.compact_revision, self._applied_index, self._applied_term
         )
+        changes = max(0, self._applied_index - store.applied_index) + self.deletions
+        data_bytes = max(self._log_bytes, self.put_bytes)
+        store.backend.checkpointer.applied(data_bytes + changes * CHANGE_BYTES)
+        store._generation.keys.add(self.revision, self.creations - self.deletions)
         store.applied_index = self._applied_index
         store.applied_term = self._applied_term
         store.compact_revision = self.compact_revision
@@ -449,8 +488,9 @@ class WriteBatch(BatchChanges):
         self.advance(revision)
         self.compact(revision)
 
-    def set_applied(self, index: int, term: int) -> None:
-        """Set the log entry that this batch ends with."""
+    def set_applied(self, index: int, term: int, log_bytes: int = 0) -> None:
+        """Set the log entry that this batch ends with, and the size of all its entries."""
+        self._log_bytes = log_bytes
         self._applied_index = index
         self._applied_term = term
 
@@ -476,7 +516,7 @@ class WriteBatch(BatchChanges):
 
     def raise_format_version(self, version: int) -> None:
         """Raise the store's cluster version: older binaries refuse the store from then on."""
-        self._session.run(schema.write_format_version(version))
+        self._change_meta(schema.write_format_version(version), ())
         self.written.append(version)
 
     def auth_put(self, enabled: int, revision: int) -> None:
@@ -512,11 +552,15 @@ class WriteBatch(BatchChanges):
 
     def meta_put(self, name: str, value: bytes) -> None:
         """Store a named value of the node's own."""
-        self._session.run(schema.PUT_META, (name, value))
+        self._change_meta(schema.PUT_META, (name, value))
 
     def meta_clear(self) -> None:
         """Remove all named values, which describe the node's cluster."""
-        self._session.run(schema.CLEAR_META)
+        self._change_meta(schema.CLEAR_META, ())
+
+    def _change_meta(self, statement: str, parameters: Row) -> None:
+        self._store.backend.writer.end_sharing()  # for `Store.read_meta`
+        self._session.run(statement, parameters)
 
 
 def read_store_state(session: Session, inside: Callable[[ReadView], _T]) -> tuple[int, int, _T]:

@@ -44,7 +44,7 @@ PART_ROWS: Final = 1_000
 class BatchChanges(ReadView):
     """What the commands of one batch have written. `WriteBatch` adds the SQLite transaction."""
 
-    __slots__ = ("deletions", "events_bytes", "keys", "put_bytes", "puts", "written")
+    __slots__ = ("creations", "deletions", "events_bytes", "keys", "put_bytes", "puts", "written")
 
     def __init__(self, keys: BatchSession, revision: Revision, compact_revision: Revision) -> None:
         super().__init__(keys, revision, compact_revision, None)
@@ -54,7 +54,7 @@ class BatchChanges(ReadView):
         self.puts = 0
         self.put_bytes = 0
         """Bytes of keys and values."""
-        self.deletions = 0
+        self.creations = self.deletions = 0
         self.events_bytes = 0
 
     def advance(self, revision: Revision) -> None:
@@ -126,6 +126,7 @@ class WriteTxn(ReadView):
         row = self._keys.live(key)
         if row is None:
             create_id, version = version_id, 1
+            self._batch.creations += 1
         else:
             create_id, version = row[CREATE_ID], row[VERSION] + 1
         create = revision_of(create_id)

@@ -201,7 +201,7 @@ class Voter:
             self.raft.node.transfer_leadership(self._other)
             await within(1, lambda: self.leadership.leader_id == self._other)
 
-    def read_short(self) -> nullcontext[Voter]:
+    def read_meta(self) -> nullcontext[Voter]:
         return nullcontext(self)
 
     def meta(self, _name: str) -> bytes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from pathlib import Path
 
 import pytest
@@ -10,8 +11,10 @@ import pytest
 from kvshim.base.errors import StorageError
 from kvshim.cluster.upkeep import idle_commit
 from kvshim.cluster.upkeep.idle_commit import IdleCommit
+from kvshim.store.backend import backend
 from kvshim.store.mvcc.store import Store
 from tests.store.backend.support import open_store, put
+from tests.support.waiting import wait_until
 
 
 def write(store: Store, idle: IdleCommit, index: int) -> None:
@@ -22,9 +25,9 @@ def write(store: Store, idle: IdleCommit, index: int) -> None:
 async def test_idle_commit_follows_a_short_batch(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(idle_commit, "COMMIT_DELAY_SECONDS", 0.0)
+    monkeypatch.setattr(backend, "COMMIT_SECONDS", 0.0)
     store = open_store(tmp_path / "kv-1.db")
-    idle = IdleCommit(asyncio.get_running_loop(), store)
+    idle = IdleCommit(asyncio.get_running_loop(), store, lambda: None)
     write(store, idle, 1)  # the first batch after a start is committed at once
     for index in (2, 3):
         write(store, idle, index)
@@ -37,13 +40,13 @@ async def test_idle_commit_follows_a_short_batch(
 async def test_idle_commit_is_not_postponed_by_writes(tmp_path: Path) -> None:
     loop = asyncio.get_running_loop()
     store = open_store(tmp_path / "kv-1.db")
-    idle = IdleCommit(loop, store)
+    idle = IdleCommit(loop, store, lambda: None)
     write(store, idle, 1)
     assert idle._timer is None
     write(store, idle, 2)
     due = idle._timer
     assert due is not None
-    assert due.when() <= loop.time() + idle_commit.COMMIT_DELAY_SECONDS
+    assert due.when() <= loop.time() + backend.COMMIT_SECONDS
     write(store, idle, 3)
     assert idle._timer is due
     due.cancel()
@@ -53,10 +56,10 @@ async def test_idle_commit_is_not_postponed_by_writes(tmp_path: Path) -> None:
 async def test_idle_commit_gives_each_transaction_the_whole_delay(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(idle_commit, "COMMIT_DELAY_SECONDS", 3600.0)
+    monkeypatch.setattr(backend, "COMMIT_SECONDS", 3600.0)
     store = open_store(tmp_path / "kv-1.db")
     store.backend.checkpointer.stop()
-    idle = IdleCommit(asyncio.get_running_loop(), store)
+    idle = IdleCommit(asyncio.get_running_loop(), store, lambda: None)
     for index in (1, 2):
         write(store, idle, index)
     store.backend._writer.pending_since -= 3600
@@ -77,11 +80,35 @@ async def test_idle_commit_ignores_a_failed_store(
 ) -> None:
     """The store reports its failure itself, and that stops the node."""
     store = open_store(tmp_path / "kv-1.db")
-    idle = IdleCommit(asyncio.get_running_loop(), store)
+    idle = IdleCommit(asyncio.get_running_loop(), store, lambda: None)
 
     def fail() -> None:
         raise StorageError("the disk is on fire")
 
     monkeypatch.setattr(store, "commit_pending", fail)
     idle._commit()
+    store.close()
+
+
+async def test_long_interval_saves_the_commit_index_and_commits_off_the_loop(
+    tmp_path: Path,
+) -> None:
+    store = open_store(tmp_path / "kv-1.db", commit_seconds=300, checkpoint_seconds=3600)
+    writer, saved, committers = store.backend._writer, [], []
+    idle = IdleCommit(asyncio.get_running_loop(), store, lambda: saved.append(store.applied_index))
+    for index in (1, 2):
+        write(store, idle, index)
+    writer.session.db.set_commit_hook(
+        lambda: bool(committers.append(threading.current_thread().name))
+    )
+    idle._on_timer()
+    writer.pending_since -= idle_commit.SAVE_COMMIT_SECONDS
+    for index in (3, 4):
+        write(store, idle, index)
+        idle._on_timer()
+    assert (saved, committers) == ([3], [])
+    writer.pending_since -= 300
+    idle._on_timer()
+    wait_until(lambda: not store.has_pending)
+    assert committers == ["checkpoint"]
     store.close()

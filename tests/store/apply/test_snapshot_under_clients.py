@@ -78,7 +78,7 @@ class Node:
             version=ClusterVersion(1),
             reader=Reader(store, log, self.readers, 5),
             physical=PhysicalCompaction(store.physically_compacted, lambda: Revision(10)),
-            idle_commit=IdleCommit(loop, store),
+            idle_commit=IdleCommit(loop, store, lambda: None),
             reports=Reports(logger, Metrics(config.config.metrics), 10),
             on_fatal=self.failures.append,
         )

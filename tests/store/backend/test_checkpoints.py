@@ -11,7 +11,8 @@ import pytest
 
 from kvshim.base.errors import StorageError
 from kvshim.base.types import KeyRange
-from kvshim.store.backend.checkpointer import PINNED_AFTER_SECONDS, POSTPONED_TICKS_MAX
+from kvshim.store.backend.checkpoint_schedule import POSTPONED_TICKS_MAX
+from kvshim.store.backend.checkpointer import PINNED_AFTER_SECONDS
 from kvshim.store.backend.hooks import NO_HOOKS
 from tests.store.backend.support import Outside, open_store, put
 from tests.support.waiting import wait_until

@@ -177,6 +177,7 @@ class Member:
         store_options = BackendOptions(
             page_size=4096,
             wal_bytes_max=300_000,
+            commit_seconds=self.rng.choice([1, 300]),
             checkpoint_bytes=NEVER << 20,
             checkpoint_seconds=NEVER,
             vfs=self.disk.name,
@@ -213,6 +214,7 @@ class Member:
             (8, "checkpoint raft.db", self.checkpoint_log),
             (6, "checkpoint kv.db", self.checkpoint_store),
             (12, "checkpoint kv.db", self.checkpoint_store_under_load),
+            (4, "checkpoint kv.db", self.backend.checkpointer._sync_wal),
             (20, "compaction", self.store.run_upkeep),
             (2, "vacuum", self.defragment),
             (3, "upgrade raft.db", self.upgrade_log),

@@ -158,7 +158,13 @@ class Site(Cluster):
     members: list[Machine]
 
     def __init__(
-        self, directory: Path, file_system: str, count: int, writers: int, choices: random.Random
+        self,
+        directory: Path,
+        file_system: str,
+        count: int,
+        writers: int,
+        choices: random.Random,
+        *flags: str,
     ) -> None:
         self.choices = choices
         self.ledger = Ledger()
@@ -174,7 +180,7 @@ class Site(Cluster):
             self.backups = self._backup_disk.root / "backups"
             self.backups.mkdir()
             self._backup_disk.write_back(Writeback.METADATA, choices)
-            flags = (f"--backup-to={self.backups}", "--backup-copy-interval=3s")
+            flags += (f"--backup-to={self.backups}", "--backup-copy-interval=3s")
             super().__init__(count, directory, *flags)
             on_error.pop_all()
 

@@ -75,7 +75,8 @@ def _all_series(cuts: int, seed: str) -> list[tuple[Setup, str, int]]:
 
     def setup(n: int) -> Setup:
         by_flags = (n + n // 4) % 2 == 0
-        return Setup(FILE_SYSTEMS[n % 2], WRITERS[n % 3], MEMBERS[n // 2 % 2], by_flags)
+        interval = ("1s", "5m")[n // 3 % 2]
+        return Setup(FILE_SYSTEMS[n % 2], WRITERS[n % 3], MEMBERS[n // 2 % 2], by_flags, interval)
 
     series = [(setup(n), f"{seed}-{n}", -(-cuts // count)) for n in range(first, first + count)]
     return sorted(series, key=lambda each: -each[0].members)  # the longest first

@@ -24,6 +24,7 @@ class Setup(NamedTuple):
     members: int
     by_flags: bool
     """Is the cluster formed as etcd's is? If not, by a first node and `kvshim join`."""
+    batch_interval: str = "1s"
 
 
 @dataclass(slots=True)
@@ -51,7 +52,8 @@ def run_series(
 ) -> None:
     """Cut the power at these moments, and check after each. Raises `Refused`, `Lost`."""
     founders = setup.members if setup.by_flags else 1
-    with Site(directory, setup.file_system, founders, setup.writers, random.Random(seed)) as site:
+    choices, interval = random.Random(seed), f"--backend-batch-interval={setup.batch_interval}"
+    with Site(directory, setup.file_system, founders, setup.writers, choices, interval) as site:
         if not setup.by_flags:
             site.members[0].peer_flags = ()
         tally.events = site.events

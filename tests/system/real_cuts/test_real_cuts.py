@@ -32,7 +32,12 @@ UNDER_LOAD = (all_under_load, *[overtaken_checkpoint] * 3)
 
 SERIES: dict[Setup, list[Moment]] = {
     Setup("ext4", 16, 1, by_flags=True): [first_start, *UNDER_LOAD, torn_write, stop],
-    Setup("xfs", 64, 1, by_flags=False): [first_start, *UNDER_LOAD, torn_write, restart],
+    Setup("xfs", 64, 1, by_flags=False, batch_interval="5m"): [
+        first_start,
+        *UNDER_LOAD,
+        torn_write,
+        restart,
+    ],
     Setup("xfs", 16, 3, by_flags=False): [first_start, join, join, all_under_load, one_at_a_time],
 }
 

@@ -163,7 +163,7 @@ class Server:
                 physical=PhysicalCompaction(
                     store.physically_compacted, lambda: store.compact_revision
                 ),
-                idle_commit=IdleCommit(loop, store),
+                idle_commit=IdleCommit(loop, store, lambda: None),
                 reports=cast(Any, SimpleNamespace(alarm_changed=_loud)),
                 on_fatal=_fatal,
             )
