@@ -25,7 +25,7 @@ from bench.load import ROOT, LoadError
 from bench.measure import MEASUREMENTS
 from bench.runner import Plan, Results, measure
 from bench.scale import Scale
-from bench.trial import BEFORE, PURE, Measurement, SideBySide
+from bench.trial import BEFORE, PURE, TUNED, Measurement, SideBySide
 from conformance import build
 from conformance.real_cluster.base_disk import KUBERNETES
 from tests.support.datastore import Kind
@@ -111,6 +111,7 @@ def run_of(plan: Plan, what: str, kvshim_version: str, results: Results) -> dict
             Kind.ETCD.value: versions.etcd(),
             Kind.KVSHIM.value: kvshim_version,
             Kind.KINE.value: versions.kine(),
+            **dict.fromkeys(TUNED, ""),
             PURE: "",
             BEFORE: f"({versions.about(plan.before)['kvshim Version']})" if plan.before else "",
         },

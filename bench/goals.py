@@ -102,7 +102,7 @@ FIGURES: Sequence[Figure] = (
     _low("day", "day_requests_gb", "disk writes for requests, GB", 2),
     _low("day", "day_compaction_gb", "disk writes for compactions, GB", 2),
     _low("day", "day_backup_gb", "disk writes for backups, GB", 2),
-    _low("day", "day_scratch_gb", "scratch files that never reached the disk, GB", 2),
+    _low("day", "day_scratch_gb", "scratch files that never reached the disk, GB", 2, _value(8)),
     _low("day", "day_cpu_minutes", "CPU a day, with backups, minutes", 1, _ratio(0.7)),
     _low("day", "day_plain_cpu_minutes", "CPU a day, without backups, minutes", 1, _ratio(0.7)),
     _low("day", "day_requests_cpu_minutes", "CPU for requests, minutes", 1),
@@ -113,7 +113,13 @@ FIGURES: Sequence[Figure] = (
     _low("day", "day_backup_rss_mib", "RSS during a full backup, MiB", 0),
     _low("day", "day_requests_anonymous_mib", "anonymous memory while serving, MiB", 0),
     _low("day", "day_compaction_anonymous_mib", "anonymous memory during a compaction, MiB", 0),
-    _low("day", "day_backup_anonymous_mib", "anonymous memory during a full backup, MiB", 0),
+    _low(
+        "day",
+        "day_backup_anonymous_mib",
+        "anonymous memory during a full backup, MiB",
+        0,
+        _ratio(1.3),
+    ),
     _low(
         "upkeep",
         "upkeep_whole_mib",

@@ -1,6 +1,6 @@
-"""The ten figures that open docs/performance.md, their chart, and the README's table. Pure.
+"""The figures of docs/performance.md, their chart, and the README's table. Pure.
 
-They are read from the page's own tables, so they cannot differ from those.
+They are read from the tables of bench/README.md, so they cannot differ from those.
 """
 
 from __future__ import annotations
@@ -11,19 +11,27 @@ from dataclasses import dataclass
 from bench import ha_page, page
 from bench.goals import FIGURES, Better
 
-HEADLINES = (  # a figure, its label, its unit, and its column in the README
-    ("day_gb", "Disk writes a day, with backups", "GB", "disk writes a day"),
-    ("day_cpu_minutes", "CPU time a day, with backups", "min", "CPU a day"),
-    ("day_requests_rss_mib", "Memory (RSS) with 30,000 objects", "MiB", "memory (RSS)"),
-    ("day_requests_anonymous_mib", "The anonymous part of that", "MiB", "of that, anonymous"),
-    ("day_backup_rss_mib", "Memory (RSS) during a full backup", "MiB", "RSS during a backup"),
-    ("idle_rss_mib", "Memory (RSS) of an empty node", "MiB", "RSS when empty"),
-    ("burst_cpu_seconds", "CPU time for 1,200 pods at once, 3 nodes", "s", ""),
-    ("kill_median", "Failover after the leader is killed", "ms", "failover"),
-    ("three_writes_per_second", "Writes a second, 3 nodes", "", "writes/s, 3 nodes"),
-    ("three_gets_per_second", "Reads a second, 3 nodes", "", ""),
+HEADLINES = (  # a figure, its label, its unit, and whether the README has it
+    ("day_gb", "Disk writes a day, with backups", "GB", True),
+    ("day_scratch_gb", "Scratch files, if they reach the disk", "GB", False),
+    ("day_cpu_minutes", "CPU time a day, with backups", "min", True),
+    ("day_requests_rss_mib", "Memory (RSS) with 30,000 objects", "MiB", True),
+    ("day_requests_anonymous_mib", "The anonymous part of that", "MiB", True),
+    ("day_backup_anonymous_mib", "Anonymous memory during a backup", "MiB", True),
+    ("idle_rss_mib", "Memory (RSS) of an empty node", "MiB", True),
+    ("burst_cpu_seconds", "CPU time for 1,200 pods at once, 3 nodes", "s", True),
+    ("kill_median", "Failover after the leader is killed", "ms", True),
+    ("three_writes_per_second", "Writes a second, 3 nodes", "", True),
+    ("three_gets_per_second", "Reads a second, 3 nodes", "", False),
 )
 
+_SERVERS = {
+    "kvshim": "kvshim",
+    "kvshim-5m": "kvshim, `5m`",
+    "etcd": "etcd",
+    "etcd-1s": "etcd, `1s`",
+    "etcd-5m": "etcd, `5m`",
+}
 _BAR_LEFT, _BAR_WIDTH, _ROW_HEIGHT = 300, 340, 42
 _COLOURS = {"kvshim": "#0969da", "etcd": "#afb8c1"}
 
@@ -33,10 +41,10 @@ class Headline:
     """One figure, as the page prints it."""
 
     label: str
-    column: str
+    in_readme: bool
     better: Better
     values: dict[str, str]
-    """With their unit, by server."""
+    """With their unit, by server; empty if it was not measured."""
     version: str
     runs: str
 
@@ -46,37 +54,37 @@ def read(text: str) -> list[Headline]:
     figures = {figure.name: figure for figure in (*FIGURES, ha_page.FAILOVER)}
     sections = {one: body for name, body in page.sections(text).items() for one in name.split()}
     found = []
-    for name, label, unit, column in HEADLINES:
+    for name, label, unit, in_readme in HEADLINES:
         figure = figures[name]
         header, *rows = page.rows_of(sections[figure.measurement])
         titles = {title.split()[0]: title for title in header}
         cells = dict(zip(titles, {row[0]: row for row in rows}[figure.label], strict=True))
-        values = {server: f"{cells[server]} {unit}".strip() for server in _COLOURS}
+        values = {
+            server: f"{cells[server]} {unit}".strip() if cells.get(server) else ""
+            for server in _SERVERS
+        }
         version = titles["kvshim"].split()[1]
-        found.append(Headline(label, column, figure.better, values, version, cells["runs"]))
+        found.append(Headline(label, in_readme, figure.better, values, version, cells["runs"]))
     return found
 
 
 def summary(headlines: Sequence[Headline]) -> str:
     """Format the table under the chart."""
     rows = [[one.label, *one.values.values(), one.runs, one.version] for one in headlines]
-    return page.table([["", *_COLOURS, "runs", "version of kvshim"], *rows])
+    return page.table([["", *_SERVERS.values(), "runs", "version of kvshim"], *rows])
 
 
 def readme(headlines: Sequence[Headline]) -> str:
     """Format the README's table. A figure of another version than the first says so."""
-    shown, version = [one for one in headlines if one.column], headlines[0].version
-    ours = [
-        one.values["kvshim"] + ("" if one.version == version else f" ({one.version})")
-        for one in shown
+    version = headlines[0].version
+    rows = [
+        [f"[kvshim {version} and etcd 3.7, on 2 cores](docs/performance.md)", *_SERVERS.values()]
     ]
-    return page.table(
-        [
-            ["[on 2 cores](docs/performance.md)", *(one.column for one in shown)],
-            [f"kvshim {version}", *ours],
-            ["etcd 3.7", *(one.values["etcd"] for one in shown)],
-        ]
-    )
+    for one in headlines:
+        if one.in_readme:
+            label = one.label if one.version == version else f"{one.label} ({one.version})"
+            rows.append([label, *one.values.values()])
+    return page.table(rows)
 
 
 def chart(headlines: Sequence[Headline]) -> str:
@@ -98,9 +106,7 @@ def chart(headlines: Sequence[Headline]) -> str:
 
 
 def _bars(headline: Headline, top: int) -> list[str]:
-    numbers = {
-        who: float(text.split()[0].replace(",", "")) for who, text in headline.values.items()
-    }
+    numbers = {who: float(headline.values[who].split()[0].replace(",", "")) for who in _COLOURS}
     parts = [f'<text x="16" y="{top + 19}">{headline.label}</text>']
     for y, (server, colour) in zip((top, top + 15), _COLOURS.items(), strict=True):
         width = round(_BAR_WIDTH * numbers[server] / max(numbers.values()))

@@ -1,6 +1,6 @@
 """`python -m bench.publish RUN.json...`: puts saved runs into the manual, its chart and the README.
 
-A table of docs/performance.md is replaced if the runs have all of its measurements, by the medians
+A table of bench/README.md is replaced if the runs have all of its measurements, by the medians
 of all their rounds. Any other table stays as it is, with the version that it names.
 """
 
@@ -15,7 +15,8 @@ from typing import Any
 from bench import figures, ha_page, headlines, page, report
 from bench.load import ROOT
 
-PAGE = Path("docs/performance.md")
+PAGE = Path("bench/README.md")
+MANUAL = Path("docs/performance.md")
 CHART = Path("docs/performance.svg")
 README = Path("README.md")
 
@@ -39,12 +40,13 @@ def with_tables(text: str, runs: Sequence[Run]) -> str:
 
 
 def generated(runs: Sequence[Run], root: Path = ROOT) -> dict[Path, str]:
-    """Return the new text of the page, the chart and the README."""
+    """Return the new text of the tables, the manual, the chart and the README."""
     text = with_tables((root / PAGE).read_text(), runs)
     found = headlines.read(text)
-    readme = (root / README).read_text()
+    manual, readme = (root / MANUAL).read_text(), (root / README).read_text()
     return {
-        root / PAGE: page.replaced(text, "headlines", headlines.summary(found)),
+        root / PAGE: text,
+        root / MANUAL: page.replaced(manual, "headlines", headlines.summary(found)),
         root / CHART: headlines.chart(found),
         root / README: page.replaced(readme, "headlines", headlines.readme(found)),
     }

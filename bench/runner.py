@@ -25,6 +25,7 @@ from bench.trial import (
     BEFORE,
     PURE,
     PURE_PROGRAM,
+    TUNED,
     Contender,
     Measurement,
     Outcome,
@@ -159,6 +160,10 @@ def _run(
         contenders.append(Contender(BEFORE, Kind.KVSHIM, plan.before, flags))
     if run.with_pure:
         contenders.append(Contender(PURE, Kind.KVSHIM, PURE_PROGRAM, flags))
+    if run.with_tuned:
+        for name, (kind, interval) in TUNED.items():
+            tuned = [*plan.flags.get(kind, ()), f"--backend-batch-interval={interval}"]
+            contenders.append(Contender(name, kind, kind.binary, tuned))
     outcomes = run.run(plan.scale, contenders, directory)
     return {each.name: outcome for each, outcome in zip(contenders, outcomes, strict=True)}
 

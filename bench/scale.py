@@ -41,8 +41,8 @@ class Scale:
     day_objects: int = 30_000
     day_cycles: int = 12
     """Compactions between two full backups."""
-    day_live_seconds: int = 60
-    """A multiple of the 30 s between checkpoints, and of the minute that Events share a lease."""
+    day_live_seconds: int = 300
+    """The time between two compactions."""
     quiet_seconds: float = 12.0
     """Longer than any server delays its buffered writes."""
     timeout_seconds: float = 3600.0

@@ -25,6 +25,12 @@ PURE = "not compiled"
 """The column of the uncompiled kvshim."""
 BEFORE = "before"
 """The column of an earlier kvshim."""
+TUNED = {
+    "etcd-1s": (Kind.ETCD, "1s"),
+    "etcd-5m": (Kind.ETCD, "5m"),
+    "kvshim-5m": (Kind.KVSHIM, "5m"),
+}
+"""The columns of servers with another `--backend-batch-interval`."""
 PURE_PROGRAM = Path(sys.prefix) / "bin" / "kvshim"
 
 
@@ -108,6 +114,7 @@ class SideBySide:
     run: Callable[[Scale, Sequence[Contender], Path], Sequence[Outcome]]
     with_pure: bool = False
     """Whether the uncompiled kvshim takes part too."""
+    with_tuned: bool = False
 
 
 SHORT_ROUNDS = 9

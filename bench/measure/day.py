@@ -1,8 +1,8 @@
 """Projects a day of one member: disk writes, CPU and memory, by cause. All stores run at once.
 
-What requests cost depends on their pace, since every server commits on a timer: they are measured
-in real time. What a compaction or a backup costs depends on the writes before it, which are sent at
-full speed and not counted. docs/performance.md describes the method.
+What requests cost depends on their pace, since every server commits on a timer, and may leave some
+writes to its next compaction. So one whole cycle is measured in real time. The hour before it is
+sent at full speed and not counted. docs/performance.md describes the method.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from tests.support.datastore import Datastore, Kind
 DAY_SECONDS = 86_400
 CYCLE_SECONDS = 300
 """kube-apiserver compacts this often."""
+WARM_UP_SECONDS = 40
 TIMES_A_DAY = {
     "compaction": DAY_SECONDS / CYCLE_SECONDS,
     "backup": 24,
@@ -49,26 +50,29 @@ class Site:
     costs: dict[str, Cost] = field(default_factory=dict)
 
     def age(self) -> None:
-        """Fill the store, back it up, and hurry through an hour until its last compaction."""
+        """Fill the store, back it up, and hurry through an hour until its last cycle."""
         self._step("fill", self.scale.day_objects)
         self._step("events", self.scale.day_cycles * CYCLE_SECONDS)
         if self.backups:
             full_backup(self.server, self.backups)
-        for _ in range(self.scale.day_cycles):
-            self._step("compact")
+        for _ in range(self.scale.day_cycles - 2):
             self._step("skip", CYCLE_SECONDS)
+            self._step("compact")
+        self._step("skip", CYCLE_SECONDS - WARM_UP_SECONDS)
 
-    def compact(self) -> None:
-        idle = self.costs["idle"] = self.meter.idle()
-        self.costs["compaction"] = self.meter.settled(lambda: self._step("compact")).above(idle)
-
-    def serve(self) -> None:
-        seconds = self.scale.day_live_seconds
-        # Starting from rest, the last checkpoint of these writes would fall just after the end.
-        self._step("live", seconds // 4)
-        self._step("expire", seconds)
-        self.costs["requests"] = self.meter.during(lambda: self._step("live", seconds))
+    def warm_up(self) -> None:
+        """End the previous cycle as the measured one will end, so that both leave as much."""
+        self.costs["idle"] = self.meter.idle()
+        self._step("live", WARM_UP_SECONDS)
+        self._step("expire", self.scale.day_live_seconds)
+        self._step("compact")
         self.meter.settle()
+
+    def cycle(self) -> None:
+        seconds = self.scale.day_live_seconds
+        self.costs["requests"] = self.meter.during(lambda: self._step("live", seconds))
+        compaction = self.meter.settled(lambda: self._step("compact"))
+        self.costs["compaction"] = compaction.above(self.costs["idle"])
         self._step("expired")
 
     def back_up(self) -> None:
@@ -118,7 +122,7 @@ def day(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[
             if contender.kind is not Kind.KINE:
                 group.append(_site(scale, contender, home / "backed", home / "backups"))
             groups.append([stack.enter_context(site) for site in group])
-        for stage in (Site.age, Site.compact, Site.serve, Site.back_up):
+        for stage in (Site.age, Site.warm_up, Site.cycle, Site.back_up):
             list(pool.map(stage, [site for group in groups for site in group]))
     return [
         Outcome(
@@ -161,8 +165,7 @@ def _a_day(costs: Costs, amount: str) -> dict[str, float]:
 DAY = Measurement(
     "day",
     "a day of one member, with compactions and backups",
-    SideBySide(day),
+    SideBySide(day, with_tuned=True),
     rounds=1,
-    rounds_full=2,
     servers=(Kind.ETCD, Kind.KVSHIM, Kind.KINE),
 )

@@ -192,13 +192,11 @@ def _outcome_of_one(alone: Reading, idle: Span, written: Sequence[int], disk: Vo
 KUBE3 = Measurement(
     "kube3", "three members under Kubernetes", SideBySide(three), rounds=1, rounds_full=1
 )
-BURST = Measurement(
-    "burst", "three members, all pods at once", SideBySide(burst), rounds=1, rounds_full=1
-)
+BURST = Measurement("burst", "three members, all pods at once", SideBySide(burst), rounds=1)
 KUBE1 = Measurement(
     "kube1",
     "one member under an idle Kubernetes",
-    SideBySide(one, with_pure=True),
+    SideBySide(one, with_pure=True, with_tuned=True),
     rounds=1,
     rounds_full=1,
     servers=(Kind.ETCD, Kind.KVSHIM, Kind.KINE),

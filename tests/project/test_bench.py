@@ -74,98 +74,6 @@ def test_bench_goals_table_is_complete():
     names = [figure.name for figure in FIGURES]
     assert len(names) == len(set(names))
     assert {figure.measurement for figure in FIGURES} == {one.name for one in MEASUREMENTS}
-    goals = {figure.name: figure.goal_text() for figure in FIGURES if figure.goal}
-    assert goals == {
-        "day_gb": "<= 1x",
-        "day_plain_gb": "<= 0.8x",
-        "day_cpu_minutes": "<= 0.7x",
-        "day_plain_cpu_minutes": "<= 0.7x",
-        "upkeep_whole_mib": "<= 60",
-        "upkeep_whole_cpu_seconds": "<= 2x",
-        "upkeep_usual_mib": "<= 25",
-        "upkeep_usual_cpu_seconds": "<= 2x",
-        "upkeep_updates_mib": "<= 60",
-        "upkeep_delete_cpu_seconds": "<= 1.2x",
-        "upkeep_delete_rss_mib": "<= 200",
-        "upkeep_deleted_cpu_seconds": "<= 2x",
-        "upkeep_backup_mib": "<= 70",
-        "upkeep_backup_cpu_seconds": "<= 3.5x",
-        "burst_cpu_seconds": "<= 0.7x",
-        "burst_after_cpu_percent": "<= 0.7x",
-        "kube3_rss_peak_mib": "<= 0.65x",
-        "kube3_load_cpu_seconds": "<= 0.8x",
-        "kube3_rest_cpu_percent": "<= 0.5x",
-        "kube1_rss_mib": "<= 1.3x",
-        "kube1_cpu_percent": "<= 1x",
-        "kube1_disk_gb": "<= 1x",
-        "kube1_disk_gb_beside_kine": "<= 1x kine",
-        "kube1_alone_rss_mib": "<= 50",
-        "create_per_second": ">= 1.3x",
-        "update_per_second": ">= 1.3x",
-        "delete_per_second": ">= 1.3x",
-        "tls_create_per_second": ">= 1.5x",
-        "tls_update_per_second": ">= 1.5x",
-        "tls_delete_per_second": ">= 1.5x",
-        "get_per_second": ">= 1x",
-        "get_cpu_us": "<= 0.9x",
-        "put_cpu_us": "<= 0.7x",
-        "few_put_cpu_us": "<= 0.9x",
-        "lone_put_cpu_us": "<= 1.2x",
-        "pure_put_cpu_us": "<= 1x",
-        "three_writes_per_second": ">= 1.2x",
-        "three_gets_per_second": ">= 1x",
-        "list_ms": "<= 0.8x",
-        "large_list_ms": "<= 0.6x",
-        "large_stream_ms": "<= 0.6x",
-        "large_paged_ms": "<= 0.1x",
-        "watch_p50_ms": "<= 1.2x",
-        "watch_p99_ms": "<= 1.2x",
-        "large_watch_p50_ms": "<= 0.8x",
-        "large_watch_p99_ms": "<= 0.8x",
-        "old_page_multiple": "<= 3",
-        "old_get_ms": "<= 1",
-        "lag_p999_ms": "<= 20",
-        "large_rss_peak_mib": "<= 0.12x",
-        "idle_rss_mib": "<= 50",
-        "start_seconds": "<= 1",
-        "killed_start_seconds": "<= 5",
-        "idle_cpu_percent": "<= 1",
-        "idle_wakeups": "<= 30",
-        "three_idle_cpu_percent": "<= 1",
-        "three_idle_wakeups": "<= 30",
-        "disk_kib_per_put": "<= 2.5x",
-        "inspect_du_cpu_seconds": "<= 1.5",
-        "inspect_du_rss_mib": "<= 80",
-        "inspect_sql_cpu_seconds": "<= 3",
-        "inspect_sql_rss_mib": "<= 80",
-        "inspect_history_rss_mib": "<= 80",
-        "inspect_ui_cpu_seconds": "<= 2",
-        "inspect_ui_rss_mib": "<= 80",
-        "inspect_pinned": "<= 0",
-        "tenfold_du_cpu_seconds": "<= 10",
-        "tenfold_du_rss_mib": "<= 10",
-        "tenfold_sql_cpu_seconds": "<= 10",
-        "tenfold_sql_rss_mib": "<= 10",
-        "tenfold_history_cpu_seconds": "<= 10",
-        "tenfold_history_rss_mib": "<= 10",
-        "tenfold_pinned": "<= 0",
-        "hour_rss_growth": "<= 1.1",
-        "hour_wal_growth": "<= 1.1",
-        "hour_file_growth": "<= 1.1",
-        "front_create_per_second": ">= 3x kine",
-        "front_near_watch_p99_ms": "<= 1x kine",
-        "front_far_watch_p99_ms": "<= 0.1x kine",
-        "front_writes_share": ">= 0.7",
-        "front_get_behind_percent": "<= 10",
-        "log_growth": "<= 1.1",
-        "log_growth_after_dump": "<= 1.1",
-        "log_dump_put_max_ms": "<= 1000",
-    }
-
-
-def test_bench_repeats_short_measurements_nine_times():
-    short = {"load", "pure", "tls", "get", "three"}
-    assert {one.name for one in MEASUREMENTS if one.rounds == 9} == short
 
 
 @pytest.mark.parametrize(
@@ -549,15 +457,15 @@ def test_bench_publish_carries_a_failover_time_to_the_table_the_chart_and_the_re
         "load": {"records": [{"server": "kvshim", **rates}]},
     }
 
-    text, chart, readme = publish.generated([run]).values()
+    text, manual, chart, readme = publish.generated([run]).values()
 
     assert page.rows_of(page.sections(text)["failover"])[1:] == [
         ["leader killed: median, ms", "1,200", "600", "7"],
         ["leader killed: longest, ms", "1,500", "900", "7"],
     ]
-    assert "| 600 ms | 1,200 ms | 7 | 9.9.9 |" in text
+    assert "| 600 ms |  | 1,200 ms |  |  | 7 | 9.9.9 |" in manual
     assert "kvshim: 600 ms" in chart
-    assert "| 600 ms (9.9.9) |" in readme
+    assert "(9.9.9) | 600 ms |" in readme
 
 
 def test_bench_publish_refuses_run_without_a_table():

@@ -162,16 +162,23 @@ func (d *day) compact(ctx context.Context, _ int) error {
 	return err
 }
 
-// expire creates the Events of this many seconds, on a lease that ends after half of that time.
+// expire creates the Events of this many seconds, on one lease for each minute, which ends within it.
 func (d *day) expire(ctx context.Context, seconds int) error {
 	r := &resource{client: d.resources[eventsResource].client, prefix: expiringPrefix}
-	lease, err := r.client.Grant(ctx, int64(seconds/2))
-	if err != nil {
-		return err
+	for first := 0; first < seconds; first += 60 {
+		count := min(60, seconds-first)
+		lease, err := r.client.Grant(ctx, int64(first+count*3/4))
+		if err != nil {
+			return err
+		}
+		err = d.each(ctx, count, func(ctx context.Context, i int) error {
+			return d.put(ctx, r, stored{key: r.key(first + i)}, smallBytes, kubernetes.PutOptions{LeaseID: lease.ID})
+		})
+		if err != nil {
+			return err
+		}
 	}
-	return d.each(ctx, seconds, func(ctx context.Context, i int) error {
-		return d.put(ctx, r, stored{key: r.key(i)}, smallBytes, kubernetes.PutOptions{LeaseID: lease.ID})
-	})
+	return nil
 }
 
 // expired checks that those Events are gone.
