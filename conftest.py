@@ -7,7 +7,12 @@ import pytest
 from raft.aio.loop import new_event_loop
 from tests.system.backup_months.virtual_time import VirtualLoop
 
-pytest_plugins = ["tests.support.seeds", "tests.support.skips", "tests.support.timing"]
+pytest_plugins = [
+    "tests.support.durations",
+    "tests.support.seeds",
+    "tests.support.skips",
+    "tests.support.timing",
+]
 
 
 def pytest_configure() -> None:

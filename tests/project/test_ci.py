@@ -124,6 +124,12 @@ def test_ci_goes_on_after_failed_tests_and_ends_with_their_list(tmp_path: Path):
     assert set(re.findall("FAILED in (.*)", listed)) == suites
 
 
+def test_ci_builds_nothing_after_a_failed_cheap_check(tmp_path: Path):
+    code, commands = run(tmp_path, ".ci/run", failing="ruff*")
+    assert code == 1
+    assert {line.split()[0] for line in checks(commands)} == {"ruff", "mypy"}
+
+
 def test_ci_ends_after_a_failed_build(tmp_path: Path):
     code, commands = run(tmp_path, ".ci/run", failing="*scripts.wheel*")
     assert code == 1
