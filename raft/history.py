@@ -69,6 +69,8 @@ class Fork:
     last_index: Index
     """The end of the log. If that grows, a version that ignores the record has made it void."""
     reason: str
+    conceded: bool = False
+    """The other history is known to be the right one, so this member never continues alone."""
 
 
 class HistoryVerdict(Enum):
@@ -100,9 +102,7 @@ def compare_histories(one: Evidence, other: Evidence) -> HistoryComparison:
     """Compare two histories. The order of the arguments and of their marks does not matter."""
     theirs = {mark.index: mark for mark in other.marks}
     pairs = {mark.index: (mark, theirs[mark.index]) for mark in one.marks if mark.index in theirs}
-    differing = [
-        index for index, (a, b) in pairs.items() if a.term == b.term and 0 != a.crc != b.crc != 0
-    ]
+    differing = [index for index, (a, b) in pairs.items() if _is_reused(a, b)]
     differing += _contradicted(one, other) + _contradicted(other, one)
     if differing:
         return HistoryComparison(HistoryVerdict.FORKED, min(differing))
@@ -115,6 +115,12 @@ def compare_histories(one: Evidence, other: Evidence) -> HistoryComparison:
             return HistoryComparison(HistoryVerdict.SAME, newest)
         index -= 1
     return HistoryComparison(HistoryVerdict.UNKNOWN)
+
+
+def _is_reused(one: EntryMark, other: EntryMark) -> bool:
+    """Has one term put two different entries at this index?"""
+    both_known = one.crc != 0 and other.crc != 0
+    return one.term == other.term and both_known and one.crc != other.crc
 
 
 def _contradicted(one: Evidence, other: Evidence) -> list[int]:

@@ -86,7 +86,7 @@ class LogStatus:
     fork: Fork | None
     """The record behind a refusal that outlasts restarts."""
     has_rival: bool
-    """Has this run met the leader that it refuses? It must not continue alone then."""
+    """Has this run refused a leader that has not conceded? It must not continue alone then."""
 
     def __init__(  # noqa: PLR0917
         self,

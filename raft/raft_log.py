@@ -275,6 +275,10 @@ class RaftLog:
         """See `raft.core.Node.report_won`. Call it after `start`."""
         self._engine.mailbox.put(lambda: self._engine.member.core.report_won(ballots))
 
+    def concede(self, to: MemberId, reason: str) -> None:
+        """See `raft.core.Node.concede`. Call it after `start`."""
+        self._engine.mailbox.put(lambda: self._engine.member.core.concede(to, reason))
+
     def read_index(self) -> asyncio.Future[Index]:
         """See `ReplicatedLog.read_index`. The future raises `NoLeader`, and is a coroutine too."""
         try:

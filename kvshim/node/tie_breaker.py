@@ -42,4 +42,4 @@ def tie_breaker_hooks(
             return "its disk does not respond"
         return "its disk is full" if disk.is_critical else ""
 
-    return TieBreakerHooks(open_box, log.report_won, damage)
+    return TieBreakerHooks(open_box, log.report_won, damage, log.concede)

@@ -70,6 +70,8 @@ def _answer_older_term(r: Replica, m: Message) -> bool:
     Without the answer, a leader that returns from a partition might never learn of the newer term:
     members that hear a leader ignore vote requests.
     """
+    if isinstance(m, PreVoteRequest) and m.conceded:
+        r.rivals.discard(m.sender)
     match m:
         case AppendRequest() | Heartbeat() | InstallSnapshot():
             r.send(NewerTerm(r.id, m.sender, r.term))
@@ -291,7 +293,7 @@ def check_transfer(r: Replica) -> None:
 
 def _may_campaign(r: Replica) -> bool:
     """A committed change of members must be applied before a campaign; see `membership`."""
-    if r.fork is not None and r.has_rival and not _other_voters(r):
+    if r.fork is not None and (r.rivals or r.fork.conceded) and not _other_voters(r):
         return False  # alone, it would be a second writer beside the other history
     return r.promotable and not r.has_unapplied_change()
 

@@ -6,11 +6,15 @@ so the member asks the leader for the committed entry.
 
 With a `Fork`, a member follows nobody. It keeps asking, and holds elections only with members that
 prove to be of its history. The record ends when a leader has its entries.
+
+The logs do not say which history is the right one. A sole voter that learns it from elsewhere
+concedes, and tells the others once that is durable. They may then continue without it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from raft.core.messages import (
     AppendRequest,
@@ -89,8 +93,20 @@ def record(r: Replica, leader: MemberId, index: Index, reason: str) -> None:
     """Follow no leader that lacks the entry `index` or a committed one, also after a restart."""
     r.become_follower(r.term, NOBODY)
     r.fork = Fork(leader, max(index, r.log.commit), r.log.last_index, reason)
-    r.inquiry, r.has_rival = None, True
+    r.inquiry, r.rivals = None, {leader}
     r.out.conflicts.append(reason)
+
+
+def concede(r: Replica, to: MemberId, reason: str) -> None:
+    """Stop leading, also after a restart. A member that only replays or catches up ignores this."""
+    is_changing = bool(r.handed_changes) or r.next_change(r.log.last_index) is not None
+    if r.membership.voters != {r.id} or is_changing:
+        return
+    if r.fork is None and r.forwards_kept:  # it has led in this run
+        record(r, to, r.log.commit, reason)
+    if r.fork is not None and not r.fork.conceded:
+        r.become_follower(r.term, NOBODY)
+        r.fork = replace(r.fork, leader=to, reason=reason, conceded=True)
 
 
 # -- asking
@@ -99,7 +115,12 @@ def record(r: Replica, leader: MemberId, index: Index, reason: str) -> None:
 def ask(r: Replica, member: MemberId) -> None:
     """Ask for the entry that a leader must have. Every version answers a pre-vote of term 0."""
     inquiry = _inquiry(r)
-    r.send(PreVoteRequest(r.id, member, NO_TERM, inquiry.index, NO_TERM, inquiry.nonce))
+    question = PreVoteRequest(r.id, member, NO_TERM, inquiry.index, NO_TERM, inquiry.nonce)
+    if r.has_conceded:
+        question.conceded = True
+        r.send_after_persist(question)
+    else:
+        r.send(question)
 
 
 def _inquiry(r: Replica) -> Inquiry:
@@ -133,7 +154,8 @@ def on_answer(r: Replica, m: PreVoteResponse) -> None:
     if r.fork is not None:
         if not is_same:
             inquiry.same.discard(m.sender)
-            r.has_rival = r.has_rival or m.leads
+            if m.leads:
+                r.rivals.add(m.sender)
         elif m.leads and m.term >= r.term and m.term != r.refused_term:
             r.fork, r.inquiry = None, None
         else:

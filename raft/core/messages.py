@@ -32,6 +32,8 @@ class PreVoteRequest(Envelope):
     last_index: Index
     last_term: Term
     nonce: int = 0
+    conceded: bool = False
+    """The sender has `Fork.conceded` on its disk."""
 
 
 @dataclass(slots=True)

@@ -223,6 +223,10 @@ class Node:
         elif r.deciders is not r.membership:
             election.on_won(r)
 
+    def concede(self, to: MemberId, reason: str) -> None:
+        """The member `to` has proved that this sole voter runs on outdated data; see `forks`."""
+        forks.concede(self._replica, to, reason)
+
     def report_unreachable(self, member: MemberId) -> None:
         """The connection to `member` broke, and messages were lost."""
         replication.report_unreachable(self._replica, member)
@@ -410,7 +414,7 @@ class Node:
             r.refusal if r.fork is None else r.fork.reason,
             r.awaits_refill,
             r.fork,
-            r.has_rival if r.fork is not None else bool(r.refusal),
+            bool(r.rivals) and (r.fork is not None or bool(r.refusal)),
         )
 
     def status(self) -> CoreStatus:

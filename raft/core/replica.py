@@ -176,8 +176,8 @@ class Replica:
     refusal: str = ""
     """The message about that; see `LogStatus.refusal`."""
     fork: Fork | None = None
-    has_rival: bool = False
-    """With a fork: has this run of the member met a leader of the other history?"""
+    rivals: set[MemberId] = field(default_factory=set)
+    """With a fork or a refusal: the leaders that this run has refused, until they concede."""
     inquiry: Inquiry | None = None
     inquiries: int = 0
     acknowledged: Index = NO_INDEX
@@ -235,6 +235,11 @@ class Replica:
         that were committed before, and a log with one of its entries has them too (paper 5.4.3).
         """
         return self.refill_term > 0 and self.log.last_term < self.refill_term
+
+    @property
+    def has_conceded(self) -> bool:
+        """See `Fork.conceded`."""
+        return self.fork is not None and self.fork.conceded
 
     @property
     def shrinks_pair(self) -> bool:

@@ -378,6 +378,7 @@ def _follow(r: Replica, leader: MemberId, term: Term) -> bool:
         return False
     if r.term == term and r.leader not in (NOBODY, leader):
         r.refused_term = term
+        r.rivals = {leader, r.leader} - {r.id}
         r.refusal = (
             f"member {leader:x} claims to be the leader of term {term}, which already had leader"
             f" {r.leader:x}: members have lost data and voted twice, so this member refuses to"

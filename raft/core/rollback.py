@@ -43,6 +43,7 @@ def on_tick(r: Replica, survey: TermSurvey) -> None:
     if r.heartbeat_elapsed == 0:
         for member in sorted((survey.asked | survey.voters) - {r.id}):
             question = PreVoteRequest(r.id, member, NO_TERM, NO_INDEX, NO_TERM, survey.nonce)
+            question.conceded = r.has_conceded
             r.send_after_persist(question)
     r.heartbeat_elapsed = (r.heartbeat_elapsed + 1) % r.options.heartbeat_ticks
 

@@ -92,16 +92,18 @@ class Mark(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., crc: _Optional[int] = ...) -> None: ...
 
 class PreVoteRequest(_message.Message):
-    __slots__ = ("term", "last_index", "last_term", "nonce")
+    __slots__ = ("term", "last_index", "last_term", "nonce", "conceded")
     TERM_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_TERM_FIELD_NUMBER: _ClassVar[int]
     NONCE_FIELD_NUMBER: _ClassVar[int]
+    CONCEDED_FIELD_NUMBER: _ClassVar[int]
     term: int
     last_index: int
     last_term: int
     nonce: int
-    def __init__(self, term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., nonce: _Optional[int] = ...) -> None: ...
+    conceded: bool
+    def __init__(self, term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., nonce: _Optional[int] = ..., conceded: _Optional[bool] = ...) -> None: ...
 
 class PreVoteResponse(_message.Message):
     __slots__ = ("term", "granted", "nonce", "voters", "commit", "marks", "last_index", "leads")

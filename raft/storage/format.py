@@ -100,11 +100,12 @@ DELETE_REFILL: Final = "DELETE FROM refill"
 ADD_FORK: Final = """
 CREATE TABLE fork(
   cluster_id TEXT NOT NULL, leader TEXT NOT NULL, idx INTEGER NOT NULL,
-  last_index INTEGER NOT NULL, reason TEXT NOT NULL);
-INSERT INTO fork VALUES (?,?,?,?,?);
+  last_index INTEGER NOT NULL, reason TEXT NOT NULL, conceded INTEGER NOT NULL);
+INSERT INTO fork VALUES (?,?,?,?,?,?);
 """
 LOAD_FORK: Final = (
-    "SELECT leader, idx, last_index, reason FROM fork WHERE cluster_id = ? AND last_index >= ?"
+    "SELECT leader, idx, last_index, reason, conceded FROM fork"
+    " WHERE cluster_id = ? AND last_index >= ?"
 )
 DROP_FORK: Final = "DROP TABLE IF EXISTS fork"
 
@@ -208,7 +209,7 @@ def load_fork(db: apsw.Connection, cluster_id: int, last_index: Index) -> Fork |
     if not rows:
         return None
     row: tuple[Any, ...] = rows[0]
-    return Fork(MemberId(int(row[0], 16)), Index(row[1]), Index(row[2]), row[3])
+    return Fork(MemberId(int(row[0], 16)), Index(row[1]), Index(row[2]), row[3], bool(row[4]))
 
 
 def save_fork(db: apsw.Connection, cluster_id: int, fork: Fork | None) -> None:
@@ -216,7 +217,8 @@ def save_fork(db: apsw.Connection, cluster_id: int, fork: Fork | None) -> None:
     db.execute(DROP_FORK)
     if fork is not None:
         ids = f"{cluster_id:016x}", f"{fork.leader:016x}"
-        db.execute(ADD_FORK, (*ids, fork.index, fork.last_index, fork.reason)).fetchall()
+        row = (*ids, fork.index, fork.last_index, fork.reason, fork.conceded)
+        db.execute(ADD_FORK, row).fetchall()
 
 
 def checked_entry(row: tuple[int, int, int, bytes, int], path: Path) -> Entry:

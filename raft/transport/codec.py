@@ -49,7 +49,7 @@ _PLAIN: Final[dict[type, tuple[FrameKind, Any, tuple[str, ...]]]] = {
     PreVoteRequest: (
         FrameKind.PRE_VOTE_REQUEST,
         pb.PreVoteRequest,
-        ("last_index", "last_term", "nonce"),
+        ("last_index", "last_term", "nonce", "conceded"),
     ),
     VoteRequest: (FrameKind.VOTE_REQUEST, pb.VoteRequest, ("last_index", "last_term", "transfer")),
     VoteResponse: (FrameKind.VOTE_RESPONSE, pb.VoteResponse, ("granted",)),

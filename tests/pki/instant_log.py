@@ -41,7 +41,7 @@ class InstantLog:
             self.refusals -= 1
             raise ConfChangeRefused("another change is under way")
         self.changes += 1
-        self._apply(lambda batch: apply_change(batch, change))
+        self._apply(lambda batch: apply_change(batch, change, 1))
 
     def _apply(self, execute):
         self.index += 1

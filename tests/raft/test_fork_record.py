@@ -16,7 +16,7 @@ from raft.storage.summary import summarize
 from tests.raft.logs import entries, hard, path, ready, table  # noqa: F401 - fixtures
 from tests.raft.members import Machine
 
-FORK = Fork((1 << 64) - 1, 4, 5, "a reason")
+FORK = Fork((1 << 64) - 1, 4, 5, "a reason", conceded=True)
 
 
 @pytest.fixture

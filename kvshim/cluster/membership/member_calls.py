@@ -34,7 +34,12 @@ from kvshim.cluster.membership.integrity_messages import (
     StoreRequest,
     TablesHash,
 )
-from kvshim.cluster.membership.tie_breaker_messages import ReportRequest, VoterReport
+from kvshim.cluster.membership.tie_breaker_messages import (
+    BallotsReply,
+    BallotsRequest,
+    ReportRequest,
+    VoterReport,
+)
 from kvshim.pb.etcd import rpc_pb2 as etcd
 from kvshim.pb.kvshim import join_pb2, member_pb2
 from raft.transport import PeerTransport
@@ -315,6 +320,11 @@ VOTER_REPORT: Final = MemberCall("tie-breaker/report", _report(ReportRequest), _
 
 PARTNER_STOPS: Final = MemberCall("tie-breaker/stops", NOTHING, NOTHING)
 """The caller is stopping. The reply comes when the called member has tried to claim."""
+
+COMPARE_BALLOTS: Final = MemberCall(
+    "tie-breaker/ballots", _report(BallotsRequest), _report(BallotsReply)
+)
+"""An outdated member stops serving if the caller has won. Unknown to 0.4.0."""
 
 # -- backups
 

@@ -62,3 +62,18 @@ class VoterReport:
     """True if it has won all open ballots."""
     renewal_failure: str = ""
     """On the leader: why it cannot open a new ballot."""
+
+
+@dataclass(frozen=True, slots=True)
+class BallotsRequest:
+    """The caller's open ballots date from the entry `changed_index`."""
+
+    changed_index: int
+    has_won: bool
+
+
+@dataclass(frozen=True, slots=True)
+class BallotsReply:
+    """Is the called member a sole voter whose data is from before that entry?"""
+
+    is_outdated: bool

@@ -8,12 +8,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from enum import Enum
+from typing import Final, Protocol
 
+from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from kvshim.cluster.tie_breaker.ballots import claim
+from kvshim.cluster.tie_breaker.old_images import OldImages
 from kvshim.cluster.tie_breaker.pair import PairView
 from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS
 from kvshim.logs import LogEvent
@@ -30,28 +33,46 @@ REPEAT_SECONDS: Final = 10.0
 
 RETRY_SECONDS: Final = 1.0
 
-RECOVERED: Final = "its partner was recovered into a new cluster"
-FORKED: Final = "its partner leads with different data"
-"""These two obstacles also end a win, since both nodes would accept writes."""
+
+class Rival(Enum):
+    """Why the partner may accept writes of its own. The values are clauses for the operator."""
+
+    RECOVERED = "its partner was recovered into a new cluster"
+    FORKED = "its partner leads with different data"
+
+
+class ClaimChecks(Protocol):
+    """What speaks against continuing alone."""
+
+    def rival(self) -> Rival | None:
+        """A rival also ends a win, since both nodes would accept writes."""
+
+    def obstacle(self) -> str:
+        """Why this member could not serve, or "". Its win would lock out a healthy partner."""
 
 
 class Claimant:
-    """`obstacle` says why this member could not serve: its win would lock out a healthy partner."""
+    """Claims ballots, and reports the wins to the log, but none while there is a rival."""
 
     def __init__(
         self,
         context: MemberContext,
         pair: PairView,
-        obstacle: Callable[[], str],
+        images: OldImages,
+        checks: ClaimChecks,
         report_won: Callable[[frozenset[int]], None],
     ) -> None:
         self._context, self._leadership = context, context.leadership
         self._pair = pair
-        self._obstacle = obstacle
+        self._images = images
+        self._checks = checks
         self._report_won = report_won
         self._now = asyncio.get_running_loop().time
         self._results: dict[int, BallotState] = {}
         """In memory only: after a restart, the disk may be an older one."""
+        self._given_up: tuple[int, ...] = ()
+        """The ballots that were open at a fork. They count again if the partner is an old image."""
+        self._has_claimed_all = asyncio.Event()
         self._led_term = -1
         self._partner_stops = False
         self._failure = ""
@@ -69,10 +90,20 @@ class Claimant:
     @property
     def has_tried(self) -> bool:
         """A claim that got no answer may still arrive, so it spends its ballot too."""
-        return any(ballot in self._results for ballot in self._pair.ballots)
+        return any(b in self._results or b in self._given_up for b in self._pair.ballots)
 
     async def run(self) -> None:
         """Claim whenever that is due, until cancelled."""
+        await first_of(self._keep_claiming(), self._keep_announcing())
+
+    async def _keep_announcing(self) -> None:
+        """A task of its own, so that no claim waits for a frozen partner."""
+        while True:
+            await self._has_claimed_all.wait()
+            self._has_claimed_all.clear()
+            await self._images.announce_win()
+
+    async def _keep_claiming(self) -> None:
         while True:
             self._wake.clear()
             seconds = await self._step()
@@ -84,7 +115,7 @@ class Claimant:
 
     async def on_partner_stops(self, _request: None) -> None:
         """Claim while the partner still answers, so that clients notice nothing."""
-        if not self._obstacle():
+        if self._checks.rival() is None and not self._checks.obstacle():
             self._partner_stops = True
             self._wake.set()
             await self._stepped.wait()
@@ -99,6 +130,9 @@ class Claimant:
         is_due, self._partner_stops = self._partner_stops or self.is_alone, False
         if not self._pair.ballots or not self._pair.partner:
             return None
+        has_met_fork = bool(self._given_up) or self._checks.rival() is Rival.FORKED
+        if has_met_fork and self._context.log.status().refusal:
+            is_due = True  # an old image accepts writes until it is stopped
         if not is_due and not self._has_inherited_ballot():
             delay = 0.0 if self._leadership.has_leader else await self._delay()
             if self._leadership.has_leader:
@@ -133,12 +167,10 @@ class Claimant:
         """Returns why it failed. Oldest first: the loser of one ballot must not take the next."""
         ballots, partner = self._pair.ballots, self._pair.partner
         self._results = {b: result for b, result in self._results.items() if b in ballots}
-        if (obstacle := self._obstacle()) in (RECOVERED, FORKED):
-            self._results = dict.fromkeys(ballots, BallotState.LOST)
-            self._report_won(frozenset())
-            return obstacle
+        if (rival := await self._settle_rivalry(ballots)) is not None:
+            return rival.value
         for ballot in ballots:
-            if (obstacle := self._obstacle()) and not await self._is_own(ballots[0]):
+            if (obstacle := self._checks.obstacle()) and not await self._is_own(ballots[0]):
                 return obstacle
             try:
                 state = await self._claim(ballot, partner)
@@ -146,12 +178,31 @@ class Claimant:
                 return str(error)
             if state is BallotState.LOST:
                 return "the other voter has claimed it"
-            if ballot not in self._won():
+            if self._results[ballot] is not BallotState.CLAIMED:
                 return "this member's ticket is missing at the backup destination"
+        self._has_claimed_all.set()
+        if self._given_up and self._checks.rival() is None:  # the old image has conceded
+            self._given_up = ()
+            self._report_won(self._won())
         return ""
 
+    async def _settle_rivalry(self, ballots: tuple[int, ...]) -> Rival | None:
+        """Returns what forbids a claim. Against an old image, a claim is what stops it."""
+        rival = self._checks.rival()
+        if rival is Rival.RECOVERED:
+            self._results = dict.fromkeys(ballots, BallotState.LOST)
+            self._report_won(frozenset())
+            return rival
+        if rival is Rival.FORKED:
+            self._given_up = ballots
+            self._report_won(frozenset())
+        self._given_up = tuple(ballot for ballot in self._given_up if ballot in ballots)
+        if self._given_up and not await self._images.is_partner_outdated():
+            return Rival.FORKED
+        return None
+
     async def _is_own(self, ballot: int) -> bool:
-        """Then the partner is locked out anyway, and this member does what a sole voter can."""
+        """Has this member claimed the ballot before? Then its partner is locked out anyway."""
         if self._context.log.status().awaits_refill:
             return False
         if ballot in self._won():
@@ -172,4 +223,5 @@ class Claimant:
         return state
 
     def _won(self) -> frozenset[int]:
-        return frozenset(b for b, state in self._results.items() if state is BallotState.CLAIMED)
+        claimed = (b for b, state in self._results.items() if state is BallotState.CLAIMED)
+        return frozenset(claimed).difference(self._given_up)

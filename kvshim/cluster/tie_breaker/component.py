@@ -17,7 +17,8 @@ from kvshim.cluster.membership.member_calls import PARTNER_STOPS, VOTER_REPORT
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.membership.tie_breaker_messages import BallotState, ReportRequest, VoterReport
 from kvshim.cluster.tie_breaker.ballots import BallotBox
-from kvshim.cluster.tie_breaker.claimant import FORKED, RECOVERED, Claimant
+from kvshim.cluster.tie_breaker.claimant import Claimant, Rival
+from kvshim.cluster.tie_breaker.old_images import OldImages
 from kvshim.cluster.tie_breaker.pair import PairView
 from kvshim.cluster.tie_breaker.renewal import Renewal
 from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState
@@ -36,6 +37,7 @@ class TieBreakerHooks:
     report_won: Callable[[frozenset[int]], None]
     damage: Callable[[], str]
     """What is wrong with this member's disk, log or store, as a clause; empty if nothing is."""
+    concede: Callable[[int, str], None]
 
 
 class TieBreaker:
@@ -48,7 +50,8 @@ class TieBreaker:
         self._not_running = "it is starting"
         self.pair = PairView(context, hooks.open_box)
         self.renewal = Renewal(context, peers, self.pair, self._survey)
-        self._claimant = Claimant(context, self.pair, self._obstacle, hooks.report_won)
+        images = OldImages(context, peers, self.pair, hooks.concede)
+        self._claimant = Claimant(context, self.pair, images, self, hooks.report_won)
         peers.calls.answer(VOTER_REPORT, self.report)
         peers.calls.answer(PARTNER_STOPS, self._claimant.on_partner_stops)
 
@@ -99,13 +102,13 @@ class TieBreaker:
             check = await self.pair.check(request.age_seconds_max)
             if check.state is BallotState.OPEN and self._claimant.has_tried:
                 check = replace(check, state=BallotState.CLAIMED)
-        registry = self._context.registry
+        registry, rival = self._context.registry, self.rival()
         return VoterReport(
             registry.own_id,
             (registry.own and registry.own.name) or f"{registry.own_id:x}",
             _machine(),
             check,
-            self._obstacle(),
+            self.obstacle() if rival is None else rival.value,
             self.is_alone,
             self.renewal.failure if self._context.leadership.leads else "",
         )
@@ -127,12 +130,17 @@ class TieBreaker:
                 await self.pair.discard_copy(each.check)
         return found
 
-    def _obstacle(self) -> str:
+    def rival(self) -> Rival | None:
+        """See `ClaimChecks.rival`."""
         link = self._peers.transport.status().get(MemberId(self.pair.partner))
         if link is not None and link.recovered_into:
-            return RECOVERED
+            return Rival.RECOVERED
         if not self._not_running and self._context.log.status().has_rival:
-            return FORKED
+            return Rival.FORKED
+        return None
+
+    def obstacle(self) -> str:
+        """See `ClaimChecks.obstacle`."""
         return self._not_running or self._damage()
 
 

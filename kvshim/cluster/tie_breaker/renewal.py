@@ -206,11 +206,21 @@ class Renewal:
             await asyncio.sleep(SOON_SECONDS)
         return True
 
+    async def _may_be_old_image(self) -> bool:
+        """Is this a sole voter that no standby follows? One of them may hold a later ballot."""
+        registry = self._registry
+        standbys = [member.id for member in registry.holders if member.id != registry.own_id]
+        if not registry.is_sole_voter or not standbys:
+            return False
+        return not any(await asyncio.gather(*map(self._keeps_up, standbys)))
+
     async def _settle(self, ballots: tuple[int, ...]) -> None:
         """Delete the other ballots, so that no older copy of a member can win one."""
         if ballots == self._settled or self._now() < self._settle_after:
             return
         if self._context.config.backup is None:
+            return
+        if await self._may_be_old_image():
             return
         try:
             box = await self._pair.box()

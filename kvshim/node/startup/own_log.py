@@ -120,6 +120,10 @@ class OwnLog(Protocol):
         """See `RaftLog.save_commit`. PostgreSQL has only committed entries."""
         return
 
+    def concede(self, to: int, reason: str) -> None:
+        """A sole voter on outdated data stops serving, durably. Only Raft has voters."""
+        return
+
     def follow_version(self, version: ClusterVersion) -> None:
         """Upgrade the log's format whenever the cluster version allows it."""
         ...

@@ -159,6 +159,9 @@ class RaftOwnLog(OwnLog):
     def save_commit(self) -> None:
         self._node.save_commit()
 
+    def concede(self, to: int, reason: str) -> None:
+        self._node.concede(MemberId(to), reason)
+
     def follow_version(self, version: ClusterVersion) -> None:
         def upgrade() -> None:
             if formats := [each for least, each in LOG_FORMATS.items() if least <= version.current]:

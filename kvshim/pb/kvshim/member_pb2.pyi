@@ -71,12 +71,14 @@ class RoleNumbersResponse(_message.Message):
     def __init__(self, numbers: _Optional[_Union[RoleNumbers, _Mapping]] = ...) -> None: ...
 
 class TieBreakerState(_message.Message):
-    __slots__ = ("enabled", "ballots")
+    __slots__ = ("enabled", "ballots", "changed_index")
     ENABLED_FIELD_NUMBER: _ClassVar[int]
     BALLOTS_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_INDEX_FIELD_NUMBER: _ClassVar[int]
     enabled: bool
     ballots: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, enabled: _Optional[bool] = ..., ballots: _Optional[_Iterable[int]] = ...) -> None: ...
+    changed_index: int
+    def __init__(self, enabled: _Optional[bool] = ..., ballots: _Optional[_Iterable[int]] = ..., changed_index: _Optional[int] = ...) -> None: ...
 
 class TieBreakerRequest(_message.Message):
     __slots__ = ("enabled",)

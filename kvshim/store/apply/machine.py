@@ -489,7 +489,8 @@ class ApplyMachine:
                 batch.keys.prefetch(keys_of(short))
             for entry, command in zip(entries, commands, strict=True):
                 if entry.kind is EntryKind.CONF_CHANGE:
-                    command_id, applied = apply_change(batch, ConfChange.decode(entry.data))
+                    change = ConfChange.decode(entry.data)
+                    command_id, applied = apply_change(batch, change, entry.index)
                     answers.append((command_id, applied.response))
                     effects.extend(applied.effects)
                 elif isinstance(command, UnreadableCommand):

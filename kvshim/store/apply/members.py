@@ -84,10 +84,17 @@ def tie_breaker_of(view: ReadsMeta) -> TieBreakerState:
     return TieBreakerState.FromString(view.meta(TIE_BREAKER_NAME) or b"")
 
 
+def ballots_changed_at(view: ReadsMeta) -> int | None:
+    """The entry that last changed the ballots; 0 if none has, None if 0.4.0 has not recorded it."""
+    state = tie_breaker_of(view)
+    is_known = state.HasField("changed_index") or view.meta(TIE_BREAKER_NAME) is None
+    return state.changed_index if is_known else None
+
+
 def store_members(batch: WritesMeta, members: Iterable[Member]) -> None:
     """Store the first members of a cluster, which has no tie-breaker."""
     _store(batch, members, ())
-    _store_tie_breaker(batch, (), enabled=False)
+    _reset_tie_breaker(batch)
 
 
 def cluster_of(view: ReadsMeta) -> int:
@@ -124,12 +131,12 @@ def keep_only(batch: WritesMeta, member_id: int) -> Member:
     member.learner = member.spare = False
     removed_ids = [other.id for other in roster.members if other.id != member_id]
     _store(batch, [member], [*roster.removed, *removed_ids])
-    _store_tie_breaker(batch, (), enabled=False)
+    _reset_tie_breaker(batch)
     return member
 
 
-def apply_change(batch: WritesMeta, change: ConfChange) -> tuple[int, Applied]:
-    """Apply a change of membership. Returns the command's id and its result."""
+def apply_change(batch: WritesMeta, change: ConfChange, index: int) -> tuple[int, Applied]:
+    """Apply the entry `index`, a change of members. Returns the command's id and its result."""
     context = MemberChange.FromString(change.context)
     roster = _load(batch)
     try:
@@ -163,7 +170,9 @@ def apply_change(batch: WritesMeta, change: ConfChange) -> tuple[int, Applied]:
             removed.append(change.member)
         case ChangeKind.OPEN_BALLOT | ChangeKind.CLOSE_BALLOT:
             pass
-    _store_tie_breaker(batch, ballots, enabled=tie_breaker_of(batch).enabled)
+    before = tie_breaker_of(batch)
+    if ballots != tuple(before.ballots):
+        _store_tie_breaker(batch, ballots, index, enabled=before.enabled)
     _store(batch, members.values(), removed)
     return context.id, _members_changed(members.values())
 
@@ -220,7 +229,9 @@ def apply_spare(batch: WritesMeta, request: SpareRequest) -> Applied:
 
 def apply_tie_breaker(batch: WritesMeta, request: TieBreakerRequest) -> Applied:
     """Turn the tie-breaker on or off. The leader then opens or closes the ballots."""
-    _store_tie_breaker(batch, tie_breaker_of(batch).ballots, enabled=request.enabled)
+    before, changed_index = tie_breaker_of(batch), ballots_changed_at(batch)
+    if request.enabled != before.enabled:
+        _store_tie_breaker(batch, before.ballots, changed_index, enabled=request.enabled)
     return _members_changed(members_of(batch))
 
 
@@ -291,8 +302,14 @@ def _store_retention(batch: WritesMeta, flags: list[BackupRetention]) -> None:
         batch.meta_put(RETENTION_NAME, kept.SerializeToString())
 
 
-def _store_tie_breaker(batch: WritesMeta, ballots: Iterable[int], *, enabled: bool) -> None:
+def _reset_tie_breaker(batch: WritesMeta) -> None:
     """A cluster that never had a tie-breaker gets no row, as in older versions."""
-    state = TieBreakerState(enabled=enabled, ballots=ballots)
-    if state != tie_breaker_of(batch):
-        batch.meta_put(TIE_BREAKER_NAME, state.SerializeToString())
+    if batch.meta(TIE_BREAKER_NAME) is not None:
+        _store_tie_breaker(batch, (), 0, enabled=False)
+
+
+def _store_tie_breaker(
+    batch: WritesMeta, ballots: Iterable[int], changed_index: int | None, *, enabled: bool
+) -> None:
+    state = TieBreakerState(enabled=enabled, ballots=ballots, changed_index=changed_index)
+    batch.meta_put(TIE_BREAKER_NAME, state.SerializeToString())

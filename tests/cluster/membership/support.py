@@ -56,7 +56,7 @@ class Cluster:
         if self.busy > 0:
             self.busy -= 1
             raise ConfChangeRefused("another change is under way")
-        self._finish(*apply_change(self, change))
+        self._finish(*apply_change(self, change, 1))
 
     def _finish(self, command_id, applied):
         self.registry.observe(applied.effects)

@@ -7,6 +7,7 @@ from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from kvshim.cluster.tie_breaker import claimant, renewal
 from kvshim.cluster.tie_breaker.claimant import Claimant
 from kvshim.cluster.tie_breaker.component import TieBreaker
+from kvshim.cluster.tie_breaker.old_images import OldImages
 from kvshim.cluster.tie_breaker.pair import PairView
 from kvshim.cluster.tie_breaker.renewal import Renewal
 from tests.support.planted import Patch, wrap
@@ -56,7 +57,7 @@ def continue_after_a_loss() -> list[Patch]:
 
 
 def no_obstacles() -> list[Patch]:
-    return [(TieBreaker, "_obstacle", lambda _: "")]
+    return [(TieBreaker, "obstacle", lambda _: ""), (TieBreaker, "rival", lambda _: None)]
 
 
 def stop_silently() -> list[Patch]:
@@ -160,7 +161,10 @@ def give_up_deleting() -> list[Patch]:
 
 
 def recovery_keeps_the_win() -> list[Patch]:
-    return [(claimant, "RECOVERED", None)]
+    async def only_refuse(self, _ballots):
+        return self._checks.rival()
+
+    return [(Claimant, "_settle_rivalry", only_refuse)]
 
 
 def obstacle_stops_the_winner() -> list[Patch]:
@@ -169,3 +173,15 @@ def obstacle_stops_the_winner() -> list[Patch]:
 
 def ignore_an_inherited_ballot() -> list[Patch]:
     return [(Claimant, "_has_inherited_ballot", lambda _: False)]
+
+
+def keep_a_win_secret() -> list[Patch]:
+    return _returns(OldImages, "announce_win", None)
+
+
+def concede_to_any_winner() -> list[Patch]:
+    return [(OldImages, "_changed_index", lambda images: len(images._pair.ballots))]
+
+
+def old_image_deletes_ballots() -> list[Patch]:
+    return _returns(Renewal, "_may_be_old_image", result=False)

@@ -99,7 +99,7 @@ class Voter:
         self.raft = pair.cluster.members[number]
         self.box = MemoryBox(pair.folders)
         self.damage = ""
-        self.link = SimpleNamespace(recovered_into=0)
+        self.link = SimpleNamespace(recovered_into=0, connected=True)
         self.calls = self
         self.transport = SimpleNamespace(status=lambda: {self._other: self.link})
 
@@ -117,7 +117,10 @@ class Voter:
             logger=Mock(),
         )
         hooks = TieBreakerHooks(
-            lambda: asyncio.sleep(0, self.box), self.raft.node.report_won, self._damage
+            lambda: asyncio.sleep(0, self.box),
+            self.raft.node.report_won,
+            self._damage,
+            self.raft.node.concede,
         )
         self.tie_breaker = TieBreaker(context, self, hooks)
         self.task = asyncio.create_task(self.tie_breaker.run())
@@ -205,7 +208,12 @@ class Voter:
         return nullcontext(self)
 
     def meta(self, _name: str) -> bytes:
-        return TieBreakerState(enabled=self._pair.enabled, ballots=self.ballots).SerializeToString()
+        state = TieBreakerState(enabled=self._pair.enabled, ballots=self.ballots, changed_index=0)
+        for entry in self.raft.log.kept:
+            is_change = entry.kind and entry.index <= self.raft.applied
+            if is_change and ConfChange.decode(entry.data).kind >= ChangeKind.OPEN_BALLOT:
+                state.changed_index = entry.index
+        return state.SerializeToString()
 
     async def confirmed(self) -> None:
         if not await self.writes(5):
@@ -224,6 +232,9 @@ class Voter:
     def answer(self, call: object, handler: Callable) -> None:
         self.handlers[id(call)] = handler
 
+    def answer_caller(self, call: object, handler: Callable) -> None:
+        self.answer(call, lambda request: handler(request, SimpleNamespace(member_id=self._other)))
+
     async def ask(self, number: int, call: object, request: object, seconds: float = 5) -> Any:
         await asyncio.sleep(REQUEST_SECONDS)
         if number not in self.reached():
@@ -233,10 +244,11 @@ class Voter:
 
 
 class VirtualPair:
-    """Member 1 leads, and member 2 begins as its standby."""
+    """Member 1 leads, and member 2 begins as its standby. `restore 1` goes back to then."""
 
     def __init__(self) -> None:
         self.cluster = Cluster().play("options repairs_rollback=yes", "add 1 2 learners=2")
+        self.cluster.play("copy 1")
         self.folders: dict[int, Folder] = {}
         self.enabled = self.is_linked = True
         self.loses: Callable[[Message], object] = lambda _: False

@@ -17,7 +17,7 @@ def message(m: Envelope) -> str:
     for field in dataclasses.fields(m)[3:]:
         shown = getattr(m, field.name)
         if field.name in HIDDEN or (
-            field.name in ("last_index", "stalled", "unmatched") and not shown
+            field.name in ("last_index", "stalled", "unmatched", "conceded") and not shown
         ):
             continue
         if isinstance(m, PreVoteResponse) and not m.nonce and field.name != "granted":

@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from raft.core import rollback
 from raft.core.messages import (
     AppendRequest,
     InstallSnapshot,
+    PreVoteRequest,
     PreVoteResponse,
     ReadIndexResponse,
     TimeoutNow,
@@ -158,8 +160,35 @@ def test_evidence_survives_the_wire() -> None:
     for kind, message in {
         FrameKind.APPEND_REQUEST: AppendRequest(1, 2, 3, 4, 3, (), 4, 5, 0, marks),
         FrameKind.READ_INDEX_RESPONSE: ReadIndexResponse(1, 2, 3, 4, 5, 6, unmatched=True),
+        FrameKind.PRE_VOTE_REQUEST: PreVoteRequest(1, 2, 0, 4, 0, 7, conceded=True),
         FrameKind.PRE_VOTE_RESPONSE: PreVoteResponse(
             1, 2, 3, granted=False, nonce=7, marks=marks, last_index=9, leads=True
         ),
     }.items():
         assert decode(1, 2, kind, encode(message)[1]) == message
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ("crash 1", "restart 1"),
+        ("change 1 promote 2",),
+        ("change 1 promote 2", "stabilize"),
+    ],
+    ids=["has not led", "replays a promotion", "one of two voters"],
+)
+def test_only_a_member_that_has_served_alone_concedes(steps: tuple[str, ...]) -> None:
+    cluster = Cluster().play("add 1 2 learners=2", "campaign 1", "stabilize", *steps)
+    cluster.members[1].node.concede(2, "a reason")
+    assert cluster.members[1].node.log_status(0).fork is None
+
+
+def test_member_confirms_its_concession_while_it_asks_for_terms() -> None:
+    cluster = voter_on_stopped_image().play("restart 2")
+    cluster.run_for(3)
+    image, other = (each.node for each in cluster.members.values())
+    assert other.log_status(0).has_rival
+    image.concede(2, "a reason")
+    rollback.begin_survey(image._replica)
+    cluster.run_for(3)
+    assert not other.log_status(0).has_rival

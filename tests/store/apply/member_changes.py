@@ -29,6 +29,6 @@ def url(number):
 def change(batch, kind, member_id, **fields):
     member = Member(id=member_id, **fields)
     context = MemberChange(id=COMMAND, member=member).SerializeToString()
-    command_id, applied = apply_change(batch, ConfChange(kind, MemberId(member_id), context))
+    command_id, applied = apply_change(batch, ConfChange(kind, MemberId(member_id), context), 1)
     assert command_id == COMMAND
     return applied
