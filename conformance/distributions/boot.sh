@@ -45,9 +45,10 @@ here=/run/lab/repository/conformance/distributions
 for name in systemctl systemd-run journalctl snap apt; do
     program $name "exec ${python@Q} -S $here/service_managers.py $name \"\$@\""
 done
-for name in k3s k0s microk8s; do
+for name in k3s k0s; do
     program $name "PYTHONPATH=/run/lab/repository exec ${python@Q} $here/stand_ins.py $name \"\$@\""
 done
+program microk8s "PYTHONPATH=/run/lab/repository exec ${python@Q} $here/microk8s_stand_in.py \"\$@\""
 program ssh 'exec nsenter --target "$(cat "/run/lab/shared/${1#root@}")" --mount --net --uts bash -ec "$2"'
 program scp 'tar -C "${2%/*}" -c "${2##*/}" | ssh "${3%%:*}" "tar -C ${3#*:} -x --no-same-owner"'
 # A service cannot run from /root or /tmp, where the checkout may be.

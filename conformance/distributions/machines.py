@@ -74,6 +74,7 @@ class Machine:
         tls = [SNAP / "certs/ca", SNAP / "var/kubernetes/backend/cluster"]
         self.run(f"mkdir -p {SNAP.parent}/7; ln -s 7 {SNAP}")
         self._install("microk8s", microk8s_files(), SNAP / "credentials/client.config", tls)
+        self.run("microk8s configure")
         for name in ("kubelite", "k8s-dqlite", "apiserver-kicker"):
             unit = f"/etc/systemd/system/snap.microk8s.daemon-{name}.service"
             self.write(unit, f"[Service]\nExecStart=microk8s {name}\n")

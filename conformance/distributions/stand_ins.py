@@ -1,17 +1,15 @@
-"""Stand-ins for the programs k3s, k0s and microk8s, on the machines of `boot.sh`.
+"""Stand-ins for the programs k3s and k0s, on the machines of `boot.sh`.
 
 Each chooses its store by the distribution's rules, and runs the real kube-apiserver on the real
-kine or etcd. kine stands in for k8s-dqlite. They share no code with kvshim.migration.
+kine or etcd. They share no code with kvshim.migration.
 """
 
 import argparse
-import io
 import json
 import os
 import socket
 import subprocess
 import sys
-import tarfile
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -23,7 +21,6 @@ from tests.support.distributions import k0s_files
 
 K3S, K0S = Path("/var/lib/rancher/k3s/server"), Path("/var/lib/k0s")
 SNAP = Path("/var/snap/microk8s/current")
-DQLITE_SOCKET = SNAP / "var/kubernetes/backend/kine.sock:12379"
 NAME = socket.gethostname()
 ADDRESS = NAME.replace("node-", "192.0.2.")
 PEER = f"https://{ADDRESS}:2380"
@@ -211,47 +208,6 @@ def k0s_controller(arguments: Sequence[str]) -> None:
     if storage["type"] == "etcd" and "--enable-metrics-scraper" in arguments:
         run("cat", *client)
     api_server(flags, "kube-apiserver")
-
-
-def microk8s(command: str, *arguments: str) -> None:
-    if command == "kubectl":
-        kubectl(SNAP / "credentials/client.config", arguments)
-    elif command == "start":
-        run("snap", "start", "--enable", "microk8s.daemon-k8s-dqlite", "microk8s.daemon-kubelite")
-    elif command == "kubelite":
-        script = f'SNAP_DATA={SNAP}; declare -a words="($(cat $0))"; echo "${{words[@]}}"'
-        api_server(run("bash", "-c", script, SNAP / "args/kube-apiserver").split())
-    elif command == "k8s-dqlite" and not (SNAP / "var/lock/no-k8s-dqlite").exists():
-        start_kine(DQLITE_SOCKET.with_name("state.db"), DQLITE_SOCKET)
-    elif command == "dbctl":
-        assert DQLITE_SOCKET.exists()
-        dbctl(arguments[0], arguments[-1].removesuffix(".tar.gz"))
-
-
-def dbctl(verb: str, name: str) -> None:
-    import grpc
-
-    from kvshim.pb.etcd import rpc_pb2 as rpc
-
-    channel = grpc.insecure_channel(f"unix:{DQLITE_SOCKET}", [("grpc.default_authority", "lab")])
-
-    def call(method: str, request: rpc.RangeRequest | rpc.TxnRequest) -> bytes:
-        return channel.unary_unary(f"/etcdserverpb.KV/{method}")(request.SerializeToString())
-
-    with tarfile.open(f"{name}.tar.gz", "w:gz" if verb == "backup" else "r") as archive:
-        if verb == "restore":
-            files = [archive.extractfile(each).read() for each in archive]
-            for key, value in zip(files[::2], files[1::2], strict=True):
-                absent = rpc.Compare(key=key, target=rpc.Compare.MOD, mod_revision=0)
-                put = rpc.RequestOp(request_put=rpc.PutRequest(key=key, value=value))
-                call("Txn", rpc.TxnRequest(compare=[absent], success=[put]))
-            return
-        answer = call("Range", rpc.RangeRequest(key=b"/", range_end=b"0"))
-        for number, pair in enumerate(rpc.RangeResponse.FromString(answer).kvs):
-            for suffix, content in (("key", pair.key), ("data", pair.value)):
-                entry = tarfile.TarInfo(f"{name}/{number}.{suffix}")
-                entry.size = len(content)
-                archive.addfile(entry, io.BytesIO(content))
 
 
 if __name__ == "__main__":

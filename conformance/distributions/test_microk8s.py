@@ -1,26 +1,96 @@
 """MicroK8s: the plan, the check and the manual's page."""
 
+from collections.abc import Sequence
+
 import pytest
 
+from conformance.distributions.life import live
 from conformance.distributions.machines import Machine
+from conformance.distributions.microk8s_stand_in import BACKEND, DQLITE_SOCKET, NO_DQLITE
 from conformance.distributions.printed import PrintedPlan, check, not_ok, take_advice
-from conformance.distributions.stand_ins import DQLITE_SOCKET, SNAP
+from conformance.distributions.stand_ins import SNAP
 from conformance.real_cluster.blocks import block
 from tests.support.dqlite import sample
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.nightly(part="conformance")]
 
-BACKEND = DQLITE_SOCKET.parent
+RESTART = "systemctl restart snap.microk8s.daemon-kubelite"
+
+
+def install(machine: Machine) -> None:
+    machine.install_microk8s()
+    machine.run("microk8s start")
+    machine.wait_ready()
+
+
+class MicroK8sPage:
+    def add(self, member: Machine, new: Machine) -> None:
+        install(new)
+        new.run(member.run("microk8s add-node"))
+
+    def forget(self, member: Machine, lost: Machine) -> None:
+        member.run(f"while microk8s kubectl get endpoints | grep {lost.address}; do sleep 2; done")
+        assert lost.name in check(member, "nodes")
+        member.run(block("microk8s-forget", {"node-3": lost.name}))
+
+    def renew(self, voter: Machine, others: Sequence[Machine]) -> None:
+        for machine in (voter, *others):
+            machine.run(block("microk8s-renew"))
+
+    def stop(self, machine: Machine) -> None:
+        machine.run(block("microk8s-stop"))
+
+    def reconnect(self, voter: Machine, others: Sequence[Machine]) -> None:
+        for machine in (voter, *others):
+            machine.run("until test -e /var/lib/kvshim/pki/ca.key; do sleep 1; done")
+            machine.run(block("microk8s-reconnect"))
+
+    def go_back(self, voter: Machine, others: Sequence[Machine]) -> None:
+        for machine in (voter, *others):
+            self.stop(machine)
+        voter.run(block("microk8s-back-copy"))
+        for machine in (voter, *others):
+            machine.run("systemctl disable --now kvshim")
+        voter.run(block("microk8s-back-start"))
+        for machine in others:
+            token = voter.run("microk8s add-node").split()[-1]
+            machine.run(block("microk8s-back-join", {"10.0.0.1:25000/TOKEN": token}))
+            machine.reboot()
 
 
 @pytest.fixture
 def machine(boot) -> Machine:
     [machine] = boot(1)
-    machine.install_microk8s()
-    machine.run("microk8s start")
-    machine.wait_ready()
+    install(machine)
     machine.kubectl("create configmap before")
     return machine
+
+
+@pytest.mark.timeout(2400)
+def test_whole_life(boot):
+    machines = boot(4)
+    install(machines[0])
+    live(MicroK8sPage(), machines)
+
+
+def test_check_finds_a_join_without_kvshim_and_a_leave(boot):
+    first, second = boot(2)
+    install(first)
+    plan = PrintedPlan([first])
+    assert "microk8s remove-node" in plan.text.rpartition("\n\n")[2]
+    plan.move()
+
+    MicroK8sPage().add(first, second)
+    assert RESTART in check(second, "writes")
+    second.run(f"{first.run('kvshim add-node').strip()} --install-service; {RESTART}")
+    second.wait_ready()
+    second.run("microk8s leave", code=1)
+    assert not_ok(check(second)) == {"data": "SKIPPED"}
+
+    second.run(f"rm {NO_DQLITE}; microk8s start; until microk8s dbctl backup -o own; do :; done")
+    second.run("microk8s leave")
+    take_advice(second, check(second, "old store", "nodes"))
+    check(second)
 
 
 def test_node_moves_and_takes_both_ways_back(machine):
@@ -38,10 +108,9 @@ def test_node_moves_and_takes_both_ways_back(machine):
 
     machine.kubectl("create configmap later")
     machine.kubectl("delete configmap before")
-    machine.run("snap stop --disable microk8s.daemon-{apiserver-kicker,kubelite}")
-    machine.run(block("microk8s-back-save"))
-    machine.run(block("microk8s-back-restore"))
-    machine.run(block("microk8s-back-start"))
+    assert "still writes" in machine.run(block("microk8s-back-copy"), code=1)
+    MicroK8sPage().go_back(machine, [])
+    machine.run(block("microk8s-back-copy"), code=1)
     assert machine.config_maps() == ["later"]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 
 from kvshim.base.errors import KvshimError
@@ -9,9 +10,9 @@ from kvshim.config.own_host import is_own_host
 from kvshim.config.url import parse_url
 from kvshim.migration.distribution import Distribution, MigrationError
 from kvshim.migration.sources import StoreEndpoint
-from kvshim.pki.certificates import is_issued_by_kvshim
+from kvshim.pki.certificates import inspect, is_issued_by_kvshim
 from kvshim.pki.client_files import ClientFiles, copy_over
-from kvshim.pki.files import certificates_in
+from kvshim.pki.files import Pki, certificate_in, certificates_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +43,11 @@ class ApiServerCertificate:
                     " program that did"
                 )
         return cls(found.external.url, files)
+
+    def is_outdated(self, pki: Pki) -> bool:
+        """Whether it has expired, or is from another CA than this member's. Raises `PkiError`."""
+        has_expired = inspect(certificate_in(self.files.certificate)).not_after < time.time()
+        return has_expired or pki.ca_certificate() not in certificates_in(self.files.ca)
 
     def replace(self, new: ClientFiles) -> None:
         """Try the new files first: they may be of another cluster. Raises `KvshimError`."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from kvshim.base.types import KeyRange
@@ -41,6 +41,14 @@ def api_server_hosts(store: PagedReader, prefix: str) -> list[str]:
     """The addresses of the API servers that hold a lease."""
     rows = store.entries(_below(f"{prefix}/masterleases"), store.revisions()[1])
     return [row[0].rpartition(b"/")[2].decode(errors="replace") for row in rows]
+
+
+def api_server_ids(store: PagedReader, prefixes: Iterable[str]) -> set[bytes]:
+    """One name for each host that ran an API server in the store's last hour, from 1.26 on."""
+    ranges = (_below(f"{prefix}/leases/kube-system") for prefix in prefixes)
+    rows = (row for keys in ranges for row in store.entries(keys, store.revisions()[1]))
+    names = (row[0].rpartition(b"/")[2] for row in rows)
+    return {name for name in names if name.startswith((b"apiserver-", b"kube-apiserver-"))}
 
 
 def missed_keys(old: PagedReader, new: PagedReader, prefix: str, imported: int) -> list[str]:

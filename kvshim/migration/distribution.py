@@ -69,6 +69,8 @@ class Procedure:
     """The rest of the way back, before `start`. It must work after any step."""
     stopped_backups: Sequence[str]
     notes: Sequence[str]
+    afterwards: Sequence[str] = ()
+    """What replaces the distribution's commands that no longer work."""
 
 
 @dataclass(frozen=True, slots=True)

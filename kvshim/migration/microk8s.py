@@ -36,6 +36,15 @@ _API_SERVER: Final = "microk8s.daemon-{apiserver-kicker,kubelite}"
 """The kicker starts kubelite when the machine's addresses change."""
 _DQLITE: Final = "microk8s.daemon-k8s-dqlite"
 _SPARE: Final = "2"
+_HABITS: Final = (
+    "Before `microk8s join`, a control plane node needs MicroK8s 1.28 or newer, and kvshim: run"
+    " `kvshim add-node` on a voter, and the printed command with --install-service on the new node."
+    " Otherwise the join reports success, but the node never appears. Workers join as before.",
+    "Instead of `microk8s leave` on a control plane node, drain it, and run"
+    " `snap remove microk8s` there.",
+    "Instead of `microk8s remove-node`, run `microk8s kubectl delete node NAME` and, unless it is a"
+    " worker, `kvshim remove-node NAME`.",
+)
 
 
 class MicroK8s(Distribution):
@@ -61,6 +70,7 @@ class MicroK8s(Distribution):
         dqlite = self._read(dqlite_args) if dqlite_args.exists() else {}
         self._backend = Path(dqlite.get("storage-dir") or self._snap / "var/kubernetes/backend")
         self._lock = self._snap / "var/lock/no-k8s-dqlite"
+        self.cluster_lock = self._snap / "var/lock/no-cert-reissue"
         self._socket = StoreEndpoint(dqlite.get("listen", ""))
         self.prefix = key_prefix(self._flags.get("etcd-prefix", ""))
         self.kubectl = ["microk8s", "kubectl"]
@@ -90,11 +100,10 @@ class MicroK8s(Distribution):
             undo=[f"rm -f {shell(self._lock)}", f"snap start --enable {_DQLITE}"],
             stopped_backups=["`microk8s dbctl backup`", f"your own copies of {self._backend}"],
             notes=[
-                "`microk8s leave` and `microk8s remove-node` need Dqlite, and a new node must join"
-                f" kvshim before `microk8s join`: see {self.page}.",
                 "Never `snap revert` to a revision from before the move: it has the old Dqlite.",
                 f"Keep a copy of {self._snap / 'certs'}: a restored cluster needs its keys.",
             ],
+            afterwards=_HABITS,
         )
         if self._socket.serves_reads():
             return running
@@ -118,6 +127,11 @@ class MicroK8s(Distribution):
             " off:",
             self._retire(),
         )
+
+    def lost_cluster_lock(self) -> bool:
+        """`join` creates the lock and the token on both nodes. `leave` removes only the lock."""
+        was_clustered = (self._snap / "credentials/callback-token.txt").exists()
+        return was_clustered and not self.cluster_lock.exists()
 
     def _is_running(self) -> bool:
         return bool(self._socket.url) and self._socket.serves_reads()

@@ -5,12 +5,15 @@ import shlex
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from kvshim.base.progress import no_progress
 from kvshim.cli import distributions
 from kvshim.cli.main import main
+from kvshim.migration.check import check_migration
 from kvshim.migration.sources import StoreEndpoint
 from kvshim.pki.certificates import inspect
 from kvshim.pki.client_files import ClientFiles
@@ -92,6 +95,9 @@ def follow(site: Site, advice: str, name: str) -> None:
     """Start the node with its new CA, and run the advised command."""
     site.start("second")
     assert not site.is_connected()
+    found = distributions.installed_distribution(None)
+    with closing(check_migration(found, site.node.data, no_progress)) as lines:
+        assert next(lines)[1].commands[0].startswith("kvshim certs install")
     assert all(str(path) in advice for path in site.files)
     [line] = (line for line in advice.splitlines() if line.startswith("  kvshim certs"))
     install, restart = line.split(" && ")

@@ -71,7 +71,7 @@ def _plan(backup_to: str | None, distribution: str | None) -> None:
     found = installed_distribution(distribution)
     with _progress() as bars:
         plan = make_plan(found, backup_to, bars)
-    styles = {**LABELS, r"^B?\d+\.|^The (move|way back)$": Style.BOLD}
+    styles = {**LABELS, r"^B?\d+\.|^The (move|way back)$|^After the move$": Style.BOLD}
     say(*_facts(found, plan), *_instructions(found, plan), styles=styles)
 
 
@@ -84,7 +84,8 @@ def _check(data_dir: Path, distribution: str | None) -> int:
     Creates and deletes a ConfigMap in kube-system, compares kvshim with the old store, and checks
     access and backups. Exits with 1 if a check fails.
     """
-    from kvshim.migration.check import CheckMark, check_migration
+    from kvshim.migration.check import check_migration
+    from kvshim.migration.check_line import CheckMark
 
     found, marks = installed_distribution(distribution), Counter[CheckMark]()
     with _progress() as bars:
@@ -94,7 +95,7 @@ def _check(data_dir: Path, distribution: str | None) -> int:
             if line.commands:
                 say(*_commands(line.commands))
     if marks[CheckMark.FAILED]:
-        say("", "The move is not complete. Fix what failed, and run this command again.")
+        say("", "Fix what failed, and run this command again.")
         return 1
     if marks[CheckMark.SKIPPED]:
         say("", "No check failed, but the skipped ones prove nothing.")
@@ -152,10 +153,15 @@ def _instructions(found: Distribution, plan: MigrationPlan) -> Iterator[str]:
         "This needs the files *.before-kvshim, and the same servers as now."
         " It works after any step, and returns to the data of step 1. Once the API server has run"
         " on kvshim, it loses all later changes, and you must then reboot all nodes, because"
-        f" revisions go back. To keep the changes, follow {found.page} instead."
+        f" revisions go back. To keep the changes, and once a server was added, removed or"
+        f" replaced, follow {found.page} instead."
     )
     yield ""
     yield from _numbered(plan.way_back, "B", servers)
+    if plan.procedure.afterwards:
+        yield from ("After the move", "", f"These commands change; {found.page} has the steps.")
+        for text in plan.procedure.afterwards:
+            yield from _wrapped(text, "- ")
 
 
 def _numbered(steps: Sequence[MigrationStep], letter: str, servers: int) -> Iterator[str]:
