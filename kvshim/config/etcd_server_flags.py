@@ -71,7 +71,7 @@ MEMBER: tuple[Flag, ...] = (
     ),
     Flag(
         _M, "quota-backend-bytes", Kind.INT64, "0", _O,
-        "Store size above which only reads and deletes are served. 0 means 2 GiB; a negative value"
+        "Store size above which writes are restricted. 0 means 2 GiB; a negative value"
         " disables the quota.",
     ),
     Flag(

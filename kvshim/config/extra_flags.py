@@ -148,6 +148,17 @@ EXTRAS: tuple[Flag, ...] = (
     ),
     Flag(
         Section.KVSHIM,
+        "quota-policy",
+        Kind.CHOICE,
+        "auto",
+        Disposition.SUPPORTED,
+        "What to do at the quota. reserve compacts old history, then refuses only the resources"
+        " that fill the store; etcd raises NOSPACE at once; auto is reserve if Kubernetes uses the"
+        " store.",
+        choices=("auto", "reserve", "etcd"),
+    ),
+    Flag(
+        Section.KVSHIM,
         "read-only-without-quorum",
         Kind.CHOICE,
         "nothing",

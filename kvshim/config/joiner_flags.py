@@ -15,6 +15,7 @@ from kvshim.config.model import (
     CompactionMode,
     Config,
     NotifyConfig,
+    QuotaPolicy,
     RetentionFlags,
     TlsVersion,
 )
@@ -98,6 +99,8 @@ def _store_flags(config: Config) -> Iterator[str]:
     compacts by its own flags."""
     if config.quota_backend_bytes != QUOTA_BYTES_DEFAULT:
         yield f"--quota-backend-bytes={config.quota_backend_bytes}"
+    if config.quota_policy is not QuotaPolicy.AUTO:
+        yield f"--quota-policy={config.quota_policy.value}"
     match config.auto_compaction:
         case AutoCompaction(mode=CompactionMode.REVISION, revisions=revisions):
             yield "--auto-compaction-mode=revision"

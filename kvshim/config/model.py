@@ -34,6 +34,14 @@ class MetricsLevel(Enum):
     EXTENSIVE = "extensive"
 
 
+class QuotaPolicy(Enum):
+    """What a store does at its quota."""
+
+    AUTO = "auto"
+    RESERVE = "reserve"
+    ETCD = "etcd"
+
+
 class WithoutQuorum(Enum):
     """What is served without a leader, besides serializable reads."""
 
@@ -253,6 +261,7 @@ class Config:
 
     quota_backend_bytes: int
     """Never 0, which as a flag means etcd's default. Without a quota it is `NO_QUOTA`."""
+    quota_policy: QuotaPolicy
     max_request_bytes: int
     max_txn_ops: int
     auto_compaction: AutoCompaction | None

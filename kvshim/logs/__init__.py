@@ -112,6 +112,9 @@ class LogEvent(StrEnum):
     WAL_PINNED = "WAL pinned by an outside reader"
     WAL_RELEASED = "WAL no longer pinned"
     COMPACTION_FINISHED = "finished scheduled compaction"
+    QUOTA_COMPACTED = "compacted old history at the quota"
+    RESOURCES_REFUSED = "the store is above its quota: its largest resources may not grow"
+    RESOURCES_ADMITTED = "all resources may grow again"
     AUTO_COMPACTION_FAILED = "automatic compaction failed"
     LEASES_EXPIRED = "leases expired"
 

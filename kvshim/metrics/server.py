@@ -114,9 +114,26 @@ class ServerMetrics:
         )
         self.quota_backend_bytes = lazy.gauge(
             "etcd_server_quota_backend_bytes",
-            "Storage quota in bytes. Exceeding it raises the NOSPACE alarm.",
+            "Storage quota in bytes. Writes are restricted above it.",
         )
+        self._reserve(lazy)
         self._identity(lazy)
+
+    def _reserve(self, lazy: Callbacks) -> None:
+        self.quota_stage = lazy.gauge(
+            "kvshim_quota_stage",
+            "Use of the reserve above the quota: 0 none, 1 first half, 2 second half, 3 last"
+            " eighth, 4 all.",
+        )
+        self.resource_refused = lazy.gauges(
+            "kvshim_quota_resource_refused",
+            "1 for each resource that may not grow, because the store is above its quota.",
+            ["resource"],
+        )
+        self.refused_writes = lazy.counter(
+            "kvshim_quota_refused_writes_total",
+            "Number of writes refused without an alarm, above the quota or on a nearly full disk.",
+        )
 
     def _identity(self, lazy: Callbacks) -> None:
         self._version = lazy.gauges(

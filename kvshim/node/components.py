@@ -56,6 +56,7 @@ from kvshim.cluster.upkeep.disk_space import DiskSpace
 from kvshim.cluster.upkeep.idle_commit import IdleCommit
 from kvshim.cluster.upkeep.physical_compaction import PhysicalCompaction
 from kvshim.cluster.upkeep.quota import Quota
+from kvshim.cluster.upkeep.reserve import Reserve
 from kvshim.cluster.upkeep.time_notes import TimeNotes
 from kvshim.cluster.upkeep.times_file import TimesFile
 from kvshim.config import Config, WithoutQuorum
@@ -212,6 +213,7 @@ class _Core:
     readers: ThreadPoolExecutor
     own_log: OwnLog
     disk: DiskSpace
+    reserve: Reserve
     delivery: OutcomeDispatcher
     expiry_log: ExpiryLog
 
@@ -250,6 +252,12 @@ async def build(
     context = _context(bootstrapped, own_log.handle, leadership, reports, readers)
     own_log.follow_version(context.version)
     disk = DiskSpace(data_dir.path, logger)
+    reserve = Reserve(
+        context,
+        disk,
+        context.proposals.compact_on_any_member,
+        lambda: context.registry.is_indispensable,
+    )
     expiry_log = ExpiryLog(logger, asyncio.get_running_loop())
     lease_clock = LeaseClock(asyncio.get_running_loop().time, own_log.stalled_seconds)
     delivery = _dispatcher(
@@ -258,6 +266,7 @@ async def build(
         disk,
         reports,
         on_fatal,
+        reserve=reserve,
         expiry_log=expiry_log,
         lease_clock=lease_clock,
         own_log=own_log,
@@ -270,6 +279,7 @@ async def build(
         readers,
         own_log,
         disk,
+        reserve,
         delivery,
         expiry_log,
     )
@@ -335,6 +345,7 @@ def _dispatcher(
     reports: Reports,
     on_fatal: Callable[[BaseException], None],
     *,
+    reserve: Reserve,
     expiry_log: ExpiryLog,
     lease_clock: LeaseClock,
     own_log: OwnLog,
@@ -346,6 +357,7 @@ def _dispatcher(
         context.proposals,
         config.max_request_bytes,
         disk_is_critical=lambda: disk.is_critical and context.registry.is_indispensable,
+        reserve=reserve,
     )
     quota.observe(context.alarms.own_nospace)
     budget = WatchBudget(config.max_watch_bytes, context.limit_hits)
@@ -506,7 +518,15 @@ def _assemble(core: _Core) -> Components:
         integrity=Integrity(
             context, peers, machine.rolling, corruption_handler, core.reports.damaged
         ),
-        upkeep=Upkeep(config, store, delivery.quota, core.disk, compactor, times=_time_notes(core)),
+        upkeep=Upkeep(
+            config,
+            store,
+            delivery.quota,
+            core.disk,
+            compactor,
+            times=_time_notes(core),
+            reserve=core.reserve,
+        ),
         backups=backups,
         quorum_advice=quorum_advice,
         move=move,

@@ -84,6 +84,7 @@ def _wire_server(parts: Components) -> None:
     server.quota_backend_bytes.read_from(
         lambda: NO_QUOTA if dataless.was_forwarding else quota.limit_bytes
     )
+    _wire_reserve(parts)
     server.identify(ETCD_VERSION, log.status().member_id)
 
     def show_version() -> None:
@@ -93,6 +94,15 @@ def _wire_server(parts: Components) -> None:
 
     parts.context.version.on_change(show_version)
     show_version()
+
+
+def _wire_reserve(parts: Components) -> None:
+    server, reserve = parts.metrics.server, parts.upkeep.reserve
+    server.quota_stage.read_from(lambda: reserve.state().stage.value)
+    server.refused_writes.read_from(lambda: reserve.refused_total)
+    server.resource_refused.read_all_from(
+        lambda: {(each.name,): 1 for each in reserve.state().refused}
+    )
 
 
 def _alarms(membership: ClusterMembership) -> Callable[[], Values]:

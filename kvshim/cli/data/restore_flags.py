@@ -33,7 +33,12 @@ from kvshim.pb.kvshim.member_pb2 import Member
 LOOPBACK: Final = "127.0.0.1"
 
 _DEFAULT_CLIENT_URL: Final = "http://localhost:2379"
-_STORE: Final = ("quota-backend-bytes", "auto-compaction-mode", "auto-compaction-retention")
+_STORE: Final = (
+    "quota-backend-bytes",
+    "quota-policy",
+    "auto-compaction-mode",
+    "auto-compaction-retention",
+)
 _INTERVALS: Final = ("backup-copy-interval", "backup-send-interval")
 _CERTIFICATES: Final = ("client-tls", "auto-tls", "cert-file")
 _CLIENTS: Final = (

@@ -53,7 +53,11 @@ class OwnProposals:
     async def compact(self, revision: Revision) -> None:
         """Propose a compaction, as `--auto-compaction-retention` demands."""
         if not self.leads():
-            raise MemberIsNotLeader  # only the leader proposes compactions
+            raise MemberIsNotLeader  # only the leader's flags count
+        await self.compact_on_any_member(revision)
+
+    async def compact_on_any_member(self, revision: Revision) -> None:
+        """Propose a compaction, as a member at its own quota does."""
         request = rpc_pb2.CompactionRequest(revision=revision)
         try:
             await self.proposer.propose(Command("compaction", request), rpc_pb2.CompactionResponse)

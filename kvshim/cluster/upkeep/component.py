@@ -10,6 +10,7 @@ from kvshim.cluster.upkeep.compactor import Compactor
 from kvshim.cluster.upkeep.disk_space import DiskSpace
 from kvshim.cluster.upkeep.free_pages import return_free_pages
 from kvshim.cluster.upkeep.quota import Quota
+from kvshim.cluster.upkeep.reserve import Reserve
 from kvshim.cluster.upkeep.time_notes import TimeNotes
 from kvshim.config import CompactionMode, Config
 from kvshim.store.mvcc.store import Store
@@ -27,10 +28,12 @@ class Upkeep:
         compactor: Compactor,
         *,
         times: TimeNotes,
+        reserve: Reserve,
     ) -> None:
         self._compaction = config.auto_compaction
         self._store = store
         self._quota = quota
+        self.reserve = reserve
         self._disk = disk
         self._compactor = compactor
         self._times = times
@@ -40,6 +43,7 @@ class Upkeep:
         await first_of(
             self._quota.run(),
             self._disk.run(),
+            self.reserve.run(),
             return_free_pages(self._store, self._disk, self._quota.limit_bytes),
             self._times.run(),
             *self._compaction_jobs(),

@@ -1,7 +1,8 @@
 """The storage quota: refuses writes that do not fit, and raises and clears the NOSPACE alarm.
 
 File sizes differ between members, so each member checks its own before it proposes a command. What
-apply refuses depends on the replicated alarm alone. Event loop.
+apply refuses depends on the replicated alarm alone. A store with a reserve (`upkeep.reserve`) has
+its alarm at the end of that, and any other at the quota, as in etcd. Event loop.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ from typing import Final, Protocol
 
 from kvshim.base.errors import NoSpace, RequestError
 from kvshim.base.types import EventKind
+from kvshim.cluster.upkeep.reserve import Reserve
+from kvshim.cluster.upkeep.reserve_rules import reserve_bytes
 from kvshim.store.apply.commands import Command
 from kvshim.store.apply.quota import cost_of
 from kvshim.store.mvcc.events import Event
@@ -23,6 +26,9 @@ CLEAR_BELOW: Final = 0.9
 COST_PER_BYTE_MAX: Final = 64
 """Upper bound of `cost_of` for each byte of a command: the smallest put has 7 bytes and costs 257.
 No estimate is needed while more of the quota is left than any command can cost."""
+
+BURST_COMMANDS: Final = 1024
+"""A command waits for its turn if this many like it would take a quarter of the reserve."""
 
 CHECK_SECONDS: Final = 1.0
 """Time between checks of the size while the alarm is active; there are none while it is not."""
@@ -50,8 +56,11 @@ class Quota:
         request_bytes_max: int,
         *,
         disk_is_critical: Callable[[], bool] = lambda: False,
+        reserve: Reserve | None = None,
     ) -> None:
         self.limit_bytes = limit_bytes
+        self.reserve = reserve
+        self._burst_limit = limit_bytes + reserve_bytes(limit_bytes) // 4
         self._in_use = in_use
         self._alarm = alarm
         self._cost_max = COST_PER_BYTE_MAX * request_bytes_max
@@ -61,21 +70,41 @@ class Quota:
         """Set while the alarm is active, and when it has to be raised: `run` looks at it then."""
 
     def fits(self, command: Command) -> bool:
-        """True if the command fits, or needs no space."""
+        """True if the command can be proposed without `check`."""
         if self._disk_is_critical():
             return cost_of(command) == 0
         if self.limit_bytes < 0 or self._in_use() < self.limit_bytes - self._cost_max:
             return True
         cost = cost_of(command)
-        return cost == 0 or self._in_use() + cost < self.limit_bytes
+        if cost == 0:
+            return True
+        in_use = self._in_use()
+        is_light = in_use + BURST_COMMANDS * cost < self._burst_limit
+        return in_use + cost < self.limit_bytes and (
+            is_light or self.reserve is None or not self.reserve.may_apply
+        )
 
-    async def check(self, command: Command) -> None:
-        """Raise `NoSpace`, and the alarm, if the command does not fit."""
+    async def check(self, command: Command) -> int:
+        """Raise `NoSpace` if the command does not fit, and the alarm if nothing does.
+
+        Pass the result to `release` when the command has ended.
+        """
         if self.fits(command):
-            return
-        if not self._is_raised:
-            await self._alarm.change_nospace(True)  # noqa: FBT003
-        raise NoSpace
+            return 0
+        cost, reserve = cost_of(command), self.reserve
+        if await self._finds_full(cost):
+            if not self._is_raised:
+                await self._alarm.change_nospace(True)  # noqa: FBT003
+            raise NoSpace
+        if reserve is None or not reserve.may_apply:
+            return 0
+        await reserve.admit(command, cost)
+        return cost
+
+    def release(self, admitted: int) -> None:
+        """End what `check` began."""
+        if admitted and self.reserve is not None:
+            self.reserve.release(admitted)
 
     def observe(self, is_raised: bool) -> None:  # noqa: FBT001
         """Called with the state of this member's NOSPACE alarm, whenever it may have changed."""
@@ -92,7 +121,7 @@ class Quota:
         in etcd, only puts raise the alarm: an operator who disarms it on a full store can still
         delete keys.
         """
-        if self._is_raised or not self._is_full:
+        if self._is_raised or not self._is_full(0):
             return
         if any(event.kind is EventKind.PUT for event in events):
             self._needs_attention.set()
@@ -105,16 +134,32 @@ class Quota:
             if not self._is_raised:
                 # `observe` sets it with the alarm, or `applied` again.
                 self._needs_attention.clear()
-                await self._try_change(raised=True)
+                if await self._finds_full(0):
+                    await self._try_change(raised=True)
                 continue
             await asyncio.sleep(CHECK_SECONDS)
-            has_space = self.limit_bytes < 0 or self._in_use() < CLEAR_BELOW * self.limit_bytes
-            if self._is_raised and has_space and not self._disk_is_critical():
+            if self._is_raised and self._has_room():
                 await self._try_change(raised=False)
 
-    @property
-    def _is_full(self) -> bool:
-        return self._disk_is_critical() or 0 <= self.limit_bytes <= self._in_use()
+    async def _finds_full(self, cost: int) -> bool:
+        """Like `_is_full`, but first finds out whether the store has a reserve, if that matters."""
+        if self.reserve is not None and self._exceeds_limits(cost):
+            await self.reserve.decide()
+        return self._is_full(cost)
+
+    def _exceeds_limits(self, cost: int) -> bool:
+        return self._disk_is_critical() or 0 <= self.limit_bytes <= self._in_use() + cost
+
+    def _is_full(self, cost: int) -> bool:
+        if not self._exceeds_limits(cost):
+            return False
+        return self.reserve is None or not self.reserve.applies or self.reserve.is_full()
+
+    def _has_room(self) -> bool:
+        if self.reserve is not None and self.reserve.applies:
+            return self.reserve.has_room()
+        has_space = self.limit_bytes < 0 or self._in_use() < CLEAR_BELOW * self.limit_bytes
+        return has_space and not self._disk_is_critical()
 
     async def _try_change(self, *, raised: bool) -> None:
         with suppress(RequestError):

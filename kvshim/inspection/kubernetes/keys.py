@@ -1,30 +1,19 @@
-"""The API server's keys as resource, namespace and name, and back.
-
-A key is `<prefix>/<folder>/[<namespace>/]<name>`. The folder of a built-in resource is its plural,
-with the exceptions below; that of a custom resource is `<group>/<plural>`.
-"""
+"""The API server's keys as resource, namespace and name, and back."""
 
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-DEFAULT_PREFIX: Final = b"/registry"
-"""The default of kube-apiserver's `--etcd-prefix`."""
+from kvshim.base.kubernetes_folders import (
+    DEFAULT_PREFIX,
+    PREFIX_MARKER,
+    folder_depth,
+    folder_of_resource,
+    resource_of_folder,
+)
 
-PREFIX_MARKER: Final = b"/namespaces/kube-system"
-"""Every cluster has a key that ends with this. The part before it is the prefix."""
-
-_FOLDERS: Final = {
-    "apiservices": "apiregistration.k8s.io/apiservices",
-    "customresourcedefinitions": "apiextensions.k8s.io/customresourcedefinitions",
-    "endpoints": "services/endpoints",
-    "ingresses": "ingress",
-    "nodes": "minions",
-    "replicationcontrollers": "controllers",
-    "services": "services/specs",
-}
-_RESOURCES: Final = {folder: resource for resource, folder in _FOLDERS.items()}
+__all__ = ["DEFAULT_PREFIX", "PREFIX_MARKER", "Name", "make_key", "parse_key", "resource_prefix"]
 
 
 class Name(NamedTuple):
@@ -63,24 +52,20 @@ def make_key(name: Name, prefix: bytes = DEFAULT_PREFIX) -> bytes:
 
 def resource_prefix(resource: str, namespace: str = "", prefix: bytes = DEFAULT_PREFIX) -> bytes:
     """What the keys of a resource begin with, in one namespace or in all."""
-    folders = f"{_folder(resource)}/{namespace}" if namespace else _folder(resource)
+    folder = folder_of_resource(resource)
+    folders = f"{folder}/{namespace}" if namespace else folder
     return prefix + _encode(f"/{folders}/")
-
-
-def _folder(resource: str) -> str:
-    plural, _, group = resource.partition(".")
-    return f"{group}/{plural}" if group else _FOLDERS.get(resource, resource)
 
 
 @lru_cache(maxsize=1024)  # keys come in order, and most share their folders with the one before
 def _parse_folders(folders: str) -> tuple[str, str]:
     parts = folders.split("/")
-    depth = 2 if "." in parts[0] or parts[0] == "services" else 1
+    depth = folder_depth(parts[0])
     if not depth <= len(parts) <= depth + 1 or not all(parts):
         return "", ""
     folder = "/".join(parts[:depth])
-    resource = _RESOURCES.get(folder) or ".".join(reversed(parts[:depth]))
-    if _folder(resource) != folder or ("." in resource and "." not in parts[0]):
+    resource = resource_of_folder(folder)
+    if folder_of_resource(resource) != folder or ("." in resource and "." not in parts[0]):
         return "", ""
     return resource, "".join(parts[depth:])
 

@@ -62,11 +62,14 @@ class ClientProposals(AnswerListener):
         Returns its complete response, or raises `RequestError`. A command that stores nothing
         passes the quota.
         """
-        await self._quota.check(command)
-        if self._registry.state.enabled:
-            caller = await self._auth.identify(call) or NOBODY
-            command.user, command.auth_revision = caller.user, caller.revision
-        answer = await self._proposer.propose(command, response)
+        admitted = await self._quota.check(command)
+        try:
+            if self._registry.state.enabled:
+                caller = await self._auth.identify(call) or NOBODY
+                command.user, command.auth_revision = caller.user, caller.revision
+            answer = await self._proposer.propose(command, response)
+        finally:
+            self._quota.release(admitted)
         self.complete(answer)
         return answer
 

@@ -172,6 +172,33 @@ EXTENT_AT: Final = Ranged.of(f"""SELECT coalesce(sum(CASE WHEN id <= ?3 THEN siz
 
 COUNT_AT: Final = Ranged.of(f"SELECT count(*) FROM ({_LIVES})")
 
+# --- sizes: one row with a JSON array, since each row takes the GIL; no value is read ------------
+
+KEY_BYTES_READ: Final = 512
+"""These statements return only this much of each key."""
+
+_KEY_START: Final = f"hex(substr(key, 1, {KEY_BYTES_READ}))"
+_PAIR_LENGTH: Final = "length(head) + length(value) + length(tail)"
+
+# Of the first ?4 keys: the last one, and those that end in ?3.
+KEYS_ENDING_IN: Final = Ranged.of(f"""SELECT max(key),
+        json_group_array({_KEY_START}) FILTER (WHERE substr(key, -length(?3)) = ?3)
+    FROM (SELECT key FROM kv WHERE :range ORDER BY key LIMIT ?4)""")
+
+KEY_SIZES_AT: Final = Ranged.of(f"""SELECT max(key), json_group_array(json_array({_KEY_START},
+        length(key) + ifnull(CASE WHEN id <= ?3 THEN size ELSE (SELECT {_PAIR_LENGTH} FROM history s
+            WHERE s.create_id = l.create_id AND s.id <= ?3 ORDER BY s.id DESC LIMIT 1) END, 0)))
+    FROM ({_LIVES} ORDER BY key LIMIT ?4) l""")
+
+# The ?2 versions after the id ?1.
+CHANGE_SIZES: Final = f"""SELECT json_group_array(json_array(id, start, ends, size, replaced))
+    FROM (SELECT id, {_KEY_START} AS start, deleted IS 1 AS ends,
+            ifnull(length(key) + {_PAIR_LENGTH}, 0) AS size,
+            ifnull((SELECT length(key) + {_PAIR_LENGTH} FROM history p
+                WHERE p.create_id = h.create_id AND p.id < h.id ORDER BY p.id DESC LIMIT 1), 0
+            ) AS replaced
+        FROM history h WHERE id > ?1 ORDER BY id LIMIT ?2)"""
+
 # --- events of past revisions: ?3 first id, ?4 last id -------------------------------------------
 
 # The version before an event is the newest one of the same life and an older main revision.

@@ -7,6 +7,7 @@ verifies the rows that it returns, and raises `DamagedRow` (ADR 0008).
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final, NamedTuple
 
@@ -191,6 +192,28 @@ class ReadView:
             row = self._session.one(*sql.COUNT_AT.bind(keys, last_id(at)))
         assert row is not None
         return int(row[0])
+
+    # --- sizes of versions, with `KEY_BYTES_READ` of their keys; unverified ----------------------
+
+    def keys_ending_in(
+        self, ending: bytes, keys: KeyRange, limit: int
+    ) -> tuple[bytes | None, list[bytes]]:
+        """Of the first `limit` present keys: the last one, and those with this ending."""
+        ((last, found),) = self._session.all(*sql.KEYS_ENDING_IN.bind(keys, ending, limit))
+        return last, [bytes.fromhex(key) for key in json.loads(found)]
+
+    def key_sizes(
+        self, keys: KeyRange, at: Revision, limit: int
+    ) -> tuple[bytes | None, list[tuple[bytes, int]]]:
+        """Of the first `limit` keys at a revision: the last one, and each with its size."""
+        ((last, found),) = self._session.all(*sql.KEY_SIZES_AT.bind(keys, last_id(at), limit))
+        return last, [(bytes.fromhex(row[0]), int(row[1])) for row in json.loads(found)]
+
+    def change_sizes(self, after_id: int, limit: int) -> list[tuple[int, bytes, bool, int, int]]:
+        """The next versions: id, key, whether it deletes, size, and the replaced size or 0."""
+        ((found,),) = self._session.all(sql.CHANGE_SIZES, (after_id, limit))
+        rows = sorted(json.loads(found))
+        return [(row[0], bytes.fromhex(row[1]), bool(row[2]), row[3], row[4]) for row in rows]
 
     # --- keys at a revision ----------------------------------------------------------------------
 

@@ -1,0 +1,42 @@
+"""Where Kubernetes' API server keeps each resource: `<prefix>/<folder>/[<namespace>/]<name>`.
+
+The folder of a built-in resource is its plural, with the exceptions below; that of a custom
+resource is `<group>/<plural>`. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+DEFAULT_PREFIX: Final = b"/registry"
+"""The default of kube-apiserver's `--etcd-prefix`."""
+
+PREFIX_MARKER: Final = b"/namespaces/kube-system"
+"""Every cluster has a key that ends with this. The part before it is the prefix."""
+
+_FOLDERS: Final = {
+    "apiservices": "apiregistration.k8s.io/apiservices",
+    "customresourcedefinitions": "apiextensions.k8s.io/customresourcedefinitions",
+    "endpoints": "services/endpoints",
+    "ingresses": "ingress",
+    "nodes": "minions",
+    "replicationcontrollers": "controllers",
+    "services": "services/specs",
+}
+_RESOURCES: Final = {folder: resource for resource, folder in _FOLDERS.items()}
+
+
+def folder_of_resource(resource: str) -> str:
+    """`example.com/widgets` for `widgets.example.com`."""
+    plural, _, group = resource.partition(".")
+    return f"{group}/{plural}" if group else _FOLDERS.get(resource, resource)
+
+
+def resource_of_folder(folder: str) -> str:
+    """`widgets.example.com` for `example.com/widgets`."""
+    return _RESOURCES.get(folder) or ".".join(reversed(folder.split("/")))
+
+
+def folder_depth(first: str) -> int:
+    """How many parts a resource's folder has, given its first."""
+    return 2 if "." in first or first == "services" else 1
