@@ -11,7 +11,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.node.importing.importer import KINE_LIMITS, Importer
 from kvshim.store.exchange.dqlite.directory import fingerprint
 from kvshim.store.exchange.dqlite.member import DqliteMember, UnreadableDqlite, read_member
-from kvshim.store.exchange.etcd_dir import open_etcd_member
+from kvshim.store.exchange.etcd_dir import open_etcd_member, records_every_entry
 from kvshim.store.exchange.replicas import MemberReplica, ReplicaPosition, choose_replica
 
 _ALL_MEMBERS: Final = "pass copies of all members' directories in one command"
@@ -25,6 +25,11 @@ def load_etcd_members(paths: Sequence[Path], importer: Importer) -> None:
         remedy = "start etcd and stop it cleanly"
         if any(len(each.voters) != 1 for each in replicas):
             remedy = "start a majority of the members and import with --from-endpoint"
+        elif not all(records_every_entry(file) for _, file in members):
+            remedy = (
+                "start etcd without its clients and import with --from-endpoint: even at a clean"
+                " stop, etcd 3.4 does not record that it applied requests which changed no key"
+            )
         importer.load_etcd(dict(members)[_choose(replicas, importer, remedy)])
 
 

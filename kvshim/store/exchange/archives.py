@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import bz2
 import gzip
+import io
 import lzma
 import tarfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -29,16 +30,18 @@ class Content(Protocol):
 
 _ZIP: Final = b"PK\x03\x04"
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
-_STREAMS: Final[Mapping[bytes, Callable[[Path], AbstractContextManager[Content]]]] = {
+_STREAMS: Final[Mapping[bytes, Callable[[Path], io.BufferedIOBase]]] = {
     b"\x1f\x8b": gzip.GzipFile,
     b"BZh": bz2.BZ2File,
     b"\xfd7zXZ\x00": lzma.LZMAFile,
 }
 _TAR_MARK: Final = slice(257, 262)
 _HEAD_BYTES: Final = 512
+_TAR_HEADERS_BYTES_MAX: Final = 4 << 20
 _CHUNK_BYTES: Final = 1 << 20
 _DAMAGED: Final = (
     EOFError, OSError, zlib.error, lzma.LZMAError, zipfile.BadZipFile, tarfile.TarError,
+    RecursionError,  # from a chain of tar's extended headers
 )  # fmt: skip
 
 
@@ -90,15 +93,13 @@ def _content(path: Path) -> Iterator[Content]:
             yield content
         return
     opener = next((op for mark, op in _STREAMS.items() if head.startswith(mark)), None)
-    if opener is not None:
-        with opener(path) as stream:
-            head = stream.read(_HEAD_BYTES)
-    if _is_tar(head):
-        with _in_tar(path) as content:
-            yield content
-    else:
-        assert opener is not None
-        with opener(path) as stream:
+    with opener(path) if opener else path.open("rb") as stream:
+        head = stream.read(_HEAD_BYTES)
+        stream.seek(0)
+        if _is_tar(head):
+            with _in_tar(path, _TarStream(path, stream)) as content:
+                yield content
+        else:
             yield stream
 
 
@@ -113,10 +114,33 @@ def _in_zip(path: Path) -> Iterator[Content]:
             yield content
 
 
+class _TarStream(io.BufferedIOBase):
+    """Limits what `tarfile` reads for its list: it keeps all headers in memory, of any size."""
+
+    def __init__(self, path: Path, stream: io.BufferedIOBase) -> None:
+        self._path, self._stream = path, stream
+        self._bytes_left = _TAR_HEADERS_BYTES_MAX
+        self.is_listed = False
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        if not self.is_listed:
+            if size is None or not 0 <= size <= self._bytes_left:
+                raise InvalidEtcdFile(
+                    f"{self._path} has too many or too large headers: extract it, and pass the file"
+                    " to import"
+                )
+            self._bytes_left -= size
+        return self._stream.read(size)
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET, /) -> int:
+        return self._stream.seek(offset, whence)
+
+
 @contextmanager
-def _in_tar(path: Path) -> Iterator[Content]:
-    with tarfile.open(path) as archive:
+def _in_tar(path: Path, stream: _TarStream) -> Iterator[Content]:
+    with tarfile.open(fileobj=stream, mode="r:") as archive:
         files = [info for info in archive if info.isfile()]
+        stream.is_listed = True
         _refuse_several(path, len(files))
         content = archive.extractfile(files[0])
         assert content is not None

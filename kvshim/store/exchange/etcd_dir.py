@@ -69,6 +69,11 @@ def open_etcd_member(path: Path) -> Iterator[tuple[MemberReplica, BboltFile]]:
         yield _replica(path, file, member / "wal"), file
 
 
+def records_every_entry(file: BboltFile) -> bool:
+    """False before etcd 3.5, which saves no term, and its index only with a change of a key."""
+    return TERM in dict(file.bucket(META))
+
+
 def has_digest(path: Path) -> bool:
     """True for a snapshot, false for the store of a data directory."""
     return path.stat().st_size % _SECTOR_BYTES == _DIGEST_BYTES

@@ -1,9 +1,10 @@
-"""`kvshim import --from-endpoint` explains a refusal by the server's authentication."""
+"""`kvshim import --from-endpoint` at a server that refuses, or that mislabels a page."""
 
 import pytest
 
 from kvshim.cli.main import main
 from kvshim.node.importing import endpoint
+from kvshim.pb.etcd.rpc_pb2 import RangeResponse
 from tests.support.messages import says, wording
 
 
@@ -37,3 +38,16 @@ def test_import_does_not_repeat_a_password_in_the_endpoint(tmp_path, monkeypatch
     error = capsys.readouterr().err
     assert "--user" in error
     assert "a-password" not in error
+
+
+def test_keys_match_their_revision_although_a_header_is_later_than_its_rows():
+    class WrittenDuringEachRead(endpoint.EtcdSource):
+        newest = 5
+
+        def _call(self, _method, request, _response):
+            pair = {"key": b"/a", "mod_revision": request.revision or self.newest}
+            self.newest += 1
+            return RangeResponse(header={"revision": self.newest}, kvs=[pair], count=1)
+
+    revision, _, [pair] = WrittenDuringEachRead("", None).present_keys()
+    assert pair.mod_revision == revision

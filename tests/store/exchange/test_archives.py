@@ -15,6 +15,7 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli.data import import_data
+from kvshim.store.exchange.archives import unpack
 from kvshim.store.exchange.export import Export
 from tests.store.exchange.support import change, open_store
 from tests.support.messages import says, wording
@@ -131,3 +132,28 @@ def test_unreadable_archive_is_refused_and_leaves_no_files(tmp_path: Path) -> No
             run(source, tmp_path / "deep" / "new")
         assert says(caught.value, sentence)
         assert not (tmp_path / "deep").exists()
+
+
+@pytest.mark.parametrize("kind", [tarfile.GNUTYPE_LONGNAME, tarfile.XHDTYPE])
+def test_tar_header_is_refused_by_its_size_before_it_is_read(tmp_path: Path, kind: bytes):
+    header = tarfile.TarInfo("a")
+    header.type, header.size = kind, 600 << 20
+    (path := tmp_path / "a.tar.gz").write_bytes(gzip.compress(header.tobuf(tarfile.GNU_FORMAT)))
+    with pytest.raises(KvshimError) as raised:
+        unpack(path, tmp_path / "unpacked")
+    assert says(str(raised.value), wording("import.large_headers"))
+
+
+def test_endless_chain_of_tar_headers_is_refused(tmp_path: Path):
+    header = tarfile.TarInfo("a")
+    header.type = tarfile.GNUTYPE_LONGNAME
+    (path := tmp_path / "a.tar").write_bytes(header.tobuf(tarfile.GNU_FORMAT) * 5000)
+    with pytest.raises(KvshimError):
+        unpack(path, tmp_path / "unpacked")
+
+
+def test_limit_of_tar_headers_does_not_apply_to_the_content(tmp_path: Path):
+    (source := tmp_path / "large").write_bytes(bytes(9 << 20))
+    in_tar(source, tmp_path / "a.tar.gz")
+    unpack(tmp_path / "a.tar.gz", tmp_path / "unpacked")
+    assert (tmp_path / "unpacked").stat().st_size == 9 << 20

@@ -6,8 +6,11 @@ import pytest
 
 from kvshim.pb.etcd.rpc_pb2 import TxnRequest
 from kvshim.pb.kvshim.etcd_wal_pb2 import WalEntry, WalRecord, WalRequest, WalSnapshot
+from kvshim.store.bbolt.writer import BboltWriter
+from kvshim.store.exchange.buckets import CONSISTENT_INDEX, MEMBERS, META
 from kvshim.store.exchange.etcd_wal import EtcdWal
 from kvshim.store.exchange.replicas import ReplicaPosition
+from tests.support.importing import try_import
 
 
 def frame(body: bytes) -> bytes:
@@ -52,3 +55,18 @@ def test_wal_is_damaged_only_if_data_follows_a_bad_record(tmp_path, bad):
 
 def test_wal_that_ends_before_the_store_is_damaged(tmp_path):
     assert read(tmp_path, {0: [entry(1, 1)]}, stored=2).damaged
+
+
+def test_etcd_3_4_is_sent_to_its_endpoint_since_a_clean_stop_does_not_help(tmp_path):
+    for name in ("snap", "wal"):
+        (tmp_path / "old" / name).mkdir(parents=True)
+    read(tmp_path / "old/wal", {0: [entry(1, 1), entry(1, 2)]})
+    with (tmp_path / "old/snap/db").open("w+b") as file:
+        writer = BboltWriter(file)
+        for bucket, pair in ((MEMBERS, (b"1", b"{}")), (META, (CONSISTENT_INDEX, (1).to_bytes(8)))):
+            writer.begin(bucket)
+            writer.add([pair])
+        writer.finish()
+    done = try_import(tmp_path / "new", tmp_path / "old")
+    assert done.keys is None
+    assert "--from-endpoint" in done.stderr

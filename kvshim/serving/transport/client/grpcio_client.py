@@ -121,16 +121,21 @@ class EtcdSource:
     def catch_up(self) -> None:
         """Wait until the member has all acknowledged writes, if it can reach a majority."""
         with suppress(grpc.RpcError):
-            self.present_keys(page_keys=1)
+            self._newest_revision(KINE_KEYS)
+
+    def _newest_revision(self, keys: tuple[bytes, bytes]) -> int:
+        """The rows of this answer are unusable: from k8s-dqlite 1.1 to 1.3 they may be older."""
+        request = rpc_pb2.RangeRequest(key=keys[0], range_end=keys[1], limit=1)
+        return self._call("KV/Range", request, rpc_pb2.RangeResponse).header.revision
 
     def present_keys(
         self, keys: tuple[bytes, bytes] = KINE_KEYS, revision: int = 0, page_keys: int = PAGE_KEYS
     ) -> tuple[Revision, int, Iterator[KeyValue]]:
         """The revision (for 0, the newest), the number of keys at it, and the keys in order."""
         first, end = keys
+        revision = revision or self._newest_revision(keys)
         request = rpc_pb2.RangeRequest(key=first, range_end=end, limit=page_keys, revision=revision)
         page = self._call("KV/Range", request, rpc_pb2.RangeResponse)
-        request.revision = revision or page.header.revision
         return Revision(request.revision), page.count, self._pages(request, page)
 
     def _pages(
