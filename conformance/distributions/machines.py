@@ -91,7 +91,7 @@ class Machine:
 def machines(shared: Path, count: int) -> Iterator[list[Machine]]:
     """`shared` gets the services' logs. All processes end with the block."""
     addresses = [f"192.0.2.{number + 1}" for number in range(count)]
-    names = ",".join(f"IP:{address}" for address in ("127.0.0.1", *addresses))
+    names = ",".join(f"IP:{address}" for address in ("127.0.0.1", "::1", *addresses))
     request = "openssl req -x509 -newkey rsa:2048 -nodes"
     subject = f"-subj /O=system:masters/CN=lab -addext subjectAltName={names}"
     files = ["-keyout", shared / "lab.key", "-out", shared / "lab.crt"]

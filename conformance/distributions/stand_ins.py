@@ -87,7 +87,9 @@ def member_flags(data: Path, members: str = f"{NAME}={PEER}") -> list[str]:
     return [f"--name={NAME}", f"--data-dir={data}", *peers]
 
 
-def start_etcd(data: Path, user: str = "root", server: str = "") -> list[str]:
+def start_etcd(
+    data: Path, user: str = "root", server: str = "", others: Sequence[str] = (), url: str = LOCAL
+) -> list[str]:
     """`server` is the URL of an API server whose etcd a new member joins."""
     flags = member_flags(data)
     if server and not (data / "member").exists():
@@ -98,11 +100,11 @@ def start_etcd(data: Path, user: str = "root", server: str = "") -> list[str]:
         flags = [*member_flags(data, members), "--initial-cluster-state=existing"]
     data.mkdir(mode=0o700, parents=True, exist_ok=True)
     run("chown", "-R", user, data)
-    flags += [f"--listen-client-urls={LOCAL}", f"--advertise-client-urls={LOCAL}"]
+    flags += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", *others]
     for flag in (f"trusted-ca-file={CERT}", f"cert-file={CERT}", f"key-file={KEY}"):
         flags += [f"--{flag}", f"--peer-{flag}"]
     subprocess.Popen([*as_user(user, "0"), "etcd", *flags, f"--listen-peer-urls={PEER}"])
-    return etcd_flags(LOCAL, CERT, CERT, KEY)
+    return etcd_flags(url, CERT, CERT, KEY)
 
 
 def k3s_settings(arguments: Sequence[str]) -> argparse.Namespace:
@@ -113,6 +115,8 @@ def k3s_settings(arguments: Sequence[str]) -> argparse.Namespace:
         )
     for name in ("server", "token", "token-file", "cluster-reset-restore-path"):
         parser.add_argument(f"--{name}")
+    parser.add_argument("--etcd-arg", action="append", default=[], type="--{}".format)
+    parser.add_argument("--service-cidr", default="")
     parts = (f"disable-{name}" for name in ("apiserver", "scheduler", "controller-manager"))
     for name in ("cluster-init", "cluster-reset", "etcd-s3", *parts):
         parser.add_argument(f"--{name}", nargs="?", const=True, type=yaml.safe_load)
@@ -136,7 +140,8 @@ def k3s(command: str, *arguments: str) -> None:
         run("etcdutl", "snapshot", "restore", given.cluster_reset_restore_path, *member_flags(data))
         return
     if (data / "member/wal").exists() or (not url and (given.cluster_init or given.server)):
-        flags = start_etcd(data, server=given.server)
+        local = "https://[::1]:2379" if ":" in given.service_cidr else LOCAL
+        flags = start_etcd(data, server=given.server, others=given.etcd_arg, url=local)
     elif url.startswith("http"):
         files = (given.datastore_cafile, given.datastore_certfile, given.datastore_keyfile)
         flags = etcd_flags(url, *files)

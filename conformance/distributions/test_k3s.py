@@ -204,3 +204,23 @@ def test_check_finds_embedded_etcd_that_was_left_in_place(boot):
     machine.run(machine.run("kvshim migrate plan", code=1).split("`")[1])
     assert not_ok(PrintedPlan([machine]).move()) == {}
     assert machine.config_maps() == ["before"]
+
+
+@nightly
+def test_unit_with_a_shell_moves_by_hand(boot):
+    [machine] = boot(1)
+    install(machine)
+    machine.write("/etc/systemd/system/k3s.service", "[Service]\nExecStart=sh -c 'k3s server'\n")
+    machine.kubectl("create configmap before")
+    assert "migrating.md#by-hand" in machine.run("kvshim migrate plan", code=1)
+
+    machine.run("systemctl disable --now k3s")
+    machine.run(block("by-hand-import", {"SOURCE": f"{DB}/state.db"}))
+    machine.run(f"mv {DB} {DB}.old")
+    machine.run(block("by-hand-start", {"DIR": "/etc/rancher/k3s/kvshim"}))
+    settings = re.findall(r"datastore-.*\n", block("k3s-new"))
+    machine.write("/etc/rancher/k3s/config.yaml", "".join(settings))
+    machine.run("systemctl enable --now k3s")
+
+    assert machine.config_maps() == ["before"]
+    machine.run("kvshim backup now")

@@ -20,10 +20,17 @@ SERVICE_DATA_DIR: Final = Path("/var/lib/kvshim")
 SERVICE_BACKUP_DIR: Final = Path("/var/backups/kvshim")
 """The backup folder that a migration uses by default. Each machine has its own."""
 
-_ASSIGNMENT: Final = re.compile(r"\s*(\w+)\s*=")
+_QUOTED: Final = re.compile(r"""(?:'([^']*)'|"((?:[^"\\]|\\.)*)")[ \t]*""", re.DOTALL)
+_ASSIGNMENT: Final = re.compile(
+    rf"[ \t]*(\w+)[ \t]*=[ \t]*(?P<quoted>(?:{_QUOTED.pattern})*)(?P<bare>(?:[^\\\n]|\\.)*)",
+    re.DOTALL,
+)
+"""Quotes count only at the start of a value, and may span lines."""
+_LINE: Final = re.compile(rf"(?:{_ASSIGNMENT.pattern}|[^\n]*)(?:\n|\Z)", re.DOTALL)
 _PLAIN: Final = re.compile(r"[\w@%+=:,./\[\]-]*", re.ASCII)
 _ESCAPED: Final = re.compile(r'["\\$`]')
-_ESCAPE: Final = re.compile(r'\\(["\\$`])')
+_ESCAPE: Final = re.compile(r'\\\n|\\(["\\$`])')
+_BARE_ESCAPE: Final = re.compile(r"\\\n|\\(.)|[ \t]+\Z")
 
 
 def service_variables() -> dict[str, str]:
@@ -41,15 +48,14 @@ def service_data_dir() -> Path:
 
 def variables_in(text: str) -> dict[str, str]:
     """Parse a file of variables as systemd does."""
-    found = ((_ASSIGNMENT.match(line), line) for line in _lines(text))
-    return {match[1]: _value(line[match.end() :]) for match, line in found if match}
+    assignments = map(_ASSIGNMENT.match, _lines(text))
+    return {match[1]: _value(match) for match in assignments if match}
 
 
-def _value(written: str) -> str:
-    text = written.replace("\\\n", "").strip()
-    if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
-        return _ESCAPE.sub(r"\1", text[1:-1]) if text[0] == '"' else text[1:-1]
-    return text
+def _value(assignment: re.Match[str]) -> str:
+    quoted = _QUOTED.findall(assignment["quoted"])
+    start = "".join(single or _ESCAPE.sub(r"\1", double) for single, double in quoted)
+    return start + _BARE_ESCAPE.sub(r"\1", assignment["bare"])
 
 
 def with_variables(text: str, variables: Mapping[str, str]) -> str:
@@ -66,15 +72,9 @@ def with_variables(text: str, variables: Mapping[str, str]) -> str:
 
 
 def _lines(text: str) -> Iterator[str]:
-    """Lines including their newline. Backslash continuations are joined."""
-    joined = ""
-    for line in text.splitlines():
-        joined += f"{line}\n"
-        if not line.endswith("\\") or line.lstrip().startswith(("#", ";")):
-            yield joined
-            joined = ""
-    if joined:
-        yield joined
+    """Lines including their newline. Those of one assignment are joined."""
+    terminated = "".join(f"{line}\n" for line in text.splitlines())
+    return (line[0] for line in _LINE.finditer(terminated) if line[0])
 
 
 def _assigned(name: str, value: str) -> str:

@@ -45,10 +45,26 @@ def api_server_hosts(store: PagedReader, prefix: str) -> list[str]:
 
 def api_server_ids(store: PagedReader, prefixes: Iterable[str]) -> set[bytes]:
     """One name for each host that ran an API server in the store's last hour, from 1.26 on."""
-    ranges = (_below(f"{prefix}/leases/kube-system") for prefix in prefixes)
-    rows = (row for keys in ranges for row in store.entries(keys, store.revisions()[1]))
-    names = (row[0].rpartition(b"/")[2] for row in rows)
-    return {name for name in names if name.startswith((b"apiserver-", b"kube-apiserver-"))}
+    leases = (lease for prefix in prefixes for lease in _api_server_leases(store, prefix))
+    return {key.rpartition(b"/")[2] for key, _ in leases}
+
+
+def api_server_names(store: PagedReader, prefix: str) -> list[str]:
+    """The host names behind `api_server_ids`, unless Leases are encrypted."""
+    names = set()
+    for key, version in _api_server_leases(store, prefix):
+        value = Decoder().decode(key, store.value(version))
+        if value.format is Format.OBJECT:
+            names.add(value.content["metadata"].get("labels", {}).get("kubernetes.io/hostname", ""))
+    return sorted(names - {""})
+
+
+def _api_server_leases(store: PagedReader, prefix: str) -> Iterator[tuple[bytes, int]]:
+    """The key and the version's id of each."""
+    rows = store.entries(_below(f"{prefix}/leases/kube-system"), store.revisions()[1])
+    for key, revision, sub, *_ in rows:
+        if key.rpartition(b"/")[2].startswith((b"apiserver-", b"kube-apiserver-")):
+            yield key, revision << SUB_BITS | sub
 
 
 def missed_keys(old: PagedReader, new: PagedReader, prefix: str, imported: int) -> list[str]:

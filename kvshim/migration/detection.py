@@ -6,11 +6,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from kvshim.migration.distribution import Distribution, MigrationError
+from kvshim.migration.distribution import BY_HAND, Distribution, MigrationError
 from kvshim.migration.k0s import K0s
 from kvshim.migration.k3s import K3s
 from kvshim.migration.microk8s import SNAP_DATA, MicroK8s
-from kvshim.migration.settings import unit_files
+from kvshim.migration.units import unit_files
 
 _READERS: Final[dict[str, Callable[[Path], Distribution]]] = {
     "k3s": K3s,
@@ -18,7 +18,7 @@ _READERS: Final[dict[str, Callable[[Path], Distribution]]] = {
     "microk8s": MicroK8s,
 }
 
-_BY_HAND: Final = "which this command does not support: to migrate by hand, see docs/migrating.md"
+_BY_HAND: Final = f"which this command does not support: {BY_HAND}"
 _WORKER: Final = "which needs no change: run this command on a control plane node"
 _OTHERS: Final = {
     "etc/kubernetes/manifests/kube-apiserver.yaml": (
@@ -50,5 +50,5 @@ def find_distribution(root: Path, chosen: str | None = None) -> Distribution:
             raise MigrationError(f"found {what}")
     raise MigrationError(
         f"found no {chosen or 'K3s, k0s or MicroK8s'} on this machine: run this command on a"
-        " control plane node, or see docs/migrating.md"
+        " control plane node, or see docs/migrating.md#by-hand"
     )

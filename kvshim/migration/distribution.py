@@ -17,6 +17,8 @@ from kvshim.migration.sources import StoreEndpoint, StoreLocation
 ENDPOINT: Final = "https://127.0.0.1:2379"
 """Where each API server finds kvshim after the move."""
 
+BY_HAND: Final = "to migrate by hand, see docs/migrating.md#by-hand"
+
 
 class MigrationError(KvshimError):
     """This machine cannot be migrated or checked. The message says why."""
@@ -63,10 +65,13 @@ class Procedure:
     finish: Sequence[MigrationStep] = ()
     kept: Sequence[Path]
     """The files and directories whose originals the steps keep, and the way back restores."""
+    created: Sequence[Path] = ()
+    """Other files that the steps write."""
     landmark: Path | None = None
     """An entry of the old store's directory, without which the way back would start empty."""
     undo: Sequence[str]
     """The rest of the way back, before `start`. It must work after any step."""
+    warnings: Sequence[str] = ()
     stopped_backups: Sequence[str]
     notes: Sequence[str]
     afterwards: Sequence[str] = ()
@@ -110,9 +115,7 @@ class Distribution(Protocol):
 
 
 def unsupported(what: str) -> MigrationError:
-    return MigrationError(
-        f"cannot plan a migration with {what}; to migrate by hand, see docs/migrating.md"
-    )
+    return MigrationError(f"cannot plan a migration with {what}; {BY_HAND}")
 
 
 def refuse_overrides(api_flags: Mapping[str, str], where: object) -> None:
@@ -124,6 +127,18 @@ def refuse_overrides(api_flags: Mapping[str, str], where: object) -> None:
         raise MigrationError(
             f"etcd-compaction-interval is 0 in {where}, so nothing would compact kvshim: remove it"
         )
+
+
+def dropped_settings(etcd_flags: Mapping[str, str]) -> list[str]:
+    """A warning that names the user's settings for etcd, if kvshim does not get them all."""
+    names = sorted(etcd_flags.keys() - {"quota-backend-bytes"})
+    if not names:
+        return []
+    warning = (
+        f"these settings of etcd are not carried over: {', '.join(names)}. If you still need one,"
+        " pass it to `kvshim install-service` on every server (docs/configuration.md)"
+    )
+    return [warning]
 
 
 def key_prefix(setting: str) -> str:
@@ -150,11 +165,22 @@ def write_lines(lines: Sequence[str], redirection: str) -> str:
     return " \\\n  ".join(["printf '%s\\n'", *map(shell, lines), redirection])
 
 
-def wait_for(command: str) -> str:
-    """Repeat a command of one or more lines until it succeeds, for five minutes at most."""
-    return f"timeout 300 sh -c {shlex.quote(f'until {command}; do sleep 2; done')}"
+def wait_for(command: str, unit: str, failure: str) -> str:
+    """Repeat a command until it succeeds. After five minutes, show the unit's log and fail."""
+    loop = shlex.quote(f"until {command}; do sleep 2; done")
+    lines = [
+        f"timeout 300 sh -c {loop} || {{",
+        f"journalctl -u {unit} -n 30 --no-pager || true",
+        shell("echo", failure),
+        "echo 'See its log above. Repeat this step, or take the way back: B1 to B3.'",
+        "false; }",
+    ]
+    return "\n  ".join(lines)
 
 
-def wait_for_etcd(etcd: StoreEndpoint) -> MigrationStep:
-    status = " \\\n  ".join([f"kvshim status --check --endpoints {shell(etcd)}", *etcd.tls_flags()])
-    return MigrationStep(Machines.THIS, "wait until etcd has a leader.", [wait_for(status)])
+def wait_for_etcd(etcd: StoreEndpoint, unit: str) -> MigrationStep:
+    """The import only reads. A full etcd allows that, although it fails `status --check`."""
+    status = " \\\n  ".join([f'kvshim status -o json --endpoints "{etcd}"', *etcd.tls_flags()])
+    failure = "etcd has no leader: it must run on a majority of the servers."
+    wait = wait_for(f'{status} |\n  grep "can_read.: true"', unit, failure)
+    return MigrationStep(Machines.THIS, "wait until etcd has a leader.", [wait])

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
+from urllib.parse import unquote
 
 from kvshim.base.text import shell
 from kvshim.config.datastore_url import SCHEMES
@@ -20,6 +21,7 @@ from kvshim.migration.distribution import (
     MigrationError,
     MigrationStep,
     Procedure,
+    dropped_settings,
     keep_copy,
     key_prefix,
     move_aside,
@@ -29,22 +31,21 @@ from kvshim.migration.distribution import (
     wait_for_etcd,
     write_lines,
 )
+from kvshim.migration.k0s_etcd import ETCD_UNIT, STOP_ETCD, etcd_command
 from kvshim.migration.settings import (
     flags_in,
     is_true,
     parse_yaml,
     read_text,
-    read_unit,
     scalars,
     section,
     texts,
-    unit_files,
 )
 from kvshim.migration.sources import StoreDatabase, StoreEndpoint, StoreFiles, StoreLocation
+from kvshim.migration.units import read_unit, unit_files
 
 _EMPTY_CONFIG: Final = ("apiVersion: k0s.k0sproject.io/v1beta1", "kind: ClusterConfig", "spec:")
 _TLS: Final = {"caFile": "ca.crt", "clientCertFile": "client.crt", "clientKeyFile": "client.key"}
-_STOP_ETCD: Final = "! systemctl -q is-active k0s-old-etcd || systemctl stop k0s-old-etcd"
 
 
 class K0s(Distribution):
@@ -56,7 +57,8 @@ class K0s(Distribution):
     prefix_setting = "etcdPrefix"
 
     def __init__(self, root: Path) -> None:
-        command = read_unit(unit_files(root, self.unit))
+        command = self._command = read_unit(unit_files(root, self.unit))
+        command.require_direct("k0s", "controller", "server")
         flags = dict(flags_in(command.words))
         self._file = Path(flags.get("config") or flags.get("c") or root / "etc/k0s/k0s.yaml")
         if not self._file.is_absolute():
@@ -64,6 +66,8 @@ class K0s(Distribution):
         self._file = self._file.resolve()  # `sed -i` would replace a link
         self._data = Path(flags.get("data-dir") or root / "var/lib/k0s")
         self._pki = self._data / "pki"
+        self._kine_folders = (self._data / "db", root / "var/lib/k0s/db")
+        self._has_scraper = is_true(flags.get("enable-metrics-scraper", ""))
         self._is_single = is_true(flags.get("single", ""))
         has_file = self._file.exists()
         self._written = read_text(self._file) if has_file else "\n".join(_EMPTY_CONFIG)
@@ -82,17 +86,17 @@ class K0s(Distribution):
 
     def procedure(self) -> Procedure:
         refuse_overrides(self._passed("api"), self._file)
+        procedure = self._from_storage()
+        return self._with_scraper(procedure) if self._has_scraper else procedure
+
+    def _from_storage(self) -> Procedure:
         if self._type() == "etcd":
             return self._from_etcd()
         if self._type() != "kine":
             raise unsupported(f"the storage type {self._type()} in {self._file}")
         if (database := _database(self._spec, self._file)) is not None:
-            return self._from("PostgreSQL", database, None)
-        file = self._data / "db/state.db"
-        url = scalars(self._spec, "storage", "kine").get("dataSource", "")
-        if url and not re.fullmatch(rf"sqlite:/*(file:/*)?{re.escape(str(file))}(\?.*)?", url):
-            scheme = re.match(r"\w+://", url)
-            raise unsupported(f"the dataSource {scheme[0] if scheme else ''}… in {self._file}")
+            return self._from("PostgreSQL", database, [] if self._is_single else None)
+        file = self._sqlite_file()
         return self._from("SQLite", StoreFiles(file), [], file.parent)
 
     def old_store(self) -> StoreLocation | None:
@@ -100,8 +104,8 @@ class K0s(Distribution):
             spec = section(parse_yaml(read_text(file), file), "spec")
             if (database := _database(spec, file)) is not None:
                 return database
-        etcd, db = self._data / "etcd", self._data / "db"
-        for folder in (original(etcd), original(db), etcd, db):
+        folders = (self._data / "etcd", *self._kine_folders)
+        for folder in (*map(original, folders), *folders):
             if (folder / "member").exists():
                 return StoreFiles(folder)
             if (folder / "state.db").exists():
@@ -119,13 +123,57 @@ class K0s(Distribution):
         return None
 
     def _type(self) -> str:
-        default = "kine" if self._is_single and not section(self._spec, "storage") else "etcd"
+        default = "kine" if self._is_single and "storage" not in self._spec else "etcd"
         return scalars(self._spec, "storage").get("type") or default
 
     def _passed(self, *component: str) -> dict[str, str]:
         """The flags that k0s passes on to a component."""
         raw = texts(section(self._spec, *component).get("rawArgs"))
         return scalars(self._spec, *component, "extraArgs") | dict(flags_in(raw))
+
+    def _etcd_settings(self) -> dict[str, str]:
+        """etcd also gets the controller's variables."""
+        variables = {
+            name.removeprefix("ETCD_").lower().replace("_", "-"): setting.text
+            for name, setting in self._command.environment.items()
+            if name.startswith("ETCD_")
+        }
+        return variables | self._passed("storage", "etcd")
+
+    def _sqlite_file(self) -> Path:
+        url = scalars(self._spec, "storage", "kine").get("dataSource", "")
+        if not url:  # k0s derives the default from --data-dir only under --single
+            own, standard = self._kine_folders
+            return (own if self._is_single else standard) / "state.db"
+        if not url.startswith("sqlite://"):
+            scheme = re.match(r"\w+://", url)
+            raise unsupported(f"the dataSource {scheme[0] if scheme else ''}… in {self._file}")
+        name = url.removeprefix("sqlite://").partition("?")[0]
+        if name.startswith("file:"):
+            name = unquote(name.removeprefix("file:"))
+        file = self._data / re.sub("/+", "/", name or "db/state.db")
+        if file not in (folder / "state.db" for folder in self._kine_folders):
+            raise unsupported(f"kine's file at {file}, whose folder may hold other data")
+        return file
+
+    def _with_scraper(self, procedure: Procedure) -> Procedure:
+        """The scraper loads these files even for an external etcd, and k0s exits without them."""
+        links, commands = [], []
+        for suffix in ("crt", "key"):
+            link, target = self._pki / f"apiserver-etcd-client.{suffix}", f"kvshim/client.{suffix}"
+            links.append(link)
+            commands.append(f"test {shell(link)} -ef {shell(self._pki / target)} ||")
+            commands.append(f"  {move_aside(link)}")
+            commands.append(shell("ln", "-sfn", target, link))
+        unlink = f"find {shell(self._pki)}/ -maxdepth 1 -lname 'kvshim/*' -delete"
+        note = "For --enable-metrics-scraper, the steps link etcd's client certificate to kvshim's."
+        return replace(
+            procedure,
+            switch=[*commands, *procedure.switch],
+            kept=[*procedure.kept, *links],
+            undo=[*procedure.undo, unlink],
+            notes=[*procedure.notes, note],
+        )
 
     def _from(
         self, store: str, source: StoreLocation, hosts: Sequence[str] | None, *old: Path
@@ -162,38 +210,27 @@ class K0s(Distribution):
         )
 
     def _from_etcd(self) -> Procedure:
-        for name in sorted({"data-dir", "wal-dir"} & self._passed("storage", "etcd").keys()):
+        settings = self._etcd_settings()
+        for name in sorted({"data-dir", "wal-dir"} & settings.keys()):
             raise unsupported(f"etcd's {name} in {self._file}")
         tls, data = self._pki / "etcd", self._data / "etcd"
         client = self._pki / "apiserver-etcd-client"
         etcd = StoreEndpoint.of(ENDPOINT, tls / "ca.crt", f"{client}.crt", f"{client}.key")
         common = self._from("etcd", etcd, etcd.member_hosts(self.unit), data)
-        lines = [
-            "systemd-run --collect --unit=k0s-old-etcd",
-            f'--uid="$(stat -c %U {shell(data)})" --gid=0',
-            shell(self._data / "bin/etcd", f"--data-dir={data}"),
-            '--name="$(hostname)" --initial-cluster-state=existing',
-            f"--{{listen,advertise}}-client-urls={ENDPOINT}",
-            "--listen-peer-urls=https://0.0.0.0:2380 --{,peer-}client-cert-auth",
-            f"--{{,peer-}}trusted-ca-file={shell(tls / 'ca.crt')}",
-            f"--cert-file={shell(tls / 'server.crt')}",
-            f"--key-file={shell(tls / 'server.key')}",
-            f"--peer-cert-file={shell(tls / 'peer.crt')}",
-            f"--peer-key-file={shell(tls / 'peer.key')}",
-        ]
         alone = MigrationStep(
             Machines.EVERY,
             "start etcd alone, so that the import gets every committed write.",
-            [" \\\n  ".join(lines)],
+            [etcd_command(self._data, self._command, settings)],
         )
         return replace(
             common,
-            prepare=[alone, wait_for_etcd(etcd)],
-            retire=[_STOP_ETCD, *common.retire],
+            prepare=[alone, wait_for_etcd(etcd, ETCD_UNIT)],
+            retire=[STOP_ETCD, *common.retire],
             freed_ports=(2379, 2380),
             landmark=data / "member",
-            quota=self._passed("storage", "etcd").get("quota-backend-bytes", ""),
-            undo=[_STOP_ETCD],
+            warnings=dropped_settings(settings),
+            quota=settings.get("quota-backend-bytes", ""),
+            undo=[STOP_ETCD],
         )
 
     def _replace_storage(self, certificates: Path) -> list[str]:

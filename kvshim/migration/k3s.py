@@ -7,7 +7,9 @@ switches it, once the command line has no datastore flags.
 from __future__ import annotations
 
 import re
+import socket
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -22,6 +24,7 @@ from kvshim.migration.distribution import (
     MigrationError,
     MigrationStep,
     Procedure,
+    dropped_settings,
     keep_copy,
     key_prefix,
     move_aside,
@@ -37,12 +40,11 @@ from kvshim.migration.settings import (
     is_true,
     parse_yaml,
     read_text,
-    read_unit,
     section,
     texts,
-    unit_files,
 )
 from kvshim.migration.sources import StoreDatabase, StoreEndpoint, StoreFiles, StoreLocation
+from kvshim.migration.units import read_unit, unit_files
 
 _DROP_IN: Final = "zz-kvshim.yaml"
 _TLS: Final = ("datastore-cafile", "datastore-certfile", "datastore-keyfile")
@@ -63,6 +65,15 @@ _FLAG_EDITS: Final = (
 _FINALIZER_PATCH: Final = (
     '{"metadata": {"$deleteFromPrimitiveList/finalizers":\n'
     '    ["wrangler.cattle.io/managed-etcd-controller"]}}'
+)
+_RANCHER: Final = (
+    "Rancher manages this K3s, and expects embedded etcd: its health checks, snapshots, upgrades"
+    " and new servers would fail after the move. Do not move while Rancher provisions the cluster"
+)
+_METRICS: Final = (
+    "etcd-expose-metrics has no effect after the move. To keep the metrics, then run"
+    " `kvshim install-service --listen-metrics-urls=http://ADDRESS:2381` on one server at a time,"
+    " with its address"
 )
 
 
@@ -120,13 +131,13 @@ class K3s(Distribution):
 
     def _read(self, units: Sequence[Path], ignored: str = "") -> None:
         command = self._command = read_unit(units)
-        if "server" not in command.words[1:3]:
+        if "agent" in command.words[1:3]:
             raise MigrationError(
                 f"{command.origin} does not run `k3s server`: run this command on a server"
             )
+        command.require_direct("k3s", "server")
         flags = [(_SHORT_FLAGS.get(name, name), text) for name, text in flags_in(command.words)]
-        variable = command.environment.get("K3S_CONFIG_FILE")
-        named = (variable and variable.text) or dict(flags).get("config")
+        named = command.variable("K3S_CONFIG_FILE") or dict(flags).get("config")
         if named and not named.startswith("/"):
             raise unsupported(f"a --config that is not an absolute path in {command.origin}")
         config = Path(named or self._root / "etc/rancher/k3s/config.yaml")
@@ -160,6 +171,10 @@ class K3s(Distribution):
         """K3s decides by this directory, before it looks at any setting."""
         return (self._db / "etcd/member/wal").is_dir()
 
+    def _is_managed_by_rancher(self) -> bool:
+        has_settings = any(path.name == "50-rancher.yaml" for path in self.files)
+        return has_settings or bool(unit_files(self._root, "rancher-system-agent"))
+
     def _refuse_unsupported(self) -> None:
         for name in ("disable-etcd", "disable-apiserver", "rootless", "cluster-reset"):
             if is_true(self._text(name)):
@@ -175,7 +190,8 @@ class K3s(Distribution):
                         " a name that sorts earlier"
                     )
         for name in self._flags_to_remove():
-            if f"--{name}" not in self._command.written and name != "s":
+            is_written = f"--{name}" in self._command.written or name == "s"
+            if not is_written or " " in self._text(name):
                 raise MigrationError(
                     f"{self._command.origin} passes {name} in a form that the steps cannot edit:"
                     " move that setting to config.yaml"
@@ -212,6 +228,8 @@ class K3s(Distribution):
             switch=switch,
             start=["systemctl enable --now --no-block k3s"],
             kept=kept,
+            created=[self._drop_in],
+            warnings=[_RANCHER] if self._is_managed_by_rancher() else [],
             landmark=source.path if isinstance(source, StoreFiles) else None,
             undo=[f"rm -f {shell(self._drop_in)}", "systemctl daemon-reload"],
             stopped_backups=[f"your own copies of {path}" for path in old],
@@ -221,7 +239,7 @@ class K3s(Distribution):
     def _from_etcd(self) -> Procedure:
         tls = self._server / "tls/etcd"
         files = (tls / name for name in ("server-ca.crt", "client.crt", "client.key"))
-        etcd = StoreEndpoint.of(ENDPOINT, *files)
+        etcd = StoreEndpoint.of(_etcd_url(), *files)
         common = self._from("embedded etcd", etcd, etcd.member_hosts(self.unit), self._db / "etcd")
         settings = [*(f"{name}: true" for name in _CONTROL_PLANE), 'datastore-endpoint: ""']
         alone = MigrationStep(
@@ -241,11 +259,15 @@ class K3s(Distribution):
             backups.insert(0, f"K3s's scheduled snapshots in {folder}")
         if is_true(self._text("etcd-s3")):
             backups.append("the upload of snapshots to S3 (etcd-s3)")
+        warnings = [*common.warnings, *dropped_settings(self._passed("etcd-arg"))]
+        if is_true(self._text("etcd-expose-metrics")):
+            warnings.append(_METRICS)
         return replace(
             common,
-            prepare=[alone, wait_for_etcd(etcd)],
+            prepare=[alone, wait_for_etcd(etcd, self.unit)],
             retire=["systemctl stop k3s", *common.retire],
             freed_ports=(2379, 2380),
+            warnings=warnings,
             finish=[finalizers],
             quota=self._passed("etcd-arg").get("quota-backend-bytes", ""),
             landmark=self._db / "etcd/member",
@@ -280,3 +302,11 @@ class K3s(Distribution):
     def _write_drop_in(self, lines: Sequence[str]) -> list[str]:
         path = self._drop_in
         return [f"mkdir -p {shell(path.parent)}", write_lines(lines, f"> {shell(path)}")]
+
+
+def _etcd_url() -> str:
+    """Embedded etcd listens on ::1 instead if the cluster's services are IPv6 first."""
+    for host, url in (("127.0.0.1", ENDPOINT), ("::1", "https://[::1]:2379")):
+        with suppress(OSError), socket.create_connection((host, 2379), timeout=5):
+            return url
+    return ENDPOINT

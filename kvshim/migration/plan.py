@@ -6,6 +6,7 @@ only when kvshim is complete, with all members and with backups.
 
 from __future__ import annotations
 
+import os
 import socket
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -16,15 +17,16 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress
 from kvshim.base.text import shell
 from kvshim.config.model import QUOTA_BYTES_DEFAULT
-from kvshim.config.own_host import is_own_host
+from kvshim.config.own_host import is_numeric, is_own_host
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
     SERVICE_DATA_DIR,
     VARIABLES,
     service_variables,
 )
-from kvshim.migration.contents import api_server_hosts, clusters_in
+from kvshim.migration.contents import api_server_hosts, api_server_names, clusters_in
 from kvshim.migration.distribution import (
+    BY_HAND,
     ENDPOINT,
     Distribution,
     Machines,
@@ -40,6 +42,9 @@ from kvshim.node.startup.import_staging import StagingError, check_unoccupied
 from kvshim.store.backend.disk_reserve import require_space
 
 LOCAL_BACKUPS: Final = str(SERVICE_BACKUP_DIR)
+
+_GIB: Final = 1 << 30
+_UNITS: Final = Path("/etc/systemd/system")
 
 _COPIES_ON_DISK: Final = 3
 """The store, the source's snapshot or a backup's copy, and that backup's verification."""
@@ -71,7 +76,7 @@ def make_plan(found: Distribution, backup_to: str, progress: Progress) -> Migrat
     if found.external is not None:
         raise MigrationError(
             f"{found.name} already uses the external etcd {found.external}: if that is kvshim, run"
-            " `kvshim migrate check`; otherwise see docs/migrating.md"
+            " `kvshim migrate check`; otherwise see docs/migrating.md#by-hand"
         )
     _refuse_other_kvshim(found)
     _refuse_unfit_folder(backup_to)
@@ -87,6 +92,7 @@ def make_plan(found: Distribution, backup_to: str, progress: Progress) -> Migrat
             f"{mounted} is a mount point, which the steps cannot move aside: mount it elsewhere,"
             " and put a symbolic link in its place"
         )
+    _refuse_read_only(procedure, backup_to)
     trial = try_import(found, procedure, progress)
     _refuse_unfit_machine(procedure, trial)
     return MigrationPlan(
@@ -104,7 +110,8 @@ def try_import(found: Distribution, procedure: Procedure, progress: Progress) ->
     try:
         with scratch_copy(procedure.source, options) as (store, report):
             clusters, size = clusters_in(store), store.path.stat().st_size
-            running = api_server_hosts(store, found.prefix)
+            # Without the endpoint reconciler, as under k0s's externalAddress, none has an address.
+            running = api_server_hosts(store, found.prefix) or api_server_names(store, found.prefix)
     except KvshimError as error:
         advice = ". Another server may have the data: use its plan" if procedure.copies else ""
         raise MigrationError(f"the trial import failed: {error}{advice}") from None
@@ -117,7 +124,8 @@ def try_import(found: Distribution, procedure: Procedure, progress: Progress) ->
     hosts = running if procedure.hosts is None else procedure.hosts
     if procedure.hosts is None and not running:
         raise MigrationError(
-            f"no API server is running, so the servers are unknown: start {found.name} on all"
+            "the store has no readable lease of an API server, so the servers are unknown: check"
+            f" that {found.name} runs on all; {BY_HAND}"
         )
     uid = clusters[found.prefix].uid
     return TrialImport(report.found.keys, report.found.revision, size, uid, hosts, report.warnings)
@@ -137,6 +145,21 @@ def _refuse_other_kvshim(found: Distribution) -> None:
         f"{taken} belongs to a kvshim that {found.name} does not use: finish the migration that you"
         f" began or, if nothing else uses it, set it aside on every server with `{commands}`"
     )
+
+
+def _refuse_read_only(procedure: Procedure, backup_to: str) -> None:
+    """Not even root can write to a read-only mount, or to an immutable file."""
+    paths = [*procedure.kept, *map(original, procedure.kept), *procedure.created]
+    paths += [procedure.certificates, VARIABLES, SERVICE_DATA_DIR, _UNITS]
+    if backup_to == LOCAL_BACKUPS:  # a share may refuse root, and still admit the service
+        paths.append(SERVICE_BACKUP_DIR)
+    for path in paths:
+        existing = next(filter(Path.exists, (path, *path.parents)))
+        if not os.access(existing, os.W_OK):
+            raise MigrationError(
+                f"the steps must write to {existing}, which is read-only: make it writable, unless"
+                f" another tool generates it, as on NixOS; {BY_HAND}"
+            )
 
 
 def _refuse_unfit_machine(procedure: Procedure, trial: TrialImport) -> None:
@@ -176,10 +199,8 @@ def _steps(
     yield MigrationStep(this, text, procedure.source.commands(command))
     yield MigrationStep(every, "keep the old store from starting again.", procedure.retire)
     flags = ["--client-tls", *(f"--{x}-client-urls={ENDPOINT}" for x in ("listen", "advertise"))]
-    if procedure.quota:
-        flags.append(shell(f"--quota-backend-bytes={procedure.quota}"))
-    elif trial.size_bytes > QUOTA_BYTES_DEFAULT // 2:
-        flags.append(f"--quota-backend-bytes={(4 * trial.size_bytes >> 30) + 1 << 30}")
+    if quota := _larger_quota(procedure, trial) or procedure.quota:
+        flags.append(shell(f"--quota-backend-bytes={quota}"))
     yield MigrationStep(
         this,
         "start kvshim. Only clients with a certificate can use it.",
@@ -194,11 +215,20 @@ def _steps(
         yield from _joining(trial.hosts, procedure.certificates)
     yield MigrationStep(every, "turn backups on.", backup_commands(backup_to))
     yield MigrationStep(every, f"point {found.name} to kvshim.", procedure.switch)
-    ready = wait_for(shell(*found.kubectl, "get", "--raw=/readyz"))
+    probe = shell(*found.kubectl, "get", "--raw=/readyz")
+    ready = wait_for(probe, found.unit, "The API server is not ready.")
     text = "start the API server. Errors are normal until it answers `ok`."
     yield MigrationStep(every, text, [*procedure.start, ready])
     yield from procedure.finish
     yield MigrationStep(every, "check the move.", ["kvshim migrate check"])
+
+
+def _larger_quota(procedure: Procedure, trial: TrialImport) -> int | None:
+    """A quota in whole GiB, if kvshim would start more than half full under the present one."""
+    configured = int(procedure.quota) if procedure.quota.isdecimal() else 0
+    if trial.size_bytes <= (configured or QUOTA_BYTES_DEFAULT) // 2:
+        return None
+    return (4 * trial.size_bytes // _GIB + 1) * _GIB
 
 
 def backup_commands(backup_to: str) -> list[str]:
@@ -222,8 +252,10 @@ def _refuse_unfit_folder(backup_to: str) -> None:
 
 
 def _joining(hosts: Sequence[str], certificates: Path) -> Iterator[MigrationStep]:
-    own = next(filter(is_own_host, hosts), None)
-    add_node = shell("kvshim", "add-node", *(("--address", _bracketed(own)) if own else ()))
+    own = next(filter(_is_this_server, hosts), None)
+    add_node = "kvshim add-node"
+    if own and is_numeric(own):  # a machine's own name may resolve to loopback
+        add_node += f" --address {shell(_bracketed(own))}"
     skip = "" if own else " Omit this server's own address."
     yield MigrationStep(
         Machines.THIS,
@@ -282,6 +314,9 @@ def _for_each(paths: Sequence[Path], command: str) -> str:
 def _warnings(procedure: Procedure, trial: TrialImport, backup_to: str) -> Iterator[str]:
     if not procedure.copies:  # otherwise the real import has more members than the trial
         yield from trial.warnings
+    yield from procedure.warnings
+    if quota := _larger_quota(procedure, trial):
+        yield f"the data fills over half of the quota, so the steps raise it to {quota // _GIB} GiB"
     if len(trial.hosts) == 2:
         yield "of two servers only this one votes, so the API is down while it is: add a third"
     if backup_to == LOCAL_BACKUPS:
@@ -299,6 +334,10 @@ def _warnings(procedure: Procedure, trial: TrialImport, backup_to: str) -> Itera
             f"the user kvshim must be able to write to {backup_to}: on a network share, give it the"
             " same uid on all servers, and create the folder for it if root cannot"
         )
+
+
+def _is_this_server(host: str) -> bool:
+    return host == socket.gethostname() or is_own_host(host)
 
 
 def _bracketed(host: str) -> str:

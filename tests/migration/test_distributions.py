@@ -1,15 +1,23 @@
 """Effective settings, refusals and file edits. conformance/distributions runs whole plans."""
 
+import json
+import socket
+import sqlite3
 import subprocess
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import yaml
 
 from kvshim.base.errors import KvshimError
+from kvshim.base.progress import no_progress
+from kvshim.migration import k3s, plan
 from kvshim.migration.detection import find_distribution
 from kvshim.migration.distribution import ENDPOINT, Distribution
-from kvshim.migration.settings import read_unit
+from kvshim.migration.sources import StoreEndpoint, StoreFiles
+from kvshim.migration.units import read_unit
 from tests.support.distributions import (
     K0S_CONFIG,
     K3S_UNIT,
@@ -128,6 +136,81 @@ def test_linked_k0s_file_stays_a_link(tmp_path):
     assert (tmp_path / K0S).is_symlink()
 
 
+@pytest.mark.parametrize(
+    ("flag", "source", "folder"),
+    [
+        ("--single", "", "data"),
+        ("", "", "var/lib/k0s"),
+        ("--single", "sqlite://file:ROOT/var/lib/k0s/db/state.db?mode=rwc", "var/lib/k0s"),
+        ("", "sqlite://ROOT/data/db/state.db", "data"),
+    ],
+)
+def test_k0s_with_a_data_dir_has_kines_file_where_k0s_puts_it(tmp_path, flag, source, folder):
+    storage = {"type": "kine"}
+    if source:
+        storage["kine"] = {"dataSource": source.replace("ROOT", str(tmp_path))}
+    files = {K0S: yaml.dump({"spec": {"storage": storage}}), f"{folder}/db/state.db": ""}
+    found = installed(tmp_path, k0s_files(f"--data-dir={tmp_path}/data", flag) | files)
+    expected = StoreFiles(tmp_path / folder / "db/state.db")
+    assert found.procedure().source == found.old_store() == expected
+
+
+@pytest.mark.parametrize("earlier", [None, "etcd's"])
+def test_k0s_metrics_scraper_gets_kvshims_certificate_until_the_way_back(tmp_path, earlier):
+    key = "var/lib/k0s/pki/apiserver-etcd-client.key"
+    files = k0s_files("--single", "--enable-metrics-scraper=true")
+    files |= {"var/lib/k0s/pki/kvshim/client.key": "ours"} | ({key: earlier} if earlier else {})
+    found = installed(tmp_path, files)
+    last_step = plan._way_back(found, replace(found.procedure(), landmark=None, start=[]))[-1]
+
+    switched(tmp_path, files)
+    assert (tmp_path / key).read_text() == "ours"
+
+    subprocess.run(["bash", "-ec", "\n".join(last_step.commands)], check=True)
+    left = [path.read_text() for path in (tmp_path / key).parent.glob("apiserver-*")]
+    assert left == ([earlier] if earlier else [])
+
+
+@pytest.mark.parametrize(
+    ("name", "files"),
+    [
+        ("etcd-expose-metrics", {K3S: "etcd-expose-metrics: true"}),
+        ("max-txn-ops", {K3S: f"etcd-arg: [max-txn-ops={SECRET}]"}),
+        ("Rancher", {f"{K3S}.d/50-rancher.yaml": '{"cluster-init": true}'}),
+        ("Rancher", {"etc/systemd/system/rancher-system-agent.service": ""}),
+    ],
+)
+def test_k3s_setting_that_the_move_breaks_is_named(tmp_path, monkeypatch, name, files):
+    monkeypatch.setattr(k3s, "_etcd_url", lambda: ENDPOINT)
+    monkeypatch.setattr(StoreEndpoint, "member_hosts", lambda *_: [])
+    plain = k3s_files() | {"var/lib/rancher/k3s/server/db/etcd/member/wal/0": ""}
+    assert not installed(tmp_path, plain).procedure().warnings
+    [warning] = installed(tmp_path, files).procedure().warnings
+    assert name in warning
+    assert SECRET not in warning
+
+
+def test_servers_without_masterleases_are_found_by_name(tmp_path):
+    """As under k0s's externalAddress. A file stands in for the database."""
+    names, file = sorted(["192.0.2.9", socket.gethostname()]), tmp_path / "state.db"
+    objects = {"namespaces/kube-system": ("Namespace", {"uid": "a"})}
+    for name in names:
+        labels = {"kubernetes.io/hostname": name}
+        objects[f"leases/kube-system/apiserver-{name}"] = ("Lease", {"labels": labels})
+    with closing(sqlite3.connect(file)) as db, db:
+        columns = "name, created, deleted, create_revision, prev_revision, lease, value"
+        db.execute(f"CREATE TABLE kine (id INTEGER PRIMARY KEY, {columns})")
+        for key, (kind, metadata) in objects.items():
+            value = json.dumps({"apiVersion": "v1", "kind": kind, "metadata": metadata})
+            row = (f"/registry/{key}", value.encode())
+            db.execute("INSERT INTO kine VALUES (NULL, ?, 1, 0, 0, 0, 0, ?)", row)
+    spec = {"storage": {"type": "kine", "kine": {"dataSource": DATABASE}}}
+    found = installed(tmp_path, k0s_files() | {K0S: yaml.dump({"spec": spec})})
+    procedure = replace(found.procedure(), source=StoreFiles(file))
+
+    assert plan.try_import(found, procedure, no_progress).hosts == names
+
+
 REFUSED = {
     "docs/migrating.md#kubeadm": {"etc/kubernetes/manifests/kube-apiserver.yaml": ""},
     "RKE2": {"var/lib/rancher/rke2/a": ""},
@@ -140,6 +223,11 @@ REFUSED = {
     "etcd-compaction-interval": k3s_files("--kube-apiserver-arg=etcd-compaction-interval=0m0s"),
     "zzz.yaml": k3s_files() | {f"{K3S}.d/zzz.yaml": "server: a"},
     "config.yaml": k3s_files() | {K3S: f"token: *{SECRET}"},
+    "`k3s server` through sh": {K3S_UNIT: f"ExecStart=/bin/sh -c 'k3s server -t {SECRET}'"},
+    "through env": {K3S_UNIT: "ExecStart=env K3S_DATA_DIR=/srv k3s server"},
+    "`k0s controller` through start": dict.fromkeys(k0s_files(), "ExecStart=/opt/start"),
+    "/srv/state.db": k0s_files()
+    | {K0S: "spec: {storage: {type: kine, kine: {dataSource: 'sqlite:///srv/state.db'}}}"},
     "ExecStart": {K3S_UNIT: ""},
     "cannot edit": {K3S_UNIT: "Environment=A=--server=a\nExecStart=k3s server $A"},
     "nats://": k0s_files()
