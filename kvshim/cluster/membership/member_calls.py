@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError, Message
 
 from kvshim.admin.calls import Empty, RepairReply
 from kvshim.admin.status import PeerReport
-from kvshim.base.errors import ClusterHasNoLeader, RequestError
+from kvshim.base.errors import ClusterHasNoLeader, RequestError, StorageError
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cluster.membership.integrity_messages import (
     AppliedEntries,
@@ -452,6 +452,8 @@ def answer_caller(
             return call.reply.encode(await handler(request, caller))
         except RequestError as refusal:
             raise CallRefused("refused", refusal.message) from None
+        except StorageError:  # the caller may be a stranger, so it gets no path or key
+            raise CallRefused("failed", "the member cannot use its store: check its log") from None
 
     answers.handle(call.name, answer, open_to_non_members=call.callers is Callers.ANYBODY)
 

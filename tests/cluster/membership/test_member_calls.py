@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kvshim.admin.calls import Empty, RepairReply
-from kvshim.base.errors import ClusterHasNoLeader, MemberIsNotLeader
+from kvshim.base.errors import ClusterHasNoLeader, MemberIsNotLeader, StorageError
 from kvshim.cluster.membership.integrity_messages import (
     CompareReply,
     CompareRequest,
@@ -178,3 +178,14 @@ async def test_an_answer_that_cannot_be_read_is_a_refusal_of_its_own_kind() -> N
 async def test_a_call_to_the_leader_needs_another_member_that_leads(leader: int) -> None:
     with pytest.raises(ClusterHasNoLeader):
         await calls_on(Wire(), leader).ask_leader(HASHES, Empty())
+
+
+async def test_a_member_whose_store_has_failed_refuses_without_a_traceback() -> None:
+    async def handler(_request: str) -> Any:
+        raise StorageError("the disk is full")
+
+    calls = calls_on(Wire())
+    calls.answer(STATUS, handler)
+    with pytest.raises(CallRefused) as refused:
+        await calls.ask(LEADER, STATUS, "")
+    assert refused.value.code == "failed"
