@@ -73,17 +73,18 @@ SEEDS ?= 5000
 SEED ?=
 export TEST_SEED = $(SEED)
 FRESH_SEED := $(or $(SEED),$(strip $(shell od -An -N3 -tu4 /dev/urandom)))
-test-all differential fuzz soak-wal soak-cluster power-cuts pair-faults operators: SEED := $(FRESH_SEED)
+test-all differential fuzz soak-wal soak-cluster power-cuts pair-faults operators bad-weeks: SEED := $(FRESH_SEED)
 REQUESTS ?= 200000
 TESTS ?=
 # An older name of SEED in `make soak`.
 FIRST ?= $(SEED)
 CUTS ?= 200
 FAULTS ?= 100
+MINUTES ?= 30
 
 STORIES := stacked stacked-upgrade stacked-recovery pair migration external external-recovery front-ends
 STORY ?= $(STORIES)
-PARTS := seeds simulation clusters databases power-cuts sources packages wheels debian arm64 debian-arm64
+PARTS := seeds simulation clusters weeks databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))
 PARTS += conformance pairs undo suites users browser
 PARTS += $(addprefix real-cluster-,$(STORIES))
@@ -94,7 +95,7 @@ PART ?= $(PARTS)
 .PHONY: help-all pair-faults bench-pair
 .PHONY: help setup run run-cluster fmt lint type proto compatibility lock demo-ha demo-backup demo-install
 .PHONY: clean test test-long conformance test-all test-parts coverage suites users differential
-.PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators many versions wheel deb
+.PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators bad-weeks many versions wheel deb
 .PHONY: image release bench bench-hour bench-ha bench-slow-disks bench-backups programs build/other
 .PHONY: test/collect test-long/real test-long/simulated conformance/alone conformance/others
 .PHONY: test/quick test-long/alone ci/alone ci/background
@@ -291,6 +292,10 @@ part/debian-arm64: $(call compiled,3.11 3.13,arm64)
 part/wheels part/debian part/arm64 part/debian-arm64: part/%: $(SETUP)
 	$(PYTEST) tests -m 'nightly(part="$*")' -q
 
+part/weeks: $(SETUP) $(TESTED)
+	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="weeks")' -n $(JOBS) -q
+	$(MAKE) --no-print-directory bad-weeks MINUTES=15 SHRINK=0
+
 part/power-cuts:
 	$(MAKE) --no-print-directory power-cuts CUTS=100
 
@@ -369,8 +374,13 @@ pair-faults: $(CONFORMANCE_SETUP) $(TESTED) ## inject faults into real pairs, on
 	$(AS_TESTED) $(BIN)/python -m conformance.pair folder --faults $(FAULTS) --seed $(SEED)
 	$(AS_TESTED) $(BIN)/python -m conformance.pair seaweedfs --faults $(FAULTS) --seed $(SEED)
 
-operators: $(SETUP) $(TESTED) ## simulate random operator mistakes on real clusters, ten minutes per kind: make operators SECONDS=3600
-	$(AS_TESTED) $(PYTEST) tests/system/operators/test_operators.py --operators-seconds $(SECONDS) -n $(JOBS) -q
+bad-weeks: $(SETUP) $(if $(KVSHIM_PROGRAM),,$(TESTED)) ## search for overlapping faults that break a real cluster (needs root): make bad-weeks MINUTES=60 SEED=7
+	$(if $(KVSHIM_PROGRAM),,$(AS_TESTED)) $(BIN)/python -m tests.system.weeks --minutes $(MINUTES) --seed $(SEED) --jobs $(JOBS) \
+		--week='$(WEEK)' --steps='$(STEPS)' --flags='$(FLAGS)' $(if $(SHRINK),--shrink $(SHRINK)) $(if $(INTO),--into '$(INTO)')
+
+operators: ## bad weeks with only an operator's changes and mistakes: make operators SECONDS=3600
+	$(MAKE) --no-print-directory bad-weeks SEED=$(SEED) MINUTES=$$((($(SECONDS) + 59) / 60)) \
+		STEPS='kill stop pause lost-store lost-log lost-log-wal lost-disk unmounted-disk mislaid-log new-address join remove replace'
 
 many: $(SETUP) $(TESTED) ## run a cluster of thirty real nodes, and replace a lost one
 	$(AS_TESTED) KVSHIM_MANY=30 $(PYTEST) tests/system/cluster/test_many_nodes.py -q -s

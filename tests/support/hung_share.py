@@ -65,6 +65,10 @@ class Share:
         self._daemons[-1].send_signal(signal.SIGSTOP)
         os.waitpid(self._daemons[-1].pid, os.WUNTRACED)
 
+    def disconnect(self) -> None:
+        """From now on every call fails, until it is mounted afresh."""
+        self._daemons[-1].kill()
+
     def resume(self) -> None:
         """Answer all calls, also those to earlier mounts."""
         for daemon in self._daemons:

@@ -31,8 +31,8 @@ class Received:
 class Receiver(ThreadingHTTPServer):
     """Takes the JSON of a webhook or of ntfy, and a heartbeat's GET, inside a `with` block."""
 
-    def __init__(self, directory: Path) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+    def __init__(self, directory: Path, host: str = "127.0.0.1") -> None:
+        super().__init__((host, 0), _Handler)
         self.messages: list[Received] = []
         self.heartbeats = 0
         self.status = 200
@@ -44,7 +44,7 @@ class Receiver(ThreadingHTTPServer):
         self.logins: list[str] = []
         self.topics: list[str] = []
         self.refused_topics: set[str] = set()
-        self.address = f"127.0.0.1:{self.server_port}"
+        self.address = f"{host}:{self.server_port}"
         self.url = f"json://{self.address}/{SECRET}?rto=60"
         directory.mkdir(parents=True, exist_ok=True)
         self.notify_file = directory / "notify.urls"

@@ -22,16 +22,22 @@ from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from tests.support.datastore import Kind
 from tests.support.logs import require_no_traceback
 from tests.support.ports import free_ports
-from tests.support.process import inherited_environment
+from tests.support.process import START_SECONDS_MAX, inherited_environment
 from tests.support.program import KVSHIM
 from tests.support.receiver import Receiver
 from tests.support.waiting import wait_until
-from tests.system.operators.machines import START_SECONDS_MAX, Fault
-from tests.system.operators.model import Founding
 from tests.system.operators.service import Service
 from tests.system.operators.writer import Clients, Record
 
 SETTLE_SECONDS_MAX = 120.0
+
+
+class Fault(AssertionError):
+    """The cluster broke an invariant. `kind` is one word, to compare runs."""
+
+    def __init__(self, kind: str, text: str) -> None:
+        super().__init__(f"{kind}: {text}")
+        self.kind = kind
 
 
 class Fleet:
@@ -55,7 +61,7 @@ class Fleet:
         for name in "abcde"[:size]:
             client, peer, metrics = free_ports(3)
             node = Service(Kind.KVSHIM, name, directory / name, client, peer, peer, metrics)
-            node.program, node.founding = program, Founding.JOIN
+            node.program = program
             node.unit = [*node.own_flags, *flags]
             self.nodes.append(node)
 

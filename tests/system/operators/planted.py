@@ -1,4 +1,4 @@
-"""Runs kvshim with a known fault, to prove that random operators or a bad day reveal it.
+"""Runs kvshim with a known fault, to prove that a bad week or a bad day reveals it.
 
 A process started by `program` replaces a function and then runs kvshim. Each fault is one that real
 operators met, and that has been fixed.
@@ -7,12 +7,9 @@ operators met, and that has been fixed.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
-
-from tests.system.operators.model import Founding
 
 REPOSITORY = Path(__file__).parents[3]
 START = """
@@ -21,16 +18,6 @@ sys.path.insert(0, {repository!r})
 from tests.system.operators.planted import main
 sys.exit(main())
 """
-
-
-@dataclass(frozen=True, slots=True)
-class Planted:
-    """A fault, the `steps` that operators choose from, and the kinds of failure that reveal it."""
-
-    plant: Callable[[], None]
-    founding: Founding
-    steps: tuple[str, ...]
-    found_as: tuple[str, ...] = ("begins anew", "no way back")
 
 
 def status_tries_nothing() -> None:
@@ -83,20 +70,13 @@ def a_lost_log_is_made_anew() -> None:
     storage.check_start = check_start
 
 
-PLANTED = {
-    "status-tries-nothing": Planted(status_tries_nothing, Founding.FLAGS, ("kill",), ("status",)),
-    "who-ever-started-counts": Planted(
-        who_ever_started_counts, Founding.FLAGS, ("kill", "remove"), ("majority lost",)
-    ),
-    "a-new-member-asks-nobody": Planted(
-        a_new_member_asks_nobody,
-        Founding.FLAGS,
-        ("start", "lose-everything"),
-    ),
-    "a-lost-log-is-made-anew": Planted(
-        a_lost_log_is_made_anew, Founding.JOIN, ("start", "lose-raft.db")
-    ),
+IN_BAD_WEEKS = {
+    "status-tries-nothing": (status_tries_nothing, "three/flags 0 kill:a+1 kill:b"),
+    "who-ever-started-counts": (who_ever_started_counts, "three/flags 0 kill:a+1 remove:b"),
+    "a-new-member-asks-nobody": (a_new_member_asks_nobody, "three/flags 0 lost-disk:follower"),
+    "a-lost-log-is-made-anew": (a_lost_log_is_made_anew, "three 0 lost-log:c"),
 }
+"""A fault, and a week that reveals it."""
 
 
 def sole_voter_ignores_damage() -> None:
@@ -154,7 +134,7 @@ def program(name: str) -> tuple[str, ...]:
 def main() -> int:
     """Plant the fault that the first argument names, then run kvshim with the others."""
     name = sys.argv.pop(1)
-    plant = PLANTED[name].plant if name in PLANTED else ON_BAD_DAYS[name][0]
+    plant = (IN_BAD_WEEKS | ON_BAD_DAYS)[name][0]
     plant()
     from kvshim.cli.main import main as kvshim
 

@@ -14,8 +14,7 @@ from typing import Any
 from tests.support.receiver import Received
 from tests.support.waiting import wait_until
 from tests.system.operators.bad_days import BadDay
-from tests.system.operators.fleet import SETTLE_SECONDS_MAX, Fleet
-from tests.system.operators.machines import Fault
+from tests.system.operators.fleet import SETTLE_SECONDS_MAX, Fault, Fleet
 from tests.system.operators.service import Service
 
 COMMAND = re.compile(r"run `(kvshim (?:recover|restore|add-node)[^`]*)`(?: on ([a-e])\b)?")

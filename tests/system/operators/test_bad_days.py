@@ -3,8 +3,7 @@
 import pytest
 
 from tests.system.operators.bad_days import BAD_DAYS
-from tests.system.operators.fleet import formed_fleet
-from tests.system.operators.machines import Fault
+from tests.system.operators.fleet import Fault, formed_fleet
 from tests.system.operators.planted import ON_BAD_DAYS, program
 from tests.system.operators.prediction import live_through
 

@@ -1,0 +1,214 @@
+"""A machine's client, which behaves like an API server: guarded writes, leases and a cache.
+
+It has a thread for requests and one for the watch, and tells the ledger every answer.
+"""
+
+from __future__ import annotations
+
+import itertools
+import threading
+import time
+from collections.abc import Callable, Container
+from contextlib import suppress
+from random import Random
+from typing import Any
+
+import grpc
+
+from kvshim.pb.etcd import rpc_pb2 as pb
+from tests.support.grpc_client import EtcdClient, prefix_end
+from tests.system.cluster.member import CHANNEL_OPTIONS
+from tests.system.weeks.ledger import Ledger, Listing, Version
+
+PREFIX = b"/registry/"
+KEPT, UPDATED, DELETED = PREFIX + b"secrets/", PREFIX + b"nodes/", PREFIX + b"pods/"
+RENEWED, EXPIRING = PREFIX + b"masterleases/", PREFIX + b"events/"
+CALL_SECONDS = 3.0
+PAUSE_SECONDS = 0.4
+RENEWED_TTL, EXPIRING_TTL = 15, 3
+
+_serials = itertools.count()
+
+
+class Distrusted(grpc.RpcError):
+    """The answer is from a member that may not have noticed its damage yet."""
+
+    def details(self) -> str:
+        return "the member may be damaged"
+
+
+def new_key(prefix: bytes) -> bytes:
+    return prefix + b"%05d" % next(_serials)
+
+
+def listing_of(response: pb.RangeResponse) -> Listing:
+    return {kv.key: Version(kv.mod_revision, kv.value) for kv in response.kvs}
+
+
+class Connection(EtcdClient):
+    """Reconnects at once, and gives up on a call early."""
+
+    def __init__(self, target: str) -> None:
+        self.target = target
+        options = dict(CHANNEL_OPTIONS) | {"grpc.min_reconnect_backoff_ms": 2000}
+        self.channel = grpc.insecure_channel(target, options=list(options.items()))
+
+    def call(self, method: str, request: Any, response_type: Any, **options: Any) -> Any:
+        return super().call(method, request, response_type, **{"timeout": CALL_SECONDS, **options})
+
+    def refusal(self, method: str, request: Any) -> str:
+        """Make a call such as `Cluster/MemberAdd`. Returns its error, or ""."""
+        try:
+            self.call_raw(f"etcdserverpb.{method}", request.SerializeToString())
+        except grpc.RpcError as error:
+            return f"{error.code().name}: {error.details()}"
+        return ""
+
+
+class Client:
+    """Its requests raise `grpc.RpcError`. `distrusted` holds ids of members."""
+
+    def __init__(self, name: str, target: str, ledger: Ledger, distrusted: Container[int]) -> None:
+        self.name, self.etcd = name, Connection(target)
+        self.cache: dict[bytes, Version] = {}
+        self._ledger, self._distrusted = ledger, distrusted
+        self._random = Random(name)
+        self._cached_revision = 0
+        self._lease: tuple[int, bytes] | None = None
+        self._watch_call: Any = None
+        self._threads: dict[Callable[[], None], tuple[threading.Thread, threading.Event]] = {}
+
+    def start(self) -> None:
+        for work in {self._request, self._watch} - set(self._threads):
+            stop = threading.Event()
+            thread = threading.Thread(target=self._repeat, args=(work, stop), daemon=True)
+            self._threads[work] = thread, stop
+            thread.start()
+
+    def stop_writing(self) -> None:
+        self._end(self._request)
+
+    def stop(self) -> None:
+        """Also forget the cache, like an API server that is restarted."""
+        self._end(self._request)
+        self._end(self._watch)
+        self._cached_revision, self._lease = 0, None
+
+    def create(self, prefix: bytes = KEPT) -> bytes:
+        key = new_key(prefix)
+        self._write(key, self._ledger.new_value(key), 0)
+        return key
+
+    def list(self, prefix: bytes = PREFIX) -> Listing:
+        return self._list(prefix)[0]
+
+    def _list(self, prefix: bytes) -> tuple[Listing, int]:
+        floor = self._ledger.revision
+        response = self._trusted(self.etcd.list_prefix(prefix))
+        listing, revision = listing_of(response), response.header.revision
+        self._ledger.listed(self.name, prefix, listing, revision, floor)
+        return listing, revision
+
+    def _write(self, key: bytes, value: bytes | None, guard: int, lease: int = 0) -> None:
+        if value is None:
+            operation = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
+        else:
+            operation = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))
+        unchanged = pb.Compare(key=key, target=pb.Compare.MOD, mod_revision=guard)
+        get = pb.RequestOp(request_range=pb.RangeRequest(key=key))
+        floor = self._ledger.revision
+        response = self._trusted(self.etcd.txn([operation], compare=[unchanged], failure=[get]))
+        revision = response.header.revision
+        if response.succeeded:
+            self._ledger.wrote(self.name, key, Version(revision, value), guard=guard, floor=floor)
+        else:
+            current = listing_of(response.responses[0].response_range)
+            self._ledger.listed(self.name, key, current, revision, floor)
+
+    def _trusted(self, response: Any) -> Any:
+        if response.header.member_id in self._distrusted:
+            raise Distrusted
+        return response
+
+    # -- the threads
+
+    def _repeat(self, work: Callable[[], None], stop: threading.Event) -> None:
+        while not stop.wait(PAUSE_SECONDS):
+            with suppress(grpc.RpcError):
+                work()
+
+    def _end(self, work: Callable[[], None]) -> None:
+        if work in self._threads:
+            thread, stop = self._threads.pop(work)
+            stop.set()
+            while thread.is_alive():
+                if work == self._watch and self._watch_call is not None:
+                    self._watch_call.cancel()
+                thread.join(0.1)
+
+    def _request(self) -> None:
+        requests = (self._update, self._churn, self._renew, self.create, self.list, self._expiring)
+        self._random.choices(requests, (8, 4, 4, 1, 1, 1))[0]()
+
+    def _update(self) -> None:
+        key = UPDATED + b"%d" % self._random.randrange(6)
+        self._write(key, self._ledger.new_value(key), self.cache.get(key, (0,))[0])
+
+    def _churn(self) -> None:
+        if len(pods := self.list(DELETED)) < 5:
+            self.create(DELETED)
+        else:
+            self._ledger.may_vanish(key := min(pods), 0)
+            self._write(key, None, pods[key].revision)
+
+    def _expiring(self) -> None:
+        self._create_leased(EXPIRING, EXPIRING_TTL)
+
+    def _renew(self) -> None:
+        self._lease = self._lease or self._create_leased(RENEWED, RENEWED_TTL)
+        (lease, key), sent = self._lease, time.monotonic()
+        for response in self.etcd.keep_alive(lease, seconds=CALL_SECONDS):
+            if self._trusted(response).TTL > 0:
+                self._ledger.may_vanish(key, sent + response.TTL)
+            else:
+                self._lease = None
+
+    def _create_leased(self, prefix: bytes, ttl: int) -> tuple[int, bytes]:
+        key = new_key(prefix)
+        self._ledger.may_vanish(key, time.monotonic() + ttl)
+        lease = self.etcd.grant(ttl).ID
+        self._write(key, self._ledger.new_value(key), 0, lease)
+        return lease, key
+
+    def _watch(self) -> None:
+        """Like etcd's client, resume a broken stream, and list again only if it is cancelled."""
+        if not self._cached_revision:
+            listing, self._cached_revision = self._list(PREFIX)
+            self.cache = dict(listing)
+        create = pb.WatchCreateRequest(
+            key=PREFIX, range_end=prefix_end(PREFIX), start_revision=self._cached_revision + 1
+        )
+        self._watch_call = self.etcd.channel.stream_stream(
+            "/etcdserverpb.Watch/Watch",
+            request_serializer=pb.WatchRequest.SerializeToString,
+            response_deserializer=pb.WatchResponse.FromString,
+        )(iter([pb.WatchRequest(create_request=create)]))
+        try:
+            for response in self._watch_call:
+                if self._trusted(response).canceled:
+                    self._cached_revision = 0
+                    return
+                for event in response.events:
+                    self._apply(event)
+        finally:
+            self._watch_call.cancel()
+
+    def _apply(self, event: Any) -> None:
+        key, is_put = event.kv.key, event.type == event.PUT
+        version = Version(event.kv.mod_revision, event.kv.value if is_put else None)
+        self._ledger.saw(f"the watch of {self.name}", key, version)
+        self._cached_revision = version.revision
+        if is_put:
+            self.cache[key] = version
+        else:
+            self.cache.pop(key, None)

@@ -1,0 +1,219 @@
+"""Judges a cluster whose faults are lifted. Raises `Violation` or `Undecided`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import grpc
+
+from tests.system.weeks import advice, judge, membership
+from tests.system.weeks.client import EXPIRING, PREFIX, RENEWED, Connection, listing_of
+from tests.system.weeks.ledger import Listing
+from tests.system.weeks.machine import NAMES, NEVER_AGAIN, Machine
+from tests.system.weeks.model import BACKUPS, Harm
+from tests.system.weeks.site import SCRUB_SECONDS, Site, say
+from tests.system.weeks.verdicts import Broken, Violation
+
+HEAL_SECONDS = 180
+SELF_REPAIR_SECONDS = 75
+"""The operator leaves the cluster this long, unless the model knows that it needs one."""
+
+READING_SECONDS = 10
+ADVICE_MAX = 6
+AGREE_SECONDS = 45
+
+
+def heal(site: Site) -> dict[str, Any]:
+    """Wait or follow advice until every member says OK, and check that. Returns a status."""
+    if site.distrusted:
+        youngest = max(machine.started for machine in site.members)
+        time.sleep(max(0.0, youngest + 1.5 * SCRUB_SECONDS - time.monotonic()))
+    for _ in range(ADVICE_MAX):
+        visit = _Visit(site)
+        site.patience.require(Broken.UNHEALED, HEAL_SECONDS, visit.objection, 2)
+        if not visit.has_typed:
+            break
+    else:
+        raise Violation(Broken.ADVICE, f"it has not helped {ADVICE_MAX} times: {visit.complaints}")
+    _end_limits(site)
+    site.model.harms.clear()
+    for machine in site.members:
+        _require(site, Broken.STATUS, partial(_serves, site, machine.name))
+    say("  healthy")
+    return visit.status
+
+
+class _Visit:
+    """Lasts until the cluster is healthy, or the operator has followed one piece of advice."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        is_needed = site.ledger.allows_loss or site.model.harmed(Harm.FORGOT)
+        wait = READING_SECONDS if is_needed else SELF_REPAIR_SECONDS
+        self._acts_at = site.patience.fair_seconds + wait
+        self.has_typed = False
+        self.status: dict[str, Any] = {}
+        self.complaints: dict[str, str] = {}
+
+    def objection(self) -> str:
+        site = self._site
+        if site.ledger.allows_loss:
+            site.listed_index = 0
+        site.observe()
+        _check_last_copy(site)
+        unfinished = _finish_changes(site)
+        may_act = site.patience.fair_seconds > self._acts_at
+        members = sorted(site.members, key=lambda machine: machine.name not in self.complaints)
+        self.complaints = {}
+        for machine in members:
+            if complaint := self._complaint(machine):
+                self.complaints[machine.name] = complaint
+                if not may_act:
+                    break
+        if self.complaints and may_act:
+            self.has_typed = advice.follow(site, self.complaints)
+            self._acts_at = site.patience.fair_seconds + READING_SECONDS
+        if self.has_typed:
+            return ""
+        return str(self.complaints) if self.complaints else unfinished or self._roles_objection()
+
+    def _complaint(self, machine: Machine) -> str:
+        self.status = status = machine.status()
+        if not status:
+            return (machine.last_exit and machine.last_exit.stderr) or "no answer"
+        if not status["healthy"]:
+            return "\n".join(judge.problems(status)) or "not healthy"
+        return "" if all(member["reached"] for member in status["members"]) else "not all reached"
+
+    def _roles_objection(self) -> str:
+        count = len(self._site.members)
+        is_pair = count == 2 and "tie_breaker" in self.status
+        odd_count = 3 if count >= 3 else 1
+        voters = count if self._site.by_flags or is_pair else odd_count
+        wanted = count, voters, 1 if is_pair else (voters - 1) // 2
+        status = self.status
+        said = len(status["members"]), status["quorum"]["voters"], judge.may_fail(status)
+        return "" if said == wanted else f"(members, voters, may fail) is {said}, not {wanted}"
+
+
+def _finish_changes(site: Site) -> str:
+    for machine in site.named(site.model.leaving):
+        if refusal := membership.try_remove(site, machine):
+            return refusal
+        membership.retire(site, machine)
+    for machine in site.named(site.model.joining):
+        if refusal := membership.try_admit(site, machine):
+            return refusal
+    return ""
+
+
+def _check_last_copy(site: Site) -> None:
+    witness = site.model.witness
+    if witness and witness.holders - {BACKUPS}:
+        copies = (site.has(m.name, witness.key, serializable=True) for m in site.members)
+        if all(copy is False for copy in copies):
+            raise Violation(Broken.LAST_COPY, f"no member has {witness} any more")
+
+
+def _end_limits(site: Site) -> None:
+    """Check what holds even beyond a limit, and be strict again."""
+    model, ledger, witness = site.model, site.ledger, site.model.witness
+
+    def lacks(name: str) -> str:
+        response = site.clients[name].etcd.list_prefix(PREFIX)
+        listing = listing_of(response)
+        if not ledger.allows_loss:
+            keys = ledger.outdated(PREFIX, listing, response.header.revision)
+            return f"{name} says OK, but lacks {len(keys)} writes: {keys[:3]}" if keys else ""
+        if witness and witness.holders and witness.key not in listing:
+            return f"{name} says OK, but lacks {witness}"
+        return ""
+
+    if ledger.allows_loss or site.distrusted:
+        for machine in site.members:
+            site.clients[machine.name].stop()
+            _require(site, Broken.LOST, partial(lacks, machine.name))
+        if ledger.allows_loss:
+            ledger.begin_again()
+        site.distrusted.clear()
+        for machine in site.members:
+            site.clients[machine.name].start()
+    model.exceeded.clear()
+    model.witness = None
+
+
+def _serves(site: Site, name: str) -> str:
+    site.clients[name].list()
+    return site.write_error(name)
+
+
+def check_removed(site: Site) -> None:
+    """A removed member stops permanently, if it is intact and still knows where to ask."""
+
+    def objection() -> str:
+        names = [machine.name for machine in site.named(site.model.retired) if machine.is_enabled]
+        return f"{names} were removed, and have not exited with {NEVER_AGAIN}" if names else ""
+
+    if not {"join", "replace", "new-address"}.intersection(site.taken):
+        _require(site, Broken.EXIT, objection)
+
+
+def check_data(site: Site) -> None:
+    """Stop the clients. Every store, every cache and the backups must hold the same."""
+    clients = [site.clients[machine.name] for machine in site.members]
+    for client in clients:
+        client.stop_writing()
+
+    def differs() -> str:
+        stored = clients[0].list()
+        for client in clients:
+            local = listing_of(client.etcd.list_prefix(PREFIX, serializable=True))
+            for what, listing in (("store", local), ("cache", client.cache.copy())):
+                if keys := _difference(stored, listing):
+                    return f"the {what} of {client.name} differs in {keys}"
+        return ""
+
+    _require(site, Broken.LEASE, lambda: _difference(clients[0].list(EXPIRING), {}))
+    _require(site, Broken.CACHE, differs)
+    new = Machine(NAMES[-1], site.memory, site.logs, site.program)
+    _require(site, Broken.BACKUPS, lambda: _restore_objection(site, new, clients[0].list()))
+
+
+def _restore_objection(site: Site, new: Machine, stored: Listing) -> str:
+    new.crash()
+    new.erase()
+    line = f"kvshim restore --rehearse --from {site.share.path} --data-dir {new.data}"
+    output = new.run(line)
+    if output.refusal:
+        return output.refusal
+    new.supervise()
+    new.start()
+    restored: dict[bytes, Any] = {}
+    etcd = Connection(new.target)
+
+    def read() -> str:
+        restored.update(listing_of(etcd.list_prefix(PREFIX)))
+        return ""
+
+    _require(site, Broken.BACKUPS, read)
+    keys = _difference(stored, restored)
+    return keys and f"the restored data differs in {keys}"
+
+
+def _difference(one: Listing, other: Listing) -> str:
+    """Some keys that differ, without those whose leases are running out."""
+    keys = {key for key, _ in one.items() ^ other.items() if not key.startswith(RENEWED)}
+    return b", ".join(sorted(keys)[:5]).decode(errors="replace")
+
+
+def _require(site: Site, kind: Broken, objection: Callable[[], str]) -> None:
+    def or_error() -> str:
+        try:
+            return objection()
+        except grpc.RpcError as error:
+            return f"a request fails: {error.details()}"
+
+    site.patience.require(kind, AGREE_SECONDS, or_error)

@@ -1,0 +1,239 @@
+"""Compares the cluster with the model while faults last. Raises `Violation` or `Undecided`."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from functools import partial
+from http.client import HTTPException
+from typing import Any
+
+import grpc
+
+from kvshim.pb.etcd import rpc_pb2 as pb
+from tests.support.messages import pattern, wording
+from tests.support.process import http_get
+from tests.system.weeks.machine import Machine
+from tests.system.weeks.model import Condition, Effect, Harm
+from tests.system.weeks.site import Site, say
+from tests.system.weeks.verdicts import Broken, Limit, Undecided, Violation
+
+FAILOVER_SECONDS = 10
+WRITE_SECONDS = 30
+"""The longest documented pause is 12 s, and a service restarts after 5 s."""
+
+STATUS_SECONDS = 60
+MESSAGE_SECONDS = 150
+"""Some checks run once a minute, whatever the flags say."""
+
+CANNOT_WRITE = 3
+WAY_BACK = re.compile(
+    pattern(
+        "member add",
+        *(f"kvshim {command}" for command in ("add-node", "join", "recover", "restore")),
+        wording("bootstrap.no_member_answers", reasons="http…"),
+        wording("data_dir.advice_put_log_back"),
+        wording("join.disk_may_be_unmounted"),
+    )
+)
+"""A refusal to start names one of these: something to do, or members that do not answer."""
+
+
+def check(site: Site) -> None:
+    """After each step begins, and after it ends."""
+    site.patience.require(Broken.NO_WRITES, WRITE_SECONDS, lambda: _majority_objection(site))
+    _check_minority(site)
+    _check_forgetful(site)
+    _check_readiness(site)
+    if Limit.ROLLBACK in site.model.exceeded:
+        _check_one_history(site)
+
+
+def check_failover(site: Site) -> None:
+    """After a member of a healthy cluster has stopped or was cut off."""
+    site.patience.require(Broken.NO_WRITES, FAILOVER_SECONDS, lambda: _majority_objection(site))
+
+
+def check_status(site: Site) -> None:
+    if Limit.ROLLBACK in site.model.exceeded:
+        return
+    healthy = site.named(site.model.healthy)
+    site.random.shuffle(healthy)
+    for asked in healthy if site.model.must_write else healthy[:1]:  # each takes seconds then
+        site.patience.require(
+            Broken.STATUS, STATUS_SECONDS, partial(_status_objection, site, asked), 2
+        )
+    if healthy and site.model.cannot_write:
+        require_exit_code(site, healthy[0], "kvshim status", CANNOT_WRITE)
+
+
+def require_exit_code(site: Site, machine: Machine, line: str, code: int) -> None:
+    def objection() -> str:
+        output = machine.run(line)
+        return "" if output.code == code else f"`{line}` on {machine.name}: {output}"
+
+    site.patience.require(Broken.STATUS, STATUS_SECONDS, objection, 2)
+
+
+def problems(status: dict[str, Any]) -> list[str]:
+    causes = (cause for cause in status["causes"] if cause["severity"] != "info")
+    return [f"{cause['code']}: {cause['text']} -> {cause['advice']}" for cause in causes]
+
+
+def may_fail(status: dict[str, Any]) -> int:
+    return status["quorum"]["failures_tolerated"] if status else 0
+
+
+def _status_objection(site: Site, asked: Machine) -> str:
+    status = asked.status()
+    site.observe()
+    model = site.model
+    if not status:
+        must_answer = model.must_write and asked.name in model.healthy
+        return f"status on {asked.name} does not answer" if must_answer else ""
+    said = status["can_write"], may_fail(status)
+    if model.is_exact and (model.must_write or model.cannot_write):
+        is_right = said == (model.must_write, max(0, model.margin(model.voters)))
+    else:
+        needed = 1 if model.is_pair else len(model.voters) // 2 + 1
+        is_right = may_fail(status) <= max(0, len(model.voters - model.absent) - needed)
+    if is_right and not (status["healthy"] and model.voters & model.absent):
+        return ""
+    return (
+        f"status on {asked.name} gives (can write, may fail) as {said}, with the "
+        f"voters {sorted(model.voters)} and {sorted(model.healthy)} healthy: {problems(status)}"
+    )
+
+
+def check_prediction(site: Site, status: dict[str, Any], spared: set[str]) -> None:
+    """Kill as many voters as may fail, so that the cluster depends on the `spared` ones."""
+    voters = [member["name"] for member in status["members"] if member["role"] == "voter"]
+    voters = sorted(site.model.healthy.intersection(voters))
+    site.random.shuffle(voters)
+    victims = site.named(sorted(voters, key=spared.__contains__)[: may_fail(status)])
+    if not victims:
+        return
+    say("  status says that these may fail:", *(victim.name for victim in victims))
+    before = site.model.conditions
+    site.model.conditions = before + [Condition("kill", v.name, Effect.STOPS) for v in victims]
+    for victim in victims:
+        victim.crash()
+    require_survivor(site)
+    for victim in victims:
+        victim.start()
+    site.model.conditions = before
+
+
+def require_survivor(site: Site) -> None:
+    text = "nobody writes, although status said that this may fail"
+    site.patience.require(
+        Broken.STATUS, STATUS_SECONDS, lambda: "" if site.write_anywhere() else text
+    )
+
+
+def require_message(site: Site, about: str, since: int = 0) -> None:
+    """A problem must be sent after `since` messages, unless an earlier one is still open."""
+
+    def objection() -> str:
+        events = [message.event for message in site.inbox.messages]
+        is_open = events.count("problem") > events.count("resolved")
+        return "" if is_open or "problem" in events[since:] else f"nothing was sent about {about}"
+
+    site.patience.require(Broken.NO_MESSAGE, MESSAGE_SECONDS, objection)
+
+
+class Silence:
+    """Begins when the cluster is healthy. Nothing bad may be done to it until `check`."""
+
+    STARVED_SECONDS_MAX = 5
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._messages, self._starved = len(site.inbox.messages), site.patience.starved_seconds
+
+    def check(self) -> None:
+        for message in self._site.inbox.messages[self._messages :]:
+            if message.event == "problem":
+                if self._site.patience.starved_seconds - self._starved > self.STARVED_SECONDS_MAX:
+                    raise Undecided(f"{Broken.FALSE_ALARM}: {message.body}")
+                raise Violation(Broken.FALSE_ALARM, message.body)
+
+
+def _majority_objection(site: Site) -> str:
+    site.observe()
+    if not site.model.must_write:
+        return ""
+    errors = map(site.write_error, sorted(site.model.healthy & site.model.voters))
+    error = next(filter(None, errors), "")
+    if error and _is_alarm_justified(site):
+        site.exceed(Limit.ALARM)
+    return error
+
+
+def _is_alarm_justified(site: Site) -> bool:
+    """Does an alarm name a member that has its cause, and cannot clear it yet?"""
+    model = site.model
+    hindered = model.under(Effect.IMPAIRS, Effect.BREAKS) | model.absent | model.stuck
+    causes = {
+        pb.CORRUPT: model.harmed(Harm.STORE) & hindered,
+        pb.NOSPACE: hindered if "full-disk" in site.taken else (),
+    }
+    with suppress(grpc.RpcError):
+        alarms = site.clients[min(model.healthy)].etcd.alarm(pb.AlarmRequest.GET).alarms
+        return any(alarm.memberID in map(site.ids.get, causes[alarm.alarm]) for alarm in alarms)
+    return False
+
+
+def _check_minority(site: Site) -> None:
+    if site.model.cannot_write and site.awake:
+        name = site.random.choice(site.awake).name
+        if not site.write_error(name):
+            site.observe()
+            if site.model.cannot_write:
+                raise Violation(Broken.FORKED, f"{name} writes without a majority")
+
+
+def _check_forgetful(site: Site) -> None:
+    """A member that has lost its votes never serves. Beside a majority, it exits with advice."""
+    model = site.model
+
+    def objection() -> str:
+        site.observe()
+        for machine in site.named(model.harmed(Harm.FORGOT) - model.joining - model.leaving):
+            if site.has(machine.name, b"any", serializable=True) is not None:
+                raise Violation(Broken.NOT_REFUSED, f"{machine.name} serves without its log")
+            is_undisturbed = machine.name not in model.under(*set(Effect) - {Effect.WARNS})
+            if is_undisturbed and not site.may_exit_until.get(machine.name):
+                _check_way_back(machine)
+            if model.must_write and model.is_exact and is_undisturbed and not machine.last_exit:
+                return f"{machine.name} runs without its log"
+        return ""
+
+    site.patience.require(Broken.NOT_REFUSED, STATUS_SECONDS, objection)
+
+
+def _check_way_back(machine: Machine) -> None:
+    if (ended := machine.last_exit) and not (ended.code and WAY_BACK.search(ended.stderr)):
+        raise Violation(Broken.ADVICE, f"{machine.name} has lost its log, and says only {ended}")
+
+
+def _check_readiness(site: Site) -> None:
+    """A member whose store was harmed is ready only with its data."""
+    for machine in site.awake:
+        if machine.name in site.model.harmed(Harm.STORE) and not site.ledger.allows_loss:
+            with suppress(OSError, HTTPException):
+                is_ready = http_get(f"http://{machine.target}/readyz")[0] == 200
+                if is_ready and site.has(machine.name, site.old_key, serializable=True) is False:
+                    raise Violation(Broken.LOST, f"{machine.name} is ready without its data")
+
+
+def _check_one_history(site: Site) -> None:
+    """A rollback may lose writes, but members that serve linearizable reads still agree.
+
+    That does not hold if the image may win a tie-breaker, or remembers other voters.
+    """
+    has_fixed_voters = len(site.machines) <= 3 and not {"join", "remove", "replace"} & {*site.taken}
+    if has_fixed_voters and not site.model.had_tie_breaker and (key := site.write_anywhere()):
+        for machine in site.awake:
+            if site.has(machine.name, key, serializable=False) is False:
+                raise Violation(Broken.STALE, f"{machine.name} lacks {key}, which was just written")

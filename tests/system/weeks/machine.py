@@ -1,0 +1,186 @@
+"""A machine with its own network, disk and clock, whose kvshim restarts as the service does.
+
+`supervise` is called from a thread of its own, and all else from the week's.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import signal
+import struct
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
+from tests.support.process import Server, inherited_environment
+from tests.system.real_cuts.disk import LoopDisk
+from tests.system.weeks.network import Link
+
+NAMES = "abcdefg"
+RESTART_SECONDS = 5.0
+NEVER_AGAIN = 4
+"""The exit code after which the service is not restarted."""
+
+EXISTING = "--initial-cluster-state=existing"
+LIBRARY = "faults.so"
+
+
+class Output(NamedTuple):
+    code: int | None
+    """None if the command did not end."""
+    stdout: str
+    stderr: str
+
+    @property
+    def refusal(self) -> str:
+        return "" if self.code == 0 else f"exit code {self.code}: {self.stderr or self.stdout}"
+
+
+class Machine(Server):
+    def __init__(self, name: str, memory: Path, logs: Path, program: Sequence[str]) -> None:
+        super().__init__(logs / f"{name}.log")
+        self.name, self.program, self.home = name, program, memory / name
+        self.disk = LoopDisk(self.home, "ext4")
+        self.data = self.disk.root / "data"
+        self.link = Link(self.home / "network", NAMES.index(name) + 1)
+        self.target = f"{self.link.client_host}:2379"
+        self.flags: list[str] = []
+        self.is_enabled = False
+        self.last_exit: Output | None = None
+        """The last that nobody asked for, since `start`."""
+        self.started = 0.0
+        self._is_ending = False
+        self._restart_at, self._log_start = 0.0, 0
+        self._lock = threading.RLock()
+        (self.home / "delay").touch()
+        (self.home / "clock").write_bytes(bytes(8))
+        self._environment = {
+            "LD_PRELOAD": str(memory / LIBRARY),
+            "CLOCK_SHIFT_FILE": str(self.home / "clock"),
+            "SYNC_DELAY_FILE": str(self.home / "delay"),
+            "XDG_RUNTIME_DIR": str(self.home),
+            "TMPDIR": str(self.home),
+        }
+        self.set_flags(
+            f"--name={name}",
+            f"--data-dir={self.data}",
+            f"--listen-client-urls=http://{self.target}",
+            f"--advertise-client-urls=http://{self.target}",
+        )
+
+    def set_flags(self, *flags: str) -> None:
+        """Each replaces its old value."""
+        by_name = {flag.partition("=")[0]: flag for flag in (*self.flags, *flags)}
+        self.flags = list(by_name.values())
+
+    def shift_clock(self, seconds: int) -> None:
+        with (self.home / "clock").open("r+b") as file:
+            file.write(struct.pack("q", seconds))
+
+    def delay_syncs(self, seconds: float) -> None:
+        os.truncate(self.home / "delay", int(seconds * 1000))
+
+    def erase(self) -> None:
+        shutil.rmtree(self.data, ignore_errors=True)
+
+    # -- the service
+
+    @property
+    def is_stuck(self) -> bool:
+        """Has the process outlived SIGKILL, in a call to a file system?"""
+        return self._is_ending and self.running
+
+    def start(self) -> None:
+        with self._lock:
+            self.is_enabled, self.last_exit, self._restart_at = True, None, 0.0
+            if self.process is None:
+                self._launch()
+
+    def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
+        with self._lock:
+            self.is_enabled, process = False, self.process
+            if process is None:
+                return
+            self._is_ending = True
+        with suppress(subprocess.TimeoutExpired):
+            process.send_signal(how)
+            process.wait(30 if how is signal.SIGTERM else 0)
+        with suppress(ProcessLookupError, subprocess.TimeoutExpired):
+            os.killpg(process.pid, signal.SIGKILL)
+            process.wait(5)
+
+    def crash(self) -> None:
+        self.stop(signal.SIGKILL)
+
+    def supervise(self) -> Output | None:
+        """Start the process when that is due. Returns an exit that nobody asked for, once."""
+        with self._lock:
+            if self.process is not None and not self.running:
+                code, self.process = self.process.returncode, None
+                if not self._is_ending:
+                    output = self.log.read_bytes()[self._log_start :].decode(errors="replace")
+                    errors = re.findall(r"(?m)^kvshim: (.*)", output)
+                    self.last_exit = Output(code, "", errors[-1] if errors else "")
+                    self.is_enabled = code != NEVER_AGAIN
+                    self._restart_at = time.monotonic() + RESTART_SECONDS
+                    return self.last_exit
+            if self.process is None and self.is_enabled and time.monotonic() >= self._restart_at:
+                self._launch()
+        return None
+
+    def _launch(self) -> None:
+        self._log_start = self.log.stat().st_size if self.log.exists() else 0
+        self._is_ending, self.started = False, time.monotonic()
+        command = [*self.link.enter, *self.program, *self.flags]
+        self.spawn(command, self._environment, process_group=0, cwd=self.home)
+
+    # -- commands
+
+    def run(self, line: str, seconds: float = 90) -> Output:
+        """Run a line that begins with `kvshim`. One that hangs on the share is left behind."""
+        environment = inherited_environment() | self._environment
+        if "--data-dir" not in line:
+            environment["ETCD_DATA_DIR"] = str(self.data)
+        with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:
+            process = subprocess.Popen(
+                [*self.link.enter, *self.program, *shlex.split(line)[1:]],
+                stdin=subprocess.DEVNULL,
+                stdout=stdout,
+                stderr=stderr,
+                env=environment,
+                cwd=self.home,
+            )
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(seconds)
+            process.kill()
+            stdout.seek(0)
+            stderr.seek(0)
+            output = Output(process.returncode, stdout.read(), stderr.read())
+        self._record(f"{line} [{output.code}]\n{output.stdout}{output.stderr}")
+        return output
+
+    def status(self) -> dict[str, Any]:
+        """What `kvshim status -o json` prints; empty if the node does not answer.
+
+        It asks as that command does, whose start would cost more CPU than the rest of a week.
+        """
+        try:
+            status = AdminClient(self.data / SOCKET_NAME).call_json("status")
+        except (KvshimError, OSError):
+            return {}
+        self._record(f"status: {status['quorum']} {status['causes']}")
+        return status
+
+    def _record(self, text: str) -> None:
+        with self.log.with_name("commands.log").open("a") as log:
+            print(time.strftime("%T"), f"{self.name}$ {text}", file=log)

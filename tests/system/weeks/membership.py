@@ -1,0 +1,130 @@
+"""How an operator forms a cluster and changes its members, by `kvshim join` or as with etcd.
+
+A function named `try_…` returns why it failed, or "", and may be called again.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+
+from kvshim.pb.etcd import rpc_pb2 as pb
+from tests.system.weeks.machine import EXISTING, Machine
+from tests.system.weeks.site import Site
+from tests.system.weeks.verdicts import Broken
+
+CHANGE_SECONDS = 60
+NO_VOTER = "no other voter runs"
+
+
+def peer_url(site: Site, machine: Machine) -> str:
+    return f"{'http' if site.by_flags else 'https'}://{machine.link.peer_host}:2380"
+
+
+def set_peer_flags(site: Site, machine: Machine, members: Iterable[Machine]) -> None:
+    url = peer_url(site, machine)
+    everyone = ",".join(f"{member.name}={peer_url(site, member)}" for member in members)
+    machine.set_flags(f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}")
+    if site.by_flags:
+        machine.set_flags(f"--initial-cluster={everyone}")
+
+
+def form(site: Site) -> None:
+    machines = list(site.machines.values())
+    founders = machines if site.by_flags else machines[:1]
+    for machine in founders:
+        if site.by_flags:
+            set_peer_flags(site, machine, founders)
+        _start_member(site, machine)
+    for machine in founders:
+        _require_writes(site, machine)
+    if len(founders) == 1:  # several founders ask each other whether they are new
+        founders[0].set_flags(EXISTING)
+    for machine in machines[len(founders) :]:
+        admit(site, machine)
+
+
+def other_voter(site: Site, machine: Machine | None = None) -> Machine | None:
+    site.observe()
+    voters = (voter for voter in site.awake if voter.name in site.model.voters)
+    return next((voter for voter in voters if voter is not machine), None)
+
+
+def admit(site: Site, machine: Machine) -> None:
+    site.patience.require(Broken.REFUSED, CHANGE_SECONDS, lambda: try_admit(site, machine), 2)
+    if site.by_flags:  # the next change needs its vote
+        _require_writes(site, machine)
+
+
+def try_admit(site: Site, machine: Machine, line: str = "") -> str:
+    """Add a machine, in the place of its old member. `line` is the `add-node` that was advised."""
+    if (voter := other_voter(site, machine)) is None:
+        return NO_VOTER
+    is_retry = machine.name in site.model.joining
+    site.model.joining.add(machine.name)
+    machine.crash()
+    if site.by_flags:
+        refusal = _try_member_add(site, machine, voter)
+    else:
+        if is_retry:
+            machine.erase()
+        refusal = _try_join(site, machine, voter, line)
+    if not refusal:
+        machine.set_flags(EXISTING)
+        site.model.harms.pop(machine.name, None)
+        if site.model.witness:
+            site.model.witness.holders.discard(machine.name)
+        site.model.joining.discard(machine.name)
+        _start_member(site, machine)
+    return refusal
+
+
+def try_remove(site: Site, machine: Machine, through: Machine | None = None) -> str:
+    if (voter := other_voter(site, machine)) is None:
+        return NO_VOTER
+    if machine.name not in site.ids:
+        return ""
+    through, member_id = through or voter, site.ids[machine.name]
+    if site.by_flags:
+        request = pb.MemberRemoveRequest(ID=member_id)
+        return site.clients[through.name].etcd.refusal("Cluster/MemberRemove", request)
+    return through.run(f"kvshim remove-node {member_id:x}").refusal
+
+
+def retire(site: Site, machine: Machine) -> None:
+    """Take a removed member out of the model."""
+    site.clients[machine.name].stop()
+    site.model.members.discard(machine.name)
+    site.model.leaving.discard(machine.name)
+    if not site.model.harms.pop(machine.name, None):
+        site.model.retired.add(machine.name)
+    if site.model.witness:
+        site.model.witness.holders.discard(machine.name)
+
+
+def _try_join(site: Site, machine: Machine, voter: Machine, line: str) -> str:
+    replace = f" --replace {site.ids[machine.name]:x}" if machine.name in site.ids else ""
+    printed = voter.run(line or f"kvshim add-node{replace}")
+    if printed.refusal:
+        return printed.refusal
+    flags = shlex.join(flag for flag in machine.flags if flag != EXISTING)
+    return machine.run(f"{printed.stdout.strip()} --no-start {flags}").refusal
+
+
+def _try_member_add(site: Site, machine: Machine, voter: Machine) -> str:
+    if refusal := try_remove(site, machine):
+        return refusal
+    machine.erase()
+    set_peer_flags(site, machine, site.named({*site.ids, machine.name}))
+    request = pb.MemberAddRequest(peerURLs=[peer_url(site, machine)])
+    return site.clients[voter.name].etcd.refusal("Cluster/MemberAdd", request)
+
+
+def _start_member(site: Site, machine: Machine) -> None:
+    site.model.members.add(machine.name)
+    machine.start()
+    site.clients[machine.name].start()
+
+
+def _require_writes(site: Site, machine: Machine) -> None:
+    site.patience.require(Broken.NO_WRITES, CHANGE_SECONDS, lambda: site.write_error(machine.name))

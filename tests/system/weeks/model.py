@@ -1,0 +1,141 @@
+"""What was done to the machines, and what the cluster must therefore be able to do. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from tests.system.weeks.verdicts import Limit
+
+EVERYONE, NOBODY = "*", ""
+BACKUPS = "the backups"
+
+
+class Effect(Enum):
+    """What a step does to its machine while it lasts."""
+
+    NONE = auto()
+    WARNS = auto()
+    """It must serve, but status may complain."""
+    IMPAIRS = auto()
+    """It may or may not serve."""
+    BREAKS = auto()
+    """It may also exit, at any moment."""
+    ISOLATES = auto()
+    """It runs, and certainly takes no part."""
+    STOPS = auto()
+
+
+class Harm(Enum):
+    """What has happened to a machine's files since the cluster was last seen healthy."""
+
+    STORE = auto()
+    LOG = auto()
+    FORGOT = auto()
+    """Its votes are gone, so it must never serve again as the same member."""
+    ROLLBACK = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    step: str
+    machine: str
+    effect: Effect
+    holds: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True)
+class Witness:
+    """The last write before a limit was exceeded, and who certainly has it."""
+
+    key: bytes
+    holders: set[str]
+
+
+@dataclass(slots=True)
+class Model:
+    members: set[str] = field(default_factory=set)
+    voters: set[str] = field(default_factory=set)
+    """As the API last listed them, since roles change by themselves."""
+    joining: set[str] = field(default_factory=set)
+    leaving: set[str] = field(default_factory=set)
+    """Like `joining`: the operator has begun the change, and has not seen it succeed."""
+    retired: set[str] = field(default_factory=set)
+    """Removed from the present cluster, with intact files."""
+    stuck: set[str] = field(default_factory=set)
+    conditions: list[Condition] = field(default_factory=list)
+    harms: dict[str, set[Harm]] = field(default_factory=dict)
+    had_tie_breaker: bool = False
+    had_previous_release: bool = False
+    exceeded: set[Limit] = field(default_factory=set)
+    """Since the cluster was last seen healthy."""
+    witness: Witness | None = None
+
+    def under(self, *effects: Effect) -> set[str]:
+        names = {condition.machine for condition in self.conditions if condition.effect in effects}
+        return set(self.members) if EVERYONE in names else names - {NOBODY}
+
+    def harmed(self, *harms: Harm) -> set[str]:
+        return {name for name, suffered in self.harms.items() if suffered.intersection(harms)}
+
+    def is_held(self, part: str) -> bool:
+        return any(part in condition.holds for condition in self.conditions)
+
+    @property
+    def absent(self) -> set[str]:
+        return self.under(Effect.STOPS, Effect.ISOLATES) | self.harmed(Harm.FORGOT)
+
+    @property
+    def doubtful(self) -> set[str]:
+        unsteady = self.under(Effect.IMPAIRS, Effect.BREAKS) | self.stuck | set(self.harms)
+        return (unsteady - self.absent) | self.joining | self.leaving
+
+    @property
+    def healthy(self) -> set[str]:
+        return self.members - self.absent - self.doubtful
+
+    @property
+    def is_calm(self) -> bool:
+        is_untouched = all(condition.effect is Effect.NONE for condition in self.conditions)
+        return is_untouched and self.healthy == self.members and not self.doubtful
+
+    @property
+    def is_pair(self) -> bool:
+        return self.had_tie_breaker and len(self.voters) == 2
+
+    @property
+    def is_exact(self) -> bool:
+        """Does counting the healthy voters tell what the cluster can do?"""
+        return not (self.doubtful or self.is_pair or self.exceeded & {Limit.ROLLBACK, Limit.ALARM})
+
+    def margin(self, voters: set[str]) -> int:
+        """How many of these are healthy beyond their majority; negative without one."""
+        return len(voters & self.healthy) - (len(voters) // 2 + 1)
+
+    @property
+    def must_write(self) -> bool:
+        return self.margin(self.voters) >= 0 and not self.exceeded & {Limit.ROLLBACK, Limit.ALARM}
+
+    @property
+    def cannot_write(self) -> bool:
+        return self.is_exact and len(self.voters) > 1 and self.margin(self.voters) < 0
+
+    def may_exit(self, name: str) -> bool:
+        if Limit.ROLLBACK in self.exceeded or name not in self.members:
+            return True
+        return name in self.under(Effect.BREAKS) | set(self.harms) | self.joining | self.leaving
+
+    def limit_of(self, name: str, harm: Harm) -> Limit | None:
+        """The limit beyond which this further harm may lose acknowledged writes."""
+        others = self.members - {name}
+        if harm is Harm.ROLLBACK:
+            is_outvoted = len(self.voters) >= 3 or name not in self.voters
+            if not (is_outvoted and others <= self.healthy):
+                return Limit.ROLLBACK
+        intact = self.voters - set(self.harms) - {name}
+        bad_logs = self.harmed(Harm.LOG, Harm.FORGOT, Harm.ROLLBACK)
+        if harm is not Harm.STORE:
+            bad_logs.add(name)
+        if bad_logs & self.voters and len(intact) <= len(self.voters) // 2:
+            return Limit.LOST_MAJORITY
+        return None

@@ -1,0 +1,172 @@
+"""Everything that a week has: machines, clients, the share, the inbox, and the model of them.
+
+Nothing here is cleaned up, since it all ends with the week's namespaces.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+
+import grpc
+
+from tests.support import clocks
+from tests.support.hung_share import Share
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, previous_version
+from tests.support.receiver import Receiver
+from tests.system.weeks import network
+from tests.system.weeks.client import Client
+from tests.system.weeks.ledger import Ledger
+from tests.system.weeks.machine import LIBRARY, Machine
+from tests.system.weeks.model import Effect, Model
+from tests.system.weeks.patience import Patience
+from tests.system.weeks.verdicts import Broken, Limit, Violation
+
+MEMORY = "memory"
+"""The folder of the week's tmpfs, which holds all but the logs."""
+
+NOTIFY_SECONDS = 10
+SCRUB_SECONDS = 10
+INTERVALS = (
+    "--backup-send-interval=2s",
+    f"--scrub-interval={SCRUB_SECONDS}s",
+    "--corrupt-check-time=15s",
+    "--replace-after=15s",
+)
+
+
+def say(*words: object) -> None:
+    """Add a line to the week's log."""
+    print(time.strftime("%T"), *words, file=sys.stderr, flush=True)
+
+
+class Site:
+    def __init__(self, logs: Path, program: Sequence[str], flags: Sequence[str]) -> None:
+        self.logs, self.memory, self.program = logs, logs / MEMORY, program
+        self.model, self.ledger, self.patience = Model(), Ledger(), Patience()
+        self.random = Random(0)
+        self.by_flags = False
+        self.machines: dict[str, Machine] = {}
+        self.clients: dict[str, Client] = {}
+        self.ids: dict[str, int] = {}
+        self.leader = ""
+        self.distrusted: set[int] = set()
+        self.limits: set[Limit] = set()
+        self.taken: list[str] = []
+        self.may_exit_until: dict[str, float] = {}
+        self.old_key = b""
+        """Written before the first step."""
+        self.listed_index = 0
+        """The log index of the member list in the model."""
+        sources = (clocks.SOURCE, Path(__file__).with_name("slow_syncs.c"))
+        network.run("gcc", "-shared", "-fPIC", *sources, "-o", self.memory / LIBRARY)
+        network.make_switches()
+        self.share = Share(self.memory)
+        network.run("mount", "--mkdir", "-t", "tmpfs", "-o", "size=2g", "nas", self.share.server)
+        self.share.__enter__()
+        self.inbox = Receiver(self.memory, network.OWN_HOST).__enter__()
+        self.inbox.body = b"OK"
+        self._flags = (
+            f"--backup-to={self.share.path}",
+            *self.inbox.flags(f"{NOTIFY_SECONDS}s"),
+            *INTERVALS,
+            *flags,
+        )
+
+    def add_machine(self, name: str) -> Machine:
+        machine = Machine(name, self.memory, self.logs, self.program)
+        machine.set_flags(*self._flags)
+        self.machines[name] = machine
+        self.clients[name] = Client(name, machine.target, self.ledger, self.distrusted)
+        return machine
+
+    def install_previous_release(self, machine: Machine) -> None:
+        release = previous_version(self.memory, RELEASES[PREVIOUS_RELEASE])
+        variables = (f"{name}={value}" for name, value in release.environment.items())
+        machine.program = ("env", *variables, *release.program)
+        self.model.had_previous_release = True
+
+    def named(self, names: Iterable[str]) -> list[Machine]:
+        return [self.machines[name] for name in sorted(names)]
+
+    @property
+    def members(self) -> list[Machine]:
+        return self.named(self.model.members)
+
+    @property
+    def awake(self) -> list[Machine]:
+        """The members that may answer, the healthy ones first."""
+        names = self.model.members - self.model.under(Effect.STOPS)
+        running = [machine for machine in self.named(names) if machine.running]
+        return sorted(running, key=lambda machine: machine.name not in self.model.healthy)
+
+    def exceed(self, limit: Limit) -> None:
+        if limit not in self.model.exceeded:
+            say("beyond the limit", limit)
+        self.model.exceeded.add(limit)
+        self.limits.add(limit)
+
+    def supervise(self) -> None:
+        """Restart services, and judge their exits. On a thread of its own."""
+        for machine in list(self.machines.values()):
+            if ended := machine.supervise():
+                say(text := f"{machine.name} exits with {ended.code}: {ended.stderr}")
+                is_explained = ended.code == 0 or ended.stderr
+                is_disk_broken = machine.name in self.model.under(Effect.BREAKS)
+                is_late = self.patience.fair_seconds < self.may_exit_until.get(machine.name, 0)
+                may_exit = is_late or self.model.may_exit(machine.name)
+                if not (may_exit and (is_explained or is_disk_broken)):
+                    self.ledger.violations.append(Violation(Broken.EXIT, text))
+
+    def observe(self) -> None:
+        """Take the roles from the member that has applied the most. Raises what clients found."""
+        if self.ledger.violations:
+            raise self.ledger.violations[0]
+        self.model.stuck = {machine.name for machine in self.members if machine.is_stuck}
+        if self.model.stuck:
+            self.exceed(Limit.HUNG_PROCESS)
+        for machine in self.awake:
+            with suppress(grpc.RpcError):
+                self._take_roles(self.clients[machine.name])
+
+    def _take_roles(self, client: Client) -> None:
+        status = client.etcd.status()
+        if status.raftAppliedIndex < self.listed_index:
+            return
+        hosts = {f"//{m.link.peer_host}": m.name for m in self.machines.values()}
+        listed = {
+            member.name or hosts.get(member.peerURLs[0].split(":")[1], ""): member
+            for member in client.etcd.members(linearizable=False).members
+        }
+        voters = {name for name, member in listed.items() if not member.isLearner}
+        self.ids = {name: member.ID for name, member in listed.items()}
+        leader = next((name for name in listed if self.ids[name] == status.leader), self.leader)
+        if (voters, leader) != (self.model.voters, self.leader):
+            say("  voters", *sorted(voters), "led by", leader)
+        self.model.voters, self.leader, self.listed_index = voters, leader, status.raftAppliedIndex
+
+    def write_error(self, name: str) -> str:
+        """Why a write through this member fails; "" if it succeeds."""
+        try:
+            self.clients[name].create()
+        except grpc.RpcError as error:
+            return f"{name} does not write: {error.details()}"
+        return ""
+
+    def write_anywhere(self) -> bytes | None:
+        for machine in self.awake:
+            with suppress(grpc.RpcError):
+                return self.clients[machine.name].create()
+        return None
+
+    def has(self, name: str, key: bytes, *, serializable: bool) -> bool | None:
+        """Whether a member itself has a key; None if it does not answer, or a spare forwards."""
+        with suppress(grpc.RpcError):
+            response = self.clients[name].etcd.range(key, serializable=serializable)
+            if response.header.member_id in {self.ids.get(name)} - self.distrusted:
+                return bool(response.kvs)
+        return None

@@ -1,0 +1,177 @@
+"""Files that change or vanish. The harm stays in the model until the cluster has healed."""
+
+import re
+import shutil
+import signal
+import time
+from contextlib import contextmanager
+
+from tests.system.weeks.client import KEPT
+from tests.system.weeks.machine import EXISTING
+from tests.system.weeks.model import BACKUPS, Effect, Harm, Witness
+from tests.system.weeks.site import say
+from tests.system.weeks.steps.step import FILES, step
+from tests.system.weeks.verdicts import Limit
+
+VALUE = re.compile(rb"value-\d{6}-[0-9a-f]{120}")
+at_once = step(Effect.WARNS, needs=FILES, lasts=False, seconds=4)
+rarely = step(Effect.WARNS, needs=FILES, lasts=False, seconds=4, weight=0.4)
+at_its_end = step(Effect.WARNS, "past of {}", needs=FILES, weight=1.5)
+
+
+@at_once
+def flipped_bit(site, machine):
+    if _store(machine):
+        with _harming(site, machine, Harm.STORE):
+            _flip(site, _store(machine))
+        yield
+
+
+@rarely
+def flipped_log_bit(site, machine):
+    if (entries := machine.data / "raft.db-entries").exists():
+        with _harming(site, machine, Harm.LOG):
+            _flip(site, entries)
+        yield
+
+
+@at_its_end
+def stale_page(site, machine):
+    """The disk loses the writes to one page of the store."""
+    if not _store(machine):
+        return
+    machine.stop()
+    path = _store(machine)
+    old = path.read_bytes()
+    machine.start()
+    yield
+    if not path.exists() or machine.name not in site.ids:
+        return
+    with _harming(site, machine, Harm.STORE):
+        new, size = bytearray(path.read_bytes()), int.from_bytes(old[16:18])
+        pages = [slice(at, at + size) for at in range(0, min(len(old), len(new)), size)]
+        if changed := [page for page in pages if old[page] != new[page]]:
+            weights = [4 if KEPT in old[page] else 1 for page in changed]
+            (page,) = site.random.choices(changed, weights)
+            say(f"  page {page.stop // size} is stale")
+            new[page] = old[page]
+            path.write_bytes(new)
+            site.exceed(Limit.UNNOTICED_DAMAGE)
+            site.distrusted.add(site.ids[machine.name])
+
+
+@at_once
+def lost_store(site, machine):
+    with _harming(site, machine, Harm.STORE, signal.SIGKILL):
+        _delete(machine, site.random.choice(("kv-*.db*", "kv-*.db-wal")))
+    yield
+
+
+@rarely
+def lost_log(site, machine):
+    with _harming(site, machine, Harm.FORGOT, signal.SIGKILL):
+        _delete(machine, "raft.db*")
+    yield
+
+
+@rarely
+def lost_log_wal(site, machine):
+    is_open = site.has(machine.name, b"any", serializable=True) is not None
+    with _harming(site, machine, Harm.FORGOT if is_open else Harm.LOG, signal.SIGKILL):
+        _delete(machine, "raft.db-wal")
+    yield
+
+
+@rarely
+def lost_disk(site, machine):
+    if not site.model.is_calm or len(site.members) < 3:  # nobody might tell it that it is not new
+        machine.set_flags(EXISTING)
+    with _harming(site, machine, Harm.FORGOT, signal.SIGKILL):
+        machine.erase()
+    yield
+
+
+@at_its_end
+def stopped_image(site, machine):
+    if machine.name not in site.model.harms:
+        machine.stop()
+        image = _take_image(machine)
+        machine.start()
+        yield from _put_back_later(site, machine, image)
+
+
+@at_its_end
+def live_image(site, machine):
+    if machine.name not in site.model.harms and machine.running:
+        machine.send_signal(signal.SIGSTOP)
+        time.sleep(0.2)
+        image = _take_image(machine)
+        machine.send_signal(signal.SIGCONT)
+        yield from _put_back_later(site, machine, image)
+
+
+def _take_image(machine):
+    transient = shutil.ignore_patterns("admin.sock", "backup-copy.*")
+    return shutil.copytree(machine.data, machine.home / "image", ignore=transient)
+
+
+def _put_back_later(site, machine, image):
+    member_id = site.ids.get(machine.name)
+    yield
+    if site.ids.get(machine.name) == member_id and machine.name not in site.model.joining:
+        with _harming(site, machine, Harm.ROLLBACK, signal.SIGKILL):
+            site.model.harms[machine.name] = {Harm.ROLLBACK}
+            machine.erase()
+            shutil.copytree(image, machine.data)
+        time.sleep(6)
+    shutil.rmtree(image)
+
+
+@contextmanager
+def _harming(site, machine, harm, how=signal.SIGTERM):
+    """Stop the node for the block, and tell the model."""
+    model = site.model
+    if limit := model.limit_of(machine.name, harm):
+        if not site.ledger.allows_loss:
+            model.witness = _write_witness(site)
+        site.exceed(limit)
+        site.ledger.allows_loss = True
+    if model.witness:
+        model.witness.holders.discard(machine.name)
+    machine.stop(how)
+    model.harms = model.harms | {machine.name: {harm, *model.harms.get(machine.name, ())}}
+    yield
+    machine.start()
+
+
+def _write_witness(site):
+    if not (key := site.write_anywhere()):
+        return None
+    written_ms = time.time() * 1000
+    intact = [machine.name for machine in site.awake if machine.name not in site.model.harms]
+    holders = {name for name in intact if site.has(name, key, serializable=False)}
+    if "wrong-clock" not in site.taken:
+        time.sleep(3)
+        status = site.awake[0].status() if site.awake else {}
+        if status.get("healthy") and any(r["sent_ms"] > written_ms for r in status["backups"]):
+            holders.add(BACKUPS)
+    return Witness(key, holders)
+
+
+def _store(machine):
+    return max(machine.data.glob("kv-[0-9]*.db"), key=lambda p: int(p.stem[3:]), default=None)
+
+
+def _flip(site, path):
+    content = bytearray(path.read_bytes())
+    if ends := [match.end() for match in VALUE.finditer(content)]:
+        end = site.random.choice(ends)
+        say(f"  a bit flips in {content[end - 133 : end - 121].decode()}")
+        content[end - 1] ^= 1
+        path.write_bytes(content)
+
+
+def _delete(machine, pattern):
+    say("  deleting", pattern)
+    for path in machine.data.glob(pattern):
+        path.unlink()

@@ -1,0 +1,101 @@
+"""Disks that keep their data, but do not work."""
+
+import os
+import time
+from contextlib import contextmanager
+
+from tests.system.weeks.machine import EXISTING
+from tests.system.weeks.model import Effect
+from tests.system.weeks.network import run
+from tests.system.weeks.steps.step import DISK, EXITS, FILES, PROCESS, step
+from tests.system.weeks.verdicts import Broken, Violation
+
+
+@step(Effect.IMPAIRS, DISK, seconds=5)
+def slow_disk(site, machine):
+    machine.delay_syncs(site.random.choice((0.1, 0.3, 0.8)))
+    yield
+    machine.delay_syncs(0)
+
+
+@step(Effect.IMPAIRS, DISK, seconds=5, weight=1.5)
+def worsening_disk(site, machine):
+    for seconds in (0.8, 2):
+        machine.delay_syncs(seconds)
+        time.sleep(6)
+    machine.delay_syncs(5)
+    yield
+    machine.delay_syncs(0)
+
+
+@step(Effect.IMPAIRS, DISK, seconds=6, alarms=True)
+def frozen_disk(site, machine):
+    assert machine.disk.root.is_mount()
+    run("fsfreeze", "--freeze", machine.disk.root)
+    yield
+    run("fsfreeze", "--unfreeze", machine.disk.root)
+
+
+@step(Effect.BREAKS, DISK, seconds=6)
+def full_disk(site, machine):
+    with _filled(machine.disk.root):
+        yield
+    site.may_exit_until[machine.name] = site.patience.fair_seconds + 10  # it may be stopping
+
+
+@step(Effect.BREAKS, DISK, needs=FILES, seconds=4, alarms=True)
+def read_only_disk(site, machine):
+    """As ext4 does after an error. It takes a reboot."""
+    assert machine.disk.root.is_mount()
+    run("mount", "-o", "remount,abort", machine.disk.root)
+    yield
+    machine.crash()
+    machine.disk.power_on()
+    machine.start()
+
+
+hides_files = step(Effect.BREAKS, PROCESS, DISK, needs=(EXITS,), seconds=4, alarms=True, weight=0.4)
+
+
+@hides_files
+def unmounted_disk(site, machine):
+    machine.set_flags(EXISTING)
+    with _hidden(site, machine, "*"):
+        yield
+
+
+@hides_files
+def mislaid_log(site, machine):
+    if machine.name not in site.model.harms:
+        with _hidden(site, machine, "raft.db*"):
+            yield
+
+
+@contextmanager
+def _hidden(site, machine, pattern):
+    """The node must refuse to start without these files, and accept them when they are back."""
+    machine.crash()
+    (aside := machine.disk.root / "aside").mkdir(exist_ok=True)
+    hidden = [path.rename(aside / path.name) for path in list(machine.data.glob(pattern))]
+    machine.start()
+    yield
+    if hidden and site.has(machine.name, b"any", serializable=True) is not None:
+        raise Violation(Broken.NOT_REFUSED, f"{machine.name} serves without its files {pattern}")
+    machine.crash()
+    for path in hidden:
+        path.replace(machine.data / path.name)
+    machine.start()
+
+
+@contextmanager
+def _filled(root):
+    with (root / "filler").open("wb") as file:
+        size, piece = 0, 1 << 30
+        while piece >= 4096:
+            try:
+                os.posix_fallocate(file.fileno(), size, piece)
+                size += piece
+            except OSError:
+                piece //= 2
+    yield
+    (root / "filler").unlink()

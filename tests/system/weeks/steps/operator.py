@@ -1,0 +1,167 @@
+"""What an operator does, also at a bad moment. A change that fails is finished while healing."""
+
+from kvshim.pb.etcd import rpc_pb2 as pb
+from tests.system.weeks import healing, judge, membership
+from tests.system.weeks.machine import NAMES, NEVER_AGAIN
+from tests.system.weeks.model import NOBODY, Effect
+from tests.system.weeks.site import say
+from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, step
+from tests.system.weeks.verdicts import Broken, Violation
+
+
+@step(Effect.WARNS, hits=NOBODY, lasts=False, weight=1.5)
+def join(site, _):
+    model = site.model
+    if not _may_change(site) or len(site.machines) == len(NAMES) - 1:
+        return
+    machine = site.add_machine(NAMES[len(site.machines)])
+    keeps_quorum = len(model.voters) == 1 or model.margin({*model.voters, machine.name}) >= 0
+    if site.by_flags and model.is_exact and not keeps_quorum:
+        if not membership.try_admit(site, machine):
+            raise Violation(Broken.NOT_REFUSED, "a new voter has cost the quorum")
+        model.joining.discard(machine.name)
+    else:
+        _attempt(site, lambda: membership.try_admit(site, machine))
+    yield
+
+
+@step(Effect.WARNS, needs=(*FILES, LINK), lasts=False, members_min=2)
+def replace(site, machine):
+    model = site.model
+    others = (model.voters & model.healthy) - {machine.name}
+    if _may_change(site) and len(others) > len(model.voters) // 2:
+        _attempt(site, lambda: membership.try_admit(site, machine))
+        yield
+
+
+@step(Effect.WARNS, lasts=False, members_min=2)
+def remove(site, machine):
+    model, name = site.model, machine.name
+    if not _may_change(site) or not (model.voters & model.healthy) - {name}:
+        return
+    is_healthy, is_certain = name in model.healthy, _is_certain(site)
+    through = site.random.choice((None, machine)) if is_healthy else None
+    if model.margin(model.voters - {name}) < 0:
+        if model.is_exact and model.members == model.voters:
+            if not membership.try_remove(site, machine, through):
+                raise Violation(Broken.NOT_REFUSED, f"removing {name} has cost the quorum")
+            yield
+        return
+
+    def try_remove():
+        model.leaving.add(name)
+        return membership.try_remove(site, machine, through)
+
+    if _attempt(site, try_remove):
+        membership.retire(site, machine)
+        if is_healthy and is_certain:
+            _require_exit(site, machine, 0)
+            machine.start()
+            _require_exit(site, machine, NEVER_AGAIN)
+    yield
+
+
+@step(Effect.NONE, hits=NOBODY, lasts=False, members_min=2)
+def move_leader(site, _):
+    """To the newest voter, which the others know least."""
+    candidates = (site.model.voters & site.model.healthy) - {site.leader}
+    if site.model.must_write and candidates:
+
+        def try_move():
+            site.observe()
+            if max(candidates) not in site.model.voters:
+                return ""
+            request = pb.MoveLeaderRequest(targetID=site.ids[max(candidates)])
+            return site.clients[site.leader].etcd.refusal("Maintenance/MoveLeader", request)
+
+        _attempt(site, try_move)
+        yield
+
+
+@step(Effect.WARNS, "version of {}", needs=FILES, weight=0.7)
+def other_version(site, machine):
+    """Upgrade and go back, or the reverse."""
+
+    def switch():
+        machine.stop()
+        if machine.program == site.program:
+            site.install_previous_release(machine)
+        else:
+            machine.program = site.program
+        machine.start()
+
+    switch()
+    yield
+    switch()
+
+
+@step(Effect.WARNS, hits=NOBODY, lasts=False, members_min=2)
+def tie_breaker(site, _):
+    """Turn it on if it is off, and off if it is on."""
+    if _may_change(site) and len(site.members) == 2 and (voter := membership.other_voter(site)):
+        line = (
+            f"kvshim roles --tie-breaker {'none' if 'tie_breaker' in voter.status() else 'backups'}"
+        )
+        site.model.had_tie_breaker = True
+        if site.model.healthy == site.model.members:
+            _attempt(site, lambda: voter.run(line).refusal)
+        else:
+            say("  ", voter.run(line).refusal)
+        yield
+
+
+@step(Effect.WARNS, needs=(*FILES, LINK), lasts=False, members_min=3)
+def needless_recover(site, machine):
+    model = site.model
+    if _may_change(site) and machine.name in model.healthy and model.margin(model.voters) > 0:
+        machine.stop()
+        judge.require_survivor(site)
+        if not machine.run("kvshim recover --from-this-node --yes").refusal:
+            raise Violation(Broken.NOT_REFUSED, f"{machine.name} has recovered beside a quorum")
+        machine.start()
+        yield
+
+
+@step(Effect.WARNS, lasts=False, members_min=2, seconds=0)
+def trust_status(site, machine):
+    """Switch off as many voters as may fail, unless a fault could strike only afterwards."""
+    model = site.model
+    if machine.name in model.healthy and not model.doubtful and not site.ledger.allows_loss:
+        judge.check_prediction(site, machine.status(), set())
+        yield
+
+
+@step(Effect.NONE, hits=NOBODY, lasts=False, seconds=0)
+def follow_advice(site, _):
+    if site.model.harms and len(site.model.conditions) == 1:
+        healing.heal(site)
+        yield
+
+
+def _may_change(site):
+    model = site.model
+    return model.must_write and not (model.joining or model.leaving or site.ledger.allows_loss)
+
+
+def _is_certain(site):
+    """Must a command work? Some need the destination, or the right time."""
+    model = site.model
+    has_wrong_clock = "wrong-clock" in site.taken
+    return not (model.doubtful or model.is_held(DESTINATION) or has_wrong_clock)
+
+
+def _attempt(site, command):
+    """Whether a command has succeeded."""
+    if _is_certain(site):
+        site.patience.require(Broken.REFUSED, membership.CHANGE_SECONDS, command, 2)
+    elif refusal := command():
+        say("  refused:", refusal)
+        return False
+    return True
+
+
+def _require_exit(site, machine, code):
+    text = f"{machine.name} was removed, and keeps running"
+    site.patience.require(Broken.EXIT, 30, lambda: "" if machine.last_exit else text)
+    if machine.last_exit.code != code:
+        raise Violation(Broken.EXIT, f"{machine.name} was removed: {machine.last_exit}")

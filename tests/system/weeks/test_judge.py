@@ -1,0 +1,131 @@
+"""The parts of the search that need no cluster."""
+
+import re
+import time
+
+import pytest
+
+from tests.support.datastore import REPOSITORY
+from tests.support.waiting import repeating
+from tests.system.weeks import results
+from tests.system.weeks.ledger import Ledger, Version
+from tests.system.weeks.model import Condition, Effect, Harm, Model
+from tests.system.weeks.patience import Patience
+from tests.system.weeks.plan import SIZES, Week, choose
+from tests.system.weeks.previous_release import KNOWN_FAULTS
+from tests.system.weeks.shrink import shrink
+from tests.system.weeks.steps import STEPS
+from tests.system.weeks.verdicts import Broken, Limit, Result, Undecided, Verdict, Violation
+
+KEY = b"key"
+
+
+def written_twice():
+    ledger = Ledger()
+    old, new = Version(2, ledger.new_value(KEY)), Version(3, ledger.new_value(KEY))
+    ledger.wrote("a", KEY, old, guard=0, floor=1)
+    ledger.wrote("a", KEY, new, guard=2, floor=2)
+    return ledger, old, new
+
+
+def kinds(ledger):
+    return {violation.kind for violation in ledger.violations}
+
+
+@pytest.mark.parametrize("allows_loss", [False, True])
+@pytest.mark.parametrize(
+    ("listing", "revision", "floor", "broken"),
+    [
+        (lambda old, new: {KEY: new}, 3, 3, set()),
+        (lambda old, new: {KEY: old}, 2, 2, set()),
+        (lambda old, new: {KEY: old}, 2, 3, {Broken.STALE}),
+        (lambda old, new: {KEY: old}, 3, 3, {Broken.LOST}),
+        (lambda old, new: {}, 3, 3, {Broken.LOST}),
+        (lambda old, new: {KEY: Version(3, old.value)}, 3, 3, {Broken.FORKED}),
+        (lambda old, new: {KEY: Version(4, new.value)}, 4, 3, {Broken.FORKED}),
+        (lambda old, new: {KEY: Version(3, new.value[:-1])}, 3, 3, {Broken.DAMAGED}),
+    ],
+)
+def test_ledger_judges_a_list(listing, revision, floor, broken, allows_loss):
+    ledger, old, new = written_twice()
+    ledger.allows_loss = allows_loss
+    ledger.listed("b", b"", listing(old, new), revision, floor)
+    assert kinds(ledger) == (broken & {Broken.DAMAGED} if allows_loss else broken)
+
+
+def test_ledger_notices_an_outdated_guard():
+    ledger, old, _ = written_twice()
+    ledger.wrote("b", KEY, Version(4, ledger.new_value(KEY)), guard=old.revision, floor=3)
+    assert kinds(ledger) == {Broken.LOST}
+
+
+@pytest.mark.parametrize(("seconds_left", "broken"), [(-1, set()), (3600, {Broken.LOST})])
+def test_leased_key_may_vanish_only_after_its_time(seconds_left, broken):
+    ledger, _, _ = written_twice()
+    ledger.may_vanish(KEY, time.monotonic() + seconds_left)
+    ledger.saw("b", KEY, Version(4, None))
+    assert kinds(ledger) == broken
+
+
+def cluster(voters, **effects):
+    conditions = [Condition("step", name, effect) for name, effect in effects.items()]
+    return Model(set("abc"), set(voters), conditions=conditions)
+
+
+def test_model_demands_nothing_of_a_majority_that_needs_a_doubtful_voter():
+    assert cluster("abc", a=Effect.STOPS, b=Effect.WARNS).must_write
+    assert cluster("abc", a=Effect.STOPS, b=Effect.ISOLATES).cannot_write
+    doubtful = cluster("abc", a=Effect.STOPS, b=Effect.IMPAIRS)
+    assert (doubtful.must_write, doubtful.cannot_write) == (False, False)
+
+
+def test_model_excuses_a_loss_only_beyond_a_limit():
+    assert {cluster("abc").limit_of("a", harm) for harm in Harm} == {None}
+    assert {cluster("a").limit_of("b", harm) for harm in Harm} == {None}
+    assert cluster("a").limit_of("a", Harm.STORE) is None
+    assert cluster("a").limit_of("a", Harm.LOG) is Limit.LOST_MAJORITY
+    assert cluster("abc", b=Effect.STOPS).limit_of("a", Harm.FORGOT) is None
+    assert cluster("abc", b=Effect.STOPS).limit_of("a", Harm.ROLLBACK) is Limit.ROLLBACK
+
+
+def test_missed_deadline_of_a_starved_process_is_undecided():
+    patience = Patience(lambda: {"1": 1000 * time.monotonic()})
+    with repeating(patience.sample, 0.01), pytest.raises(Undecided):
+        patience.require(Broken.NO_WRITES, 0.05, lambda: "late", 0)
+
+
+def test_missed_deadline_of_a_process_that_had_a_cpu_is_a_failure():
+    patience = Patience(lambda: {"1": 0.0})
+    with pytest.raises(Violation):
+        patience.require(Broken.NO_WRITES, 0.05, lambda: patience.sample() or "late", 0.06)
+
+
+def test_seeds_choose_every_shape_and_step_and_their_lines_replay():
+    weeks = [choose(seed) for seed in range(500)]
+    assert {week.shape for week in weeks} == set(SIZES)
+    assert {turn.step for week in weeks for turn in week.turns} == set(STEPS)
+    assert [Week.parse(str(week)) for week in weeks] == weeks == list(map(choose, range(500)))
+    assert {turn.step for turn in choose(0, ["partition"]).turns} == {"partition"}
+
+
+def test_shrinking_keeps_the_steps_that_must_overlap():
+    def fails(week):
+        return {"share-hung", "switch-off"} <= {turn.step for turn in week.turns}
+
+    week = Week.parse("three 1 kill:a+1 share-hung+3 scrub switch-off join pause:b compaction")
+    assert str(shrink(week, fails, 8)) == "three 1 share-hung+1 switch-off"
+
+
+def test_only_fresh_decided_weeks_count_as_clean_in_a_row(tmp_path):
+    others = {1: Verdict.FAILED, 3: Verdict.UNDECIDED, 4: Verdict.EXCUSED}
+    for at, week in enumerate("abcdebf"):
+        results.append(tmp_path / "file", Result(week, others.get(at, Verdict.CLEAN)))
+    assert results.clean_in_a_row(results.load(tmp_path / "file")) == 2
+
+
+def test_manual_lists_every_limit_and_step():
+    limits = (REPOSITORY / "docs/fault-tolerance.md").read_text()
+    assert set(re.findall(r"(?m)^\| `(.*?)`", limits)) == set(Limit)
+    page = (REPOSITORY / "docs/bad-weeks.md").read_text()
+    assert [name for name in STEPS if f"`{name}`" not in page] == []
+    assert set(KNOWN_FAULTS) <= set(STEPS)

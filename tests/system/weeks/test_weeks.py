@@ -1,0 +1,74 @@
+"""Fixed weeks are clean, planted faults are found, and a killed week leaves nothing behind."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.datastore import REPOSITORY
+from tests.support.logs import log_tail
+from tests.support.process import serving
+from tests.support.waiting import wait_until
+from tests.system.operators.planted import IN_BAD_WEEKS, program
+from tests.system.weeks.launch import STORY, launch, why_unavailable
+from tests.system.weeks.plan import Week
+from tests.system.weeks.verdicts import Broken, Verdict
+
+pytestmark = pytest.mark.timeout(900)
+
+FIXED = (
+    "three/flags 1 share-hung+2 switch-off pause:leader",
+    "pair 2 slow-disk:follower+2 power-cut:leader+1 compaction",
+    "standby 3 thin-link:b+2 flipped-bit:b compaction",
+)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _machine():
+    if reason := why_unavailable():
+        pytest.skip(reason)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("week", [Week.parse(line) for line in FIXED], ids=lambda week: week.shape)
+def test_fixed_week_is_clean(week, tmp_path):
+    result = launch(week, logs := tmp_path / "first")
+    if result.verdict == Verdict.UNDECIDED:
+        result = launch(week, logs := tmp_path / "second")
+    assert result.verdict == Verdict.CLEAN, log_tail(logs / STORY)
+    assert result.taken == [turn.step for turn in week.turns]
+    assert result.overlaps
+    assert not result.limits
+
+
+@pytest.mark.nightly(part="weeks")
+@pytest.mark.parametrize("name", IN_BAD_WEEKS)
+def test_week_reveals_the_planted_fault(name, tmp_path):
+    week = Week.parse(IN_BAD_WEEKS[name][1])
+    result = launch(week, tmp_path, program=program(name))
+    kind = Broken.STATUS if name == "status-tries-nothing" else Broken.NOT_REFUSED
+    assert (result.verdict, result.kind) == (Verdict.FAILED, kind), log_tail(tmp_path / STORY)
+    assert len(result.taken) == len(week.turns)
+
+
+@pytest.mark.nightly(part="weeks")
+def test_killed_search_leaves_no_process_or_loop_device(tmp_path):
+    def output(*command):
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+    def is_frozen():
+        return any(" scrub \n" in story.read_text() for story in tmp_path.glob(f"*/{STORY}"))
+
+    week = "one 0 share-hung+2 frozen-disk+1 scrub"
+    command = [sys.executable, "-m", "tests.system.weeks", "--week", week, "--into", tmp_path]
+    with serving(command, tmp_path / "log", is_frozen, 300, cwd=REPOSITORY) as search:
+        node = output("pgrep", "--oldest", "--full", f"data-dir={tmp_path}").strip()
+        mounts = Path(f"/proc/{node}/mounts").read_text().splitlines()
+        (device,) = (line.split()[0] for line in mounts if f"{tmp_path}" in line and "ext4" in line)
+        backing = ("losetup", "--noheadings", "--output=BACK-MAJ:MIN,BACK-INO", device)
+        image = output(*backing)
+        assert image.strip()
+        search.kill()
+    wait_until(lambda: not output("pgrep", "--full", str(tmp_path)), 60)
+    wait_until(lambda: output(*backing) != image, 60)
