@@ -26,10 +26,13 @@ from kvshim.backup.work.job_reports import (
 from kvshim.backup.work.jobs import AnyJob, RebuildJob, SurveyJob, UploadJob, decode_job
 from kvshim.backup.work.priority import lower_priorities, reset_oom_score
 from kvshim.base.errors import KvshimError
+from kvshim.base.heap import return_large_blocks, share_one_heap
 from kvshim.base.shortage import is_shortage
 from kvshim.base.threads import start_thread
 
 _STDIN: Final = 0
+_LARGE_BYTES: Final = 512 << 10
+"""A buffer that grows beyond this leaves no holes in the heap."""
 
 
 async def run_job(
@@ -51,6 +54,8 @@ async def run_job(
 def main() -> int:
     """Run the job on stdin. Returns the exit code."""
     reset_oom_score()
+    share_one_heap()
+    return_large_blocks(_LARGE_BYTES)
     job = decode_job(_read_job())
     if isinstance(job, UploadJob) or (isinstance(job, SurveyJob) and job.retention is not None):
         lower_priorities()

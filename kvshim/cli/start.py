@@ -71,7 +71,7 @@ def run(arguments: Sequence[str]) -> int:
 
             return version.run(())
         case LoadedConfig(config, notices, given):
-            from kvshim.node.memory import share_one_heap  # loads asyncio
+            from kvshim.base.heap import share_one_heap  # loads ctypes
 
             share_one_heap()  # the log starts the first threads
             log = NodeLog(config.log)

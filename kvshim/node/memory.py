@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from itertools import count
 from typing import Protocol
 
+from kvshim.base.heap import return_large_blocks
 from kvshim.base.periodic import next_tick
 
 GC_THRESHOLDS = (50_000, 20, 50)
@@ -24,10 +25,6 @@ RELEASE_SECONDS = 1.0
 
 TRIM_TICKS = 10
 """Free memory goes back to the system at each tenth release only: a busy node reuses it at once."""
-
-_M_TRIM_THRESHOLD = -1  # malloc.h
-_M_MMAP_THRESHOLD = -3
-_M_ARENA_MAX = -8
 
 
 class Shrinkable(Protocol):
@@ -49,15 +46,6 @@ async def release_unused_memory(caches: Sequence[Shrinkable]) -> None:
             malloc_trim(ctypes.c_size_t(0))
 
 
-def share_one_heap() -> None:
-    """Make all threads use one heap. Call it before they start: glibc would give each its own.
-
-    Those heaps fill slowly, as each thread meets its largest request, and never shrink. Threads
-    that wait for the interpreter's lock gain little from them.
-    """
-    _set_malloc_option(_M_ARENA_MAX, 1)
-
-
 def tune_memory() -> None:
     """Exempt existing objects from collection, collect less often, return large blocks.
 
@@ -66,11 +54,4 @@ def tune_memory() -> None:
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
-    _set_malloc_option(_M_MMAP_THRESHOLD, KEPT_BYTES)
-    _set_malloc_option(_M_TRIM_THRESHOLD, KEPT_BYTES)
-
-
-def _set_malloc_option(option: int, value: int) -> None:
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    if mallopt is not None:  # not every C library has it
-        mallopt(option, value)
+    return_large_blocks(KEPT_BYTES)

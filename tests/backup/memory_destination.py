@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
 
 from kvshim.backup.destination.destinations import (
@@ -37,6 +37,12 @@ class MemoryDestination:
 
     async def get_file(self, name: str, path: Path, tell: ProgressCallback) -> None:
         await asyncio.to_thread(path.write_bytes, await self.get(name))
+        tell(len(self.data[name]), len(self.data[name]))
+
+    async def stream(
+        self, name: str, write: Callable[[bytes], None], tell: ProgressCallback
+    ) -> None:
+        write(await self.get(name))
         tell(len(self.data[name]), len(self.data[name]))
 
     async def exists(self, name: str) -> bool:

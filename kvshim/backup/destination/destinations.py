@@ -63,6 +63,12 @@ class Destination(Protocol):
         """Read a large file into a new local one."""
         ...
 
+    async def stream(
+        self, name: str, write: Callable[[bytes], None], on_progress: ProgressCallback
+    ) -> None:
+        """Pass a large file to `write`, piece by piece, on another thread."""
+        ...
+
     async def exists(self, name: str) -> bool:
         """Does the file exist? Takes one request."""
         ...

@@ -13,7 +13,7 @@ import secrets
 import time
 from bisect import bisect_left, bisect_right
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -122,7 +122,19 @@ class Folder:
 
     async def get_file(self, name: str, path: Path, on_progress: ProgressCallback) -> None:
         """Calls `on_progress` on a thread."""
+        await self._read(name, received(path), on_progress)
 
+    async def stream(
+        self, name: str, write: Callable[[bytes], None], on_progress: ProgressCallback
+    ) -> None:
+        await self._read(name, nullcontext(write), on_progress)
+
+    async def _read(
+        self,
+        name: str,
+        target: AbstractContextManager[Callable[[bytes], None]],
+        on_progress: ProgressCallback,
+    ) -> None:
         def query() -> int:
             self._check_mounted()
             return (self.path / name).stat().st_size
@@ -131,7 +143,7 @@ class Folder:
 
         def copy() -> None:
             done = 0
-            with (self.path / name).open("rb") as source, received(path) as write:
+            with (self.path / name).open("rb") as source, target as write:
                 for chunk in _chunks(source):
                     write(chunk)
                     done += len(chunk)

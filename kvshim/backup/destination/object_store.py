@@ -154,31 +154,36 @@ class ObjectStore:
         return await self._call(read)
 
     async def get_file(self, name: str, path: Path, on_progress: ProgressCallback) -> None:
-        """Download the file, resuming after failures as long as each attempt makes progress."""
         with received(path) as write:
-            done = failures = 0
-            while True:
-                answer = await self._get_from(name, done)
-                at, size = answer.range[0], answer.meta["size"]
-                pieces = answer.stream(min_chunk_size=_PIECE_BYTES)
-                try:
-                    while piece := await self._next(pieces, self._limits.part):
-                        new, at = bytes(piece)[done - at :], at + len(piece)
-                        if new:
-                            await asyncio.to_thread(write, new)
-                            done, failures = at, 0
-                            on_progress(done, size)
-                except DestinationError:
-                    if failures == _REPEATS:
-                        raise
-                else:
-                    if done == size:
-                        return
-                    if failures == _REPEATS:
-                        raise DestinationError(
-                            f"{self.id} sent only {done} bytes of a {size}-byte file"
-                        )
-                failures += 1
+            await self.stream(name, write, on_progress)
+
+    async def stream(
+        self, name: str, write: Callable[[bytes], None], on_progress: ProgressCallback
+    ) -> None:
+        """Download the file, resuming after failures as long as each attempt makes progress."""
+        done = failures = 0
+        while True:
+            answer = await self._get_from(name, done)
+            at, size = answer.range[0], answer.meta["size"]
+            pieces = answer.stream(min_chunk_size=_PIECE_BYTES)
+            try:
+                while piece := await self._next(pieces, self._limits.part):
+                    new, at = bytes(piece)[done - at :], at + len(piece)
+                    if new:
+                        await asyncio.to_thread(write, new)
+                        done, failures = at, 0
+                        on_progress(done, size)
+            except DestinationError:
+                if failures == _REPEATS:
+                    raise
+            else:
+                if done == size:
+                    return
+                if failures == _REPEATS:
+                    raise DestinationError(
+                        f"{self.id} sent only {done} bytes of a {size}-byte file"
+                    )
+            failures += 1
 
     async def _get_from(self, name: str, start: int) -> GetResult:
         """The file from offset `start`; the whole file if the range request fails."""

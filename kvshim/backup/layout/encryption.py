@@ -75,6 +75,7 @@ class AgeCipher:
             raise KeyFileError(
                 "invalid encryption key: copy the whole line that begins with AGE-SECRET-KEY-1"
             ) from None
+        self.key = key
         self._recipient = self._identity.to_public()
         self.name = hashlib.sha256(str(self._recipient).encode()).hexdigest()[:8]
 

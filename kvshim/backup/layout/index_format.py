@@ -27,7 +27,7 @@ from kvshim.store.backend.version_ids import first_id, last_id
 INDEX: Final = "index/"
 FORMAT: Final = 1
 
-BLOCK_BYTES = 4 << 20
+BLOCK_BYTES = 2 << 20
 """Before compression. One value costs the decompression of its block, a few milliseconds."""
 
 MODIFIED: Final = 0

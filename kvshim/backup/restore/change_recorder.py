@@ -33,7 +33,7 @@ class ChangeRecorder:
         self._writer.tick(time_ms, self._store.applied_index, self._store.revision)
 
     def after_file(self) -> None:
-        with self._store.read() as view:
+        with self._store.read_once() as view:  # without a commit for each file
             if not view.is_intact(self._revision):
                 raise StorageError(
                     "the replay stalled, and lost changes to a compaction: try again"

@@ -1,7 +1,7 @@
 """Builds a store from a full backup and the entries after it.
 
 Used by restores and verification. The calling thread is the store's only user; other threads
-download and decompress files meanwhile. A replay stops at a damaged or missing file, and its result
+download files meanwhile. A replay stops at a damaged or missing file, and its result
 says why.
 """
 
@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import os
 import shutil
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol, cast
@@ -25,6 +24,7 @@ from kvshim.backup.destination.destinations import (
     LostFile,
     ProgressCallback,
 )
+from kvshim.backup.destination.local_files import created
 from kvshim.backup.layout.catalog import FullBackup, Timeline
 from kvshim.backup.layout.changes import Changes, TimeMark, decode_changes
 from kvshim.backup.layout.encryption import Cipher, KeyFileError
@@ -144,23 +144,36 @@ async def fetch_full_backup(  # noqa: PLR0917
     return manifest
 
 
-class _Decompression:
-    """Unpacks a stream into a new file, and computes its size and SHA-256."""
+def unpacks_to(manifest: Manifest, packed: Path, cipher: Cipher | None) -> bool:
+    """Would `fetch_full_backup` accept this file? Writes nothing. Raises `OSError`."""
+    unpacking = _Decompression(None, manifest.size, lambda _: None)
+    try:
+        unpacking.run(packed, cipher)
+    except KeyFileError:
+        return False
+    return not _damage(unpacking, manifest)
 
-    def __init__(self, path: Path, bytes_max: int, on_progress: Callable[[int], None]) -> None:
+
+class _Decompression:
+    """Unpacks a stream into the new file `path`, if given, and computes its size and SHA-256."""
+
+    def __init__(
+        self, path: Path | None, bytes_max: int, on_progress: Callable[[int], None]
+    ) -> None:
         self._path = path
         self._bytes_max = bytes_max
         self._on_progress = on_progress
+        self._file: BinaryIO | None = None
         self.size = 0
         self.digest = hashlib.sha256()
         self.broken = ""
 
     def run(self, packed: Path, cipher: Cipher | None) -> None:
-        """Run on a thread. Raises `OSError`, and `KeyFileError` for a wrong key."""
+        """Blocks. Raises `OSError`, and `KeyFileError` for a wrong key."""
         from zstandard import ZstdDecompressor
 
-        descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with packed.open("rb") as source, os.fdopen(descriptor, "wb") as self._file:
+        output = nullcontext() if self._path is None else created(self._path)
+        with output as self._file, packed.open("rb") as source:
             self._inside = ZstdDecompressor().stream_writer(cast(BinaryIO, _WriteSink(self._keep)))
             target = cast(BinaryIO, _WriteSink(self._unpack))
             if cipher is None:
@@ -187,7 +200,8 @@ class _Decompression:
         if self.size > self._bytes_max:  # damaged data must not fill the disk
             return
         self.digest.update(data)
-        self._file.write(data)
+        if self._file is not None:
+            self._file.write(data)
         self._on_progress(self.size)
 
 
@@ -380,6 +394,6 @@ async def read_changes(
                 raise DamagedChanges(str(error)) from error
             await asyncio.sleep(OUTAGE_RETRY_SECONDS)
     try:
-        return await asyncio.to_thread(decode_changes, name, data, cipher)
+        return decode_changes(name, data, cipher)  # quicker than waking a thread
     except (DestinationError, KeyFileError) as error:
         raise DamagedChanges(f"{name.file}: {error}") from error

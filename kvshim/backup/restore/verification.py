@@ -22,7 +22,7 @@ from kvshim.backup.layout.spans import changes_kept_from, read_runs
 from kvshim.backup.restore.rebuild import fetch_full_backup, replay_changes
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
-from kvshim.store.backend.options import SCRATCH
+from kvshim.store.backend.options import SCRATCH_REPLAY
 from kvshim.store.mvcc.hashing import hash_all
 from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
@@ -117,7 +117,7 @@ class Verification:
             require_space(path.parent, size, instead=", or set TMPDIR to a different directory")
             on_progress = self._start_progress("Fetching the full backup")
             await fetch_full_backup(destination, timeline, backup, cipher, path, on_progress)
-            with opened_store(path, SCRATCH) as store:
+            with opened_store(path, SCRATCH_REPLAY) as store:
                 if damage := find_damage(store):
                     return VerificationResult(backup, problem=f"its store is damaged ({damage})")
                 if _hash(store) != manifest.content_hash:

@@ -14,7 +14,7 @@ from kvshim.backup.destination.destinations import (
 )
 from kvshim.backup.destination.folder import SECONDS_MAX
 from kvshim.backup.destination.opening import open_destination
-from kvshim.backup.layout.encryption import Cipher, KeyFileError, Keyring, read_key_file
+from kvshim.backup.layout.encryption import AgeCipher, Cipher, KeyFileError, Keyring, read_key_file
 from kvshim.backup.sending.host import BackupHost
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.config import BackupConfig
@@ -34,7 +34,7 @@ class ConfiguredDestination:
         self.shown = redacted_url(config.url)
         self.disk = DataDisk(config.url, host.log_path.parent)
         self.secrets: tuple[str, ...] = ()
-        self.ciphers: list[Cipher] = []
+        self.ciphers: list[AgeCipher] = []
         """The first one is used for new backups."""
         self.key_error = ""
         """Why the key file can no longer be read."""
@@ -89,7 +89,7 @@ class ConfiguredDestination:
             secrets, mode = await read_key_file(self._key_file)
             keys = Keyring(secrets)
             if keys.secrets != self.secrets:
-                ciphers: list[Cipher] = await asyncio.to_thread(
+                ciphers: list[AgeCipher] = await asyncio.to_thread(
                     list, keys.ciphers(self._host.cluster_id)
                 )
                 self.secrets, self.ciphers = keys.secrets, ciphers

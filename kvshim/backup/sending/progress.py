@@ -82,7 +82,7 @@ class SenderState:
         return Job(
             url=destination.url,
             destination_id=destination.id,
-            secrets=destination.secrets,
+            secrets=[cipher.key for cipher in destination.ciphers],  # deriving one takes 64 MiB
             cluster_id=self.host.cluster_id,
             founding=self.host.founding(),
             fork=None if self.history is None else self.history.fork,

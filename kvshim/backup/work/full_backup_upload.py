@@ -20,9 +20,9 @@ from kvshim.backup.layout.encryption import Cipher, cipher_for
 from kvshim.backup.layout.histories import History, group
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.names import MANIFEST, PIN, UPTIME, VERIFIED, TimelineName
-from kvshim.backup.restore.rebuild import fetch_full_backup, replay_changes
+from kvshim.backup.restore.rebuild import fetch_full_backup, replay_changes, unpacks_to
 from kvshim.backup.work.copier import SPARE_BYTES
-from kvshim.backup.work.index_upload import IndexUpload
+from kvshim.backup.work.index_upload import IndexUpload, index_bytes_max
 from kvshim.backup.work.job_reports import OnReport, Uploaded, Verified
 from kvshim.backup.work.jobs import UploadJob
 from kvshim.backup.work.retention import newest_uptime
@@ -32,7 +32,7 @@ from kvshim.base.types import KeyRange, Revision
 from kvshim.store.apply.members import founding_of
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
-from kvshim.store.backend.options import SCRATCH
+from kvshim.store.backend.options import SCRATCH, SCRATCH_REPLAY
 from kvshim.store.mvcc.hashing import HashRun, hash_all, hash_rest
 from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
@@ -63,6 +63,10 @@ class FullBackupUpload:
         self._stem = self._timeline.folder + job.name.stem
         self._path = Path(job.path)
         self._index: IndexUpload | None = None
+        self._damage = ""
+        """What the whole check has found in the local copy."""
+        self._packed_sha256 = ""
+        """Of the uploaded file, if that unpacks to the local copy."""
 
     async def run(self, report: OnReport) -> None:
         """Run all steps. Raises `KvshimError` and `OSError`."""
@@ -89,12 +93,16 @@ class FullBackupUpload:
         """
         path = self._path
         packed = path.with_name(path.name + ".packed")
+        with opened_store(path, SCRATCH) as store:
+            self._damage = find_damage(store)  # a damaged backup is still better than none
         manifest = _check_local_copy(path, self._job)
         try:
             _pack(path, packed, self._cipher)
             remove_database(path)
             name = self._job.name.file(encrypted=self._cipher is not None)
             await self._destination.put_file(self._timeline.folder + name, packed)
+            if unpacks_to(manifest, packed, self._cipher):
+                self._packed_sha256 = _sha256(packed)
         finally:
             packed.unlink(missing_ok=True)
         newest_ms = newest_uptime(await self._history())
@@ -108,15 +116,28 @@ class FullBackupUpload:
 
         The previous full backup plus all later changes must give the same content.
         """
+        if self._damage:
+            raise BackupMismatch(f"{self._job.name.stem} is damaged: {self._damage}")
         require_space(self._path.parent, 2 * sent.size, SPARE_BYTES)
         timeline, backup = await self._stored()
-        await self._compare(timeline, backup, sent)
+        if not await self._is_stored_as_sent(timeline, backup, sent):
+            await self._compare(timeline, backup, sent)
         before = timeline.full_backup_before(backup.index - 1)
         if before is not None:
             await self._compare(await self._wait_for_changes(timeline, before), before, sent)
         since = "" if before is None else before.name.stem
         record = json.dumps({"members_compared": sent.members_compared, "changes_since": since})
         await self._destination.put(self._stem + VERIFIED, record.encode() + b"\n")
+
+    async def _is_stored_as_sent(
+        self, timeline: Timeline, backup: FullBackup, sent: Manifest
+    ) -> bool:
+        """True if a download has the very bytes that `send` has checked. Needs no file."""
+        digest = hashlib.sha256()
+        name = timeline.folder + backup.name.file(encrypted=backup.encrypted)
+        await self._destination.stream(name, digest.update, lambda _done, _total: None)
+        stored = await manifest_of(self._destination, timeline, backup)
+        return stored == sent and digest.hexdigest() == self._packed_sha256
 
     async def _history(self) -> History:
         """The timelines of the job's history, plus the job's own, even if 0.2.0 created it."""
@@ -156,13 +177,13 @@ class FullBackupUpload:
         path, last = self._path, self._job.name.at.index
         what = backup.name.stem
         try:
-            fetched = await fetch_full_backup(
-                self._destination, timeline, backup, self._cipher, path
-            )
-            with opened_store(path, SCRATCH) as store:
+            await fetch_full_backup(self._destination, timeline, backup, self._cipher, path)
+            with opened_store(path, SCRATCH_REPLAY) as store:
                 if backup.index < last:
                     what += f" with the changes up to entry {last}"
-                    self._index = IndexUpload(store, backup, self._job.name.at)
+                    at = self._job.name.at
+                    limit = await index_bytes_max(self._destination, timeline, backup, at)
+                    self._index = IndexUpload(store, backup, at, limit)
                     replayed = await replay_changes(
                         self._destination,
                         timeline,
@@ -176,8 +197,6 @@ class FullBackupUpload:
                         raise BackupMismatch(f"{what} cannot be restored: {replayed.problem}")
                 if damage := find_damage(store):
                     raise BackupMismatch(f"{what} was damaged when read back: {damage}")
-                if backup.index == last and fetched.sha256 == sent.sha256:
-                    return  # these are the bytes that the content hash was made of
                 with store.read() as view:
                     if hash_all(view) != sent.content_hash:
                         raise BackupMismatch(f"{what} had different content when read back")

@@ -7,6 +7,7 @@ replay the changes.
 from __future__ import annotations
 
 import asyncio
+import io
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
@@ -32,11 +33,12 @@ UPLOAD_SECONDS_MAX: Final = 30.0
 class IndexUpload:
     """The `ReplayObserver` of a verification. Its methods raise no error."""
 
-    def __init__(self, store: Store, before: FullBackup, last: EntryName) -> None:
+    def __init__(self, store: Store, before: FullBackup, last: EntryName, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
         self._store = store
         self._first, self._last = before.index, last
         self._revisions = store.revision, store.revision
-        self._data = bytearray()
+        self._data = io.BytesIO()  # which gives up its content without a copy
         self._recorder: ChangeRecorder | None = ChangeRecorder(store, self._append)
 
     def at_moment(self, time_ms: int) -> None:
@@ -65,26 +67,16 @@ class IndexUpload:
         name = IndexName(self._first, self._last, *self._revisions, encrypted=cipher is not None)
         with suppress(Exception):
             async with asyncio.timeout(UPLOAD_SECONDS_MAX):
-                if await _is_marked(destination, timeline) and await self._fits(
-                    destination, timeline
-                ):
-                    data = bytes(self._data)
-                    self._data.clear()
+                if await _is_marked(destination, timeline):
+                    data = self._data.getvalue()
+                    self._data.close()
                     data = data if cipher is None else cipher.encrypt(data)
                     await destination.put(timeline.folder + name.file, data)
 
-    async def _fits(self, destination: Destination, timeline: Timeline) -> bool:
-        """Indexes at most double the space that the changes take."""
-        if len(self._data) <= SMALL_BYTES:
-            return True
-        first, end = f"{self._first + 1:020}", f"{self._last.index + 1:020}"
-        files = await destination.files(timeline.folder + CHANGES, first, end)
-        return len(self._data) <= sum(file.size for file in files)
-
     def _append(self, data: bytes) -> None:
-        if len(self._data) + len(data) > BYTES_MAX:
+        if self._data.tell() + len(data) > self._bytes_max:
             raise OverflowError
-        self._data += data
+        self._data.write(data)
 
     @contextmanager
     def _giving_up(self) -> Iterator[None]:
@@ -94,7 +86,20 @@ class IndexUpload:
             assert self._recorder is not None
             self._recorder.release()
             self._recorder = None
-            self._data.clear()
+            self._data.close()
+
+
+async def index_bytes_max(
+    destination: Destination, timeline: Timeline, before: FullBackup, last: EntryName
+) -> int:
+    """The limit for an index, which at most doubles the space that its changes take."""
+    first, end = f"{before.index + 1:020}", f"{last.index + 1:020}"
+    size = 0
+    with suppress(Exception):
+        async with asyncio.timeout(UPLOAD_SECONDS_MAX):
+            files = await destination.files(timeline.folder + CHANGES, first, end)
+            size = sum(file.size for file in files)
+    return min(BYTES_MAX, max(SMALL_BYTES, size))
 
 
 async def _is_marked(destination: Destination, timeline: Timeline) -> bool:

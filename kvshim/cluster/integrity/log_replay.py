@@ -41,3 +41,4 @@ def replay_log(path: Path, log_path: Path, committed: int) -> SnapshotMeta:
             if not part.entries:
                 raise StorageError(f"the raft log ends before entry {committed}")
             replay.apply(part.entries)
+            replay.limit_growth()

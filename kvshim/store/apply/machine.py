@@ -293,6 +293,10 @@ class ApplyMachine:
         more_upkeep = work is not None and self._run_work(work)
         return more_upkeep or bool(self._queue) or self._installation is not None
 
+    def apply_now(self, entries: Sequence[Entry]) -> bool:
+        """Apply one batch on this thread, without upkeep. False if damage holds applying."""
+        return self._try_batch(entries, None)
+
     def _run_work(self, work: list[Entry] | _Installation) -> bool:
         if isinstance(work, _Installation):
             self._install_generation(work)
@@ -301,7 +305,7 @@ class ApplyMachine:
 
     def _apply_and_upkeep(self, entries: list[Entry]) -> bool:
         """Apply the entries, if any, and run the store's upkeep. True if more upkeep is waiting."""
-        if entries and not self._try_batch(entries, None):
+        if entries and not self.apply_now(entries):
             return True
         try:
             return self._store.run_upkeep()

@@ -10,12 +10,14 @@ from dataclasses import replace
 from typing import Final, NoReturn
 
 from kvshim.store.apply.hooks import offline_hooks
-from kvshim.store.apply.machine import BATCH_ENTRIES_MAX, ApplyMachine
+from kvshim.store.apply.machine import ApplyMachine
+from kvshim.store.apply.short_commands import ENTRIES_MAX
 from kvshim.store.mvcc.store import Store
 from raft.interface import Entry
 
-GROWTH_BYTES_MIN: Final = 64 << 20
-"""A store may double, or grow by this much, before a replay finishes its compactions."""
+GROWTH_BYTES_MIN: Final = 4 << 20
+GROWTH_SHARE: Final = 1 / 16
+"""A store may grow by the larger of these before a replay carries out its compactions."""
 
 
 class Replay:
@@ -36,25 +38,22 @@ class Replay:
         missing = [entry for entry in entries if entry.index > self._store.applied_index]
         done = 0
         while done < len(missing):
-            batch = BATCH_ENTRIES_MAX
+            batch = ENTRIES_MAX  # short batches share a transaction, and fetch their keys together
             if revision_max is not None:  # an entry raises the revision by one at most
                 batch = min(batch, revision_max - self._store.revision)
                 if batch <= 0:
                     return True
-            entries = missing[done : done + batch]
-            self._machine.apply(entries)
+            self._machine.apply_now(missing[done : done + batch])
             done += batch
-            while self._store.applied_index < entries[-1].index:
-                self._machine.run_once()
         return revision_max is not None and self._store.revision >= revision_max
 
     def limit_growth(self) -> None:
         """Finish physical compaction if the store has grown a lot. Raises `KvshimError`.
 
-        `apply` does not wait for compactions, because each one reads the whole store.
+        `apply` removes no versions, because each compaction reads the whole store.
         """
         backend, before = self._store.backend, self._compacted_bytes
-        if backend.bytes_in_use > before + max(before, GROWTH_BYTES_MIN):
+        if backend.bytes_in_use > before + max(int(before * GROWTH_SHARE), GROWTH_BYTES_MIN):
             while self._machine.run_once():
                 pass
             self._compacted_bytes = backend.bytes_in_use

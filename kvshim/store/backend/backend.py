@@ -61,6 +61,8 @@ class Backend:
         self._wal_path = path.with_name(path.name + "-wal")
         self._readers = ReaderPool(self._open_reader, options.reader_connections)
         self._short_readers = ShortReaders(self._open_reader)
+        if not options.has_journal:  # leaving WAL mode takes the only connection
+            writer.run("PRAGMA synchronous = OFF; PRAGMA journal_mode = OFF")
         checkpoint_session = open_writer(path, options.vfs, options.page_cache_bytes)
         self._checkpoint_session = checkpoint_session
         if not options.is_durable:

@@ -19,6 +19,7 @@ class BackendOptions:
     page_cache_bytes: int = 4 << 20
     vfs: str | None = None
     is_durable: bool = True
+    has_journal: bool = True
 
     commit_seconds: float = COMMIT_SECONDS
     """How long a transaction may stay open: `--backend-batch-interval`."""
@@ -35,5 +36,12 @@ class BackendOptions:
         return self.commit_seconds > COMMIT_SECONDS
 
 
-SCRATCH: Final = BackendOptions(is_durable=False)
+SCRATCH: Final = BackendOptions(is_durable=False, page_cache_bytes=1 << 20)
 """For a store that is deleted after use. It is never synced, so it need not reach the disk."""
+
+SCRATCH_REPLAY: Final = BackendOptions(
+    is_durable=False, has_journal=False, page_cache_bytes=2 << 20
+)
+"""The same without a WAL, so that a page is written once. Opening changes the file's header, no
+read may overlap a write, and a batch that fails leaves the file unusable.
+"""

@@ -10,13 +10,16 @@ from unittest import mock
 
 import apsw
 import pytest
+import zstandard
 
 from kvshim.backup.layout.names import VERIFIED
+from kvshim.backup.restore.rebuild import DamagedBackup
 from kvshim.backup.work import full_backup_upload
 from kvshim.backup.work.full_backup_upload import BackupMismatch, FullBackupUpload
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply import replay
+from kvshim.store.mvcc.store import Store
 from kvshim.store.mvcc.view import ReadView
 from tests.backup.work.support import ignore, job_for, source
 from tests.store.exchange.support import change
@@ -97,6 +100,50 @@ async def test_replayed_copy_does_not_grow_with_the_changes(
     )
     await upload.run(ignore)
     assert sizes[-1] < 600_000
+
+
+async def test_verification_writes_one_store_and_no_wal_in_few_commits(
+    source: Source, tmp_path: Path
+) -> None:
+    source.apply([Command(put=rpc_pb2.PutRequest(key=b"k", value=b"v"))] * 200)
+    files = await source.send(entries_max=2)
+    upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)
+    sent, _ = await upload.send()
+    stores: list[tuple[int, int]] = []
+
+    def note(store: Store) -> None:
+        commits = int.from_bytes(store.backend.path.read_bytes()[24:28])  # SQLite's change counter
+        stores.append((store.backend.sizes().wal_bytes, commits))
+
+    with mock.patch.object(full_backup_upload, "find_damage", note):
+        await upload.verify(sent)
+    ((wal_bytes, commits),) = stores
+    assert wal_bytes == 0
+    assert commits < len(files) / 2
+
+
+async def test_backup_that_changed_in_the_destination_is_not_verified(
+    source: Source, tmp_path: Path
+) -> None:
+    job = job_for(source, tmp_path / "copy.db")
+    upload = FullBackupUpload(job, source.place, time.monotonic)
+    sent, _ = await upload.send()
+    name = source.folder + job.name.file(encrypted=False)
+    await source.place.put(name, zstandard.compress(bytes(sent.size)))
+    with pytest.raises(DamagedBackup):
+        await upload.verify(sent)
+    assert not any((tmp_path / "place").rglob(f"*{VERIFIED}"))
+
+
+async def test_backup_that_was_packed_wrongly_is_not_verified(
+    source: Source, tmp_path: Path
+) -> None:
+    def pack(path: Path, packed: Path, _cipher: None) -> None:
+        packed.write_bytes(zstandard.compress(path.read_bytes()[::-1]))
+
+    upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)
+    with mock.patch.object(full_backup_upload, "_pack", pack), pytest.raises(DamagedBackup):
+        await upload.run(ignore)
 
 
 async def test_damage_that_no_hash_covers_is_found(source: Source, tmp_path: Path) -> None:

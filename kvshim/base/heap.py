@@ -1,0 +1,30 @@
+"""Options of the C library's heap. Where it has none, they are ignored."""
+
+from __future__ import annotations
+
+import ctypes
+
+_M_TRIM_THRESHOLD = -1  # malloc.h
+_M_MMAP_THRESHOLD = -3
+_M_ARENA_MAX = -8
+
+
+def share_one_heap() -> None:
+    """Make all threads use one heap. Call it before they start: glibc would give each its own.
+
+    Those heaps fill slowly, as each thread meets its largest request, and never shrink. Threads
+    that wait for the interpreter's lock gain little from them.
+    """
+    _set_malloc_option(_M_ARENA_MAX, 1)
+
+
+def return_large_blocks(size: int) -> None:
+    """Return freed blocks of at least `size` bytes to the system."""
+    _set_malloc_option(_M_MMAP_THRESHOLD, size)
+    _set_malloc_option(_M_TRIM_THRESHOLD, size)
+
+
+def _set_malloc_option(option: int, value: int) -> None:
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None:  # not every C library has it
+        mallopt(option, value)
