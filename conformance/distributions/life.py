@@ -90,7 +90,7 @@ class _Life:
 
     def passes_checks(self, step: str) -> None:
         self.works(step)
-        self.members[0].run(block("package-check"))
+        self._wait_for_voters()
         for machine in self.members:
             check(machine)
 
@@ -124,9 +124,8 @@ class _Life:
     def restore(self) -> None:
         for machine in self.members:
             self.page.stop(machine)
-        self.members[0].run("kvshim backup now")
-        voter = self._sender()
-        others = [machine for machine in self.members if machine is not voter]
+        *others, voter = self.members
+        voter.run("kvshim backup now")
         for machine in (*others, voter):
             machine.run(block("service-set-aside"))
         advice = voter.run(f"kvshim restore --from {BACKUPS} --data-dir /var/lib/kvshim")
@@ -134,13 +133,12 @@ class _Life:
         voter.run(*_printed("install-service", advice))
         for machine, join in zip(others, _printed("join", advice), strict=True):
             machine.run(join)
+        self._wait_for_voters()
         self.page.reconnect(voter, others)
 
-    def _sender(self) -> Machine:
-        status = json.loads(self.members[0].run("kvshim status -o json"))
-        [sender] = (report["member_id"] for report in status["backups"] if report["sends"])
-        [name] = (member["name"] for member in status["members"] if member["id"] == sender)
-        return next(machine for machine in self.members if machine.name == name)
+    def _wait_for_voters(self) -> None:
+        self.members[0].run("until kvshim status -o json | grep 'reached.: 3'; do sleep 2; done")
+        self.members[0].run(block("package-check"))
 
 
 def _printed(command: str, output: str) -> list[str]:

@@ -75,7 +75,7 @@ def added_node_lines(data_dir: Path) -> Iterator[str]:
 def removed_node_lines(data_dir: Path) -> Iterator[str]:
     """What remains of a removed member. Its Node may have another name."""
     if (found := _served_by(data_dir)) is not None:
-        yield f"{found.name} on that machine now has no datastore. If it still runs, stop it:"
+        yield f"That member's {found.name} now has no datastore. On the removed machine, run:"
         yield f"  systemctl disable --now {found.unit} kvshim"
         yield f"If it has a Node, delete that on a remaining machine ({found.page}):"
         yield f"  {shell(*found.kubectl)} delete node NAME"
