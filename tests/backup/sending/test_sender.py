@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from kvshim.backup.layout import catalog
-from kvshim.backup.layout.encryption import KeyFileError, Keyring, read_secrets
+from kvshim.backup.layout.encryption import AgeCipher, KeyFileError, Keyring, read_secrets
 from kvshim.backup.layout.names import TimelineName
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.sending import full_backups, sender
@@ -162,6 +162,8 @@ async def test_sender_begins_a_timeline_for_another_key(pair, tmp_path):
     plain, first, second = await pair.timelines()
     assert not plain.key
     assert len({first.key, second.key}) == 2
+    (derived,) = pair.member.sender.progress.job().secrets
+    assert AgeCipher(derived).name == second.key, "a job need not derive the key again"
     with pytest.raises(KeyFileError, match=pattern(wording("restore.wrong_key", key=second.key))):
         await plan_restore(pair.source.place, RestorePoint(), sealed_with[0])
     plan = await plan_restore(pair.source.place, RestorePoint(), sealed_with[1])
