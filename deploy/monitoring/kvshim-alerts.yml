@@ -90,6 +90,12 @@ groups:
         annotations:
           summary: "The certificate of client {{ $labels.name }} of {{ $labels.job }} expires in {{ $value | humanizeDuration }}"
           description: "Renew the certificate and restart the client. See docs/status.md#client-certificates."
+      - alert: KvshimResourceRefused
+        expr: max by (job, resource) (max_over_time(kvshim_quota_resource_refused[5m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has reached its quota, and refuses new {{ $labels.resource }}"
+          description: "Run `kvshim status` to see who writes them, and how to free the space."
       - alert: KvshimWalPinned
         expr: kvshim_wal_pinned_seconds > 300
         labels: {severity: warning}

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Annotated, Final, TypeAlias
 
+from kvshim.admin.space import SpaceReport
 from kvshim.base.json_values import HEX, INLINE, OMIT_NONE, Key
 from kvshim.config.role_numbers import RoleNumbers
 
@@ -172,6 +173,7 @@ class MemberView:
     db_bytes_in_use: int
     quota_bytes: Annotated[int | None, OMIT_NONE] = None
     """0 if there is no quota."""
+    space: Annotated[SpaceReport | None, OMIT_NONE] = None
     disk_free_bytes: int | None = None
     disk_bytes: int | None = None
     alarms: Annotated[Sequence[Alarm] | None, OMIT_NONE] = None
@@ -238,6 +240,7 @@ class EndpointStatus:
     db_bytes: int
     db_bytes_in_use: int
     quota_bytes: int
+    space: Annotated[SpaceReport | None, OMIT_NONE] = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

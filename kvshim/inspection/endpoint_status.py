@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from kvshim.admin.space import SpaceReport
 from kvshim.admin.status import (
     FRONT_END,
     NOT_COUNTED,
@@ -25,6 +26,7 @@ from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.cluster.operator.diagnosis import requests_stalled
 from kvshim.cluster.operator.member_causes import not_storing
 from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
+from kvshim.cluster.upkeep.reserve_rules import reserve_bytes
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.transport.grpcio_environment import prepare
 
@@ -149,7 +151,9 @@ def _host_port(url: str) -> str:
 
 
 def _endpoint(answer: EndpointAnswer, names: Mapping[int, str]) -> EndpointStatus:
-    status = answer.status
+    status, space = answer.status, None
+    if answer.has_reserve:
+        space = SpaceReport(reserve_bytes=reserve_bytes(status.dbSizeQuota))
     return EndpointStatus(
         endpoint=answer.endpoint,
         error=answer.error,
@@ -159,6 +163,7 @@ def _endpoint(answer: EndpointAnswer, names: Mapping[int, str]) -> EndpointStatu
         db_bytes=status.dbSize,
         db_bytes_in_use=status.dbSizeInUse,
         quota_bytes=max(0, status.dbSizeQuota),
+        space=space,
     )
 
 

@@ -43,6 +43,7 @@ from kvshim.cluster.operator.admin_socket import AdminServer
 from kvshim.cluster.operator.client_expiry import ClientExpiry
 from kvshim.cluster.operator.component import Operator
 from kvshim.cluster.operator.pair_watch import PairWatch
+from kvshim.cluster.operator.space_watch import SpaceWatch
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.cluster.proposals.own_proposals import OwnProposals
 from kvshim.cluster.proposals.proposer import Proposer
@@ -143,6 +144,7 @@ class Components:
             self.membership,
             self.tie_breaker,
             self.operator.pair,
+            self.operator.space,
             self.joining,
             self.upkeep,
             self.backups,
@@ -473,6 +475,7 @@ def _assemble(core: _Core) -> Components:
         outage,
         backups,
         pair=PairWatch(context, tie_breaker),
+        space=SpaceWatch(config, store, core.reserve.state),
         disk_times=partial(_disk_times, core),
         reporters=(
             move.causes,

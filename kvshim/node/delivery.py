@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from threading import get_ident
 
+from kvshim.admin.space import SpaceReport
 from kvshim.base.types import Revision
 from kvshim.cluster.leases.lessor import Lessor
 from kvshim.cluster.membership.cluster_version import ClusterVersion
@@ -100,7 +101,7 @@ class OutcomeDispatcher:
 
     def _report(self, changes: Sequence[AlarmChanged], revision: Revision) -> None:
         """Log changed alarms, each raised one with its remedy."""
-        members = self.members.members
+        members, reserve = self.members.members, self.quota.reserve
         for change in changes:
             is_own = change.member == self.members.own_id
             name = next((m.name for m in members if m.id == change.member), "")
@@ -110,6 +111,7 @@ class OutcomeDispatcher:
                 change.member,
                 revision,
                 alone=len(members) == 1,
+                space=SpaceReport(reserve_bytes=reserve.state().reserve_bytes if reserve else 0),
                 disk=self.disk.usage if is_own and self.members.is_indispensable else None,
             )
             self.reports.alarm_changed(change, cause.advice)

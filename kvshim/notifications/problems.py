@@ -8,6 +8,7 @@ from typing import Final
 
 from kvshim.admin.status import Cause, NodeStatus, Severity
 from kvshim.cluster.operator.backup_causes import is_backup_outage
+from kvshim.cluster.operator.space_causes import FILLING, QUOTA_FORECAST
 from kvshim.notifications.unclean_starts import UNCLEAN_STARTS
 
 _FOLLOW_FAILED_BACKUPS: Final = ("backup-behind", "backup-failing", "backup-not-deleted")
@@ -28,6 +29,10 @@ class Observation:
             map(is_backup_outage, self.problems.values())
         ):
             return False
+        if problem.code in FILLING:
+            worse = FILLING[FILLING.index(problem.code) + 1 :]
+            if any(cause.code in worse for cause in self.problems.values()):
+                return False
         return self.has_quorum and problem.member_id not in self.unreachable
 
 
@@ -63,5 +68,5 @@ def _causes(status: NodeStatus) -> Iterator[Cause]:
             for member in missing:
                 text = f"{member.name or f'{member.id:x}'} is unreachable, and {cause.text}"
                 yield replace(cause, code="not-reached", text=text, member_id=member.id)
-        elif cause.severity is not Severity.INFO:
+        elif cause.severity is not Severity.INFO or cause.code == QUOTA_FORECAST:
             yield cause

@@ -1,11 +1,11 @@
-"""The diagnosis of alarms, and of stores and disks that are about to raise one. Pure."""
+"""The diagnosis of alarms. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Final
 
+from kvshim.admin.space import SpaceReport
 from kvshim.admin.status import Cause, Severity
 from kvshim.cluster.operator.cluster_facts import (
     ClusterFacts,
@@ -13,22 +13,22 @@ from kvshim.cluster.operator.cluster_facts import (
     Quorum,
     member_argument,
 )
+from kvshim.cluster.operator.space_causes import full_disk, full_quota, space_of
 from kvshim.cluster.upkeep.alarms import alarm_name
-from kvshim.cluster.upkeep.disk_space import is_critical, is_nearly_full
+from kvshim.cluster.upkeep.disk_space import is_critical
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
-
-QUOTA_WARN_SHARE: Final = 0.8
-"""Warn once this share of the quota is in use."""
-
-_STILL_SERVED: Final = "only reads, deletes and compactions are allowed"
 
 
 def alarm_causes(facts: ClusterFacts) -> Iterator[Cause]:
     members = {member.id: member for member in facts.members}
-    disks = {store.member_id: store.disk for store in facts.stores if not store.is_full}
-    if Quorum.of(facts.members).voters > 1:
-        disks = {}  # only a sole voter raises the alarm for its disk
+    # Only a sole voter, or a member in its reserve, raises the alarm for its disk.
+    is_sole = Quorum.of(facts.members).voters <= 1
+    disks = {
+        store.member_id: store.disk
+        for store in facts.stores
+        if not store.is_full and (is_sole or store.space.disk_is_low)
+    }
     for member_id, alarm in facts.alarms:
         member, disk = members.get(member_id), disks.get(member_id)
         name = member.display_name if member is not None else f"{member_id:x}"
@@ -46,7 +46,10 @@ def alarm_causes(facts: ClusterFacts) -> Iterator[Cause]:
             yield Cause("alarm-left", Severity.CRITICAL, text, advice, member_id)
         else:
             alone = sum(not each.is_spare for each in facts.members) == 1
-            yield alarm_cause(alarm, name, member_id, facts.revision, alone=alone, disk=disk)
+            space = space_of(facts, member_id)
+            yield alarm_cause(
+                alarm, name, member_id, facts.revision, alone=alone, space=space, disk=disk
+            )
 
 
 def alarm_cause(
@@ -56,15 +59,16 @@ def alarm_cause(
     revision: int,
     *,
     alone: bool,
+    space: SpaceReport,
     disk: DiskUsage | None = None,
 ) -> Cause:
     """The cause for an alarm, given by etcd's number. `alone`: no other member has a store to
     repair it from. `disk` is a sole voter's, if it is known."""
     match alarm:
         case rpc_pb2.NOSPACE if disk is not None and is_critical(disk):
-            return _full_disk(member, member_id, disk)
+            return full_disk(member, member_id, disk)
         case rpc_pb2.NOSPACE:
-            return _full_quota(member, member_id, revision)
+            return full_quota(member, member_id, revision, space)
         case rpc_pb2.CORRUPT:
             return _corrupt(member, member_id, alone=alone)
         case _:
@@ -72,30 +76,6 @@ def alarm_cause(
             return Cause(
                 "alarm", Severity.WARNING, text, "run `etcdctl alarm disarm` to clear it", member_id
             )
-
-
-def _full_quota(member: str, member_id: int, revision: int) -> Cause:
-    """A store has reached its quota, which raises the alarm NOSPACE."""
-    return Cause(
-        "nospace",
-        Severity.CRITICAL,
-        f"NOSPACE: the store of {member} has reached its quota, and {_STILL_SERVED}",
-        f"{_compact_advice(revision)}; the alarm clears automatically once 10% of the quota is "
-        "free. If that is not enough, find large keys with `kvshim du`, delete them and compact "
-        "again, or raise --quota-backend-bytes",
-        member_id,
-    )
-
-
-def _full_disk(member: str, member_id: int, disk: DiskUsage) -> Cause:
-    text = f"NOSPACE: the disk of {member} has {disk.free >> 20} MiB left, and {_STILL_SERVED}"
-    advice = "free up space on that disk; the alarm then clears automatically"
-    return Cause("nospace", Severity.CRITICAL, text, advice, member_id)
-
-
-def _compact_advice(revision: int) -> str:
-    """Advice: the command that drops all old versions of keys."""
-    return f"run `etcdctl compact {revision or '<revision>'}` to discard old revisions"
 
 
 def _corrupt(member: str, member_id: int, *, alone: bool) -> Cause:
@@ -135,29 +115,3 @@ def _corrupt_unrepairable(member: MemberFacts) -> Cause:
             "`etcdctl alarm disarm` if the alarm stays"
         )
     return replace(cause, advice=advice)
-
-
-def store_causes(facts: ClusterFacts) -> Iterator[Cause]:
-    has_alarm = any(alarm == rpc_pb2.NOSPACE for _, alarm in facts.alarms)
-    for store in facts.stores:
-        if not has_alarm and store.is_full:
-            yield _full_quota(store.member, store.member_id, facts.revision)
-        elif not has_alarm and 0 < store.quota * QUOTA_WARN_SHARE <= store.in_use:
-            text = (
-                f"the store of {store.member} uses {store.in_use * 100 // store.quota}% of its "
-                f"{store.quota >> 20} MiB quota; writes are rejected at 100%"
-            )
-            advice = (
-                f"{_compact_advice(facts.revision)}, or raise --quota-backend-bytes; `kvshim du` "
-                "shows what takes the space"
-            )
-            yield Cause("quota-near", Severity.WARNING, text, advice, store.member_id)
-        if not has_alarm and store.disk is not None and is_nearly_full(store.disk):
-            left = store.disk.free >> 20
-            text = (
-                f"the disk of {store.member} has only {left} MiB left, and the member will exit if "
-                "it fills up"
-            )
-            yield Cause(
-                "disk-near", Severity.WARNING, text, "free up space on that disk", store.member_id
-            )

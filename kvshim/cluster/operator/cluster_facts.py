@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Self
 
+from kvshim.admin.space import SpaceReport
 from kvshim.admin.status import PairMode
 from kvshim.base.text import printable, shell
 from kvshim.cluster.tie_breaker.reports import PairState
@@ -14,6 +15,9 @@ from kvshim.store.backend.disk_reserve import DiskUsage
 
 LAG_ENTRIES_MAX: Final = 5_000
 """A voter that lags more than this cannot immediately replace a lost voter in the quorum."""
+
+QUOTA_WARN_SHARE: Final = 0.8
+"""Warn once this share of the quota is in use."""
 
 SLOW_WRITE_SECONDS: Final = 0.1
 """A disk whose writes usually take this long is named in the status and the log."""
@@ -68,11 +72,12 @@ class StoreFacts:
     quota: int
     """0 or less: there is no quota."""
     disk: DiskUsage | None = None
+    space: SpaceReport = field(default_factory=SpaceReport)
 
     @property
     def is_full(self) -> bool:
-        """True if the store has reached its quota."""
-        return 0 < self.quota <= self.in_use
+        """True if the store has used up its quota, and any reserve."""
+        return self.quota > 0 and self.in_use >= self.quota + self.space.reserve_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,6 +185,11 @@ class Quorum:
     def failures_tolerated(self) -> int:
         """A lower bound on how many more voters can fail without losing quorum."""
         return 0 if self.is_alone else max(0, self.in_sync - self.majority)
+
+
+def is_near_quota(in_use: int, quota: int) -> bool:
+    """True if the operator has to be warned about a store."""
+    return 0 < quota * QUOTA_WARN_SHARE <= in_use
 
 
 def member_argument(name: str, member_id: int) -> str:

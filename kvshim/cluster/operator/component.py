@@ -23,6 +23,7 @@ from kvshim.cluster.operator.newcomers import Newcomers
 from kvshim.cluster.operator.outage import Outage
 from kvshim.cluster.operator.pair_watch import PairWatch
 from kvshim.cluster.operator.self_check import SelfCheck
+from kvshim.cluster.operator.space_watch import SpaceWatch
 from kvshim.cluster.operator.status import ClusterStatus, Reporter
 from kvshim.cluster.operator.survey import ClusterSurvey
 from kvshim.pb.kvshim.member_pb2 import DiskTimes
@@ -56,6 +57,7 @@ class Operator:
         backups: BackupReports,
         *,
         pair: PairWatch,
+        space: SpaceWatch,
         disk_times: Callable[[], DiskTimes],
         reporters: Iterable[Reporter],
     ) -> None:
@@ -66,6 +68,7 @@ class Operator:
         self._context = context
         self._peers = peers
         self.pair = pair
+        self.space = space
         newcomers = Newcomers(context.registry.members, time.monotonic)
         context.registry.listeners.append(newcomers.update)
         reporters = (
@@ -89,6 +92,7 @@ class Operator:
             backups.reports,
             survey=ClusterSurvey(context, peers, disk_times),
             pair=pair,
+            space=space,
         )
         peers.calls.answer(STATUS, self.status.handle)
         LeaderChangeLog(context.leadership, context.logger, self.status.leaderless)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from kvshim.admin.status import Cause, PairMode, Severity
-from kvshim.cluster.operator.alarm_causes import alarm_causes, store_causes
+from kvshim.cluster.operator.alarm_causes import alarm_causes
 from kvshim.cluster.operator.cluster_facts import (
     LAG_ENTRIES_MAX,
     ClusterFacts,
@@ -27,6 +27,7 @@ from kvshim.cluster.operator.leader_causes import (
 from kvshim.cluster.operator.link_causes import HELD_UP, LINK_CODES, with_link_advice
 from kvshim.cluster.operator.member_causes import CRASH_LOOP, NODE_WAITS, REFUSES_LEADER
 from kvshim.cluster.operator.pair_causes import one_copy, tie_breaker_causes, why_no_leader
+from kvshim.cluster.operator.space_causes import store_causes
 from kvshim.cluster.operator.tls_causes import tls_causes
 
 ONE_WAY: Final = "one-way"

@@ -49,6 +49,7 @@ from kvshim.cluster.operator.member_causes import (
     not_storing,
 )
 from kvshim.cluster.operator.pair_watch import REUSE_SECONDS, PairWatch
+from kvshim.cluster.operator.space_watch import SpaceWatch
 from kvshim.cluster.operator.status_values import (
     alarm_values,
     reaches_majority,
@@ -132,6 +133,7 @@ class ClusterStatus:
         *,
         survey: ClusterSurvey,
         pair: PairWatch,
+        space: SpaceWatch,
     ) -> None:
         """`backups` returns the reports of the members that run with --backup-to; only the leader
         has them.
@@ -143,6 +145,7 @@ class ClusterStatus:
         self._backups = backups
         self._survey = survey
         self._pair = pair
+        self._space = space
         self._on_front_ends = bool(context.config.datastore_endpoint)
         self._has_own_ca = Pki.of(context.data_dir).exists()
         self._now = asyncio.get_running_loop().time
@@ -152,8 +155,11 @@ class ClusterStatus:
         deadline, survey = self._now() + TOTAL_SECONDS_MAX, self._survey
         disks = await survey.disks()
         age_seconds_max = REUSE_SECONDS if request.reuses_check else 0.0
-        probe, clocks, pair = await asyncio.gather(
-            self._probe(disks), survey.clocks(), self._pair.survey(age_seconds_max)
+        probe, clocks, pair, _ = await asyncio.gather(
+            self._probe(disks),
+            survey.clocks(),
+            self._pair.survey(age_seconds_max),
+            self._space.prepare(request),
         )
         leaders = self._view() if probe.leaders is None else probe.leaders.view
         unheard = {m.id for m in leaders.members if m.reached} - probe.answers.keys()
@@ -386,6 +392,7 @@ class ClusterStatus:
             quota_bytes=0
             if self._membership.dataless.forwards  # its store is no longer used
             else max(0, self._context.config.quota_backend_bytes),
+            space=None if self._membership.dataless.forwards else self._space.report(),
             disk_free_bytes=usage.free if usage is not None else None,
             disk_bytes=usage.total if usage is not None else None,
             alarms=alarm_values(self._membership.alarms()),

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
+from kvshim.admin.space import SpaceReport
 from kvshim.admin.status import (
     FRONT_END,
     Alarm,
@@ -163,7 +164,8 @@ def _store(store: MemberView | EndpointStatus) -> StoreFacts | None:
     if isinstance(store, MemberView) and store.disk_free_bytes is not None:
         disk = DiskUsage(store.disk_free_bytes, store.disk_bytes or 0)
     name = store.name or f"{store.member_id:x}"
-    return StoreFacts(store.member_id, name, store.db_bytes_in_use, store.quota_bytes, disk)
+    space = store.space or SpaceReport()
+    return StoreFacts(store.member_id, name, store.db_bytes_in_use, store.quota_bytes, disk, space)
 
 
 def _alarm_number(name: str) -> int:

@@ -131,6 +131,9 @@ class FakeMember:
             backups=tuple,
             survey=FakeSurvey(context, peers, self),
             pair=PairWatch(context, cast(Any, self.tie_breaker)),
+            space=cast(
+                Any, SimpleNamespace(prepare=lambda _: asyncio.sleep(0), report=lambda: None)
+            ),
         )
 
     def _context(self, registry: MemberRegistry) -> MemberContext:

@@ -54,10 +54,11 @@ def test_status_advice_for_a_full_store_works(node: Datastore) -> None:
 
         here = run("status", "--check", *data_of(node), code=3).stdout
         elsewhere = run("status", "--check", "--endpoints", node.target, code=3).stdout
-        assert here == elsewhere
+        assert says(elsewhere, wording("diagnosis.quota_reached", member="story"))
         assert says(here, wording("diagnosis.quota_reached", member="story"))
         advised = re.search(r"etcdctl compact (\d+)", here)
         assert advised is not None
+        assert advised[0] in elsewhere
         raised = [
             line for line in node.log.read_text().splitlines() if LogEvent.ALARM_RAISED in line
         ]

@@ -88,3 +88,12 @@ tests:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 5h
         exp_samples: [{labels: '{alertname="KvshimBackupsUnproved"}', value: 1}]
+  - name: a resource that each compaction admits for a moment
+    interval: 1m
+    input_series:
+      - {series: 'kvshim_quota_resource_refused{job="etcd",instance="a",resource="pods"}', values: '1x8 stale'}
+      - {series: 'kvshim_quota_resource_refused{job="etcd",instance="a",resource="events"}', values: '1 stale'}
+    promql_expr_test:
+      - expr: 'count by (alertname, resource) (ALERTS{alertstate="firing"})'
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="KvshimResourceRefused",resource="pods"}', value: 1}]

@@ -73,6 +73,8 @@ class EndpointAnswer:
     alarms: Sequence[rpc_pb2.AlarmMember]
     reads: bool
     writes: bool
+    has_reserve: bool = False
+    """True if the store is above its quota, and Kubernetes uses it."""
 
     @property
     def cluster_id(self) -> int:
@@ -126,6 +128,12 @@ class Endpoints:
         listed = self._call(
             reading, "Maintenance/Alarm", request, rpc_pb2.AlarmResponse, WRITE_SECONDS_MAX
         )
+        above_quota = [
+            each
+            for each in reading
+            if (reply := _answered(status, each)) and 0 < reply.dbSizeQuota <= reply.dbSizeInUse
+        ]
+        with_reserve = self._used_by_kubernetes(above_quota)
         return [
             EndpointAnswer(
                 endpoint=each,
@@ -135,9 +143,18 @@ class Endpoints:
                 alarms=(_answered(listed, each) or rpc_pb2.AlarmResponse()).alarms,
                 reads=each in reading,
                 writes=each in reading and _is_written(listed[each]),
+                has_reserve=each in with_reserve,
             )
             for each in named
         ]
+
+    def _used_by_kubernetes(self, endpoints: Sequence[str]) -> set[str]:
+        used: set[str] = set()
+        for key, end in ((b"/registry/", b"/registry0"), (b"compact_rev_key", b"")):
+            request = rpc_pb2.RangeRequest(key=key, range_end=end, count_only=True)
+            counts = self._call(endpoints, "KV/Range", request, rpc_pb2.RangeResponse)
+            used.update(url for url in counts if (reply := _answered(counts, url)) and reply.count)
+        return used
 
     def _explained(self, endpoint: str, failure: Failure) -> Failure:
         if failure.code is not grpc.StatusCode.UNAVAILABLE:

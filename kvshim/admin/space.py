@@ -1,0 +1,78 @@
+"""What `kvshim status` knows about a store that is filling up. Pure; see `status` for the JSON."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+_NAME_CHARACTERS_MAX: Final = 320
+"""Enough for the longest resource of Kubernetes."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Culprit:
+    """The keys that take the most space, or that grow the most. Unknown texts are empty."""
+
+    resource: str = ""
+    """As kubectl takes it. Empty for keys that are not Kubernetes'."""
+    folder: str = ""
+    """The first folder of such other keys."""
+    keys: int
+    live_bytes: int
+    history_bytes: int
+    is_history: bool
+    """True if old versions are the cause, so that deleting keys would not help."""
+    namespace: str = ""
+    """The one that holds the most."""
+    namespace_keys: int = 0
+    is_spread: bool = False
+    """True if other namespaces hold much too."""
+    rewritten: str = ""
+    """The object in `namespace` that makes most of the history."""
+    writer: str = ""
+    """The field manager."""
+    selector: str = ""
+    field_selector: str = ""
+    """Both select nearly all of a sample of the objects."""
+    finalizers: Sequence[str] = ()
+    compactor_revision: int | None = None
+    """When an API server last compacted: 0 if never, None if Kubernetes does not use the store."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SpaceReport:
+    """One member's store."""
+
+    reserve_bytes: int = 0
+    """The space above the quota; 0 if NOSPACE is raised at the quota."""
+    refused: Sequence[str] = ()
+    """The resources that may not grow."""
+    refuses_new_keys: bool = False
+    """True near the end of the reserve."""
+    disk_is_low: bool = False
+    """True if only small updates pass, without an alarm."""
+    full_in_seconds: int | None = None
+    """Set if steady growth will reach the quota within a day."""
+    is_compacted: bool = True
+    """False if neither this member nor an API server compacts regularly."""
+    culprit: Culprit | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class CulpritQuery:
+    """The job of the process `kvshim.inspection.culprit`."""
+
+    store_path: str
+    grown_since: int = 0
+    grown_bytes: int = 0
+    """The store has grown by this much since that revision. The culprit is the resource that
+    explains the growth, or else the largest."""
+    is_forecast: bool = False
+    """True if the growth is steady, so history that is being compacted does not explain it."""
+
+
+def plain_name(text: str) -> str:
+    """A name that a client chose, so that it cannot pass for a sentence, a command or a URL."""
+    return re.sub(r"[^\w./-]", "?", text[:_NAME_CHARACTERS_MAX], flags=re.ASCII)

@@ -1,0 +1,153 @@
+"""The diagnosis of stores and disks that are full, or filling up. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from kvshim.admin.space import SpaceReport
+from kvshim.admin.status import Cause, Severity
+from kvshim.cluster.operator.cluster_facts import ClusterFacts, StoreFacts, is_near_quota
+from kvshim.cluster.operator.culprit_advice import compact_advice, cure, describe
+from kvshim.cluster.upkeep.disk_space import is_nearly_full
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.store.backend.disk_reserve import DiskUsage
+
+QUOTA_FORECAST: Final = "quota-forecast"
+QUOTA_NEAR: Final = "quota-near"
+QUOTA_REFUSING: Final = "quota-refusing"
+NOSPACE: Final = "nospace"
+FILLING: Final = (QUOTA_FORECAST, QUOTA_NEAR, QUOTA_REFUSING, NOSPACE)
+"""Each of these causes hides those before it."""
+
+_STILL_SERVED: Final = "only reads, deletes and compactions are allowed"
+_FREE_DISK: Final = "free up space on that disk"
+
+
+def store_causes(facts: ClusterFacts) -> Iterator[Cause]:
+    """The causes before the alarm NOSPACE."""
+    if any(alarm == rpc_pb2.NOSPACE for _, alarm in facts.alarms):
+        return
+    yield from _quota_causes(facts)
+    for store in facts.stores:
+        if store.disk is None:
+            continue
+        left = store.disk.free >> 20
+        if store.space.disk_is_low:
+            text = (
+                f"the disk of {store.member} has {left} MiB left, and only Leases, deletes and "
+                "some small updates are allowed"
+            )
+            yield Cause(NOSPACE, Severity.CRITICAL, text, _FREE_DISK, store.member_id)
+        elif is_nearly_full(store.disk):
+            text = (
+                f"the disk of {store.member} has only {left} MiB left, and the member will exit if "
+                "it fills up"
+            )
+            yield Cause("disk-near", Severity.WARNING, text, _FREE_DISK, store.member_id)
+
+
+def space_of(facts: ClusterFacts, member_id: int) -> SpaceReport:
+    """A member's report. All have the same keys, and the observer's search is the newest."""
+    reports = {store.member_id: store.space for store in facts.stores}
+    own = reports.get(member_id, SpaceReport())
+    for report in (reports.get(facts.observer_id, own), own, *reports.values()):
+        if report.culprit is not None:
+            return replace(own, culprit=report.culprit, is_compacted=report.is_compacted)
+    return own
+
+
+def full_quota(member: str, member_id: int, revision: int, space: SpaceReport) -> Cause:
+    """A store has used up its quota and any reserve, which raises the alarm NOSPACE."""
+    text = f"NOSPACE: the store of {member} has reached its quota, and {_STILL_SERVED}"
+    culprit = space.culprit
+    # Under the alarm, Kubernetes cannot delete most objects: it updates them first.
+    needs_writes = culprit is not None and culprit.resource and not culprit.is_history
+    if space.reserve_bytes or needs_writes:
+        advice = (
+            "restart the members one at a time with a larger --quota-backend-bytes; the alarm "
+            "then clears automatically, and `kvshim status` says how to free the space"
+        )
+    elif culprit is not None and culprit.resource and space.is_compacted:
+        advice = (
+            f"stop what rewrites them, and {compact_advice(revision)}; the alarm then clears "
+            "automatically"
+        )
+    else:
+        advice = (
+            f"{_advice(space, revision)}. The alarm clears automatically once 10% of the quota is "
+            "free"
+        )
+    return Cause(NOSPACE, Severity.CRITICAL, _named(text, space), advice, member_id)
+
+
+def full_disk(member: str, member_id: int, disk: DiskUsage) -> Cause:
+    """A member has raised NOSPACE for its disk."""
+    text = f"NOSPACE: the disk of {member} has {disk.free >> 20} MiB left, and {_STILL_SERVED}"
+    advice = "free up space on that disk; the alarm then clears automatically"
+    return Cause(NOSPACE, Severity.CRITICAL, text, advice, member_id)
+
+
+def _quota_causes(facts: ClusterFacts) -> Sequence[Cause]:
+    stores = [
+        replace(store, space=space_of(facts, store.member_id))
+        for store in sorted(facts.stores, key=lambda store: store.member_id)
+    ]
+    if full := [store for store in stores if store.is_full]:
+        return [full_quota(s.member, s.member_id, facts.revision, s.space) for s in full]
+    if refusing := [s for s in stores if s.space.refused or s.space.refuses_new_keys]:
+        return [_refusing(max(refusing, key=lambda s: s.in_use / s.quota), facts.revision)]
+    if near := [store for store in stores if is_near_quota(store.in_use, store.quota)]:
+        return list(_near(near, facts.revision))
+    forecasts = {s.space.full_in_seconds: s for s in stores if s.space.full_in_seconds is not None}
+    if forecasts:
+        return [_forecast(forecasts[min(forecasts)], min(forecasts), facts.revision)]
+    return []
+
+
+def _refusing(store: StoreFacts, revision: int) -> Cause:
+    space = store.space
+    if space.refuses_new_keys:
+        severity, refused = Severity.CRITICAL, "nearly all new keys"
+    else:
+        severity = Severity.WARNING
+        refused = f"new {' and '.join(name or 'keys' for name in space.refused)}"
+    used = max(0, store.in_use - store.quota) * 100 // max(1, space.reserve_bytes)
+    text = (
+        f"{refused} are refused, because the store of {store.member} has used its "
+        f"{store.quota >> 20} MiB quota and {used}% of the reserve"
+    )
+    return Cause(QUOTA_REFUSING, severity, _named(text, space), _advice(space, revision))
+
+
+def _near(stores: Sequence[StoreFacts], revision: int) -> Iterator[Cause]:
+    """The advice is long, so only the first store has it."""
+    for store in stores:
+        refused = "the largest resources" if store.space.reserve_bytes else "writes"
+        text = (
+            f"the store of {store.member} uses {store.in_use * 100 // store.quota}% of its "
+            f"{store.quota >> 20} MiB quota, and {refused} are rejected from 100%"
+        )
+        if store is stores[0]:
+            text, advice = _named(text, store.space), _advice(store.space, revision)
+        else:
+            advice = f"follow the advice about the store of {stores[0].member}"
+        yield Cause(QUOTA_NEAR, Severity.WARNING, text, advice, store.member_id)
+
+
+def _forecast(store: StoreFacts, seconds: int, revision: int) -> Cause:
+    text = (
+        f"the store of {store.member} is growing steadily, and will reach its "
+        f"{store.quota >> 20} MiB quota in about {max(1, round(seconds / 3600))} h"
+    )
+    advice = _advice(store.space, revision)
+    return Cause(QUOTA_FORECAST, Severity.INFO, _named(text, store.space), advice)
+
+
+def _named(text: str, space: SpaceReport) -> str:
+    return text if space.culprit is None else f"{text}: {describe(space.culprit)}"
+
+
+def _advice(space: SpaceReport, revision: int) -> str:
+    return f"{cure(space, revision)}. To keep more data, raise --quota-backend-bytes"

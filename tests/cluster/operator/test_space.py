@@ -1,0 +1,112 @@
+"""A store that fills up: the forecast, the causes, and when they are sent."""
+
+import asyncio
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from kvshim.admin.space import SpaceReport
+from kvshim.admin.status import Cause, Severity
+from kvshim.cluster.operator import space_watch
+from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts, StoreFacts
+from kvshim.cluster.operator.diagnosis import diagnose
+from kvshim.cluster.operator.growth import Growth
+from kvshim.cluster.upkeep.reserve import ReserveState
+from kvshim.config import load
+from kvshim.notifications.problems import observation_of
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.store.backend.disk_reserve import DiskUsage
+from tests.store.exchange.support import change, open_store
+
+MIB = 1 << 20
+
+
+def diagnosis(in_use, space, **facts):
+    """Of three members with a quota of 100 MiB."""
+    members = [MemberFacts(number, str(number), True, True) for number in (1, 2, 3)]
+    disk = DiskUsage(9000 * MIB, 9000 * MIB)
+    stores = [StoreFacts(m.id, m.name, in_use * MIB, 100 * MIB, disk, space) for m in members]
+    return diagnose(ClusterFacts(members, 1, True, True, stores=stores, **facts))
+
+
+def observed(health):
+    return observation_of(SimpleNamespace(health=health, view=SimpleNamespace(members=[])))
+
+
+@pytest.mark.parametrize(
+    ("mib_at", "first_minute"),
+    [
+        pytest.param(lambda m: 2 * m, 59, id="steady"),
+        pytest.param(lambda m: 2 * m + m % 5 * 40, 59, id="steady under compactions"),
+        pytest.param(lambda m: m // 60 * 120, 359, id="hourly job"),
+        pytest.param(lambda m: m // 2, None, id="full in three days"),
+        pytest.param(lambda m: m % 5 * 200, None, id="compactions"),
+        pytest.param(lambda m: m // 10 + 1200 * (m > 70), None, id="import"),
+        pytest.param(lambda m: m // 10 + 40 * min(max(m - 70, 0), 25), None, id="long install"),
+    ],
+)
+def test_only_steady_growth_raises_a_forecast(mib_at, first_minute):
+    growth, raised = Growth(), []
+    for minute in range(600):
+        growth.add(mib_at(minute) * MIB, minute)
+        if growth.forecast(2048 * MIB):
+            raised.append(minute)
+    assert raised == (list(range(first_minute, 600)) if first_minute else [])
+
+
+@pytest.mark.parametrize(
+    ("key", "flags", "advised"),
+    [
+        ("/registry/pods/shop/{}", [], "kubectl delete pods --namespace=shop"),
+        ("/registry/pods/shop/web", [], "--auto-compaction-retention=1h"),
+        ("/service/db/leader", [], "--auto-compaction-retention=1h"),
+        ("/service/db/leader", ["--auto-compaction-retention=1h"], None),
+    ],
+)
+async def test_forecast_names_the_cure_and_is_sent_but_changes_no_exit_code(
+    tmp_path, monkeypatch, key, flags, advised
+):
+    monkeypatch.setattr(space_watch, "WAIT_SECONDS_MAX", 100)
+    config = load(["--quota-backend-bytes=20MiB", *flags], {}).config
+    with closing(open_store(tmp_path / "kv-1.db")) as store:
+        watch = space_watch.SpaceWatch(config, store, ReserveState)
+        searching = asyncio.create_task(watch._search_when_wanted())
+        for minute in range(60):
+            assert watch.report() is None
+            change(store, (key.format(minute).encode(), b"x" * 40_000))
+            await watch._sample()
+        searching.cancel()
+        health = diagnosis(2, watch.report())
+    assert health.healthy
+    sent = [(cause.code, advised in cause.advice) for cause in observed(health).problems.values()]
+    assert sent == ([("quota-forecast", True)] if advised else [])
+
+
+@pytest.mark.parametrize(
+    ("in_use", "state", "codes", "can_write"),
+    [
+        (101, {}, ["quota-near"] * 3, True),
+        (101, {"refused": ["pods"]}, ["quota-refusing"], True),
+        (145, {"refuses_new_keys": True}, ["quota-refusing"], False),
+        (150, {"refuses_new_keys": True}, ["nospace"] * 3, False),
+        (1, {"disk_is_low": True}, ["nospace"] * 3, False),
+    ],
+)
+def test_store_that_refuses_is_never_healthy(in_use, state, codes, can_write):
+    health = diagnosis(in_use, SpaceReport(reserve_bytes=50 * MIB, **state))
+    assert [cause.code for cause in health.causes] == codes
+    assert (health.healthy, health.can_write) == (False, can_write)
+
+
+def test_nospace_after_the_reserve_advises_a_larger_quota():
+    alarms = [(1, rpc_pb2.NOSPACE)]
+    (cause,) = diagnosis(150, SpaceReport(reserve_bytes=50 * MIB), alarms=alarms).causes
+    assert "--quota-backend-bytes" in cause.advice
+    assert "etcdctl compact" not in cause.advice
+
+
+def test_forecast_that_comes_true_is_not_resolved():
+    near = observed(diagnosis(85, SpaceReport()))
+    assert not near.would_show(Cause("quota-forecast", Severity.INFO, ""))
+    assert near.would_show(Cause("quota-refusing", Severity.WARNING, ""))
