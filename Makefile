@@ -86,7 +86,7 @@ STORIES := stacked stacked-upgrade stacked-recovery pair migration external exte
 STORY ?= $(STORIES)
 PARTS := seeds simulation clusters weeks databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))
-PARTS += conformance pairs undo suites users browser
+PARTS += conformance pairs undo runaways suites users browser
 PARTS += $(addprefix real-cluster-,$(STORIES))
 PART ?= $(PARTS)
 
@@ -313,9 +313,9 @@ part/pairs: $(CONFORMANCE_SETUP) $(TESTED)
 	$(AS_TESTED) $(PYTEST) conformance -m 'nightly(part="pairs")' -q
 	$(MAKE) --no-print-directory pair-faults FAULTS=20
 
-part/undo: $(CONFORMANCE_SETUP) $(TESTED)
+part/undo part/runaways: part/%: $(CONFORMANCE_SETUP) $(TESTED)
 	$(BIN)/python conformance/build.py etcdctl
-	$(AS_TESTED) $(PYTEST) conformance -m 'nightly(part="undo")' -q
+	$(AS_TESTED) $(PYTEST) conformance -m 'nightly(part="$*")' -q
 
 part/browser: $(BROWSER_SETUP) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="browser")' -q

@@ -13,6 +13,8 @@ from tests.support.waiting import repeating
 NODE = "simulated"
 WITHOUT_HEARTBEATS = ("--node-monitor-grace-period=24h", "--node-startup-grace-period=24h")
 """The manager's flags for `simulated_node`, which renews no lease."""
+PATIENT = ("--leader-elect-lease-duration=120s", "--leader-elect-renew-deadline=100s")
+"""They renew their leases at the usual rate, but do not exit when a busy machine delays them."""
 _MERGE = "application/merge-patch+json"
 
 
@@ -23,11 +25,11 @@ def programs() -> Path:
 
 
 @contextmanager
-def controllers(apiserver: ApiServer, manager_flags: Sequence[str]) -> Iterator[Sequence[Server]]:
+def controllers(
+    apiserver: ApiServer, manager_flags: Sequence[str], deadlines: Sequence[str] = PATIENT
+) -> Iterator[Sequence[Server]]:
     """Run kube-controller-manager and kube-scheduler. They listen on no port."""
-    common = [f"--kubeconfig={apiserver.kubeconfig}", "--secure-port=0"]
-    # They renew their leases at the usual rate, but do not exit when a busy machine delays them.
-    common += ["--leader-elect-lease-duration=120s", "--leader-elect-renew-deadline=100s"]
+    common = [f"--kubeconfig={apiserver.kubeconfig}", "--secure-port=0", *deadlines]
     manager = [
         f"--service-account-private-key-file={apiserver.certs.service_account_key}",
         f"--root-ca-file={apiserver.certs.ca_cert}",

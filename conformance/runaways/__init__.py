@@ -1,0 +1,1 @@
+"""Runaway controllers fill the store under a real control plane."""
