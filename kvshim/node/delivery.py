@@ -114,4 +114,7 @@ class OutcomeDispatcher:
                 space=SpaceReport(reserve_bytes=reserve.state().reserve_bytes if reserve else 0),
                 disk=self.disk.usage if is_own and self.members.is_indispensable else None,
             )
-            self.reports.alarm_changed(change, cause.advice)
+            advice = cause.advice
+            if cause.code == "corrupt" and len(members) > 1:  # it depends on the others' stores
+                advice = "run `kvshim status` on a member, and follow its advice"
+            self.reports.alarm_changed(change, advice)

@@ -37,6 +37,8 @@ class Notified:
     """The keys of the problems in its last status."""
     claims: bool = False
     repairs: Sequence[RepairRecord] = ()
+    is_ending_own: bool = False
+    """See `Schedule.is_ending_own`."""
 
 
 class Agreement:
@@ -89,6 +91,8 @@ class Agreement:
         except (OSError, CallRefused, LogError, ValueError):
             return None
         self._learn(reply)
+        if reply.is_ending_own:
+            self._schedule.leave_to(member)
         return reply
 
     def _learn(self, other: Notified) -> None:
@@ -96,5 +100,6 @@ class Agreement:
         self._schedule.keep_open(other.seen)
 
     def _own(self) -> JsonObject:
-        ledger, seen = shared(self._schedule.ledger), list(self._schedule.current.problems)
-        return to_json(Notified(ledger, seen, self._now() < self._claim_ends))
+        ledger, seen = shared(self._schedule.ledger), list(self._schedule.current.keys)
+        claims = self._now() < self._claim_ends
+        return to_json(Notified(ledger, seen, claims, is_ending_own=self._schedule.is_ending_own))

@@ -14,6 +14,7 @@ from kvshim.admin.status import Cause, Health, Severity
 from kvshim.base.text import printable
 
 _SUMMARY_CHARACTERS_MAX: Final = 100
+_AFTER_A_REPAIR: Final = "nothing now; if it happens again, check that machine's disk"
 
 _EXCEPTION: Final = re.compile(r"(Error(?=\()|Exception(?=\()|unexpectedly(?=:)).*", re.DOTALL)
 """The details of an unexpected error, which may quote a stored key or value."""
@@ -38,28 +39,41 @@ class Message:
     kind: str
 
 
-def compose(event: Occasion, causes: Collection[Cause], action: str, sender: str) -> Message:
+def compose(
+    event: Occasion,
+    causes: Collection[Cause],
+    action: str,
+    sender: str,
+    repairs: Collection[Cause] = (),
+) -> Message:
     """One message about all `causes`. `action` is what kvshim did; a repair has its own."""
-    causes = [replace(cause, text=_EXCEPTION.sub(r"\1", cause.text)) for cause in causes]
-    ordered = sorted(causes, key=lambda cause: list(Severity).index(cause.severity))
+    ordered = sorted(map(_redacted, causes), key=lambda cause: list(Severity).index(cause.severity))
     worst, lines = ordered[0], []
     if event is Occasion.RESOLVED:
         kind = "success"
+        advice = _AFTER_A_REPAIR if repairs else "nothing more about this"
         lines += [f"No longer the case: {cause.text}" for cause in ordered]
-        lines += [f"What kvshim did: {action}", "What to do: nothing more about this"]
+        lines += [f"Repaired: {_redacted(repair).sentence}" for repair in repairs]
+        lines += [f"What kvshim did: {action}", f"What to do: {advice}"]
     elif event is Occasion.REPAIRED:
         kind = "info"
         lines += [f"What happened: {worst.text}", f"What kvshim did: {worst.advice}"]
-        lines += ["What to do: nothing now; if it happens again, check that machine's disk"]
+        lines += [f"What to do: {_AFTER_A_REPAIR}"]
     else:
         kind = "failure" if worst.severity is Severity.CRITICAL else "warning"
-        advice = dict.fromkeys(cause.advice or "run `kvshim status`" for cause in ordered)
-        lines += [f"What happened: {cause.text}" for cause in ordered]
-        lines += [f"What kvshim did: {action}", *(f"What to do: {each}" for each in advice)]
+        advice = worst.advice or "run `kvshim status`"
+        first = [cause for cause in ordered if cause.advice == worst.advice]
+        lines += [f"What happened: {cause.text}" for cause in first]
+        lines += [f"What kvshim did: {action}", f"What to do: {advice}"]
+        lines += [f"Another problem: {cause.sentence}" for cause in ordered if cause not in first]
     summary = textwrap.shorten(printable(worst.text), _SUMMARY_CHARACTERS_MAX, placeholder="...")
     more = f" (and {len(ordered) - 1} more)" if len(ordered) > 1 else ""
     body = "\n".join(map(printable, [*lines, "", sender]))
     return Message(f"kvshim {event}: {summary}{more}", body, kind)
+
+
+def _redacted(cause: Cause) -> Cause:
+    return replace(cause, text=_EXCEPTION.sub(r"\1", cause.text))
 
 
 def trial_message(sender: str) -> Message:

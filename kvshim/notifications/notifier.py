@@ -156,7 +156,9 @@ class ClusterNotifier:
                 if not may_send or notice is None:
                     break
                 action = action_of(self._health)
-                message = compose(notice.event, notice.causes, action, self._signature())
+                message = compose(
+                    notice.event, notice.causes, action, self._signature(), notice.repairs
+                )
                 if not await outbox.send(message):
                     break
                 self._schedule.record(notice.entries)
@@ -168,7 +170,8 @@ class ClusterNotifier:
     async def _exchange(self) -> dict[str, Cause]:
         """Merge ledgers. Returns the finished repairs of all members; `advice` is what was done."""
         names, context = self._names(), self._context
-        records = {member: r.repairs for member, r in (await self.agreement.exchange()).items()}
+        replies = await self.agreement.exchange()
+        records = {member: r.repairs for member, r in replies.items() if not r.is_ending_own}
         own = await asyncio.to_thread(recorded_repairs, context.data_dir)
         repairs = {}
         for member, found in {**records, context.registry.own_id: own}.items():

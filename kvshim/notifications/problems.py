@@ -9,10 +9,14 @@ from typing import Final
 from kvshim.admin.status import Cause, NodeStatus, Severity
 from kvshim.cluster.operator.backup_causes import is_backup_outage
 from kvshim.cluster.operator.space_causes import FILLING, QUOTA_FORECAST
+from kvshim.notifications.incidents import REASONS, covers
 from kvshim.notifications.unclean_starts import UNCLEAN_STARTS
 
 _FOLLOW_FAILED_BACKUPS: Final = ("backup-behind", "backup-failing", "backup-not-deleted")
 """While backups cannot be sent, other causes with these codes are no news."""
+
+_ALWAYS_CRITICAL: Final = ("store-damaged", "refuses-leader")
+"""The requests of one member fail. If it alone called that critical, it would send again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +26,13 @@ class Observation:
     problems: Mapping[str, Cause] = field(default_factory=dict)
     has_quorum: bool = True
     unreachable: frozenset[int] = frozenset()
+    covered: frozenset[str] = frozenset()
+    """The keys of causes that are present, but part of one of the problems."""
+
+    @property
+    def keys(self) -> frozenset[str]:
+        """All that is present."""
+        return self.covered.union(self.problems)
 
     def would_show(self, problem: Cause) -> bool:
         """False if the problem may only be hidden by a worse one."""
@@ -51,7 +62,26 @@ def observation_of(status: NodeStatus) -> Observation:
         first = problems.get(key)
         problems[key] = replace(first, text=f"{first.text}; {cause.text}") if first else cause
     unreachable = frozenset(member.id for member in status.view.members if not member.reached)
-    return Observation(problems, status.health.can_read, unreachable)
+    incidents = dict(_incidents(problems, status.view.member_id))
+    # An outage that was sent with its reason has not ended when only that reason has.
+    with_reasons = {f"{key}/{reason}" for key in problems for reason in REASONS}
+    covered = frozenset(with_reasons.union(problems) - incidents.keys())
+    return Observation(incidents, status.health.can_read, unreachable, covered)
+
+
+def _incidents(problems: Mapping[str, Cause], observer: int) -> Iterator[tuple[str, Cause]]:
+    """The problems that no other covers."""
+    for key, cause in problems.items():
+        if any(covers(other, cause, observer) for other in problems.values()):
+            continue
+        parts = [other for other in problems.values() if covers(cause, other, observer)]
+        told = [part for part in parts if part.code in (*REASONS, "last-majority")]
+        incident = replace(cause, text="; ".join(part.text for part in (cause, *told)))
+        if reason := next((part for part in parts if part.code in REASONS), None):
+            # With a key of its own, a reason that is found later is sent too.
+            yield f"{key}/{reason.code}", replace(incident, advice=reason.advice)
+        else:
+            yield key, incident
 
 
 def _causes(status: NodeStatus) -> Iterator[Cause]:
@@ -68,5 +98,7 @@ def _causes(status: NodeStatus) -> Iterator[Cause]:
             for member in missing:
                 text = f"{member.name or f'{member.id:x}'} is unreachable, and {cause.text}"
                 yield replace(cause, code="not-reached", text=text, member_id=member.id)
+        elif cause.code in _ALWAYS_CRITICAL:
+            yield replace(cause, severity=Severity.CRITICAL)
         elif cause.severity is not Severity.INFO or cause.code == QUOTA_FORECAST:
             yield cause

@@ -16,6 +16,8 @@ from kvshim.config.model import NotifyConfig
 from kvshim.notifications import ledger_file, notifier
 from kvshim.notifications.component import Notifications
 from kvshim.notifications.delivery import Recipients
+from kvshim.notifications.incidents import COVERS
+from kvshim.notifications.ledger import OWN, LedgerEntry
 from kvshim.store.backend.member_file import MemberNote, write_member
 from kvshim.store.backend.repairs import Part, begin_repair, end_repair
 from tests.support.messages import wording
@@ -102,7 +104,10 @@ class Site:
             causes.append(Cause("last-majority", Severity.WARNING, "majority-text"))
         members = [Fake(id=m, name=f"m{m}", role="voter", reached=m in reached) for m in IDS]
         serves = len(reached) > 1
-        return Fake(view=Fake(members=members), health=Health(serves, serves, not causes, causes))
+        return Fake(
+            view=Fake(members=members, member_id=member),
+            health=Health(serves, serves, not causes, causes),
+        )
 
 
 @pytest.fixture
@@ -272,3 +277,112 @@ async def test_unasked_test_message_says_why_it_was_sent(site):
     site.dead_urls = set()
     await asyncio.sleep(HOUR)
     assert set(site.events(text=wording("notify.retried", sender=""))) == {"test"}
+
+
+def warning(code, member=2):
+    return Cause(code, Severity.WARNING, f"{code}-text", f"{code}-advice", member)
+
+
+def critical(code, member=2):
+    return Cause(code, Severity.CRITICAL, f"{code}-text", f"{code}-advice", member)
+
+
+def repair(site, member=2):
+    begin_repair(site.directory / str(member), Part.STORE, "bad page")
+    end_repair(site.directory / str(member), Part.STORE, "copied")
+
+
+async def test_no_causes_cover_each_other():
+    codes = list(COVERS)
+    assert not [code for at, code in enumerate(codes) if {*COVERS[code]} & {*codes[: at + 1]}]
+
+
+async def test_damage_with_its_symptoms_and_its_repair_is_two_messages(site):
+    causes = [*map(warning, ("store-damaged", "repairing", "lagging")), critical("corrupt")]
+    for count in (1, 2, 3, *[4] * 10, 3, 2):
+        await site.show(MINUTE, *causes[:count])
+    repair(site)
+    await site.show(20 * MINUTE)
+    assert site.events() == site.events(text="corrupt-text") == ["problem", "resolved"]
+    assert site.received["first"][0].body.count("-advice") == 1
+    assert site.events(text="store-damaged-advice") == ["problem"]
+    assert site.events(text="copied") == ["resolved"]
+
+
+async def test_member_that_sees_its_own_problem_as_critical_does_not_send_again(site):
+    await site.show(10 * MINUTE, warning("refuses-leader"))
+    site.only_on[2] = [critical("no-leader", 0)]
+    await asyncio.sleep(20 * MINUTE)
+    assert site.events() == ["problem"]
+    site.only_on[3] = [critical("no-leader", 0)]
+    await asyncio.sleep(20 * MINUTE)
+    assert site.events() == ["problem"] * 2
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (warning("store-damaged"), critical("corrupt")),
+        (critical("corrupt"), warning("store-damaged")),
+        (warning("lagging"), warning("disk-hangs")),
+        (warning("store-damaged"), warning("lagging", 3)),
+        (critical("corrupt"), warning("unknown")),
+    ],
+)
+async def test_graver_or_unrelated_problem_is_sent_and_ends_no_other(site, first, second):
+    await site.show(10 * MINUTE, first)
+    await site.show(20 * MINUTE, first, second)
+    assert (site.events(), site.events(text=second.text)) == (["problem"] * 2, ["problem"])
+    await site.show(2 * MINUTE, first)
+    await site.show(20 * MINUTE)
+    assert site.events()[2:] == ["resolved"]
+
+
+async def test_outage_does_not_end_with_its_reason(site):
+    await site.show(10 * MINUTE, critical("corrupt"), warning("store-damaged"))
+    await site.show(20 * MINUTE, critical("corrupt"))
+    assert (site.events(), site.events(text="corrupt-advice")) == (["problem"] * 2, ["problem"])
+
+
+async def test_symptom_that_outlasts_its_reason_is_sent(site):
+    await site.show(20 * MINUTE, warning("repairing"), warning("lagging"))
+    assert not site.events(text="lagging")
+    await site.show(10 * MINUTE, warning("lagging"))
+    assert site.events(text="lagging-advice") == ["problem"]
+
+
+async def test_unrelated_problems_of_one_message_keep_their_advice(site):
+    await site.show(10 * MINUTE, DISK, critical("corrupt"))
+    for advice in (DISK.advice, "corrupt-advice"):
+        assert site.events(text=advice) == ["problem"]
+
+
+async def test_same_problem_on_several_members_is_one_message(site):
+    await site.show(2 * MINUTE, warning("quota-near", 1))
+    await site.show(20 * MINUTE, *(warning("quota-near", member) for member in IDS))
+    assert site.events() == ["problem"]
+
+
+async def test_repair_does_not_wait_long_for_a_problem_that_lasts(site):
+    await site.show(10 * MINUTE, warning("lagging"))
+    repair(site)
+    await asyncio.sleep(20 * MINUTE)
+    assert site.events() == ["problem", "repaired"]
+
+
+async def test_leader_does_not_repeat_the_crashes_that_a_member_has_sent(site):
+    await site.show(20 * MINUTE, warning("unclean-starts"), warning("crash-loop"))
+    assert site.events() == ["problem"]
+
+
+@pytest.mark.parametrize("minutes", [1, 10])
+async def test_refused_start_its_absence_and_its_repair_end_in_one_message(site, minutes):
+    await site.stop(2)
+    refusal = LedgerEntry(1, 0.0, critical("not-serving", 0))
+    await ledger_file.save_ledger(site.directory / "2", {f"{OWN}refusal": refusal})
+    await asyncio.sleep(minutes * MINUTE)
+    before = len(site.events())
+    repair(site)
+    site.start(2)
+    await asyncio.sleep(20 * MINUTE)
+    assert site.events()[before:] == site.events(text="copied") == ["resolved"]

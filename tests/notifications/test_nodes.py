@@ -47,7 +47,8 @@ def test_cluster_tells_of_a_member_without_the_file_and_of_lost_quorum(receiver,
         a.flags = b.flags = receiver.flags("3s")
         cluster.start()
         note_repair(c, "copy-1")
-        assert "carrot" in receiver.wait("repaired", "copy-1").title
+        (repair,) = wait_until(receiver.repairs, 60)
+        assert all(each in repair.body for each in ("carrot", "copy-1"))
         ledger = a.data_dir / "notified.json"
         wait_until(lambda: "repair/" in ledger.read_text(), 60, ignoring=FileNotFoundError)
         b.stop()
@@ -55,7 +56,7 @@ def test_cluster_tells_of_a_member_without_the_file_and_of_lost_quorum(receiver,
         receiver.wait("problem", "kvshim recover")
         cluster.start_all()
         receiver.wait("resolved", "quorum")
-        assert len(receiver.of("repaired")) == 1
+        assert len(receiver.repairs()) == 1
         assert SECRET not in a.log.read_text() + b.log.read_text() + str(receiver.messages)
 
 

@@ -60,6 +60,10 @@ class Receiver(ThreadingHTTPServer):
         """The messages of one event whose body contains `text`."""
         return [each for each in self.messages if each.event == event and text in each.body]
 
+    def repairs(self) -> list[Received]:
+        """The messages about a repair, alone or as the end of a problem."""
+        return [*self.of("repaired"), *self.of("resolved", "\nRepaired: ")]
+
     def wait(self, event: str, text: str = "", seconds: float = 60) -> Received:
         """Wait for such a message, and return the first."""
         return wait_until(lambda: self.of(event, text), seconds, lambda: str(self.messages))[0]

@@ -241,7 +241,7 @@ class SelfRepair:
         found = await self._repair.compare(automatic=True)
         differs = f"{context.registry.own_id:x}" in found.differing
         if found.equal or differs or (found.differing and not context.alarms.own_corrupt):
-            action = self._resync.action or "verified the store after an interrupted repair"
+            action = self._resync.action or "checked the store, and found no more damage"
             if not found.equal:
                 action += ", but the members still differ"
             if self._is_old_lost:

@@ -44,12 +44,20 @@ def alarm_causes(facts: ClusterFacts) -> Iterator[Cause]:
             if member is None:
                 advice = "unless the alarm clears within seconds, run `etcdctl alarm disarm`"
             yield Cause("alarm-left", Severity.CRITICAL, text, advice, member_id)
+        elif alarm == rpc_pb2.CORRUPT and _all_are_corrupt(facts):
+            advice = "no member has a store to copy: see docs/self-repair.md#a-damaged-value"
+            yield replace(_corrupt(name, member_id, alone=False), advice=advice)
         else:
             alone = sum(not each.is_spare for each in facts.members) == 1
             space = space_of(facts, member_id)
             yield alarm_cause(
                 alarm, name, member_id, facts.revision, alone=alone, space=space, disk=disk
             )
+
+
+def _all_are_corrupt(facts: ClusterFacts) -> bool:
+    holders = [member.id for member in facts.members if not member.is_spare]
+    return len(holders) > 1 and all((holder, rpc_pb2.CORRUPT) in facts.alarms for holder in holders)
 
 
 def alarm_cause(

@@ -76,7 +76,7 @@ def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
         *(cause for cause in reported if cause.code == "store-damaged"),  # explains the others
         *tls_causes(facts.members),
         *(_with_advice(cause, reported) for cause in quorum_causes(facts) if not explained),
-        *alarm_causes(facts),
+        *(_with_advice(cause, reported) for cause in alarm_causes(facts)),
         *store_causes(facts),
         *_member_causes(facts, reported),
         *reported,
@@ -95,10 +95,13 @@ def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
 
 
 def _with_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
-    """A cause about the quorum, with the advice of a reported cause that explains it."""
+    """The cause, with the advice of a reported cause that explains it."""
     for each in reported:
         if (cause.code, each.code) == ("no-leader", REFUSES_LEADER):
             return replace(cause, advice=each.sentence)
+        is_symptom = cause.code in ("corrupt", "leader-silent") and each.code == "store-damaged"
+        if is_symptom and each.member_id == cause.member_id:
+            return replace(cause, advice=each.advice)
     return with_link_advice(cause, reported)
 
 

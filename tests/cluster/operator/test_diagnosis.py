@@ -249,6 +249,15 @@ def test_corrupt_alarm_refuses_writes_and_advises_to_repair(
     assert says(only(found).advice, advice)
 
 
+def test_corrupt_alarm_advises_no_repair_that_cannot_work() -> None:
+    alarms = [(member, rpc_pb2.CORRUPT) for member in (1, 2, 3)]
+    failed = Cause("store-damaged", Severity.WARNING, "its repair has failed", "do this", 1)
+    found = diagnose(facts(members(True, True, True), alarms=alarms[:1]), [failed])
+    assert [cause.advice for cause in found.causes] == [failed.advice] * 2
+    found = diagnose(facts(members(True, True, True), alarms=alarms))
+    assert ["--member" in cause.advice for cause in found.causes] == [False] * 3
+
+
 def test_diagnosis_names_a_member_that_never_started_by_its_id() -> None:
     newcomer = MemberFacts(0xAB, "", votes=False, reached=False)
     found = diagnose(facts([*members(True, True, True), newcomer]))

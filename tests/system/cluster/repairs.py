@@ -96,3 +96,17 @@ def writable(cluster: Cluster) -> bool | None:
     except grpc.RpcError:
         return None
     return True
+
+
+def give_up_the_value(cluster: Cluster) -> None:
+    """Follow "A damaged value" in docs/self-repair.md."""
+    first = cluster.wait_leader()
+
+    def follow_steps() -> bool:
+        with client(first.target) as etcd:
+            for named, alarm in alarms(cluster):
+                etcd.alarm(pb.AlarmRequest.DEACTIVATE, member_id=named, alarm=alarm)
+            etcd.compact(etcd.put(b"victim", b"new", prev_kv=True).header.revision, physical=True)
+        return True
+
+    wait_until(follow_steps, SECONDS_MAX, first.tail, ignoring=(grpc.RpcError,))

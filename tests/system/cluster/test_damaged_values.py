@@ -31,6 +31,7 @@ from tests.system.cluster.repairs import (
     SECONDS_MAX,
     alarms,
     change,
+    give_up_the_value,
     lines,
     put,
     wait_repaired,
@@ -77,20 +78,6 @@ def test_sole_member_names_a_damaged_key_and_lets_it_be_overwritten(form: FormCl
         assert etcd.range(b"victim").kvs[0].value == b"new"
 
 
-def give_up_the_value(cluster: Cluster) -> None:
-    """Follow "A damaged value" in docs/self-repair.md."""
-    first = cluster.wait_leader()
-
-    def follow_steps() -> bool:
-        with client(first.target) as etcd:
-            for named, alarm in alarms(cluster):
-                etcd.alarm(pb.AlarmRequest.DEACTIVATE, member_id=named, alarm=alarm)
-            etcd.compact(etcd.put(b"victim", b"new", prev_kv=True).header.revision, physical=True)
-        return True
-
-    wait_until(follow_steps, SECONDS_MAX, first.tail, ignoring=(grpc.RpcError,))
-
-
 @pytest.mark.nightly(part="clusters")
 def test_value_that_is_damaged_on_all_members_can_be_given_up(form: FormCluster) -> None:
     cluster = form(3)
@@ -106,6 +93,8 @@ def test_value_that_is_damaged_on_all_members_can_be_given_up(form: FormCluster)
     wait_until(
         lambda: len(alarms(cluster)) == 3, SECONDS_MAX, first.tail, ignoring=(grpc.RpcError,)
     )
+    advice = [cause.advice for cause in ask_node(first.data_dir).health.causes]
+    assert "repair --member" not in str([advice, lines(first, LogEvent.ALARM_RAISED)])
 
     give_up_the_value(cluster)
 

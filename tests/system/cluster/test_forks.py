@@ -19,21 +19,8 @@ from raft.storage.format import save_fork
 from raft.storage.summary import summarize
 from tests.support.advice import commands_in, paste
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
-from tests.system.cluster.clients import client
+from tests.system.cluster.forks import forked_nodes, keys, put
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
-
-
-def put(node: Node, key: bytes) -> None:
-    def write() -> object:
-        with client(f"127.0.0.1:{node.client}") as etcd:
-            return etcd.put(key, b"v")
-
-    wait_on_nodes(write, node.tail)
-
-
-def keys(node: Node) -> set[bytes]:
-    with client(f"127.0.0.1:{node.client}") as etcd:
-        return {each.key for each in etcd.range(b"a", range_end=b"{").kvs}
 
 
 def wait_for_choices(node: Node) -> list[str]:
@@ -64,31 +51,10 @@ def flags() -> tuple[str, ...]:
 
 @pytest.fixture
 def forked(tmp_path: Path, flags: tuple[str, ...]) -> Iterator[tuple[Node, Node]]:
-    """The voter has reused a term, and written `new`. Only the standby has `lost`."""
     (tmp_path / "nas").mkdir()
     flags = tuple(each.format(nas=tmp_path / "nas") for each in flags)
-    voter, standby = Node(tmp_path, "one", *flags), Node(tmp_path, "two", *flags)
-    try:
-        voter.start()
-        put(voter, b"both")
-        join_all(voter, [standby])
-        wait_on_nodes(lambda: any(standby.data.glob("kv-[2-9].db")), standby.tail)
-        voter.stop_cleanly(SECONDS_MAX)
-        image = shutil.copytree(voter.data, tmp_path / "image")
-        voter.start()
-        for _ in range(10):
-            put(voter, b"lost")
-        wait_on_nodes(lambda: b"lost" in keys(standby), standby.tail)
-        voter.stop_cleanly(SECONDS_MAX)
-        shutil.rmtree(voter.data)
-        image.rename(voter.data)
-        voter.start()
-        put(voter, b"new")
-        yield voter, standby
-    finally:
-        for node in (voter, standby):
-            if node.running:
-                node.kill()
+    with forked_nodes(tmp_path, flags) as nodes:
+        yield nodes
 
 
 def test_advice_for_a_fork_keeps_the_history_of_the_voter(forked: tuple[Node, Node]) -> None:

@@ -82,7 +82,7 @@ def _wait_for_advice(fleet: Fleet, harmed: Sequence[Service]) -> Received:
 
 def _wait_for_report(fleet: Fleet, event: str) -> Received:
     return wait_until(
-        lambda: fleet.inbox.of(event),
+        lambda: fleet.inbox.repairs() if event == "repaired" else fleet.inbox.of(event),
         SETTLE_SECONDS_MAX,
         lambda: Fault("no message", fleet.describe()),
     )[0]
