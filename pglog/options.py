@@ -95,13 +95,17 @@ class PostgresHooks:
     """
     before_replacing: Callable[[Replacement], None] = _ignore
     """Called on the log's thread before a snapshot replaces the state machine's store, which has
-    applied all its entries. If it raises `LogError`, the store stays and the log stops."""
+    applied all its entries. If it raises `LogError`, that snapshot is not used; without another,
+    the store stays and the log stops."""
     has_unannounced_loss: Callable[[], bool] = bool
     """Has the state machine had entries that the log lost, and no `lost_history_command` since?
     Called on the log's thread, at the start and once the state machine has caught up."""
     lost_history_command: Callable[[], bytes] = bytes
     """Returns the first command after a loss, for all state machines. Called on the log's thread,
     once this state machine has applied the whole log."""
+    on_snapshot_skipped: Callable[[str], None] = _ignore
+    """Gets the reason why the newest snapshot is unusable, if the older one was loaded instead.
+    Called on the log's thread."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -95,12 +95,10 @@ class EntryReplay:
         return False
 
     def load_newest_snapshot(self, session: PostgresSession, *, was_ahead: bool) -> None:
-        """Replace the state machine's store by the newest snapshot. Raises `LogError`."""
+        """Replace the state machine's store by the newest usable snapshot. Raises `LogError`."""
         self.wait_applied()
         try:
-            meta = self._download(session, may_discard=not was_ahead)
-            self._hooks.before_replacing(Replacement(self._file, meta.index, was_ahead))
-            generation = self._machine.accept(self._file, meta)
+            meta, generation = self._accept_newest(session, was_ahead=was_ahead)
         except OSError as error:
             failure = DatabaseError if cannot_open_now(error) else LogError  # the first is retried
             raise failure(f"cannot write {self._file}: {error.strerror or error}") from error
@@ -111,23 +109,35 @@ class EntryReplay:
         self._machine.install(generation, meta)
         self.wait_applied()  # until then its applied index may be that of a lost entry
 
-    def _download(self, session: PostgresSession, *, may_discard: bool) -> SnapshotMeta:
-        tries_left = LOAD_TRIES
-        while True:
-            newest = snapshots.complete_snapshots(session)[0]
-            self._file.unlink(missing_ok=True)
-            if refusal := self._disk_space_error(newest.bytes):
-                if may_discard:
-                    self._hooks.on_no_space()
-                raise LogError(refusal)
+    def _accept_newest(
+        self, session: PostgresSession, *, was_ahead: bool
+    ) -> tuple[SnapshotMeta, int]:
+        """The log begins at the older of the kept snapshots, so that one loses nothing."""
+        failures: dict[str, LogError] = {}
+        while len(failures) < LOAD_TRIES:
+            kept = snapshots.complete_snapshots(session)[: snapshots.KEPT]
+            stored = next((each for each in kept if each.id not in failures), None)
+            if stored is None:
+                break
+            self._make_space(stored.bytes, may_discard=not was_ahead)
             try:
-                snapshots.load(session, newest, self._file)
-            except LogError:
-                tries_left -= 1
-                if not tries_left:
-                    raise
+                snapshots.load(session, stored, self._file)
+                self._hooks.before_replacing(Replacement(self._file, stored.meta.index, was_ahead))
+                generation = self._machine.accept(self._file, stored.meta)
+            except LogError as error:
+                failures[stored.id] = error
             else:
-                return newest.meta
+                if stored is not kept[0]:
+                    self._hooks.on_snapshot_skipped(str(failures[kept[0].id]))
+                return stored.meta, generation
+        raise next(iter(failures.values()))
+
+    def _make_space(self, wanted_bytes: int, *, may_discard: bool) -> None:
+        self._file.unlink(missing_ok=True)
+        if refusal := self._disk_space_error(wanted_bytes):
+            if may_discard:
+                self._hooks.on_no_space()
+            raise LogError(refusal)
 
     def start_log(self, session: PostgresSession) -> bool:
         """Begin the log from the state machine's store; False if the log has begun already.

@@ -111,6 +111,7 @@ class FrontEndNode:
                 on_notes=self._report_notes,
                 on_snapshot=self._report_growth,
                 on_no_space=lambda: self._cache.invalidate_if_safe(self._database.stamp.history),
+                on_snapshot_skipped=self._report_skipped,
                 before_replacing=self._before_replacing,
                 has_unannounced_loss=self._cache.has_unannounced_loss,
                 lost_history_command=partial(lost_history_command, store),
@@ -180,6 +181,10 @@ class FrontEndNode:
             self._cache.before_replacing(new.file, new.index, is_ahead=new.is_ahead)
         except (StartupError, StorageError) as error:
             raise LogError(str(error)) from None
+
+    def _report_skipped(self, reason: str) -> None:
+        place = "the newest snapshot in PostgreSQL"
+        self._logger.error(LogEvent.DAMAGE_FOUND, place=place, reason=reason)
 
     def _report_outage(self, reason: str) -> None:
         """Log each reason once in an outage: the cause is often found after the first symptom."""
