@@ -123,7 +123,7 @@ class DataComparison:
     may_win: bool = False
     """This voter of a pair, or its running partner, is intact."""
     unverified: Sequence[str] = ()
-    """The members that answer, but cannot be compared because TLS fails."""
+    """The members that answer, but cannot be compared, as when TLS fails."""
 
     @property
     def choices(self) -> list[Candidate]:
@@ -234,8 +234,8 @@ class DataComparison:
 
     def _with_unchecked(self, text: str) -> str:
         unverified = (
-            f"{name} is running, may have newer data, and cannot be compared because TLS fails: "
-            "first check the clocks and certificates, or stop it"
+            f"{name} is running, may have newer data, and cannot be compared: "
+            "first check its log, the clocks and the certificates, or stop it"
             for name in self.unverified
         )
         return "; but ".join([text, *unverified, *self.unchecked])

@@ -106,8 +106,8 @@ async def compare(
             *_others(local, ours),
         ],
         local.reached,
-        silent=[each.name for each in answers if each.info is None and not each.fails_tls],
-        unverified=[each.name for each in answers if each.fails_tls],
+        silent=[each.name for each in answers if each.info is None and not each.is_unverified],
+        unverified=[each.name for each in answers if each.is_unverified],
         running=[each.name for each in ours],
         unchecked=[*_not_compared(local, answered), *backups.unchecked],
         rejoin=_rejoin(local, members, [each for each in ours if each.peer.id in voting], name)

@@ -22,11 +22,13 @@ from kvshim.cluster.membership.member_calls import (
 )
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.node.startup.cluster_info import NoReceiver
-from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest
+from kvshim.node.startup.offline_member import is_listening
+from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest, Member
 from kvshim.pki.files import Pki
 from kvshim.pki.tls_contexts import probe_context, survey_context
 from raft.interface import LogError
 from raft.transport import CallRefused, Formats, Identity, PeerTransport, TransportOptions
+from raft.transport.failures import ConnectionEnded
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,8 +40,8 @@ class MemberAnswer:
     """None without an answer."""
     log: LogEndReply | None = None
     """None also from 0.3.0."""
-    fails_tls: bool = False
-    """A process answered, but the TLS handshake failed."""
+    is_unverified: bool = False
+    """A process runs there, but could not be asked."""
 
     @property
     def name(self) -> str:
@@ -72,7 +74,7 @@ async def ask_members(
                 log = await ask_address(transport, url, LOG_END, entry, seconds)
         except (OSError, CallRefused, LogError) as error:
             if info is None:
-                return MemberAnswer(peer, fails_tls=isinstance(error, ssl.SSLError))
+                return MemberAnswer(peer, is_unverified=await _is_running(url, error))
         if info.founding:
             return MemberAnswer(peer)
         listed = (Peer.of(each) for each in info.members.members if each.id == info.member_id)
@@ -80,10 +82,20 @@ async def ask_members(
 
     async def ask(peer: Peer) -> MemberAnswer:
         answers = await asyncio.gather(*(ask_at(peer, url) for url in peer.peer_urls))
-        unknown = MemberAnswer(peer, fails_tls=any(each.fails_tls for each in answers))
+        unknown = MemberAnswer(peer, is_unverified=any(each.is_unverified for each in answers))
         return next((each for each in answers if each.info is not None), unknown)
 
     return await asyncio.gather(*map(ask, peers))
+
+
+async def _is_running(url: str, failure: Exception) -> bool:
+    """True if a call's failure shows a process at that address."""
+    if isinstance(failure, ConnectionEnded):
+        # TLS 1.3 rejects a client after the handshake. Without TLS, it may be a proxy for nothing.
+        return url.startswith("https:")
+    if isinstance(failure, LogError):  # as without this node's certificate: nothing was dialled
+        return await asyncio.to_thread(is_listening, Member(peer_urls=[url]))
+    return isinstance(failure, ssl.SSLError | CallRefused)
 
 
 def _client_tls(directory: Path, setup: NodeSetup) -> ssl.SSLContext | None:

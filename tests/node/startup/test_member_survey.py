@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import time
 from pathlib import Path
 
@@ -54,3 +55,15 @@ async def test_member_that_fails_tls_prevents_a_recovery(tmp_path: Path) -> None
     assert (compared.silent, compared.unverified, received) == ([], ["two"], b"")
     with pytest.raises(RecoverError, match=ACCEPT_LOSS):
         refuse_if_behind(compared)
+
+
+@pytest.mark.parametrize("has_ca", [True, False])
+async def test_member_that_closes_after_tls_or_cannot_be_asked_is_not_silent(
+    tmp_path: Path, has_ca: bool
+) -> None:
+    other = founded(tmp_path / "two")
+    own = shutil.copytree(tmp_path / "two", tmp_path / "one")
+    if not has_ca:
+        Pki.of(own).ca_file.write_text("damaged")
+    compared, received = await survey(own, other)
+    assert (compared.silent, compared.unverified, bool(received)) == ([], ["two"], has_ca)
