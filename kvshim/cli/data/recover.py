@@ -14,7 +14,7 @@ from pathlib import Path
 
 import click
 
-from kvshim.base.errors import DataLost, StartupError
+from kvshim.base.errors import DataLost
 from kvshim.base.text import printable, shell
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
@@ -53,7 +53,7 @@ from kvshim.node.startup.second_writer import refuse_beside_quorum
 from kvshim.node.startup.start_check import recover_command
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
-from kvshim.store.backend.datadir import RAFT_NAME, DataDir
+from kvshim.store.backend.datadir import RAFT_NAME, DataDir, InUse
 from kvshim.store.backend.member_file import MEMBER_NAME
 
 
@@ -103,7 +103,8 @@ def run(
     data_dir = data_dir_to_change(data_dir)
     if not any((data_dir / name).exists() for name in (RAFT_NAME, MEMBER_NAME)):
         raise RecoverError(
-            f"{data_dir} contains no kvshim data: check --data-dir{_if_service_lost(data_dir)}"
+            f"{data_dir} contains no kvshim data: check --data-dir, and that its disk is mounted"
+            f"{_if_service_lost(data_dir)}"
         )
     use_service_credentials(data_dir)
     with closing(_open_stopped(data_dir)) as directory:
@@ -148,8 +149,7 @@ def _if_service_lost(data_dir: Path) -> str:
     if not variables or data_dir.resolve() != service_data_dir().resolve():
         return ""
     advice = (
-        ", and that its disk is mounted. If the data is lost, replace this member with kvshim"
-        " add-node --replace NAME on a voter"
+        ". If the data is lost, replace this member with kvshim add-node --replace NAME on a voter"
     )
     if not (url := variables.get("KVSHIM_BACKUP_TO")):
         return advice
@@ -221,7 +221,7 @@ def _loss_lines(facts: DataDirFacts) -> Iterator[str]:
 def _open_stopped(data_dir: Path) -> DataDir:
     try:
         return DataDir.open(data_dir)
-    except StartupError as error:
+    except InUse as error:
         raise RecoverError(f"{error}; if the node is running, stop it first") from None
 
 

@@ -63,7 +63,8 @@ class SelfCheck:
                 f"{self._context.data_dir}: {', '.join(each.name for each in lost)}"
             )
             advice = (
-                "if they were moved, move them back; otherwise recreate the directory if it is "
+                "if they were moved, move them back, and if their disk was unmounted, mount it; "
+                "otherwise recreate the directory if it is "
                 "gone, save the data with `etcdctl snapshot save FILE`, and restart "
                 f"{name}, which repairs itself or says what to do"
             )

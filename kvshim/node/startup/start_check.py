@@ -192,7 +192,8 @@ def _refuse_lost_log(facts: DataDirFacts, generation: int) -> NoReturn:
 def _refuse_lost_data(facts: DataDirFacts, owner: Owner | None) -> NoReturn:
     whose = f"belonged to {owner}" if owner is not None else "contained a member's data"
     raise DataLost(
-        f"{facts.path} {whose}, but its {RAFT_NAME} is missing: put the database files back"
+        f"{facts.path} {whose}, but its {RAFT_NAME} is missing: mount its disk, or put the "
+        "database files back"
     )
 
 

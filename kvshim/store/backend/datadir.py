@@ -14,6 +14,7 @@ that starts the node uses this module once.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import stat
@@ -62,9 +63,8 @@ class DataDir:
             lock_fd = _lock(path / LOCK_NAME)
             disk_reserve.release_if_full(path)
         except OSError as error:
-            raise StartupError(
-                f"cannot use data directory {path}: {error.strerror or error}"
-            ) from error
+            reason = mount_problem(path) or error.strerror or error
+            raise StartupError(f"cannot use data directory {path}: {reason}") from error
         return cls(path, lock_fd, logs, foreign)
 
     @property
@@ -114,6 +114,23 @@ def remove_other_generations(data_dir: DataDir, generation: int) -> None:
         raise StartupError(
             f"cannot remove an old store in {data_dir.path}: {error.strerror or error}"
         ) from error
+
+
+def mount_problem(path: Path) -> str:
+    """What a mount would fix about this path, and how; else empty."""
+    with suppress(OSError):
+        nearest = next(filter(os.path.lexists, (path.absolute(), *path.absolute().parents)))
+        if not nearest.exists():
+            return (
+                f"{nearest} is a link to {nearest.readlink()}, which is missing: mount its disk. If"
+                " that is permanently lost, remove the link, and try again"
+            )
+        if os.statvfs(nearest).f_flag & os.ST_RDONLY:
+            return (
+                f"{os.strerror(errno.EROFS)} at {nearest}: check the kernel log for disk errors,"
+                " and mount it read-write"
+            )
+    return ""
 
 
 def _make(path: Path) -> None:

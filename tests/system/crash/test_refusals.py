@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import socket
 import sqlite3
 import subprocess
@@ -108,6 +110,35 @@ def test_advice_for_a_forbidden_store_gives_it_back(store: Datastore) -> None:
     subprocess.run(["sh", "-c", command], check=True)
     assert file.stat().st_mode & 0o777 == 0o600
     assert contents(file.parent) == before
+
+
+def require_mount_advice(store: Datastore, wrapper: list[str]) -> None:
+    """Both a start and `recover` advise a mount, and no command that loses data."""
+    recover = [*wrapper, str(KVSHIM), "recover", f"--data-dir={store.directory / 'data'}"]
+    done = subprocess.run(recover, capture_output=True, text=True, timeout=60, check=False)
+    for said in (run_to_end(store, wrapper).sentence, done.stdout + done.stderr):
+        assert (" mount" in said, commands_in(said)) == (True, []), said
+
+
+@pytest.mark.parametrize("name", ["data", "data/raft.db"])
+def test_advice_for_a_link_to_an_absent_disk_loses_nothing(store: Datastore, name: str) -> None:
+    link, disk = store.directory / name, store.directory / "disk"
+    before = contents(store.directory / "data")
+    away = link.rename(store.directory / "away")
+    link.symlink_to(disk / "target")
+
+    require_mount_advice(store, [])
+
+    disk.mkdir()
+    away.rename(disk / "target")
+    assert contents(store.directory / "data") == before
+
+
+@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("unshare"), reason="needs root")
+@pytest.mark.parametrize("name", ["data", "data/kv-1.db"])
+def test_advice_for_a_read_only_disk_loses_nothing(store: Datastore, name: str) -> None:
+    script = 'mount --bind -o ro "$0" "$0" && exec "$@"'
+    require_mount_advice(store, ["unshare", "-m", "sh", "-c", script, str(store.directory / name)])
 
 
 def test_start_is_refused_without_permission_to_create_the_directory(tmp_path: Path) -> None:
