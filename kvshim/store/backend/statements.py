@@ -60,10 +60,10 @@ _AROUND: Final = "CAST(v.head AS BLOB), CAST(v.tail AS BLOB)"
 _PIECES: Final = f"{_VALUE}, {_AROUND}, v.crc"
 
 
-def _row(table: str, value: str = _VALUE) -> str:
+def _row(table: str) -> str:
     """The columns of the version `v`, with the key and the numbers that `table` has for it."""
     numbers = f"{table}.create_id, {table}.id, {table}.version, {table}.lease"
-    return f"{numbers}, {value}, {_AROUND}, CAST({table}.key AS BLOB), v.crc"
+    return f"{numbers}, {_VALUE}, {_AROUND}, CAST({table}.key AS BLOB), v.crc"
 
 
 CREATE_ID: Final = 0
@@ -103,8 +103,9 @@ FIRST_UNCONFIRMED: Final = Ranged.of(
     f"SELECT k.key FROM kv k {_NAMED} WHERE k.:range AND v.id IS NULL LIMIT 1"
 )
 
-# With the length in place of the value, which sorting, filtering and lists of keys do not read.
-LIVE_BARE: Final = Ranged.of(f"SELECT {_row('k', _LENGTH)} {_LIVE}")
+# For sorting, filtering and lists of keys: the numbers, the key, and whether `history` agrees.
+LIVE_BARE: Final = Ranged.of(f"""SELECT k.create_id, k.id, k.version, k.lease, CAST(k.key AS BLOB),
+    v.lease = k.lease {_LIVE}""")
 
 GET_PAIR: Final = f"SELECT {_PIECES}, v.id FROM history v WHERE v.id = ?1"
 
@@ -158,6 +159,7 @@ def _rows_at(value: str) -> Ranged:
 
 ROWS_AT: Final = _rows_at(_VALUE)
 
+# With the length in place of the value. Only its encoded pair confirms an older version.
 BARE_AT: Final = _rows_at(_LENGTH)
 
 CHUNK_AT: Final = Ranged.of(

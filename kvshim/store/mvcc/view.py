@@ -303,14 +303,19 @@ class ReadView:
 
     def versions_without_values(self, keys: KeyRange, at: Revision, limit: int) -> list[KeyValue]:
         """Versions in key order, without their values; a `limit` of -1 means all."""
-        statement = sql.LIVE_BARE if at >= self.revision else sql.BARE_AT
+        is_present = at >= self.revision
+        statement = sql.LIVE_BARE if is_present else sql.BARE_AT
         rows = self._session.all(*statement.bind(keys, last_id(at), limit))
         versions = []
         while rows:  # frees each row at once: there may be a million
             row = rows.pop()
-            if not matches_encoding(row, row[VALUE]):
-                raise damaged(row[KEY], row[ID])
-            versions.append(key_value(row[KEY], row, b""))
+            if is_present:
+                key, is_confirmed = row[-2], row[-1]
+            else:
+                key, is_confirmed = row[KEY], matches_encoding(row, row[VALUE])
+            if not is_confirmed:
+                raise damaged(key, row[ID])
+            versions.append(key_value(key, row, b""))
         versions.reverse()
         return versions
 
