@@ -188,6 +188,14 @@ class Components:
             self.delivery.hub.end_watches()
             await asyncio.sleep(CANCEL_SECONDS)
 
+    def end_resumed_watches_if_repaired(self) -> None:
+        """Call it before serving: a crash has ended no watch."""
+        if self.storage.was_just_repaired():
+            store = self.context.store
+            # The old store may have applied all of the log, at one revision for each entry.
+            unapplied = max(0, self.context.log.status().last_index - store.applied_index)
+            self.delivery.hub.end_resumed_watches(store.revision + unapplied)
+
     def admin_socket(self) -> AdminServer:
         """The admin socket with the calls of all components; it does not listen yet."""
         numbers = self.membership.numbers

@@ -223,6 +223,7 @@ class _Run:
         await self._work([parts.backups.before_serving()])
         if self._failure is not None or self._stop.is_set():
             return
+        parts.end_resumed_watches_if_repaired()
         await edge.start()
         self._long_start.cancel()  # from here on, notifications follow the status
         wire_metrics(parts, self._log)

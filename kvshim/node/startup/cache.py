@@ -51,6 +51,7 @@ class Cache:
     generations: Generations
     data_dir: DataDir
     logger: Logger
+    is_rebuilt: bool = False
 
     @classmethod
     def open(
@@ -70,7 +71,8 @@ class Cache:
         path, found = data_dir.path, read_member(data_dir.path)
         note = found or MemberNote(generation=FIRST_GENERATION)
         with os_errors_as(StartupError, f"cannot clean up {path}"):
-            if found is not None and not _is_usable(data_dir, note, cluster_id, options):
+            is_rebuilt = found is not None and not _is_usable(data_dir, note, cluster_id, options)
+            if is_rebuilt:
                 remove_database(data_dir.generation_path(note.generation))
             for other in data_dir.generations() - {note.generation}:
                 remove_database(data_dir.generation_path(other))
@@ -82,7 +84,7 @@ class Cache:
         store.lost_revision = lost
         on_opened = partial(_record_generation, data_dir)
         generations = Generations(data_dir, note.generation, options, on_opened)
-        cache = cls(store, generations, data_dir, logger)
+        cache = cls(store, generations, data_dir, logger, is_rebuilt)
         if not begun and store.applied_index == 0:
             cache._begin(cluster_id)
         change_member(path, lambda note: replace(note, running=True))
@@ -100,6 +102,10 @@ class Cache:
     def founding_id(self) -> int | None:
         """Always None: a log in a database is created only once, so the cluster id is enough."""
         return None
+
+    def was_just_repaired(self) -> bool:
+        """True if this start has discarded the cache."""
+        return self.is_rebuilt
 
     def record_stop(self) -> None:
         """Record that the cache is complete; see `Storage.record_stop`."""

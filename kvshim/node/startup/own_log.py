@@ -54,6 +54,10 @@ class OwnStorage(Protocol):
         """The id of the bootstrap that the data descends from; None without data."""
         ...
 
+    def was_just_repaired(self) -> bool:
+        """True if clients may still hold data of a store that was replaced as unusable."""
+        ...
+
     def record_stop(self) -> None:
         """Record a clean stop; all files are closed."""
         ...

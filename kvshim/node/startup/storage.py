@@ -32,7 +32,9 @@ from kvshim.store.backend.datadir import DataDir, remove_other_generations
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import FOUNDED, IMPORTED, JOINED, MemberNote, change_member
 from kvshim.store.backend.own_files import PKI, remove_own
+from kvshim.store.backend.repairs import Part, recorded_repairs
 from kvshim.store.mvcc.store import Store
+from kvshim.store.watch.stale_clients import RECONNECT_SECONDS
 from raft.interface import Index, LogDamaged, LogError, Term
 from raft.storage.database import LogOptions
 from raft.storage.log_storage import LogStorage
@@ -147,6 +149,14 @@ class Storage:
                     return
                 has_ballots = bool(tie_breaker_of(view).ballots)
             change_member(self.data_dir.path, lambda note: replace(note, has_ballots=has_ballots))
+
+    def was_just_repaired(self) -> bool:
+        """True if a repair of the store is unfinished, or began at this start or just before."""
+        return any(
+            not record.action or abs(time.time() - record.began_at) < RECONNECT_SECONDS
+            for record in recorded_repairs(self.data_dir.path)
+            if record.part is Part.STORE
+        )
 
     def record_stop(self) -> None:
         """Record a clean stop, if both databases are closed and their WALs are empty."""

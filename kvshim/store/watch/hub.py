@@ -31,6 +31,7 @@ from kvshim.store.watch.interfaces import HistoryStore, WatchedEvent
 from kvshim.store.watch.key_index import Group, KeyIndex
 from kvshim.store.watch.outbox import EventCounts
 from kvshim.store.watch.recent_events import RecentEvents
+from kvshim.store.watch.stale_clients import StaleClients
 from kvshim.store.watch.stream import WatchStream
 from kvshim.store.watch.watcher import NO_REVISION, Phase, Watcher
 
@@ -75,6 +76,7 @@ class Hub:
         self._stream_of: dict[Watcher, WatchStream] = {}
         """The stream of each watcher that is not cancelled."""
         self._awaiting_progress: set[WatchStream] = set()
+        self._stale: StaleClients | None = None
         self._closed = False
         self._behind_logged_at = -math.inf
         self.slow_watcher_count = 0
@@ -153,6 +155,8 @@ class Hub:
         """
         if was_wrong or revision < self._revision:
             self.end_watches()
+        if was_wrong:
+            self.end_resumed_watches(min(revision, self._revision))
         self._recent.reset(revision)
         previous, self._revision = self._revision, revision
         self._send_to_history([KeyRange(b"", None)], Revision(previous + 1))
@@ -163,9 +167,15 @@ class Hub:
 
         They end as compacted: after other errors, kube-apiserver resumes and keeps its cache.
         """
-        compact_revision = Revision(max(1, self._store.compact_revision))
         for stream in list(self._streams):
-            stream.cancel_all_compacted(compact_revision)
+            stream.cancel_all_compacted(self._compact_revision())
+
+    def end_resumed_watches(self, revision: int) -> None:
+        """Do the same to clients that reconnect with what they have read up to `revision`."""
+        self._stale = StaleClients(revision, time.monotonic())
+
+    def _compact_revision(self) -> Revision:
+        return Revision(max(1, self._store.compact_revision))
 
     def release_memory(self) -> None:
         """Drop old events from memory. Call it once a second."""
@@ -198,7 +208,10 @@ class Hub:
         if watcher.spec.start_revision == NO_REVISION:
             watcher.next_revision = Revision(present + 1)
         self.slow_watcher_count += 1
-        if watcher.next_revision > self._revision:
+        stale = self._stale
+        if stale and stale.must_list_again(stream.peer, watcher.spec, present, time.monotonic()):
+            stream.cancel_compacted(watcher, self._compact_revision())
+        elif watcher.next_revision > self._revision:
             self._sync(watcher)
         else:
             self._steps.append((watcher, None))

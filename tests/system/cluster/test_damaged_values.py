@@ -34,6 +34,7 @@ from tests.system.cluster.repairs import (
     give_up_the_value,
     lines,
     put,
+    store_of,
     wait_repaired,
 )
 
@@ -196,6 +197,7 @@ def test_follower_is_repaired_before_it_compares_a_damaged_value(form: FormClust
         wait_repaired(victim)
         assert damaged.range(b"then").kvs
     assert not lines(leader, LogEvent.ALARM_RAISED)
+    require_new_list(victim.target, 2)
 
 
 def test_overwrite_on_a_sole_voter_waits_for_its_backups(form: FormCluster, tmp_path: Path) -> None:
@@ -234,6 +236,29 @@ def test_overwrite_on_a_sole_voter_continues_if_its_standby_is_down(form: FormCl
     wait_until(is_overwritten, SECONDS_MAX, voter.tail, ignoring=(grpc.RpcError,))
 
 
+def require_new_list(target: str, revision: int) -> None:
+    """A watch that resumes after `revision` ends as compacted, and the one after a list works."""
+    with client(target) as etcd, etcd.watch_stream() as stream:
+        stream.create(b"victim", start_revision=revision + 1)
+        assert stream.next().compact_revision
+        stream.create(b"victim", start_revision=etcd.revision() + 1)
+        etcd.put(b"victim", b"later")
+        assert stream.events(1)[0].kv.value == b"later"
+
+
+def test_client_lists_again_after_a_crash_and_a_repair(form: FormCluster, tmp_path: Path) -> None:
+    (nas := tmp_path / "nas").mkdir()
+    cluster = form(1, f"--backup-to={nas}")
+    (member,) = cluster.members
+    wait_until(lambda: lines(member, LogEvent.BACKUP_COPIED), SECONDS_MAX, member.tail)
+    put(member.target, b"victim", b"right")
+    member.kill()
+    Path(f"{store_of(member)}-wal").unlink()
+    cluster.restart(member)
+    cluster.wait_leader()
+    require_new_list(member.target, 2)
+
+
 def test_front_end_ends_its_watches_and_rebuilds_its_cache(tmp_path: Path) -> None:
     with Datastore(Kind.FRONT_END, tmp_path) as node:
         with client(node.target) as etcd, etcd.watch_stream() as stream:
@@ -247,3 +272,4 @@ def test_front_end_ends_its_watches_and_rebuilds_its_cache(tmp_path: Path) -> No
         node.start()
         with client(node.target) as etcd:
             assert etcd.range(b"victim").kvs[0].value == b"right"
+        require_new_list(node.target, 2)
