@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from kvshim.base.text import shell
-from kvshim.store.backend.datadir import DataDir, mount_problem
+from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import side_files
 
 
@@ -14,9 +14,6 @@ def access_problem(data_dir: DataDir) -> str:
     files = data_dir.log_files()
     for store in map(data_dir.generation_path, sorted(data_dir.generations())):
         files += [store, *side_files(store)]
-    for file in files:
-        if problem := mount_problem(file):
-            return problem
     denied = []
     for file in files:
         if file.exists() and not os.access(file, os.R_OK | os.W_OK, effective_ids=True):

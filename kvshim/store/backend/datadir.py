@@ -58,13 +58,15 @@ class DataDir:
         in use or cannot be used.
         """
         try:
+            _require_mounted(path)
             _make(path)
             foreign = unrelated_files(path, logs)
             lock_fd = _lock(path / LOCK_NAME)
             disk_reserve.release_if_full(path)
         except OSError as error:
-            reason = mount_problem(path) or error.strerror or error
-            raise StartupError(f"cannot use data directory {path}: {reason}") from error
+            raise StartupError(
+                f"cannot use data directory {path}: {error.strerror or error}"
+            ) from error
         return cls(path, lock_fd, logs, foreign)
 
     @property
@@ -116,7 +118,16 @@ def remove_other_generations(data_dir: DataDir, generation: int) -> None:
         ) from error
 
 
-def mount_problem(path: Path) -> str:
+def _require_mounted(path: Path) -> None:
+    """Raise `StartupError` before data that is only out of reach can be taken for lost."""
+    log = path / RAFT_NAME
+    stores = [each for each in path.glob("kv-*") if STORE.fullmatch(each.name)]
+    for each in (path, log, entries_path(log), *stores):
+        if problem := _mount_problem(each):
+            raise StartupError(f"cannot use data directory {path}: {problem}")
+
+
+def _mount_problem(path: Path) -> str:
     """What a mount would fix about this path, and how; else empty."""
     with suppress(OSError):
         nearest = next(filter(os.path.lexists, (path.absolute(), *path.absolute().parents)))
