@@ -24,7 +24,7 @@ COVERS: Final[Mapping[str, tuple[str, ...]]] = {
     "leader-silent": (*REASONS, "repairing", *_IMPAIRED),
     "writes-stuck": ("disk-hangs", *_IMPAIRED),
     "one-copy": (*REASONS, *_SYMPTOMS),
-    "refuses-leader": ("no-leader", *_IMPAIRED),
+    "refuses-leader": ("no-leader", "backup-shared", *_IMPAIRED),
     "store-damaged": ("repairing", *_IMPAIRED),
     "log-damaged": ("repairing", *_IMPAIRED),
     "disk-hangs": ("slow-disk", *_IMPAIRED),
@@ -48,6 +48,8 @@ _OF_THE_OBSERVER: Final = ("no-leader", "not-proved")
 def covers(cause: Cause, other: Cause, observer: int) -> bool:
     """True if `other` needs no message beside that of `cause`, in the status of `observer`."""
     subject = observer if other.code in _OF_THE_OBSERVER else other.member_id
+    if other.code == "backup-shared":  # about the cluster's history, although it names the sender
+        subject = 0
     return other.code in COVERS.get(cause.code, ()) and _concerns(cause, subject)
 
 

@@ -7,11 +7,11 @@ import grpc
 import pytest
 
 from kvshim.cli.cluster.status import ask_node
-from tests.support.advice import commands_in, paste
+from tests.support.advice import paste
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
-from tests.system.cluster.forks import forked_nodes
+from tests.system.cluster.forks import forked_nodes, wait_for_choices
 from tests.system.cluster.repairs import CHANGE, change, give_up_the_value, put, store_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
@@ -116,9 +116,12 @@ def test_members_that_are_down_and_return(cluster, expect, lost):
 
 
 @nightly
+@pytest.mark.parametrize("delay", [30])
 def test_fork(flags, expect, tmp_path):
-    with forked_nodes(tmp_path, flags) as (_, standby):
-        replace, _ = commands_in(expect("problem"))
+    with forked_nodes(tmp_path, flags) as (voter, standby):
+        assert "kvshim recover" in expect("problem")
+        replace, _ = wait_for_choices(voter)
+        paste(f"kvshim backup dismiss --data-dir {voter.data}")
         standby.stop_cleanly(60)
         standby.join(paste(replace))
         expect("problem", "resolved")

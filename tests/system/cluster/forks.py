@@ -7,6 +7,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from kvshim.cli.cluster.status import ask_node
+from kvshim.cluster.operator.member_causes import REFUSES_LEADER
+from tests.support.advice import commands_in
 from tests.system.cluster.backup_checks import SECONDS_MAX
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
@@ -50,3 +53,14 @@ def forked_nodes(tmp_path: Path, flags: Sequence[str]) -> Iterator[tuple[Node, N
         for node in (voter, standby):
             if node.running:
                 node.kill()
+
+
+def wait_for_choices(node: Node) -> list[str]:
+    def choices() -> list[str]:
+        causes = [each for each in ask_node(node.data).health.causes if each.code == REFUSES_LEADER]
+        found[:] = [command for each in causes for command in commands_in(each.advice)]
+        return found
+
+    found: list[str] = []
+    wait_on_nodes(lambda: len(choices()) == 2, lambda: f"{found} {node.tail()}")
+    return found

@@ -17,21 +17,10 @@ from kvshim.cluster.operator.member_causes import REFUSES_LEADER
 from raft.history import Fork
 from raft.storage.format import save_fork
 from raft.storage.summary import summarize
-from tests.support.advice import commands_in, paste
+from tests.support.advice import paste
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
-from tests.system.cluster.forks import forked_nodes, keys, put
+from tests.system.cluster.forks import forked_nodes, keys, put, wait_for_choices
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
-
-
-def wait_for_choices(node: Node) -> list[str]:
-    def choices() -> list[str]:
-        causes = [each for each in ask_node(node.data).health.causes if each.code == REFUSES_LEADER]
-        found[:] = [command for each in causes for command in commands_in(each.advice)]
-        return found
-
-    found: list[str] = []
-    wait_on_nodes(lambda: len(choices()) == 2, lambda: f"{found} {node.tail()}")
-    return found
 
 
 def wait_until_healthy(nodes: tuple[Node, Node], expected: set[bytes]) -> None:
