@@ -31,6 +31,7 @@ COVERS: Final[Mapping[str, tuple[str, ...]]] = {
     "files-lost": _IMPAIRED,
     "repairing": _IMPAIRED,
     "address-gone": ("one-way", *_UNREACHABLE),
+    "other-cluster": ("peer-tls", *_UNREACHABLE),
     "peer-tls": _UNREACHABLE,
     "one-way": _UNREACHABLE,
     "crash-loop": _UNREACHABLE,
