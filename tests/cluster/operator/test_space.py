@@ -31,7 +31,8 @@ def diagnosis(in_use, space, **facts):
 
 
 def observed(health):
-    return observation_of(SimpleNamespace(health=health, view=SimpleNamespace(members=[])))
+    view = SimpleNamespace(members=[], member_id=1)
+    return observation_of(SimpleNamespace(health=health, view=view))
 
 
 @pytest.mark.parametrize(
