@@ -40,6 +40,9 @@ def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
         # kvshim stores only BLOBs and integers, so text that is not UTF-8 is damage.
         case apsw.CorruptError() | apsw.NotADBError() | UnicodeDecodeError():
             return CorruptStore(f"the store is corrupt: {error}")
+        # Apply checks before it inserts, so the tables disagree, as after a lost page write.
+        case apsw.ConstraintError():
+            return CorruptStore(f"the store is corrupt: {error}")
         case apsw.CantOpenError():
             return StoreNotOpened(f"the store cannot be used: {error}")
         case apsw.BusyError() | apsw.LockedError():

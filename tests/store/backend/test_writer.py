@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -501,3 +502,13 @@ def test_release_leaves_a_writer_alone_that_is_in_use(store: Store) -> None:
         with user:
             store.release_memory()
     assert store.backend.writer.db.status(apsw.SQLITE_DBSTATUS_CACHE_USED)[0] > 1 << 20
+
+
+def test_write_to_a_store_that_has_lost_its_revision_reports_damage(tmp_path: Path) -> None:
+    path = tmp_path / "kv-1.db"
+    with closing(open_store(path)) as store:
+        write(store, 1, stays_open=False)
+    with closing(apsw.Connection(str(path))) as db:
+        db.execute("UPDATE state SET revision = revision - 1")
+    with closing(open_store(path)) as store, pytest.raises(CorruptStore):
+        write(store, 2, stays_open=False)

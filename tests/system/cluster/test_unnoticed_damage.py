@@ -83,14 +83,15 @@ def test_damaged_majority_takes_the_only_intact_store(form: FormCluster) -> None
 
 
 @nightly
-def test_scrub_finds_a_lost_page_write(form: FormCluster) -> None:
-    cluster = form(3, "--scrub-interval=1s")
+@pytest.mark.parametrize(("table", "scrub"), [("kv", "1s"), ("state", "1h")])
+def test_lost_page_write_is_repaired(form: FormCluster, table: str, scrub: str) -> None:
+    cluster = form(3, f"--scrub-interval={scrub}")
     stale = cluster.followers()[0]
     stale.stop()
     old = store_of(stale).read_bytes()
     with closing(apsw.Connection(str(store_of(stale)))) as db:
         size = db.pragma("page_size")
-        at = size * db.execute("SELECT rootpage - 1 FROM sqlite_schema WHERE name = 'kv'").get
+        at = size * db.execute("SELECT rootpage - 1 FROM sqlite_schema WHERE name = ?", [table]).get
     cluster.restart(stale)
     with_victim(cluster)
     stale.stop()
