@@ -19,7 +19,7 @@ from pathlib import Path
 from tests.support.datastore import BUILD_DIR
 from tests.system.weeks import results
 from tests.system.weeks.launch import launch, why_unavailable
-from tests.system.weeks.plan import Week, choose
+from tests.system.weeks.plan import SIZES, Week, choose
 from tests.system.weeks.shrink import shrink
 from tests.system.weeks.steps import STEPS
 from tests.system.weeks.verdicts import Result, Verdict
@@ -35,7 +35,7 @@ class Search:
 
     def work(self, _job: int) -> None:
         while time.monotonic() < self._deadline:
-            week = choose(next(self._seeds), self._options.steps or STEPS)
+            week = choose(next(self._seeds), self._options.steps or STEPS, self._options.shapes)
             result = self.play(week)
             results.append(self.file, result)
             if result.verdict == Verdict.FAILED:
@@ -69,16 +69,19 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=2, help="weeks at a time")
     parser.add_argument("--week", default="", help="replay this line, and record no result")
     parser.add_argument("--steps", type=str.split, default=[], help="choose only among these")
+    parser.add_argument("--shapes", type=str.split, default=[], help="choose only among these")
     parser.add_argument("--flags", default="", help="further flags for every node")
     parser.add_argument("--shrink", type=int, default=8, help="tries to shorten each failure")
     parser.add_argument("--into", type=Path, default=BUILD_DIR / "bad-weeks", help="for results")
     options = parser.parse_args()
+    for chosen, known in ((options.steps, STEPS), (options.shapes, SIZES)):
+        if unknown := set(chosen) - set(known):
+            parser.error(f"{min(unknown)} is not one of {', '.join(known)}")
     try:
         week = Week.parse(options.week) if options.week else None
+        choose(options.seed, options.steps or STEPS, options.shapes)
     except ValueError as error:
         parser.error(str(error))
-    if unknown := set(options.steps) - set(STEPS):
-        parser.error(f"unknown step {min(unknown)}; the steps are {', '.join(STEPS)}")
     if reason := why_unavailable():
         parser.error(reason)
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # each week's keeper cleans up

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from typing import Any
 
 from tests.system.weeks import judge, membership
 from tests.system.weeks.machine import EXISTING, Machine
@@ -21,6 +22,14 @@ def follow(site: Site, complaints: Mapping[str, str]) -> bool:
     """Follow the first advice that applies, that of harmed machines first. Was there any?"""
     names = sorted(complaints, key=lambda name: name not in site.model.harms)
     return any(_follow_text(site, site.machines[name], complaints[name]) for name in names)
+
+
+def retry_notifications(site: Site, status: Mapping[str, Any]) -> None:
+    """Sending times out on a busy machine, and the next retry may be minutes away."""
+    failing = {cause["member_id"] for cause in status["causes"] if cause["code"] == "notify-failed"}
+    for machine in site.members:
+        if f"{site.ids.get(machine.name, 0):x}" in failing:
+            machine.run("kvshim notify test")
 
 
 def _follow_text(site: Site, speaker: Machine, text: str) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import itertools
 import threading
 import time
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Any
@@ -20,11 +20,11 @@ from tests.support.grpc_client import EtcdClient, prefix_end
 from tests.system.cluster.member import CHANNEL_OPTIONS
 from tests.system.weeks.ledger import Ledger, Listing, Version
 
-PREFIX = b"/registry/"
+PREFIX = b"/registry/week.example/"
 KEPT, UPDATED, DELETED = PREFIX + b"secrets/", PREFIX + b"nodes/", PREFIX + b"pods/"
 RENEWED, EXPIRING = PREFIX + b"masterleases/", PREFIX + b"events/"
 CALL_SECONDS = 3.0
-PAUSE_SECONDS = 0.4
+PAUSE_SECONDS = 0.6
 RENEWED_TTL, EXPIRING_TTL = 15, 3
 
 _serials = itertools.count()
@@ -38,7 +38,8 @@ class Distrusted(grpc.RpcError):
 
 
 def new_key(prefix: bytes) -> bytes:
-    return prefix + b"%05d" % next(_serials)
+    """Long, so that a few keys of one resource fill a page of the store."""
+    return prefix + b"%05d" % next(_serials) + b"-name" * 20
 
 
 def listing_of(response: pb.RangeResponse) -> Listing:
@@ -101,6 +102,11 @@ class Client:
 
     def list(self, prefix: bytes = PREFIX) -> Listing:
         return self._list(prefix)[0]
+
+    def skipped(self) -> Sequence[bytes]:
+        """The keys whose events the watch has passed over. Waiting would not bring them."""
+        revision = self._cached_revision - 1  # the last one may have further events
+        return self._ledger.outdated(PREFIX, self.cache.copy(), revision)
 
     def _list(self, prefix: bytes) -> tuple[Listing, int]:
         floor = self._ledger.revision
@@ -183,8 +189,8 @@ class Client:
     def _watch(self) -> None:
         """Like etcd's client, resume a broken stream, and list again only if it is cancelled."""
         if not self._cached_revision:
-            listing, self._cached_revision = self._list(PREFIX)
-            self.cache = dict(listing)
+            listing, revision = self._list(PREFIX)
+            self.cache, self._cached_revision = dict(listing), revision
         create = pb.WatchCreateRequest(
             key=PREFIX, range_end=prefix_end(PREFIX), start_revision=self._cached_revision + 1
         )
@@ -207,8 +213,8 @@ class Client:
         key, is_put = event.kv.key, event.type == event.PUT
         version = Version(event.kv.mod_revision, event.kv.value if is_put else None)
         self._ledger.saw(f"the watch of {self.name}", key, version)
-        self._cached_revision = version.revision
         if is_put:
             self.cache[key] = version
         else:
             self.cache.pop(key, None)
+        self._cached_revision = version.revision

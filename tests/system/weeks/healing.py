@@ -85,6 +85,7 @@ class _Visit:
         if not status:
             return (machine.last_exit and machine.last_exit.stderr) or "no answer"
         if not status["healthy"]:
+            advice.retry_notifications(self._site, status)
             return "\n".join(judge.problems(status)) or "not healthy"
         return "" if all(member["reached"] for member in status["members"]) else "not all reached"
 
@@ -100,6 +101,7 @@ class _Visit:
 
 
 def _finish_changes(site: Site) -> str:
+    site.chores = [chore for chore in site.chores if chore()]
     for machine in site.named(site.model.leaving):
         if refusal := membership.try_remove(site, machine):
             return refusal
@@ -170,6 +172,8 @@ def check_data(site: Site) -> None:
     def differs() -> str:
         stored = clients[0].list()
         for client in clients:
+            if skipped := client.skipped():
+                raise Violation(Broken.CACHE, f"the watch of {client.name} has skipped {skipped}")
             local = listing_of(client.etcd.list_prefix(PREFIX, serializable=True))
             for what, listing in (("store", local), ("cache", client.cache.copy())):
                 if keys := _difference(stored, listing):

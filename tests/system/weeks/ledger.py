@@ -48,6 +48,9 @@ class Ledger:
             self._sent[value] = key
             return value
 
+    def key_of(self, value: bytes) -> bytes:
+        return self._sent.get(value, b"")
+
     def may_vanish(self, key: bytes, moment: float) -> None:
         """A deletion is about to be sent, or the key's lease lasts at least until then."""
         self._kept_until[key] = moment

@@ -97,8 +97,15 @@ class Machine(Server):
 
     @property
     def is_stuck(self) -> bool:
-        """Has the process outlived SIGKILL, in a call to a file system?"""
-        return self._is_ending and self.running
+        """Should the process have ended, but waits in a call to a file system?"""
+        process = self.process
+        if process is None or process.poll() is not None:
+            return False
+        with suppress(OSError):
+            has_memory = Path(f"/proc/{process.pid}/cmdline").read_bytes()
+            waits_in = Path(f"/proc/{process.pid}/wchan").read_text()
+            return self._is_ending or (not has_memory and waits_in != "0")
+        return False
 
     def start(self) -> None:
         with self._lock:

@@ -7,7 +7,7 @@ and the steps. `+2` means that a step lasts through the next two.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
@@ -71,12 +71,14 @@ class Week:
         return replace(self, turns=tuple(turns))
 
 
-def choose(seed: int, names: Collection[str] = tuple(STEPS)) -> Week:
+def choose(seed: int, names: Collection[str] = tuple(STEPS), shapes: Sequence[str] = ()) -> Week:
     """A few of these kinds of step, from different parts, so that each meets the others."""
     chance = Random(seed)
     size_min = min(STEPS[name].members_min for name in names)
-    shapes = [shape for shape in _SHAPES if SIZES[shape] >= size_min]
-    shape = chance.choice(shapes)
+    usable_shapes = [shape for shape in shapes or _SHAPES if SIZES[shape] >= size_min]
+    if not usable_shapes:
+        raise ValueError(f"these steps need a shape with {size_min} members")
+    shape = chance.choice(usable_shapes)
     size, variants = SIZES[shape], []
     if shape != "standby" and chance.random() < 0.35:
         variants.append(BY_FLAGS)

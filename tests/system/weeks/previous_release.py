@@ -11,6 +11,8 @@ KNOWN_FAULTS = {
     "share-hung": _OUTAGE,
     "share-mounted-afresh": _OUTAGE,
     "worsening-disk": (Broken.NO_WRITES,),
+    "runaway": _OUTAGE,
+    "full-disk": (Broken.TRACEBACK,),
     "join": (Broken.NO_WRITES, Broken.UNHEALED),
     "replace": (Broken.NO_WRITES, Broken.UNHEALED),
     "new-address": (Broken.EXIT,),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from random import Random
@@ -58,6 +58,8 @@ class Site:
         self.limits: set[Limit] = set()
         self.taken: list[str] = []
         self.may_exit_until: dict[str, float] = {}
+        self.chores: list[Callable[[], str]] = []
+        """For the operator, once the cluster writes. Each returns why it failed, or ""."""
         self.old_key = b""
         """Written before the first step."""
         self.listed_index = 0

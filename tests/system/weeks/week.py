@@ -208,7 +208,9 @@ def main() -> None:
         sys.exit("a week needs namespaces of its own: run `make bad-weeks`")
     logs, line, program, flags = json.loads(sys.argv[1])
     say(line)
-    site, week = Site(Path(logs), program, flags), Week.parse(line)
+    week = Week.parse(line)
+    for_steps = (flag for turn in week.turns for flag in STEPS[turn.step].flags)
+    site = Site(Path(logs), program, [*for_steps, *flags])
     threading.excepthook = lambda raised: site.ledger.violations.append(
         Violation(Broken.HARNESS, "".join(traceback.format_exception(raised.exc_value)))
     )

@@ -47,11 +47,12 @@ def stale_page(site, machine):
     yield
     if not path.exists() or machine.name not in site.ids:
         return
+    site.write_anywhere()
     with _harming(site, machine, Harm.STORE):
         new, size = bytearray(path.read_bytes()), int.from_bytes(old[16:18])
         pages = [slice(at, at + size) for at in range(0, min(len(old), len(new)), size)]
         if changed := [page for page in pages if old[page] != new[page]]:
-            weights = [4 if KEPT in old[page] else 1 for page in changed]
+            weights = [10 if _has_only_keys(old[page]) else 1 for page in changed]
             (page,) = site.random.choices(changed, weights)
             say(f"  page {page.stop // size} is stale")
             new[page] = old[page]
@@ -158,16 +159,22 @@ def _write_witness(site):
     return Witness(key, holders)
 
 
+def _has_only_keys(page):
+    """The loss of such a page is the hardest to notice: no checksum fails, and no write differs."""
+    return KEPT in page and not VALUE.search(page)
+
+
 def _store(machine):
     return max(machine.data.glob("kv-[0-9]*.db"), key=lambda p: int(p.stem[3:]), default=None)
 
 
 def _flip(site, path):
     content = bytearray(path.read_bytes())
-    if ends := [match.end() for match in VALUE.finditer(content)]:
-        end = site.random.choice(ends)
-        say(f"  a bit flips in {content[end - 133 : end - 121].decode()}")
-        content[end - 1] ^= 1
+    if matches := list(VALUE.finditer(bytes(content))):
+        weights = [10 if site.ledger.key_of(m[0]).startswith(KEPT) else 1 for m in matches]
+        (match,) = site.random.choices(matches, weights)
+        say("  a bit flips in", site.ledger.key_of(match[0]))
+        content[match.end() - 1] ^= 1
         path.write_bytes(content)
 
 

@@ -22,7 +22,7 @@ def slow_disk(site, machine):
 def worsening_disk(site, machine):
     for seconds in (0.8, 2):
         machine.delay_syncs(seconds)
-        time.sleep(6)
+        time.sleep(8)
     machine.delay_syncs(5)
     yield
     machine.delay_syncs(0)

@@ -40,6 +40,8 @@ class Step:
     alarms: bool = False
     """Must a message be sent if it lasts?"""
     members_min: int = 1
+    flags: tuple[str, ...] = ()
+    """For all nodes of a week with this step."""
     weight: float = 1.0
 
     @property

@@ -5,13 +5,18 @@ from contextlib import suppress
 
 import grpc
 
+from tests.support.grpc_client import prefix_end
+from tests.support.waiting import repeating
 from tests.system.weeks import healing, judge, membership
+from tests.system.weeks.client import new_key
 from tests.system.weeks.model import NOBODY, Effect
 from tests.system.weeks.site import NOTIFY_SECONDS, SCRUB_SECONDS
 from tests.system.weeks.steps.step import step
-from tests.system.weeks.verdicts import Broken
+from tests.system.weeks.verdicts import Broken, Violation
 
 LOG_ENTRIES_KEPT = 5000
+QUOTA_BYTES, RUNAWAY_BYTES = 4 << 20, 64 << 10
+RUNAWAY = b"/registry/configmaps/"
 passes = step(Effect.NONE, hits=NOBODY, lasts=False, seconds=1)
 
 
@@ -64,3 +69,38 @@ def quiet_day(site, _):
         time.sleep(1.5 * NOTIFY_SECONDS)
         silence.check()
         yield
+
+
+@step(
+    Effect.WARNS, "quota", hits=NOBODY, alarms=True, flags=(f"--quota-backend-bytes={QUOTA_BYTES}",)
+)
+def runaway(site, _):
+    """A controller creates objects without end. It is refused, and all others still write."""
+    model = site.model
+    if not model.must_write or model.had_previous_release or site.ledger.allows_loss:
+        return
+    if any(condition.step == "thin-link" for condition in model.conditions):
+        return  # it would take minutes
+    etcd = site.clients[min(model.healthy & model.voters)].etcd
+
+    def fill():
+        try:
+            for _ in range(3 * QUOTA_BYTES // RUNAWAY_BYTES):
+                etcd.put(new_key(RUNAWAY), bytes(RUNAWAY_BYTES))
+        except grpc.RpcError as error:
+            return "" if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED else error.details()
+        raise Violation(Broken.NOT_REFUSED, "a runaway has written three times the quota")
+
+    def cure():
+        for machine in site.awake:
+            with suppress(grpc.RpcError):
+                through = site.clients[machine.name].etcd
+                through.compact(through.delete(RUNAWAY, prefix_end(RUNAWAY)).header.revision)
+                return ""
+        return "the runaway's objects cannot be deleted"
+
+    site.patience.require(Broken.NO_WRITES, 60, fill)
+    with repeating(fill, 2):
+        yield
+    cure()
+    site.chores.append(cure)  # also if a rollback brings them back
