@@ -36,6 +36,11 @@ _ALL_KEYS: Final = KeyRange(b"", None)
 _DEFAULT_KEYS: Final = KeyRange(DEFAULT_PREFIX + b"/", DEFAULT_PREFIX + b"0")
 
 
+def has_default_prefix(view: ReadView) -> bool:
+    """True if any key is under `/registry/`. It takes one lookup."""
+    return view.extent(_DEFAULT_KEYS, view.revision, 1).rows > 0
+
+
 @dataclass(slots=True)
 class _Span:
     """The history that arose in consecutive revisions, up to `revision`."""
@@ -85,8 +90,8 @@ class Ledger:
         return None
 
     def _search(self, view: ReadView, keys: KeyRange) -> None:
-        if first := view.extent(_DEFAULT_KEYS, view.revision, 1).last_key:
-            self._add_prefix(first)
+        if has_default_prefix(view):
+            self._add_prefix(_DEFAULT_KEYS.start)
         last, markers = view.keys_ending_in(PREFIX_MARKER, keys, _SEARCH_ROWS)
         for marker in sorted(markers, key=len):
             self._add_prefix(marker)

@@ -121,7 +121,7 @@ class Quota:
         in etcd, only puts raise the alarm: an operator who disarms it on a full store can still
         delete keys.
         """
-        if self._is_raised or not self._is_full(0):
+        if self._is_raised or not self._may_be_full():
             return
         if any(event.kind is EventKind.PUT for event in events):
             self._needs_attention.set()
@@ -141,19 +141,22 @@ class Quota:
             if self._is_raised and self._has_room():
                 await self._try_change(raised=False)
 
-    async def _finds_full(self, cost: int) -> bool:
-        """Like `_is_full`, but first finds out whether the store has a reserve, if that matters."""
-        if self.reserve is not None and self._exceeds_limits(cost):
-            await self.reserve.decide()
-        return self._is_full(cost)
-
     def _exceeds_limits(self, cost: int) -> bool:
         return self._disk_is_critical() or 0 <= self.limit_bytes <= self._in_use() + cost
 
-    def _is_full(self, cost: int) -> bool:
-        if not self._exceeds_limits(cost):
+    def _may_be_full(self) -> bool:
+        if not self._exceeds_limits(0):
             return False
         return self.reserve is None or not self.reserve.applies or self.reserve.is_full()
+
+    async def _finds_full(self, cost: int) -> bool:
+        """True if the alarm is due. In doubt the store has a reserve: the alarm stops everyone."""
+        reserve = self.reserve
+        if reserve is not None and self._exceeds_limits(cost):
+            await reserve.decide()
+            if reserve.may_apply:
+                return reserve.is_full()
+        return self._exceeds_limits(cost)
 
     def _has_room(self) -> bool:
         if self.reserve is not None and self.reserve.applies:

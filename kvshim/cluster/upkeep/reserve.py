@@ -14,12 +14,13 @@ from functools import partial
 from typing import Final, Protocol, TypeVar
 
 from kvshim.base.errors import NoSpace, RequestError, RequestTimedOut, StorageError
+from kvshim.base.kubernetes_folders import DEFAULT_PREFIX
 from kvshim.base.periodic import run_periodically
 from kvshim.base.requests import Put
 from kvshim.base.types import KeyRange, Revision
 from kvshim.cluster.upkeep import reserve_rules as rules
 from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS, DiskSpace
-from kvshim.cluster.upkeep.ledger import Ledger
+from kvshim.cluster.upkeep.ledger import Ledger, has_default_prefix
 from kvshim.cluster.upkeep.old_history import OldHistory
 from kvshim.cluster.upkeep.reserve_rules import DiskRoom, Level, Stage, Write, reserve_bytes
 from kvshim.cluster.upkeep.usage import ResourceUsage, Usage, path_of
@@ -133,8 +134,12 @@ class Reserve:
 
     async def decide(self) -> None:
         """Find out whether Kubernetes uses the store, unless that is known."""
-        if self._policy is not QuotaPolicy.ETCD:
-            await self._count_until(lambda: self._prefixes is not None)
+        if self._policy is QuotaPolicy.ETCD or self._prefixes is not None:
+            return
+        with suppress(StorageError):  # after a restart, lists may keep the readers busy
+            if self._member.reader.read_on_loop(has_default_prefix):
+                self._prefixes = (DEFAULT_PREFIX,)
+        await self._count_until(lambda: self._prefixes is not None)
 
     def is_full(self) -> bool:
         """True if NOSPACE is due. Measures a low disk again, which a second of writes can fill."""

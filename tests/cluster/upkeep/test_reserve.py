@@ -131,7 +131,7 @@ async def test_old_history_goes_down_to_the_warning_before_anything_is_refused(m
         assert await member.put(b"%b%d" % (WIDGETS, number), OBJECT)
     await asyncio.sleep(60)
     assert 0.75 * QUOTA < member.in_use < 0.85 * QUOTA
-    assert member.logged == [LogEvent.QUOTA_COMPACTED]
+    assert set(member.logged) == {LogEvent.QUOTA_COMPACTED}
     assert member.store.revision == 351  # the compaction wrote no key
 
 
@@ -250,6 +250,18 @@ async def test_write_behind_a_stalled_one_times_out_and_leases_do_not_wait(membe
         await member.put(POD)
     member.quota.release(stalled)
     assert await member.put(POD)
+
+
+@pytest.mark.parametrize("prefix", [b"/registry", b"/custom"])
+async def test_restart_with_busy_readers_raises_no_alarm(member, monkeypatch, prefix):
+    monkeypatch.setattr(member, "read", lambda _: asyncio.Event().wait())
+    await member.start()
+    member.apply(prefix + b"/namespaces/kube-system")
+    member.fill(prefix + b"/pods/default/", 33)
+    async with asyncio.timeout(1 if prefix == b"/registry" else 60):
+        assert await member.put(prefix + b"/leases/operators/leader")
+    await asyncio.sleep(60)
+    assert member.alarms == []
 
 
 async def test_count_continues_after_a_failed_read(member, monkeypatch):

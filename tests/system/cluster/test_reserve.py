@@ -103,7 +103,7 @@ def test_member_of_0_4_0_raises_its_alarm_and_clears_it_after_our_compaction(tmp
 
 @nightly
 def test_backups_that_lag_hold_what_was_compacted_and_a_restore_has_the_reserve(tmp_path):
-    backups = tmp_path / "backups"
+    (backups := tmp_path / "backups").mkdir()
     flags = [QUOTA, f"--backup-to={backups}", "--backup-send-interval=10m"]
     with Datastore(Kind.KVSHIM, tmp_path / "old", flags) as node, client(node) as etcd:
         back_up = ("backup", "now", f"--data-dir={node.data_dir}")
