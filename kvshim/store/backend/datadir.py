@@ -136,7 +136,7 @@ def _mount_problem(path: Path) -> str:
                 f"{nearest} is a link to {nearest.readlink()}, which is missing: mount its disk. If"
                 " that is permanently lost, remove the link, and try again"
             )
-        if os.statvfs(nearest).f_flag & os.ST_RDONLY:
+        if disk_reserve.is_read_only(nearest):
             return (
                 f"{os.strerror(errno.EROFS)} at {nearest}: check the kernel log for disk errors,"
                 " and mount it read-write"

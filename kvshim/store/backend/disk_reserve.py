@@ -29,6 +29,11 @@ class DiskUsage(NamedTuple):
     total: int
 
 
+def is_read_only(path: Path) -> bool:
+    """True if the path's file system is mounted read-only. Raises `OSError`."""
+    return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
+
+
 def disk_usage(directory: Path) -> DiskUsage:
     """The space that the file system of a directory has for this user. Raises `OSError`."""
     found = os.statvfs(directory)
