@@ -24,6 +24,7 @@ from kvshim.cluster.upkeep.disk_space import DiskSpace
 from kvshim.cluster.upkeep.idle_commit import IdleCommit
 from kvshim.cluster.upkeep.physical_compaction import PhysicalCompaction
 from kvshim.cluster.upkeep.quota import Quota
+from kvshim.cluster.upkeep.reserve import ReserveState
 from kvshim.node.reports import Reports
 from kvshim.store.apply.outcome import AlarmChanged, BatchOutcome, Outcome, StoreReplaced
 from kvshim.store.watch.hub import Hub
@@ -102,6 +103,8 @@ class OutcomeDispatcher:
     def _report(self, changes: Sequence[AlarmChanged], revision: Revision) -> None:
         """Log changed alarms, each raised one with its remedy."""
         members, reserve = self.members.members, self.quota.reserve
+        state = reserve.state() if reserve else ReserveState()
+        guards_disk = self.members.is_indispensable or state.disk_is_low
         for change in changes:
             is_own = change.member == self.members.own_id
             name = next((m.name for m in members if m.id == change.member), "")
@@ -111,8 +114,8 @@ class OutcomeDispatcher:
                 change.member,
                 revision,
                 alone=len(members) == 1,
-                space=SpaceReport(reserve_bytes=reserve.state().reserve_bytes if reserve else 0),
-                disk=self.disk.usage if is_own and self.members.is_indispensable else None,
+                space=SpaceReport(reserve_bytes=state.reserve_bytes),
+                disk=self.disk.usage if is_own and guards_disk else None,
             )
             advice = cause.advice
             if cause.code == "corrupt" and len(members) > 1:  # it depends on the others' stores
