@@ -17,7 +17,7 @@ from kvshim.cluster.upkeep.usage import (
     FOLDERS_MAX,
     REST,
     ResourceUsage,
-    Usage,
+    StoreUsage,
     folder_of,
     name_of,
     path_of,
@@ -73,7 +73,7 @@ class Ledger:
         """Those of the API servers; None until all keys are searched."""
         return self._prefixes if self._unsearched is None else None
 
-    def step(self, swept: Revision, view: ReadView) -> Usage | None:
+    def step(self, swept: Revision, view: ReadView) -> StoreUsage | None:
         """Read one slice. Returns the usage once the count has reached this snapshot.
 
         `swept` is the last compaction whose rows are removed.
@@ -163,7 +163,7 @@ class Ledger:
         span.by_folder[folder] += size
         self._history[folder] += size
 
-    def _usage(self, revision: Revision, swept: Revision) -> Usage:
+    def _usage(self, revision: Revision, swept: Revision) -> StoreUsage:
         spans, prefixes = self._spans, self._prefixes
         while spans and spans[0].revision <= swept:
             self._history.subtract(spans.popleft().by_folder)
@@ -176,4 +176,4 @@ class Ledger:
         resources.sort(key=lambda each: -each.bytes)
         sums = accumulate(span.size for span in spans)
         freed = zip((span.revision for span in spans), sums, strict=True)
-        return Usage(revision, prefixes, tuple(resources), tuple(freed))
+        return StoreUsage(revision, prefixes, tuple(resources), tuple(freed))

@@ -6,7 +6,7 @@ from collections import deque
 from typing import Final
 
 from kvshim.cluster.upkeep.reserve_rules import Level
-from kvshim.cluster.upkeep.usage import Usage
+from kvshim.cluster.upkeep.usage import StoreUsage
 
 KEPT_SECONDS: Final = 30.0
 """Watches that reconnect, and lists in pages, need this much history."""
@@ -44,13 +44,13 @@ class OldHistory:
         """The store is below the warning: compact nothing until it is full again."""
         self._full_revision = 0
 
-    def makes_room(self, level: Level, usage: Usage) -> bool:
+    def makes_room(self, level: Level, usage: StoreUsage) -> bool:
         """True if the store is below its quota without its old history, and that is much."""
         old = max((size for at, size in usage.freed if at <= self._old_revision), default=0)
         size = (usage.total_bytes - old) * self._page_bytes_per_byte
         return old > MUCH_SHARE * level.quota and size < level.quota
 
-    def choose(self, level: Level, usage: Usage) -> int | None:
+    def choose(self, level: Level, usage: StoreUsage) -> int | None:
         """The revision to compact to now, if any. No compaction may be under way."""
         self._page_bytes_per_byte = level.in_use / max(1, usage.total_bytes)
         scale = min(self._page_bytes_per_byte, _PAGE_BYTES_PER_BYTE_MAX)

@@ -23,7 +23,7 @@ from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS, DiskSpace
 from kvshim.cluster.upkeep.ledger import Ledger, has_default_prefix
 from kvshim.cluster.upkeep.old_history import OldHistory
 from kvshim.cluster.upkeep.reserve_rules import DiskRoom, Level, Stage, Write, reserve_bytes
-from kvshim.cluster.upkeep.usage import ResourceUsage, Usage, path_of
+from kvshim.cluster.upkeep.usage import ResourceUsage, StoreUsage, path_of
 from kvshim.config import Config, QuotaPolicy
 from kvshim.logs import LogEvent, Logger
 from kvshim.store.apply.commands import Command
@@ -45,7 +45,7 @@ _LOGGED_RESOURCES_MAX: Final = 8
 _T = TypeVar("_T")
 
 
-class Reads(Protocol):
+class StoreReads(Protocol):
     """`kvshim.cluster.reads.reader.Reader`."""
 
     def read_on_loop(self, function: Callable[[ReadView], _T]) -> _T: ...
@@ -53,7 +53,7 @@ class Reads(Protocol):
     async def read(self, function: Callable[[ReadView], _T]) -> _T: ...
 
 
-class Member(Protocol):
+class ReserveContext(Protocol):
     """`kvshim.cluster.membership.context.MemberContext`."""
 
     @property
@@ -63,7 +63,7 @@ class Member(Protocol):
     def store(self) -> Store: ...
 
     @property
-    def reader(self) -> Reads: ...
+    def reader(self) -> StoreReads: ...
 
     @property
     def logger(self) -> Logger: ...
@@ -89,7 +89,7 @@ class Reserve:
 
     def __init__(
         self,
-        member: Member,
+        member: ReserveContext,
         disk: DiskSpace,
         compact: Callable[[Revision], Awaitable[None]],
         guards_disk: Callable[[], bool],
@@ -106,7 +106,7 @@ class Reserve:
         self._old_history = OldHistory()
         self._ledger: Ledger | None = None
         self._prefixes: tuple[bytes, ...] | None = None
-        self.usage: Usage | None = None
+        self.usage: StoreUsage | None = None
         """At most about a second old. None below `COUNTED_SHARE`, and until the first count."""
         self._awaits_compaction = False
         """True if the store is below its quota without its old history."""
@@ -309,7 +309,7 @@ class Reserve:
                 LogEvent.QUOTA_COMPACTED, compact_revision=target, bytes_in_use=level.in_use
             )
 
-    async def _count(self) -> Usage:
+    async def _count(self) -> StoreUsage:
         level = self._level()
         span_bytes = (level.in_use + max(0, level.left)) // _SPANS
         ledger = self._ledger = self._ledger or Ledger(span_bytes)

@@ -13,7 +13,7 @@ from typing import Final
 
 from kvshim.base.requests import Compare, Put, Txn
 from kvshim.cluster.upkeep.disk_space import is_critical
-from kvshim.cluster.upkeep.usage import LARGE_SHARE, ResourceUsage, Usage
+from kvshim.cluster.upkeep.usage import LARGE_SHARE, ResourceUsage, StoreUsage
 from kvshim.store.backend.disk_reserve import DiskUsage
 
 RESERVE_BYTES_MIN: Final = 16 << 20
@@ -175,7 +175,7 @@ def puts_of(request: object) -> Iterator[tuple[Put, bool]]:
             yield from puts_of(operation)
 
 
-def is_vital(write: Write, usage: Usage | None) -> bool:
+def is_vital(write: Write, usage: StoreUsage | None) -> bool:
     """True if a control plane stops without this write. It passes until NOSPACE."""
     if _CONTROL_PLANE_KEY.fullmatch(write.path):
         return True
@@ -188,7 +188,7 @@ def is_vital(write: Write, usage: Usage | None) -> bool:
     return leases is None or leases.live_bytes < LARGE_SHARE * usage.total_bytes
 
 
-def passes_reserve(write: Write, level: Level, usage: Usage | None) -> bool:
+def passes_reserve(write: Write, level: Level, usage: StoreUsage | None) -> bool:
     """For a write above the quota that is not vital. Without `usage` any resource may be large."""
     if usage is None:
         return level.stage is Stage.FIRST_HALF and not write.grows

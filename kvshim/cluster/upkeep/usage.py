@@ -63,7 +63,7 @@ class ResourceUsage:
 
 
 @dataclass(frozen=True)
-class Usage:
+class StoreUsage:
     """A store at one revision."""
 
     revision: int
