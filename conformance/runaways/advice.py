@@ -29,6 +29,7 @@ def type_in(plane: Plane, line: str, seconds: float) -> subprocess.CompletedProc
     }
     return subprocess.run(
         ["sh", "-c", line],
+        cwd=plane.cluster.directory,
         env=environment,
         input="y\n",
         capture_output=True,

@@ -3,16 +3,16 @@
 import json
 import re
 import shlex
+import subprocess
 
 import pytest
+import yaml
 
 from kvshim.admin.space import CulpritQuery, SpaceReport
 from kvshim.cluster.operator.culprit_advice import cure, describe
 from kvshim.inspection.culprit import find_culprit
 from tests.inspection.kubernetes.stored import as_protobuf
 from tests.inspection.support import deployment, k8s, write_store
-
-ASKING = ["--interactive", "--wait=false"]
 
 
 def report(writer="scanner", **metadata):
@@ -27,6 +27,13 @@ def many(folder, value, count=50):
 def commands(culprit):
     advice = cure(SpaceReport(culprit=culprit), 42)
     return [shlex.split(line) for line in re.findall("`([^`]*)`", describe(culprit) + advice)]
+
+
+def deleted(culprit):
+    """The arguments that select what the advice deletes, after it has asked."""
+    listing, deletion = commands(culprit)
+    assert deletion[:5] == ["kubectl", "delete", "-f", listing[-1], "--interactive"]
+    return listing[2 : listing.index("-o")]
 
 
 @pytest.fixture
@@ -48,7 +55,7 @@ def test_failed_pods_are_told_from_the_running_ones_of_their_deployment(find):
     culprit = find([*many("pods/shop", failed), *others])
     assert (culprit.keys, culprit.namespace_keys, culprit.writer) == (51, 50, "operator")
     scope = ["--namespace=shop", "--selector=app=web", "--field-selector=status.phase=Failed"]
-    assert commands(culprit) == [["kubectl", "delete", "pods", *scope, *ASKING]]
+    assert deleted(culprit) == ["pods", *scope]
 
 
 def test_rewritten_object_is_named_and_nothing_is_deleted(find):
@@ -77,7 +84,7 @@ def test_built_in_objects_are_not_all_deleted_in_all_namespaces(find, folder, sc
     sealed = b"k8s:enc:aesgcm:v1:key1:unreadable"
     culprit = find([*many(f"{folder}/a", sealed), *many(f"{folder}/b", sealed, 30)])
     assert not culprit.writer
-    assert commands(culprit) == [["kubectl", "delete", culprit.resource, scope, "--all", *ASKING]]
+    assert deleted(culprit) == [culprit.resource, scope]
 
 
 @pytest.mark.parametrize("folder", ["namespaces", "persistentvolumeclaims/shop"])
@@ -88,7 +95,7 @@ def test_objects_that_hold_data_are_only_listed(find, folder):
 @pytest.mark.parametrize("finalizer", ["orphan", "batch.kubernetes.io/job-tracking"])
 def test_finalizers_of_kubernetes_are_never_removed(find, finalizer):
     culprit = find(many("pods/shop", report(finalizers=["example.com/keep", finalizer])))
-    assert [words[1] for words in commands(culprit)] == ["delete"]
+    assert [words[1] for words in commands(culprit)] == ["get", "delete"]
 
 
 @pytest.mark.parametrize("folder", ["pods/shop", "pods/`id`", "--all/shop", "pods/a b"])
@@ -98,8 +105,17 @@ def test_names_stay_text(find, folder):
         many(folder, report(odd, labels={odd: "a", "b": odd}, finalizers=[f"a.b/{odd}"]))
     )
     text = describe(culprit) + cure(SpaceReport(culprit=culprit), 42)
-    assert not re.search(r"`id|[<$\x1b]", text)
+    assert not re.search(r"`id|<b>|\(id|\x1b", text)
     assert (culprit.resource, culprit.selector) == ("pods" if folder == "pods/shop" else "", "")
+
+
+def test_finalizers_are_removed_only_from_deleted_objects_with_plain_names(find):
+    *_, words = commands(find(many("pods/shop", report(finalizers=["example.com/keep"]))))
+    assert words[words.index("-o") + 1].endswith(":metadata.deletionTimestamp")
+    ends = ["007 2026", "kept <none>", "two words 2026", 'a","name":"b 2026', r"\x62 2026"]
+    rows = "".join(f"v1 Pod shop {end}\n" for end in ends)
+    printed = subprocess.check_output(["awk", words[words.index("awk") + 1]], input=rows, text=True)
+    assert list(yaml.safe_load_all(printed)) == [k8s("v1", "Pod", "shop", "007")]
 
 
 def test_other_prefix_of_an_api_server_is_recognized(find):

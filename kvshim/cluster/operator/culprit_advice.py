@@ -18,7 +18,12 @@ _NEVER_IN_BULK: Final = frozenset(
 )
 """Deleting one of these destroys more than kubectl lists."""
 
-_TERMINATING: Final = "jsonpath={range .items[?(@.metadata.deletionTimestamp)]}{@}{end}"
+_LIST_FILE: Final = "kvshim-runaway.yaml"
+_TO_MANIFESTS: Final = (
+    r'NF==5 && !/["\\]|>$/ {printf "---\n{apiVersion: %s, kind: %s, '
+    r"""metadata: {namespace: \"%s\", name: \"%s\"}}\n",$1,$2,$3,$4}"""
+)
+"""Skips rows that end in `<none>`, and names with spaces or quotes, which only roles may have."""
 _NO_FINALIZERS: Final = '{"metadata":{"finalizers":null}}'
 
 
@@ -87,18 +92,30 @@ def _delete(culprit: Culprit) -> str:
     objects = shell(culprit.resource, *_scope(culprit))
     if culprit.resource in _NEVER_IN_BULK:
         return f"list them with `kubectl get {objects}`, and delete only those that hold no data"
-    everything = "" if culprit.selector or culprit.field_selector else " --all"
+    listing = _manifests(objects, "uid")
     advice = (
-        f"if they are not needed, run `kubectl delete {objects}{everything} --interactive "
-        "--wait=false`, which lists them and asks first"
+        f"list them with `{listing} > {_LIST_FILE}`; if they are not needed, run `kubectl delete "
+        f"-f {_LIST_FILE} --interactive --wait=false --ignore-not-found`, which shows them and "
+        "asks first"
     )
     if culprit.finalizers and all(map(_is_third_party, culprit.finalizers)):
+        deleted = _manifests(objects, "deletionTimestamp")
         advice += (
             f"; if no controller removes their finalizers ({', '.join(culprit.finalizers)}), skip "
-            f"that cleanup for the deleted ones with `kubectl get {objects} -o "
-            f"{shell(_TERMINATING)} | kubectl patch -f - --type=merge -p {shell(_NO_FINALIZERS)}`"
+            f"that cleanup for the deleted ones with `{deleted} | kubectl patch -f - --type=merge "
+            f"-p {shell(_NO_FINALIZERS)}`"
         )
-    return f"{advice}; if some are refused for lack of space, repeat after 30 s"
+    return f"{advice}; if some are refused for lack of space, repeat these commands after 30 s"
+
+
+def _manifests(objects: str, field: str) -> str:
+    """A command that prints a minimal manifest for each object that has a field of metadata.
+
+    `kubectl delete` with a selector would list a whole store in one response. `kubectl get` uses
+    pages, and its columns take less memory than its templates.
+    """
+    columns = f":apiVersion,:kind,:metadata.namespace,:metadata.name,:metadata.{field}"
+    return f"kubectl get {objects} -o custom-columns={columns} | awk {shell(_TO_MANIFESTS)}"
 
 
 def _is_third_party(finalizer: str) -> bool:

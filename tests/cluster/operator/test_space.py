@@ -59,7 +59,7 @@ def test_only_steady_growth_raises_a_forecast(mib_at, first_minute):
 @pytest.mark.parametrize(
     ("key", "flags", "advised"),
     [
-        ("/registry/pods/shop/{}", [], "kubectl delete pods --namespace=shop"),
+        ("/registry/pods/shop/{}", [], "kubectl get pods --namespace=shop"),
         ("/registry/pods/shop/web", [], "--auto-compaction-retention=1h"),
         ("/service/db/leader", [], "--auto-compaction-retention=1h"),
         ("/service/db/leader", ["--auto-compaction-retention=1h"], None),
