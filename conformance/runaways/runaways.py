@@ -9,6 +9,7 @@ from conformance.kubernetes.client import MERGE_PATCH, ApiClient, ApiError, Obje
 from tests.support.waiting import wait_until
 
 NAMESPACE = "scans"
+NAME_PREFIX = "scan-"
 WRITER = "scanner"
 BYSTANDER = "bystander"
 NO_SPACE = "database space exceeded"
@@ -71,7 +72,7 @@ class Runaway:
         raise NotImplementedError
 
     def _create(self, api: ApiClient, fields: Object, **metadata: object) -> None:
-        metadata |= {"generateName": "scan-", "annotations": self._filling()}
+        metadata |= {"generateName": NAME_PREFIX, "annotations": self._filling()}
         body = self._body() | fields | {"metadata": metadata}
         created = api.create(f"{self.path}?fieldManager={WRITER}", body)
         self.names.append(created["metadata"]["name"])

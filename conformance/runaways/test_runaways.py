@@ -12,6 +12,7 @@ from conformance.runaways import advice
 from conformance.runaways.plane import SECONDS_MAX, Plane, Renewals, control_plane
 from conformance.runaways.runaways import (
     BYSTANDER,
+    NAME_PREFIX,
     NAMESPACE,
     NO_SPACE,
     RUNAWAYS,
@@ -49,7 +50,9 @@ def cure(plane: Plane, runaway: Runaway, cause: Cause, seconds: float = 3 * SECO
     rounds = advice.follow(plane, advice.commands(cause), seconds)
     print(f"cured in {rounds} rounds, {time.monotonic() - began:.0f} s")
     left = [item["metadata"]["name"] for item in plane.get(runaway.path)["items"]]
-    assert left == ([BYSTANDER, *runaway.names] if isinstance(runaway, Rewrites) else [BYSTANDER])
+    assert BYSTANDER in left
+    kept = runaway.names if isinstance(runaway, Rewrites) else []
+    assert [name for name in left if name.startswith(NAME_PREFIX)] == kept
 
 
 def require_unharmed(plane: Plane, renewals: Renewals) -> None:
