@@ -79,6 +79,7 @@ class LogEvent(StrEnum):
     LEADER_CHANGED = "leader changed"
     COMMITTED_LOST = "a leader has lost committed entries"
     BEGUN_APART = "another member began the cluster anew"
+    SECOND_CLUSTER = "a member runs in a second cluster"
     QUORUM_LOST = "quorum lost"
     QUORUM_BACK = "quorum is back"
     DATABASE_AWAY = "the log's database cannot be used"

@@ -71,6 +71,7 @@ from kvshim.node.front_ends.log_move import LogMove
 from kvshim.node.notify import is_service
 from kvshim.node.postponed_install import PostponedInstall
 from kvshim.node.reports import Reports
+from kvshim.node.second_cluster import SecondCluster
 from kvshim.node.startup.cluster_info import peer_options
 from kvshim.node.startup.own_log import Bootstrapped, OwnLog, OwnStorage
 from kvshim.node.startup.quorum_advice import QuorumAdvice
@@ -131,6 +132,7 @@ class Components:
     upkeep: Upkeep
     backups: Backups
     quorum_advice: QuorumAdvice
+    second_cluster: SecondCluster
     move: LogMove
     operator: Operator
     notifications: Notifications
@@ -149,6 +151,7 @@ class Components:
             self.upkeep,
             self.backups,
             self.quorum_advice,
+            self.second_cluster,
             self.move,
             self.notifications,
             self.client_expiry,
@@ -468,6 +471,7 @@ def _assemble(core: _Core) -> Components:
     quorum_advice = QuorumAdvice(
         context, peers, core.own_log.awaits_refill, lambda: corruption_handler.is_damaged
     )
+    second_cluster = SecondCluster(context, peers, core.own_log.concede)
     leases = Leases(context, peers, delivery.lessor, request_timeout_seconds(config.election_ms))
     outage.on_change(lambda: leases.primacy.interrupt(bool(outage.reason)))
     move = LogMove(
@@ -488,6 +492,7 @@ def _assemble(core: _Core) -> Components:
         reporters=(
             move.causes,
             quorum_advice.causes,
+            second_cluster.causes,
             core.own_log.peer_causes,
             client_expiry.causes,
             notifications.causes,
@@ -540,6 +545,7 @@ def _assemble(core: _Core) -> Components:
         ),
         backups=backups,
         quorum_advice=quorum_advice,
+        second_cluster=second_cluster,
         move=move,
         operator=operator,
         notifications=notifications,

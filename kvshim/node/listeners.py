@@ -58,7 +58,7 @@ class Listeners:
         pages = _pages(parts)
         # As in etcd, only the client port shows the command line, and no port for metrics does.
         debug = debug_routes(partial(debug_vars, parts.own_log.debug_status))
-        of_clients = Router({**pages, **debug}, context.logger)
+        of_clients = Router({**pages, **debug, **parts.second_cluster.routes()}, context.logger)
         self._forwarding = Forwarding(
             parts.membership.dataless, parts.peers.transport, parts.peers.calls
         )

@@ -202,6 +202,11 @@ def _recover_sole_member(
 
 
 def _loss_lines(facts: DataDirFacts) -> Iterator[str]:
+    if facts.log is not None and facts.log.fork is not None:
+        yield (
+            f"This node has recorded a fork: {facts.log.fork.reason}. Each history may have writes"
+            " that the other lacks, so the longer log need not be the right one."
+        )
     if facts.note.move:
         yield (
             f"Warning: kvshim move was moving the log to {facts.note.moves_to}, and may have"

@@ -203,6 +203,9 @@ LOG_END: Final = MemberCall(
 )
 """For finding the newest data. The caller may have lost its identity (docs/adr/0044)."""
 
+HAS_FORK: Final = MemberCall("has-fork", TEXT, NOTHING)
+"""The caller has recorded a fork. The text is its advice, if it has any. Unknown to 0.4.0."""
+
 FOLLOW: Final = MemberCall(
     "follow", _protobuf(member_pb2.FollowRequest), _protobuf(member_pb2.FollowAnswer)
 )

@@ -60,6 +60,8 @@ class Peers:
         self._spares: SpareRegistry | None = None
         self._reported_leader: Callable[[], int] = _no_leader
         self._split_brain_logged: set[MemberId] = set()
+        self.founding_listeners: list[Callable[[int], None]] = []
+        """Called at each refusal of a member whose data is from another bootstrap."""
         note = read_member(context.data_dir)
         self._founders = dict(note.founders) if note is not None else {}
         registry = context.registry
@@ -229,6 +231,8 @@ class Peers:
 
     def _on_split_brain(self, member: MemberId) -> None:
         """Log it only once, although both sides keep retrying."""
+        for listener in self.founding_listeners:
+            listener(member)
         if member not in self._split_brain_logged:
             self._split_brain_logged.add(member)
             self._logger.error(LogEvent.BEGUN_APART, member_id=f"{member:x}")

@@ -48,6 +48,8 @@ class MemberFacts:
     """True if its log was damaged, so that it does not vote."""
     is_impaired: bool = False
     """True if a cause says that it could not stand in for a failed voter."""
+    is_apart: bool = False
+    """True if a cause says that its data is of another history."""
 
     @property
     def in_sync(self) -> bool:

@@ -25,7 +25,13 @@ from kvshim.cluster.operator.leader_causes import (
     with_last_resort,
 )
 from kvshim.cluster.operator.link_causes import HELD_UP, LINK_CODES, with_link_advice
-from kvshim.cluster.operator.member_causes import CRASH_LOOP, NODE_WAITS, REFUSES_LEADER
+from kvshim.cluster.operator.member_causes import (
+    CRASH_LOOP,
+    NODE_WAITS,
+    OTHER_CLUSTER,
+    REFUSES_LEADER,
+    STARTED_EMPTY,
+)
 from kvshim.cluster.operator.pair_causes import one_copy, tie_breaker_causes, why_no_leader
 from kvshim.cluster.operator.space_causes import store_causes
 from kvshim.cluster.operator.tls_causes import tls_causes
@@ -41,11 +47,21 @@ LOG_MOVES: Final = "log-moves"
 WRITER_UNREACHABLE: Final = "writer-unreachable"
 WRITER_REFUSES: Final = "writer-refuses"
 
-EXPLAIN_FAILURES: Final = (DATABASE_UNAVAILABLE, LOG_MOVES, WRITER_UNREACHABLE, WRITER_REFUSES)
+EXPLAIN_FAILURES: Final = (
+    DATABASE_UNAVAILABLE,
+    LOG_MOVES,
+    WRITER_UNREACHABLE,
+    WRITER_REFUSES,
+    REFUSES_LEADER,
+    STARTED_EMPTY,
+)
 """The codes of causes that say why requests fail, which replace the guesses of `quorum_causes`."""
 
 REHEARSAL_CODE: Final = "rehearsal"
 """The code of `rehearsal`: it replaces the advice to make backups."""
+
+_OTHER_HISTORY: Final = (REFUSES_LEADER, OTHER_CLUSTER)
+"""Such a member does not return until the operator has chosen which data to keep."""
 
 _CHECK_MEMBER: Final = "check that it is running and that its peer address is reachable"
 
@@ -71,6 +87,10 @@ def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
     reported = tuple(reported)
     if any(cause.code in LINK_CODES for cause in reported):  # new connections fail on such links
         reported = tuple(cause for cause in reported if cause.code not in (ONE_WAY, CRASH_LOOP))
+    if any(cause.code == STARTED_EMPTY for cause in reported):
+        reported = tuple(cause for cause in reported if cause.code != REFUSES_LEADER)
+    apart = {cause.member_id for cause in reported if cause.code in _OTHER_HISTORY}
+    facts = replace(facts, members=[replace(m, is_apart=m.id in apart) for m in facts.members])
     explained = any(map(explains_failures, reported))
     causes = [
         *(cause for cause in reported if cause.code == "store-damaged"),  # explains the others
@@ -210,7 +230,7 @@ def _member_causes(facts: ClusterFacts, reported: Iterable[Cause]) -> Iterator[C
             text = f"member {name} was added but has not started yet"
             advice = f"start it, or remove it with `kvshim remove-node {member.id:x}`"
             yield Cause("not-started", Severity.WARNING, text, advice, member.id)
-        elif member.id in explained:
+        elif member.id in explained or (member.is_apart and not member.recovered_into):
             continue
         elif not member.reached and member.recovered_into and facts.reads:
             text = (
@@ -316,6 +336,11 @@ def _is_missing(member: MemberFacts) -> bool:
     return member.votes and not replace(member, is_impaired=False).in_sync
 
 
+def _may_be_lost(member: MemberFacts) -> bool:
+    """Is it unreachable, without a known reason?"""
+    return member.reached is False and not member.recovered_into and not member.is_apart
+
+
 def _missing_advice(facts: ClusterFacts) -> str:
     if_lost = _if_data_lost(facts, filter(_is_missing, facts.members))
     return _bring_back(facts.members) + _replace_lost(facts.members) + if_lost
@@ -325,9 +350,9 @@ def _bring_back(members: Sequence[MemberFacts]) -> str:
     """Advice about missing voters. A voter that was recovered elsewhere does not come back."""
     missing = [m for m in members if _is_missing(m) and not m.recovered_into]
     steps = []
-    if names := missing_voters(m for m in missing if not m.reached):
+    if names := missing_voters(m for m in missing if not m.reached and not m.is_apart):
         steps.append(f"bring back {names}: {_CHECK_MEMBER}")
-    if names := missing_voters(m for m in missing if m.reached):
+    if names := missing_voters(m for m in missing if m.reached or m.is_apart):
         steps.append(f"follow the advice in the warning about {names}")
     if steps:
         return "; ".join(steps)
@@ -340,13 +365,13 @@ def _if_data_lost(facts: ClusterFacts, members: Iterable[MemberFacts]) -> str:
         f"; if the data of {m.display_name} is lost, run `kvshim add-node --replace "
         f"{member_argument(m.name, m.id)}`"
         for m in members
-        if facts.has_own_ca and facts.reads and m.reached is False and not m.recovered_into
+        if facts.has_own_ca and facts.reads and _may_be_lost(m)
     )
 
 
 def _replace_lost(members: Sequence[MemberFacts]) -> str:
     """Advice on getting a standby promoted, if the leader has not replaced a lost voter."""
-    lost = [m for m in members if m.votes and m.reached is False and not m.recovered_into]
+    lost = [m for m in members if m.votes and _may_be_lost(m)]
     if not lost or not any(m.in_sync and not m.votes and not m.is_spare for m in members):
         return ""
     name = lost[0].display_name

@@ -15,8 +15,10 @@ DATABASE_REFUSES: Final = "database-refuses"
 FILES_LOST: Final = "files-lost"
 NODE_WAITS: Final = "node-waits"
 NOT_STORING: Final = "not-storing"
+OTHER_CLUSTER: Final = "other-cluster"
 REFUSES_LEADER: Final = "refuses-leader"
 REPAIRING: Final = "repairing"
+STARTED_EMPTY: Final = "started-empty"
 
 _IMPAIRING: Final = (
     *(REFUSES_LEADER, REPAIRING, FILES_LOST, DISK_HANGS, LOG_DAMAGED),
@@ -61,13 +63,62 @@ def not_storing(member: str, member_id: int) -> Cause:
 
 
 def refuses_leader(member: str, member_id: int, reason: str, choice: str = "") -> Cause:
-    """A member has committed entries that its leader lacks. `choice` comes from a comparison."""
+    """A member has committed entries that its leader lacks. `choice` comes from a comparison.
+
+    The other members show it as a warning.
+    """
     text = f"{member} refuses the leader, and has writes that the other members have lost: {reason}"
     advice = choice or (
         f"keep all data directories; stop {member} and run `kvshim recover` on {member} to compare "
         "the two histories, then choose one"
     )
-    return Cause(REFUSES_LEADER, Severity.WARNING, text, advice, member_id)
+    return Cause(REFUSES_LEADER, Severity.CRITICAL, text, advice, member_id)
+
+
+def refused_leader(member: str, member_id: int, choice: str) -> Cause:
+    """The same of a member that has since become unreachable."""
+    cause = refuses_leader(
+        member, member_id, "it reported that before it became unreachable", choice
+    )
+    return replace(cause, severity=Severity.WARNING)
+
+
+def other_cluster(member: str, member_id: int, replacement: str) -> Cause:
+    """The node at a member's address has another cluster's data. Only a quorum can replace it."""
+    text = (
+        f"{member} runs in another cluster, probably because one of the two sides was started on "
+        "an empty data directory"
+    )
+    advice = (
+        f"check which side has your data; if it is this one, stop {member}, mount its disk and "
+        "start it again"
+    )
+    if replacement:
+        advice += f"; if its data is lost, {replacement}"
+    return Cause(OTHER_CLUSTER, Severity.WARNING, text, advice, member_id)
+
+
+def started_empty(member: str, member_id: int, replacement: str) -> Cause:
+    """The same from the other side."""
+    text = (
+        f"{member} is a cluster of its own, but another cluster lists it as a member: it was "
+        "probably started on an empty data directory"
+    )
+    advice = (
+        f"stop {member}, mount its disk and start it again; if its data is lost, {replacement}; to "
+        "keep the new cluster instead, stop the members of the old one"
+    )
+    return Cause(STARTED_EMPTY, Severity.WARNING, text, advice, member_id)
+
+
+def stopped_empty(started: Cause, recovery: str) -> Cause:
+    """`started_empty`, once the node has proof."""
+    return replace(
+        started,
+        severity=Severity.CRITICAL,
+        text=f"{started.text} or an old disk, and has stopped serving",
+        advice=f"{started.advice} and this node, and {recovery}",
+    )
 
 
 def not_reported(member: str, member_id: int, severity: Severity) -> Cause:

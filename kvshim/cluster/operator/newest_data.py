@@ -12,6 +12,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from kvshim.base.text import shell
+from kvshim.cluster.membership.reconfiguration import HEALTH_SECONDS
 from raft.history import Evidence, compare_histories
 
 ACCEPT_LOSS: Final = "--accept-data-loss"
@@ -239,6 +240,13 @@ class DataComparison:
             for name in self.unverified
         )
         return "; but ".join([text, *unverified, *self.unchecked])
+
+
+def readd_command(member_id: int, name: str, peer_urls: Sequence[str]) -> str:
+    """Replaces a member by etcd's calls. An addition is refused while connections are new."""
+    added = shell(name, f"--peer-urls={','.join(peer_urls)}")
+    wait = f"sleep {HEALTH_SECONDS + 1:.0f}"
+    return f"etcdctl member remove {member_id:x} && {wait} && etcdctl member add {added}"
 
 
 def have_forked(one: End, one_committed: int, other: End, other_committed: int) -> bool:

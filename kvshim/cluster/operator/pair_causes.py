@@ -24,6 +24,8 @@ def one_copy(facts: ClusterFacts, bring_back: str) -> Cause:
     if other.reached:
         text = f"{name} continues alone until {partner} can take over: new writes may have one copy"
         advice = f"keep {name} running; the pair renews its tie-breaker automatically"
+        if other.is_apart:
+            advice = f"keep {name} running, and follow the advice in the warning about {partner}"
     else:
         text = f"{partner} is unreachable, so {name} continues alone: new writes have one copy"
         advice = f"keep {name} running, and {bring_back}"
@@ -32,9 +34,11 @@ def one_copy(facts: ClusterFacts, bring_back: str) -> Cause:
 
 def tie_breaker_causes(facts: ClusterFacts) -> Iterator[Cause]:
     """Why the tie-breaker of a cluster that serves could not decide now."""
-    reports, mode = facts.pair.reports, facts.pair_mode
+    apart = {member.id for member in facts.members if member.is_apart}
+    reports = [each for each in facts.pair.reports if each.member_id not in apart]
+    mode = facts.pair_mode
     reasons = (
-        facts.pair.problem,
+        PairState(reports).problem,
         *(each.renewal_failure for each in reports),
         *(_MISSING.format(r.name) for r in reports if r.check.state is BallotState.MISSING),
     )

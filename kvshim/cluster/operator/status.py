@@ -37,7 +37,11 @@ from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.member_calls import STATUS
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.cluster_facts import DiskFacts
-from kvshim.cluster.operator.diagnosis import certificate, no_data, requests_stalled
+from kvshim.cluster.operator.diagnosis import (
+    certificate,
+    no_data,
+    requests_stalled,
+)
 from kvshim.cluster.operator.disk_causes import disk_causes
 from kvshim.cluster.operator.link_causes import LINK_CODES
 from kvshim.cluster.operator.member_causes import (
@@ -47,6 +51,7 @@ from kvshim.cluster.operator.member_causes import (
     impairments,
     not_reported,
     not_storing,
+    refuses_leader,
 )
 from kvshim.cluster.operator.pair_watch import REUSE_SECONDS, PairWatch
 from kvshim.cluster.operator.space_watch import SpaceWatch
@@ -105,7 +110,8 @@ class _Probe:
     writes_here: bool
     answers: Mapping[int, PeerReport]
     leaders: PeerReport | None
-    """The answer of the leader, or else of a voter that knows it; None on the leader."""
+    """The answer of the leader, or else of a voter that knows it. None on the leader, and on a
+    member that refuses it."""
     has_slow_disks: bool
 
     @property
@@ -210,13 +216,16 @@ class ClusterStatus:
         return replace(status, reads=reads, writes=writes)
 
     def leaderless(self) -> Cause | None:
-        """Why the cluster has no leader; None if it has one, or if it has not formed yet."""
-        if self._peers.leader_id() or self._context.log.status().commit_index <= FIRST_INDEX:
+        """Why the cluster has no leader; None if it has one, even a refused one, or is forming."""
+        log = self._context.log.status()
+        if self._peers.leader_id() or log.refusal or log.commit_index <= FIRST_INDEX:
             return None
         return self.why_leaderless()
 
     def why_leaderless(self) -> Cause:
         """Why the cluster has no leader; only valid while it has none."""
+        if refusal := self._context.log.status().refusal:
+            return refuses_leader(self._name, self._context.registry.own_id, refusal)
         return why_leaderless(self._members(), self._pair.last)
 
     async def obstacle(self, *, proposes: bool) -> Cause | None:
@@ -244,9 +253,9 @@ class ClusterStatus:
         )
         informed = (answers[m] for m in (leader, *answers) if m in answers)
         leaders = next((each for each in informed if each.view.leader_id), None)
-        return _Probe(
-            reads, writes, answers, None if leader == registry.own_id else leaders, is_slow
-        )
+        if leader == registry.own_id or self._context.log.status().refusal:
+            leaders = None
+        return _Probe(reads, writes, answers, leaders, is_slow)
 
     async def _try_here(self, *, has_slow_disks: bool) -> tuple[bool, bool]:
         """Whether a read and a write succeed on this member."""

@@ -16,7 +16,6 @@ from typing import Final
 from kvshim.backup.destination.destinations import redacted_url
 from kvshim.backup.restore.candidates import find_backups
 from kvshim.base.errors import BEFORE_ADVICE, DataLost, KvshimError
-from kvshim.base.text import shell
 from kvshim.base.threads import start_thread
 from kvshim.cluster.membership.joined import Peer
 from kvshim.cluster.membership.member_calls import AddressCalls, LogEndRequest
@@ -27,6 +26,7 @@ from kvshim.cluster.operator.newest_data import (
     Machine,
     Origin,
     have_forked,
+    readd_command,
 )
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config import Config
@@ -222,8 +222,7 @@ def _rejoin(
     if Pki.of(local.path).exists():
         step = voter.run(voter.kvshim("add-node", "--replace", name))
         return f"{step}, and then the command that it prints on {own_name or 'this machine'}"
-    added = name, f"--peer-urls={','.join(own.peer_urls)}"
-    step = voter.run(f"etcdctl member remove {own.id:x} && etcdctl member add {shell(*added)}")
+    step = voter.run(readd_command(own.id, name, own.peer_urls))
     directory = f"the data directory of {own_name}" if own_name else "this data directory"
     return f"{step}, move {directory} aside, and start the node with the printed settings"
 

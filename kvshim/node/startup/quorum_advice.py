@@ -15,11 +15,13 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.status import Cause
+from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.joined import Peer
 from kvshim.cluster.membership.member_calls import LOG_END, LogEndReply, LogEndRequest
 from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.operator.forked_members import ForkedMembers
 from kvshim.cluster.operator.leader_causes import last_resort
 from kvshim.cluster.operator.member_causes import refuses_leader
 from kvshim.cluster.operator.newest_data import End
@@ -55,6 +57,7 @@ class QuorumAdvice:
         self._is_damaged = is_damaged
         self._setup = NodeSetup.of(context.config)
         self._machine = self._setup.machine(context.data_dir)
+        self._forked = ForkedMembers(context, peers)
         self._changed = asyncio.Event()
         self._advice = ""
         self._compared: object = None
@@ -66,10 +69,24 @@ class QuorumAdvice:
         """The advice, unless the members or the log have changed since the comparison."""
         context, own_id = self._context, self._context.registry.own_id
         advice = self._advice if self._advice and self._compared == self._state() else ""
+        yield from self._forked.causes()
         if refusal := context.log.status().refusal:
-            yield refuses_leader(own_name(context), own_id, refusal, advice)
+            yield refuses_leader(own_name(context), own_id, refusal, advice or self._restart())
         elif advice:
             yield last_resort(advice, own_id)
+
+    def _restart(self) -> str:
+        """The advice for a member that would continue alone, now that its rival is gone."""
+        log, name = self._context.log.status(), own_name(self._context)
+        may_be_alone = self._context.registry.is_sole_voter or bool(log.membership.ballots)
+        if log.fork is None or log.fork.conceded or not may_be_alone:
+            return ""
+        if log.fork.leader in self._peers.reached():
+            return ""
+        return (
+            f"if member {log.fork.leader:x} ran on an old disk, keep it stopped and restart {name};"
+            " otherwise start it, so that `kvshim status` can compare the two histories"
+        )
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -78,6 +95,10 @@ class QuorumAdvice:
             await asyncio.Event().wait()
         with suppress(KvshimError, OSError):  # a full disk is reported elsewhere
             await asyncio.to_thread(self._setup.record, context.data_dir)
+        await first_of(self._keep_comparing(), self._forked.run())
+
+    async def _keep_comparing(self) -> None:
+        context = self._context
         now, due = asyncio.get_running_loop().time, 0.0
         while True:
             while context.leadership.has_leader:
@@ -86,7 +107,10 @@ class QuorumAdvice:
             await asyncio.sleep(LEADERLESS_SECONDS)
             state = self._state()
             if not self._peers.leader_id() and (state != self._compared or now() >= due):
-                self._advice, self._compared = await self._compare(), state
+                advice = await self._compare()
+                if context.log.status().fork is not None:
+                    await self._forked.report_own(advice)
+                self._advice, self._compared = advice, state
                 due = now() + REFRESH_SECONDS
 
     def _state(self) -> object:

@@ -95,6 +95,8 @@ def is_sole_member(facts: DataDirFacts, found: OfflineMember) -> bool:
     """True if this voter is the only member and no log move is pending: quorum cannot be lost."""
     if found.damage:
         return False  # the revisions of lost writes must not be used again
+    if facts.log is not None and facts.log.fork is not None:
+        return False  # only a new cluster ends the record
     has_others = found.others or facts.is_pair
     return not has_others and not found.member.learner and not facts.note.move
 

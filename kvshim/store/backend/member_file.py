@@ -97,6 +97,8 @@ class MemberNote:
     """By member, the rank of the latest certificate that it has shown to this one."""
     detected_peer_urls: tuple[str, ...] = ()
     """The peer addresses that kvshim has detected for this member, the oldest first."""
+    forked_members: Mapping[int, str] = field(default_factory=dict)
+    """The advice of each other member that has reported a fork."""
     unknown: Mapping[str, Any] = field(default_factory=dict)
     """Fields of another version."""
 
@@ -149,6 +151,8 @@ def _decode(name: str, kept: Any) -> Any:  # noqa: ANN401
         return {int(member, 16): int(incarnation, 16) for member, incarnation in kept.items()}
     if name == "certificate_ranks":
         return {int(member, 16): int(rank) for member, rank in kept.items()}
+    if name == "forked_members":
+        return {int(member, 16): str(advice) for member, advice in kept.items()}
     if name == "setup":
         return {key: str(value) for key, value in kept.items()}
     if name == "timelines":
@@ -170,6 +174,8 @@ def _omitted(note: MemberNote) -> list[str]:
     """The fields that do not apply to this member."""
     optional = "setup", "certificate_ranks", "has_ballots", "unclean_starts", "detected_peer_urls"
     names = [name for name in optional if not getattr(note, name)]
+    if not note.forked_members:
+        names.append("forked_members")
     if note.peers is None:
         names.append("peers")
     if not note.moves_to:

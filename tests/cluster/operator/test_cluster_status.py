@@ -441,6 +441,16 @@ async def test_status_does_not_promise_an_election_while_a_voter_refuses_its_lea
     assert (found.codes[0], found.causes[0]["advice"]) == ("no-leader", refusal.sentence)
 
 
+async def test_member_that_refuses_its_leader_reports_no_lost_quorum() -> None:
+    member = FakeMember()
+    assert member.status.leaderless() is not None
+    refusing = member.log.status()
+    refusing.refusal = "a reason"
+    member.log.status = lambda: refusing
+    assert member.status.leaderless() is None
+    assert member.status.why_leaderless().code == "refuses-leader"
+
+
 def leader_of_pair() -> FakeMember:
     node = FakeMember(voters=2)
     node.tie_breaker.enabled = True

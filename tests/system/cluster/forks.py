@@ -44,7 +44,7 @@ def forked_nodes(tmp_path: Path, flags: Sequence[str]) -> Iterator[tuple[Node, N
             put(voter, b"lost")
         wait_on_nodes(lambda: b"lost" in keys(standby), standby.tail)
         voter.stop_cleanly(SECONDS_MAX)
-        shutil.rmtree(voter.data)
+        voter.data.rename(image.with_name("right"))
         image.rename(voter.data)
         voter.start()
         put(voter, b"new")

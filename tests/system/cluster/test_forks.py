@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import shutil
 import time
 from collections.abc import Iterator
@@ -14,13 +15,14 @@ import pytest
 
 from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.operator.member_causes import REFUSES_LEADER
+from kvshim.store.backend.member_file import change_member, read_member
 from raft.history import Fork
 from raft.storage.format import save_fork
 from raft.storage.summary import summarize
 from tests.support.advice import paste
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
 from tests.system.cluster.forks import forked_nodes, keys, put, wait_for_choices
-from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
+from tests.system.cluster.joined_nodes import Node, join_all, run, wait_on_nodes
 
 
 def wait_until_healthy(nodes: tuple[Node, Node], expected: set[bytes]) -> None:
@@ -48,12 +50,22 @@ def forked(tmp_path: Path, flags: tuple[str, ...]) -> Iterator[tuple[Node, Node]
 
 def test_advice_for_a_fork_keeps_the_history_of_the_voter(forked: tuple[Node, Node]) -> None:
     voter, standby = forked
-    replace, _ = wait_for_choices(voter)
+    choices = wait_for_choices(voter)
+    health = ask_node(standby.data).health
+    assert (health.can_read, health.can_write) == (False, False)
+    assert [cause.code for cause in health.causes] == [REFUSES_LEADER]
 
     standby.stop_cleanly(SECONDS_MAX)
+    voter.stop_cleanly(SECONDS_MAX)
+    shown = run("recover", "--data-dir", str(standby.data)).stdout
+    assert summarize(standby.data / "raft.db").fork.reason in " ".join(shown.split())
+    voter.start()
+    assert wait_for_choices(voter) == choices
+    replace, _ = choices
     standby.join(paste(replace))
 
     wait_until_healthy(forked, {b"both", b"new"})
+    wait_on_nodes(lambda: not read_member(voter.data).forked_members, voter.tail)
 
 
 def test_advice_for_a_fork_keeps_the_history_of_the_standby(forked: tuple[Node, Node]) -> None:
@@ -110,3 +122,22 @@ def test_sole_voter_with_a_fork_serves_after_a_restart_without_its_rival(tmp_pat
         assert keys(node) == {b"before", b"later"}
     finally:
         node.kill()
+
+
+@pytest.mark.nightly(part="clusters")
+def test_report_of_a_fork_ends_when_the_member_follows_again(
+    forked: tuple[Node, Node], tmp_path: Path
+) -> None:
+    voter, standby = forked
+    wait_for_choices(voter)
+    voter.stop_cleanly(SECONDS_MAX)
+    reports = read_member(voter.data).forked_members
+    assert reports
+    shutil.rmtree(voter.data)
+    (tmp_path / "right").rename(voter.data)
+    change_member(voter.data, lambda note: dataclasses.replace(note, forked_members=reports))
+
+    voter.start()
+
+    wait_until_healthy(forked, {b"both", b"lost"})
+    wait_on_nodes(lambda: not read_member(voter.data).forked_members, standby.tail)

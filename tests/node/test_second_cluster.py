@@ -1,0 +1,101 @@
+"""Who may stop a node that began a cluster, and who only makes it warn."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from unittest.mock import MagicMock, Mock
+
+import pytest
+
+from kvshim.cluster.operator.member_causes import STARTED_EMPTY
+from kvshim.config.url import parse_url
+from kvshim.node.second_cluster import (
+    NEW_SECONDS,
+    PATH,
+    SHOWN_SECONDS,
+    SecondCluster,
+    plain_client_url,
+)
+from kvshim.pb.kvshim.member_pb2 import Member, Members
+from kvshim.serving.http.routes import HttpRequest
+from kvshim.store.backend.member_file import FOUNDED, RESTORED, MemberNote, write_member
+
+
+class FirstNode:
+    """By default in its first run, and it verifies its peers."""
+
+    def __init__(
+        self,
+        path: Path,
+        *,
+        began=FOUNDED,
+        applied=1,
+        scheme="https",
+        ca="ca.crt",
+        removed=(),
+        others=(),
+    ) -> None:
+        write_member(path, MemberNote(began=began))
+        own, context = Member(id=1, name="a"), MagicMock(data_dir=path, cluster_id=0xC1)
+        context.registry = Mock(own=own, own_id=1, members=[own, *others])
+        context.log.status().fork = None
+        context.store.applied_index = applied
+        view = context.store.read_short().__enter__()
+        view.meta.return_value = Members(removed=removed).SerializeToString()
+        context.config.listen_peer_urls = [parse_url(f"{scheme}://127.0.0.1:2380")]
+        context.config.peer_tls.trusted_ca_file = ca
+        peers, self.concede = Mock(founding_listeners=[]), Mock()
+        self.part = SecondCluster(context, peers, self.concede)
+        (self.meets,) = peers.founding_listeners
+
+    def reaction(self) -> str:
+        if self.concede.called:
+            return "stops"
+        return "warns" if STARTED_EMPTY in [cause.code for cause in self.part.causes()] else "none"
+
+
+@pytest.mark.parametrize(
+    ("state", "reaction"),
+    [
+        ({}, "stops"),
+        ({"scheme": "http"}, "warns"),
+        ({"ca": None}, "warns"),
+        ({"applied": 9}, "warns"),
+        ({"began": RESTORED}, "none"),
+        ({"removed": [5]}, "none"),
+        ({"others": [Member(id=5)]}, "none"),
+    ],
+)
+async def test_only_a_verified_member_stops_a_new_and_empty_node(tmp_path, state, reaction):
+    node = FirstNode(tmp_path, **state)
+    node.meets(0)
+    assert node.reaction() == "none"
+    node.meets(2)
+    assert node.reaction() == reaction
+
+
+@pytest.mark.virtual_time
+async def test_forgotten_member_causes_a_warning_while_it_runs(tmp_path):
+    node = FirstNode(tmp_path)
+    await asyncio.sleep(NEW_SECONDS + 1)
+    node.meets(2)
+    assert node.reaction() == "warns"
+    await asyncio.sleep(SHOWN_SECONDS + 1)
+    assert node.reaction() == "none"
+
+
+@pytest.mark.parametrize(
+    ("query", "reaction"),
+    [("cluster=c2&name=a", "warns"), ("cluster=c1&name=a", "none"), ("cluster=c2&name=b", "none")],
+)
+async def test_request_on_the_client_port_stops_nothing(tmp_path, query, reaction):
+    node = FirstNode(tmp_path)
+    await node.part.routes()[PATH](HttpRequest.of("GET", f"{PATH}?{query}"))
+    assert node.reaction() == reaction
+
+
+def test_loopback_of_another_machine_is_not_asked():
+    urls = ["http://localhost:2379", "https://192.0.2.1:2379", "http://192.0.2.1:2378"]
+    member = Member(peer_urls=["https://192.0.2.1:2380"], client_urls=urls)
+    assert str(plain_client_url(member)) == urls[-1]
