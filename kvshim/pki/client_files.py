@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from kvshim.base.errors import os_errors_as
-from kvshim.base.files import create_private, rename_durably, sync_file
+from kvshim.base.files import create_private, rename_durably
 from kvshim.pki.certificates import PkiError, key_pem, new_key
 from kvshim.pki.client_ca import ClientAuthority
 from kvshim.pki.files import Pki, certificate_in
+from raft.fsync import sync_file
 
 _CA: Final = "ca.crt"
 _CERTIFICATE: Final = "client.crt"

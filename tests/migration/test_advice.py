@@ -18,8 +18,9 @@ from kvshim.migration.sources import StoreEndpoint
 from kvshim.pki.certificates import inspect
 from kvshim.pki.client_files import ClientFiles
 from kvshim.pki.files import certificate_in
-from tests.migration.test_distributions import ARGS, K0S, K3S, installed
+from tests.migration.made_up import ARGS, K0S, K3S, installed
 from tests.support.distributions import SNAP, k0s_files, k3s_files, microk8s_files
+from tests.support.dqlite import history, write_member
 from tests.system.cluster.joined_nodes import TlsNode, wait_on_nodes
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -144,6 +145,22 @@ def test_renewal_keeps_owners_and_names_the_files_in_use(site):
     assert files.key.read_bytes() != site.files.key.read_bytes()
     assert access(*files) == {(USER, GROUP, 0o660)}
     assert str(site.files.key) in output
+
+
+def test_check_notices_a_leave_that_emptied_dqlite(site, monkeypatch):
+    def mark() -> str:
+        found = distributions.installed_distribution(None)
+        return dict(check_migration(found, site.node.data, no_progress))["nodes"].mark
+
+    no_nodes = subprocess.CompletedProcess([], 0, '{"items": []}')
+    monkeypatch.setattr("kvshim.migration.check._run", lambda *_command: no_nodes)
+    write_member(site.root / SNAP / "var/kubernetes/backend", history(3))
+    site.install("microk8s")
+    assert mark() == "SKIPPED"
+    installed(site.root, {f"{SNAP}/credentials/callback-token.txt": ""})
+    assert mark() == "FAILED"
+    installed(site.root, {f"{SNAP}/var/lock/no-cert-reissue": ""})
+    assert mark() == "SKIPPED"
 
 
 def test_certificate_of_another_issuer_is_not_replaced(site):

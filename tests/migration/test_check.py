@@ -17,9 +17,8 @@ from kvshim.store.apply.members import META_NAME
 from kvshim.store.backend.member_file import CACHE, FOUNDED, IMPORTED, JOINED, RECOVERED, RESTORED
 from kvshim.store.backend.paged_reader import PagedReader, store_in
 from kvshim.store.exchange.load import IMPORTED_REVISION, load_present
-from tests.migration.test_contents import pair
-from tests.migration.test_distributions import ARGS, installed
-from tests.support.distributions import SNAP, microk8s_files
+from tests.migration.made_up import ARGS, installed, pair
+from tests.support.distributions import microk8s_files
 from tests.support.messages import says, wording
 
 
@@ -117,11 +116,3 @@ def test_node_that_joined_without_kvshim_gets_the_cure(found, tmp_path):
     [(name, line)] = check_migration(found, tmp_path / "no-data", no_progress)
     assert (name, line.mark) == ("writes", "FAILED")
     assert "kvshim add-node" in line.text
-
-
-def test_only_a_node_that_was_clustered_can_have_left(found, tmp_path):
-    assert not found.lost_cluster_lock()
-    installed(tmp_path, {f"{SNAP}/credentials/callback-token.txt": ""})
-    assert found.lost_cluster_lock()
-    found.cluster_lock.touch()
-    assert not found.lost_cluster_lock()

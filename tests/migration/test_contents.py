@@ -10,13 +10,9 @@ from kvshim.migration.contents import clusters_in, missed_keys
 from kvshim.node.startup.import_staging import make_data
 from kvshim.store.backend.paged_reader import PagedReader, store_in
 from kvshim.store.exchange.load import load_present
+from tests.migration.made_up import pair
 
 IMPORTED = 10
-
-
-def pair(name: str, revision: int, lease: int = 0, value: bytes = b"") -> KeyValue:
-    key = name if name.startswith("/") else f"/registry/{name}"
-    return KeyValue(key.encode(), value, revision, revision, 1, lease)
 
 
 @pytest.fixture

@@ -18,6 +18,7 @@ from kvshim.migration.detection import find_distribution
 from kvshim.migration.distribution import ENDPOINT, Distribution
 from kvshim.migration.sources import StoreEndpoint, StoreFiles
 from kvshim.migration.units import read_unit
+from tests.migration.made_up import ARGS, K0S, K3S, installed
 from tests.support.distributions import (
     K0S_CONFIG,
     K3S_UNIT,
@@ -29,17 +30,8 @@ from tests.support.distributions import (
 )
 from tests.support.messages import says, wording
 
-K3S, K0S = "etc/rancher/k3s/config.yaml", "etc/k0s/k0s.yaml"
-ARGS = f"{SNAP}/args/kube-apiserver"
 DATABASE = f"postgres://k3s:{SECRET}@db.example.com/k3s?sslmode=disable&a=b"
 KINE = K0S_CONFIG.replace("type: etcd", "type: kine")
-
-
-def installed(root: Path, files: dict[str, str]) -> Distribution:
-    for name, text in files.items():
-        (root / name).parent.mkdir(parents=True, exist_ok=True)
-        (root / name).write_text(text.replace("=-/", f"=-{root}/"))
-    return find_distribution(root)
 
 
 def switched(root: Path, files: dict[str, str]) -> Distribution:
