@@ -24,7 +24,7 @@ COVERS: Final[Mapping[str, tuple[str, ...]]] = {
     "leader-silent": (*REASONS, "repairing", *_IMPAIRED),
     "writes-stuck": ("disk-hangs", *_IMPAIRED),
     "one-copy": (*REASONS, *_SYMPTOMS),
-    "refuses-leader": ("no-leader", "backup-shared", *_UNREACHABLE),
+    "refuses-leader": ("no-leader", "backup-shared", "backup-partial", *_UNREACHABLE),
     "store-damaged": ("repairing", *_IMPAIRED),
     "log-damaged": ("repairing", *_IMPAIRED),
     "disk-hangs": ("slow-disk", *_IMPAIRED),

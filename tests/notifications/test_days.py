@@ -312,6 +312,7 @@ async def test_damage_with_its_symptoms_and_its_repair_is_two_messages(site):
 async def test_member_that_sees_its_own_problem_as_critical_does_not_send_again(site):
     await site.show(10 * MINUTE, warning("refuses-leader"))
     await site.show(0, warning("refuses-leader"), warning("backup-shared", 1))
+    site.only_on[1] = [warning("backup-partial", 0)]
     site.only_on[2] = [critical("no-leader", 0)]
     await asyncio.sleep(20 * MINUTE)
     assert site.events() == ["problem"]

@@ -7,12 +7,13 @@ import grpc
 import pytest
 
 from kvshim.cli.cluster.status import ask_node
+from kvshim.logs import LogEvent
 from tests.support.advice import paste
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.forks import forked_nodes, wait_for_choices
-from tests.system.cluster.repairs import CHANGE, change, give_up_the_value, put, store_of
+from tests.system.cluster.repairs import CHANGE, change, give_up_the_value, lines, put, store_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 nightly = pytest.mark.nightly(part="clusters")
@@ -34,6 +35,7 @@ def cluster(flags, tmp_path):
     with Cluster(3, tmp_path, *flags) as running:
         put(running.start().target, b"victim", b"right")
         running.wait_same_revision()
+        wait_until(lambda: any(lines(m, LogEvent.BACKUP_COPIED) for m in running.members), 120)
         wait_until(lambda: ask_node(running.members[0].data_dir).health.healthy, 60)
         yield running
 
