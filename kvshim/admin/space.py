@@ -7,6 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+LOW_DISK: Final = "kvshim:LOWDISK"
+"""In the `errors` of etcd's Status while a member refuses writes for its disk."""
+
 _NAME_CHARACTERS_MAX: Final = 320
 """Enough for the longest resource of Kubernetes."""
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from kvshim.admin.space import SpaceReport
+from kvshim.admin.space import LOW_DISK, SpaceReport
 from kvshim.admin.status import (
     FRONT_END,
     NOT_COUNTED,
@@ -152,8 +152,12 @@ def _host_port(url: str) -> str:
 
 def _endpoint(answer: EndpointAnswer, names: Mapping[int, str]) -> EndpointStatus:
     status, space = answer.status, None
-    if answer.has_reserve:
-        space = SpaceReport(reserve_bytes=reserve_bytes(status.dbSizeQuota))
+    disk_is_low = LOW_DISK in status.errors
+    if answer.has_reserve or disk_is_low:
+        space = SpaceReport(
+            reserve_bytes=reserve_bytes(status.dbSizeQuota) if answer.has_reserve else 0,
+            disk_is_low=disk_is_low,
+        )
     return EndpointStatus(
         endpoint=answer.endpoint,
         error=answer.error,

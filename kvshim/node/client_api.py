@@ -112,6 +112,7 @@ class ClientApi:
             version=context.version,
             sizes=lambda: store.backend.sizes(),  # noqa: PLW0108 - snapshots replace it
             quota_bytes=config.quota_backend_bytes,
+            reserve=self._parts.upkeep.reserve,
             metrics=metrics.mvcc,
         )
 

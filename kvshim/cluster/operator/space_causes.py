@@ -31,16 +31,14 @@ def store_causes(facts: ClusterFacts) -> Iterator[Cause]:
         return
     yield from _quota_causes(facts)
     for store in facts.stores:
-        if store.disk is None:
-            continue
-        left = store.disk.free >> 20
         if store.space.disk_is_low:
             text = (
-                f"the disk of {store.member} has {left} MiB left, and only Leases, deletes and "
+                f"the disk of {store.member} is nearly full, and only Leases, deletes and "
                 "some small updates are allowed"
             )
             yield Cause(NOSPACE, Severity.CRITICAL, text, _FREE_DISK, store.member_id)
-        elif is_nearly_full(store.disk):
+        elif store.disk is not None and is_nearly_full(store.disk):
+            left = store.disk.free >> 20
             text = (
                 f"the disk of {store.member} has only {left} MiB left, and the member will exit if "
                 "it fills up"

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 from functools import partial
 
+from kvshim.admin.space import LOW_DISK
 from kvshim.base.errors import (
     BadTransferee,
     InvalidDowngradeTarget,
@@ -22,6 +23,7 @@ from kvshim.base.version import ETCD_VERSION, etcd_cluster_version
 from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.reads.reader import Reader
 from kvshim.cluster.upkeep.alarms import Alarms, alarm_name
+from kvshim.cluster.upkeep.reserve import Reserve
 from kvshim.metrics.storage import MvccMetrics
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.api.client_proposals import ClientProposals
@@ -61,6 +63,7 @@ class MaintenanceService:
         version: ClusterVersion,
         sizes: Callable[[], Sizes],
         quota_bytes: int,
+        reserve: Reserve,
         metrics: MvccMetrics,
     ) -> None:
         self._store = store
@@ -73,6 +76,7 @@ class MaintenanceService:
         self._version = version
         self._sizes = sizes
         self._quota_bytes = quota_bytes
+        self._reserve = reserve
         self._metrics = metrics
 
     def methods(self) -> list[Method]:
@@ -94,6 +98,8 @@ class MaintenanceService:
         log, sizes = self._log.status(), self._sizes()
         errors = [] if log.leader_id else ["etcdserver: no leader"]
         errors += [_alarm_text(member, alarm) for member, alarm in self._alarms.active]
+        if self._reserve.state().disk_is_low:
+            errors.append(LOW_DISK)
         return rpc_pb2.StatusResponse(
             header=self._headers.make(),
             version=ETCD_VERSION,

@@ -14,6 +14,7 @@ from tests.support.previous_versions import RELEASES, NoHistory, previous_versio
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
+from tests.system.cluster.joined_nodes import run
 from tests.system.cluster.runaway import (
     LEASE,
     POD,
@@ -162,6 +163,8 @@ def test_sole_voter_on_a_nearly_full_disk_renews_leases_compacts_and_restarts(sm
             leave_free(small_disk, 50)
             wait_until(lambda: not takes(etcd, b"/new/%d" % etcd.revision()), 30, every=0.2)
             assert takes(etcd, POD, small)
+            run("status", f"--data-dir={node.data_dir}", code=3)
+            run("status", f"--endpoints={node.target}", code=3)
             assert not all(takes(etcd, POD, small) for _ in range(5000))
             assert takes(etcd, LEASE)
             assert alarms(etcd) == []
