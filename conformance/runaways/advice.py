@@ -57,16 +57,18 @@ def commands(cause: Cause) -> list[str]:
 
 
 def follow(plane: Plane, lines: Sequence[str], seconds: float = 3 * SECONDS_MAX) -> int:
-    """Type the lines, and repeat them while the store refuses, as advised. Returns the rounds."""
+    """Type the lines, and repeat them when the advice says so. Returns the rounds."""
     rounds = 0
 
     def attempt() -> bool:
         nonlocal rounds
         rounds += 1
-        failed = [done for line in lines if (done := type_in(plane, line, seconds)).returncode]
-        errors = [done.stderr for done in failed]
-        assert not errors or NO_SPACE in "".join(errors), errors
-        return not errors
+        results = [type_in(plane, line, seconds) for line in lines]
+        errors = "".join(done.stderr for done in results)
+        if NO_SPACE in errors or "continue parameter is too old" in errors:
+            return False
+        assert not any(done.returncode for done in results), errors
+        return True
 
     wait_until(attempt, seconds, every=30)
     return rounds

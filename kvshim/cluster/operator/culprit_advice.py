@@ -105,7 +105,7 @@ def _delete(culprit: Culprit) -> str:
             f"that cleanup for the deleted ones with `{deleted} | kubectl patch -f - --type=merge "
             f"-p {shell(_NO_FINALIZERS)}`"
         )
-    return f"{advice}; if some are refused for lack of space, repeat these commands after 30 s"
+    return f"{advice}; if space runs out or the list expires, repeat these commands after 30 s"
 
 
 def _manifests(objects: str, field: str) -> str:
