@@ -22,6 +22,7 @@ SELF_REPAIR_SECONDS = 75
 """The operator leaves the cluster this long, unless the model knows that it needs one."""
 
 READING_SECONDS = 10
+RETRY_SECONDS = 45
 ADVICE_MAX = 6
 AGREE_SECONDS = 45
 
@@ -54,6 +55,7 @@ class _Visit:
         is_needed = site.ledger.allows_loss or site.model.harmed(Harm.FORGOT)
         wait = READING_SECONDS if is_needed else SELF_REPAIR_SECONDS
         self._acts_at = site.patience.fair_seconds + wait
+        self._retries_at = 0.0
         self.has_typed = False
         self.status: dict[str, Any] = {}
         self.complaints: dict[str, str] = {}
@@ -85,7 +87,9 @@ class _Visit:
         if not status:
             return (machine.last_exit and machine.last_exit.stderr) or "no answer"
         if not status["healthy"]:
-            advice.retry_notifications(self._site, status)
+            if time.monotonic() > self._retries_at:
+                advice.retry_notifications(self._site, status)
+                self._retries_at = time.monotonic() + RETRY_SECONDS
             return "\n".join(judge.problems(status)) or "not healthy"
         return "" if all(member["reached"] for member in status["members"]) else "not all reached"
 

@@ -99,6 +99,7 @@ class Run:
             say("left out:", turn)
             return
         name = machine.name if step.hits is None else step.hits
+        self._free(self._parts((*step.holds, *step.needs), name))
         condition = Condition(step.name, name, step.effect, self._parts(step.holds, name))
         was_calm = model.is_calm
         is_promised = model.is_pair and was_calm and judge.may_fail(machine.status())
@@ -129,12 +130,7 @@ class Run:
 
     def _end(self, lasting: _Lasting) -> None:
         site, model, condition = self._site, self._site.model, lasting.condition
-        while blocking := [
-            other
-            for other in self._lasting
-            if other.condition.holds & lasting.needs and other is not lasting
-        ]:
-            self._end(blocking[-1])
+        self._free(lasting.needs - condition.holds)
         step = STEPS[condition.step]
         has_lasted = time.monotonic() - lasting.began > 2 * NOTIFY_SECONDS
         concerns_cluster = step.hits is not None or condition.machine in model.voters
@@ -148,6 +144,10 @@ class Run:
         if step.lasts or step.effect is not Effect.NONE:
             judge.check(site)
 
+    def _free(self, parts: frozenset[str]) -> None:
+        while holders := [lasting for lasting in self._lasting if lasting.condition.holds & parts]:
+            self._end(holders[-1])
+
     def _advance(self, name: str, rest: Iterator[None]) -> bool:
         """Run a step up to its `yield`. False if it has ended instead."""
         harms = dict(self._site.model.harms)
@@ -159,7 +159,7 @@ class Run:
         return has_yielded
 
     def _choose_machine(self, turn: Turn) -> Machine | None:
-        """The target or, if other steps hold the parts that this one needs, the next member."""
+        """The target or, if other steps hold the parts that this one needs, a free member."""
         site, step = self._site, STEPS[turn.step]
 
         def is_target(machine: Machine) -> bool:
@@ -173,7 +173,9 @@ class Run:
             return not any(map(site.model.is_held, parts))
 
         settled = site.named(site.model.members - site.model.joining - site.model.leaving)
-        return max(filter(is_free, settled), key=is_target, default=None)
+        return max(
+            settled, key=lambda machine: (is_free(machine), is_target(machine)), default=None
+        )
 
     def _parts(self, patterns: tuple[str, ...], machine: str) -> frozenset[str]:
         names = self._site.model.members if machine == EVERYONE else [machine]

@@ -85,7 +85,7 @@ def lost_log_wal(site, machine):
 
 @rarely
 def lost_disk(site, machine):
-    if not site.model.is_calm or len(site.members) < 3:  # nobody might tell it that it is not new
+    if len(site.model.healthy) < max(3, len(site.members)):  # who would say that it is not new?
         machine.set_flags(EXISTING)
     with _harming(site, machine, Harm.FORGOT, signal.SIGKILL):
         machine.erase()
