@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 import subprocess
+from dataclasses import replace
 
 import pytest
 import yaml
@@ -64,6 +65,11 @@ def test_rewritten_object_is_named_and_nothing_is_deleted(find):
     culprit = find([*many("deployments/shop", deployment("db", "helm"), 20), *rewrites])
     assert (culprit.is_history, culprit.rewritten, culprit.writer) == (True, "web", "flux")
     assert commands(culprit) == []
+
+
+def test_advice_for_a_large_runaway_gives_the_memory_that_kubectl_needs(find):
+    culprit = replace(find(many("pods/shop", report())), live_bytes=2 << 30)
+    assert "16.0 GiB" in cure(SpaceReport(culprit=culprit), 42)
 
 
 def test_deleted_objects_are_history(find):

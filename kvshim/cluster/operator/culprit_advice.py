@@ -18,6 +18,8 @@ _NEVER_IN_BULK: Final = frozenset(
 )
 """Deleting one of these destroys more than kubectl lists."""
 
+_MUCH_BYTES: Final = 128 << 20
+_KUBECTL_MEMORY_FACTOR: Final = 8
 _LIST_FILE: Final = "kvshim-runaway.yaml"
 _TO_MANIFESTS: Final = (
     r'NF==5 && !/["\\]|>$/ {printf "---\n{apiVersion: %s, kind: %s, '
@@ -105,6 +107,9 @@ def _delete(culprit: Culprit) -> str:
             f"that cleanup for the deleted ones with `{deleted} | kubectl patch -f - --type=merge "
             f"-p {shell(_NO_FINALIZERS)}`"
         )
+    if culprit.live_bytes > _MUCH_BYTES:
+        memory = format_size(_KUBECTL_MEMORY_FACTOR * culprit.live_bytes)
+        advice += f"; kubectl may need {memory} of memory, so do not run it on a small node"
     return f"{advice}; if space runs out or the list expires, repeat these commands after 30 s"
 
 
@@ -112,7 +117,7 @@ def _manifests(objects: str, field: str) -> str:
     """A command that prints a minimal manifest for each object that has a field of metadata.
 
     `kubectl delete` with a selector would list a whole store in one response. `kubectl get` uses
-    pages, and its columns take less memory than its templates.
+    pages, which spares the API server, although kubectl holds them all.
     """
     columns = f":apiVersion,:kind,:metadata.namespace,:metadata.name,:metadata.{field}"
     return f"kubectl get {objects} -o custom-columns={columns} | awk {shell(_TO_MANIFESTS)}"
