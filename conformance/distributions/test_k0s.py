@@ -1,7 +1,10 @@
 """k0s: the plan, the check and the manual's page."""
 
+from collections.abc import Sequence
+
 import pytest
 
+from conformance.distributions.life import live
 from conformance.distributions.machines import Machine
 from conformance.distributions.printed import PrintedPlan, check, not_ok
 from conformance.real_cluster.blocks import block
@@ -16,6 +19,47 @@ CONFIG = "/etc/k0s/k0s.yaml"
 def restart(machine: Machine) -> None:
     machine.run("systemctl restart k0scontroller")
     machine.wait_ready()
+
+
+class K0sPage:
+    def add(self, member: Machine, new: Machine) -> None:
+        member.run(block("k0s-add-copy", {"10.0.0.4": new.address}))
+        new.distribution = "k0s"
+        new.run(block("k0s-scraper") + block("k0s-add-start"))
+        new.wait_ready()
+
+    def forget(self, member: Machine, lost: Machine) -> None:
+        member.run(block("k0s-delete-node", {"node-3": lost.name}))
+        assert lost.name not in member.kubectl("get nodes")
+
+    def renew(self, voter: Machine, others: Sequence[Machine]) -> None:
+        for machine in (voter, *others):
+            machine.run(block("k0s-certificates"))
+            machine.wait_ready()
+
+    reconnect = renew
+
+    def stop(self, machine: Machine) -> None:
+        machine.run("systemctl stop k0scontroller")
+
+    def go_back(self, voter: Machine, others: Sequence[Machine]) -> None:
+        for machine in (voter, *others):
+            machine.run("systemctl disable --now k0scontroller")
+            machine.run(f"sed -i '/^    etcd:/,/clientKeyFile/d' {CONFIG}")
+        voter.run(block("k0s-back-restore", {"10.0.0.1": voter.address}))
+        voter.wait_ready()
+        for machine in others:
+            machine.write("/etc/k0s/token", voter.run("k0s token create --role=controller"))
+            machine.run(block("k0s-back-join"))
+            machine.wait_ready()
+
+
+@pytest.mark.timeout(3000)
+def test_whole_life_of_k0s(boot):
+    machines = boot(4)
+    machines[0].install_k0s("--enable-metrics-scraper")
+    restart(machines[0])
+    live(K0sPage(), machines)
 
 
 def test_two_controllers_move_from_etcd_and_back(boot):
@@ -41,10 +85,13 @@ def test_two_controllers_move_from_etcd_and_back(boot):
 
 def test_single_node_moves_from_sqlite_and_check_finds_a_wrong_prefix(boot):
     [machine] = boot(1)
-    machine.install_k0s("--single=true")
+    machine.install_k0s("--single=true", "--enable-metrics-scraper")
     restart(machine)
     machine.kubectl("create configmap before")
     assert not_ok(PrintedPlan([machine]).move()) == {}
+    client = "/var/lib/k0s/pki/apiserver-etcd-client"
+    scrape = f"curl -fks --cert {client}.crt --key {client}.key https://127.0.0.1:2379/metrics"
+    assert "etcd_server_has_leader" in machine.run(scrape)
     machine.kubectl("create configmap later")
 
     machine.run(f"sed -i 's|etcdPrefix: /registry|etcdPrefix: k0s|' {CONFIG}")

@@ -2,9 +2,11 @@
 
 import json
 import re
+from collections.abc import Sequence
 
 import pytest
 
+from conformance.distributions.life import live
 from conformance.distributions.machines import Machine
 from conformance.distributions.printed import PrintedPlan, check, not_ok, take_advice
 from conformance.real_cluster.blocks import block
@@ -40,6 +42,42 @@ def start_postgres(machine: Machine) -> None:
         echo host all all all scram-sha-256 > data/pg_hba.conf
         {run}/pg_ctl start -D data -l log -o "-h {machine.address} -k $PWD"
     """)
+
+
+class K3sPage:
+    def add(self, member: Machine, new: Machine) -> None:
+        member.run(block("k3s-add-copy", {"10.0.0.4": new.address}))
+        install(new)
+
+    def forget(self, member: Machine, lost: Machine) -> None:
+        member.run(block("k3s-delete-node", {"node-3": lost.name}))
+        assert lost.name not in member.kubectl("get nodes")
+
+    def renew(self, voter: Machine, others: Sequence[Machine]) -> None:
+        for machine in (voter, *others):
+            machine.run(block("k3s-certificates"))
+            machine.wait_ready()
+
+    reconnect = renew
+
+    def stop(self, machine: Machine) -> None:
+        machine.run("systemctl stop k3s")
+
+    def go_back(self, voter: Machine, others: Sequence[Machine]) -> None:
+        for machine in (voter, *others):
+            machine.run(block("k3s-back-stop"))
+        voter.run(block("k3s-back-restore"))
+        for machine in others:
+            machine.run(block("k3s-back-join", {"10.0.0.1": voter.address}))
+            machine.wait_ready()
+
+
+@nightly
+@pytest.mark.timeout(3000)
+def test_whole_life_of_k3s(boot):
+    machines = boot(4)
+    install_etcd(machines[0])
+    live(K3sPage(), machines)
 
 
 def test_sqlite_moves_by_the_printed_steps(boot):
@@ -103,11 +141,8 @@ def test_three_servers_move_from_embedded_etcd_and_back(boot):
     assert SECRET not in plan.text
     assert first.kubectl("get nodes -o jsonpath={..finalizers[*]}") == finalizers[1]
     others[1].kubectl("create configmap later")
-    for machine in servers:
-        machine.run(block("k3s-back-stop"))
-    first.run(block("k3s-back-restore"))
+    K3sPage().go_back(first, others)
     for machine in others:
-        machine.run(block("k3s-back-join", {"10.0.0.1": first.address}))
         assert machine.config_maps() == ["before", "later"]
 
 
