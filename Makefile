@@ -86,7 +86,7 @@ STORIES := stacked stacked-upgrade stacked-recovery pair migration external exte
 STORY ?= $(STORIES)
 PARTS := seeds simulation clusters weeks databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))
-PARTS += conformance pairs undo runaways suites users browser
+PARTS += conformance pairs runaways undo suites users browser
 PARTS += $(addprefix real-cluster-,$(STORIES))
 PART ?= $(PARTS)
 
