@@ -83,7 +83,13 @@ def test_kubectl_delete(make_twins: MakeTwins, terminal: Terminal, tool: Tool):
     shop.show(f"kubectl delete -f {shop.source}")
     shop.wait_gone(CLAIMS, "uploads", "data-db-0")
 
-    terminal.undo(f"-n {shop.namespace} --revision {before} -o undo.yaml")
+    plan = terminal.plan(f"-n {shop.namespace} --revision {before} -o undo.yaml")
+    (script,) = re.findall("`(bash .*)`", plan)
+    shop.run("kubectl create quota no-services --hard=services=0")
+    wait_until(lambda: "0/0" in shop.run("kubectl get quota"), SECONDS_MAX)
+    assert "exceeded quota" in terminal.show(script, code=1)
+    shop.run("kubectl delete quota no-services")
+    terminal.show(script)
 
     twins.require_same_future()
     assert shop.objects("services")["web"]["spec"] == addresses
@@ -395,6 +401,7 @@ def test_snapshot_of_one_lost_claim_and_one_in_use(
         # The API server allocates a Service's address before it looks at the name.
         refusals = re.findall(r"\(AlreadyExists\)|provided IP is already allocated", output)
         assert output.count("Error") == len(refusals)
+    assert "Error" not in terminal.show("bash undo.yaml.d/undo.sh")
 
     if storage_class == "delete":
         expect_lost_data(twins, plan, "data-db-0")

@@ -10,9 +10,11 @@ from pathlib import Path
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_draft
+from kvshim.base.text import shell
 from kvshim.inspection.kubernetes.kubectl import line
 from kvshim.inspection.kubernetes.plan import Plan
-from kvshim.inspection.kubernetes.steps import FILE_PATTERN, Steps
+from kvshim.inspection.kubernetes.script import script_of
+from kvshim.inspection.kubernetes.steps import FILE_PATTERN, SCRIPT_NAME, Steps
 
 
 def check_file(file: Path, *, force: bool) -> None:
@@ -30,14 +32,13 @@ def check_file(file: Path, *, force: bool) -> None:
 
 def write_files(plan: Plan, steps: Steps, file: Path, *, force: bool) -> None:
     check_file(file, force=force)
-    folder, files = Path(steps.folder), steps.files
+    folder, files = Path(steps.folder), {**steps.files, SCRIPT_NAME: script_of(steps.commands)}
     _remove_folder(folder)
-    if files and os.path.lexists(folder):
+    if os.path.lexists(folder):
         raise KvshimError(f"{folder} is in the way: remove it, or pass another name in --output")
     try:
         write_draft(file, plan.yaml().encode())
-        if files:
-            folder.mkdir(0o700)
+        folder.mkdir(0o700)
         for name, text in files.items():
             write_draft(folder / name, text.encode())
     except OSError as error:
@@ -66,8 +67,10 @@ def instructions(plan: Plan, steps: Steps, file: Path | None) -> Iterator[str]:
     if not plan.manifests:
         done = "There are no manifests."
     elif file is not None:
-        folder = f" and {steps.folder}/" if steps.files else ""
-        done = f"Wrote {number}{', with Secrets,' * plan.has_secrets} to {file}{folder}."
+        secrets = ", with Secrets," if plan.has_secrets else ""
+        done = f"Wrote {number}{secrets} to {file} and {steps.folder}/."
+        script = shell(os.path.join(os.curdir, steps.folder, SCRIPT_NAME))
+        yield f"`bash {script}` runs all commands below, and skips what is done."
         if len(steps.parts) > 1:
             yield f"Note: To change a manifest, edit it in {steps.folder}/: no step reads {file}."
     elif plan.applied:

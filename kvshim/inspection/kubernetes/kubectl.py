@@ -18,6 +18,14 @@ class Join(StrEnum):
     OR = "||"
 
 
+class Once(Command):
+    """A command that fails when it is repeated. `check` succeeds if its work is done."""
+
+    def __init__(self, command: Command, check: Command) -> None:
+        super().__init__(command)
+        self.check = check
+
+
 def line(command: Command) -> str:
     return " ".join(word if isinstance(word, Join) else shell(word) for word in command)
 

@@ -12,6 +12,7 @@ from kvshim.inspection.kubernetes.keys import Name
 from kvshim.inspection.kubernetes.kubectl import (
     Command,
     Join,
+    Once,
     compact,
     if_created,
     kubectl,
@@ -22,7 +23,8 @@ from kvshim.inspection.kubernetes.kubectl import (
 from kvshim.inspection.kubernetes.plan import Plan
 
 FOLDER_SUFFIX: Final = ".d"
-FILE_PATTERN: Final = r"[0-9]+-(create\.yaml|replace\.yaml|fields\.json|fields\.tmpl)"
+FILE_PATTERN: Final = r"[0-9]+-(create\.yaml|replace\.yaml|fields\.json|fields\.tmpl)|undo\.sh"
+SCRIPT_NAME: Final = "undo.sh"
 
 _FIRST: Final = (
     *(DEFINITIONS, "namespaces", "priorityclasses", "runtimeclasses", "storageclasses"),
@@ -93,9 +95,10 @@ def _write(plan: Plan, verb: str, names: list[Name], steps: Steps, file: str | N
         text = "---\n".join(f"{title}\n{plan.yaml([name])}" for name in names)
         command = ["sed", "-n", f"/^{title}/,/^---$/p", "FILE", Join.PIPE, *command, "-"]
     steps.parts.append(text)
-    if plan.creator and verb == "create":
-        command.append(f"--field-manager={plan.creator}")
-    return command
+    if verb != "create":
+        return command
+    manager = [f"--field-manager={plan.creator}"] if plan.creator else []
+    return Once([*command, *manager], ["kubectl", "get", "-o", "name", "-f", command[-1]])
 
 
 def _batches(plan: Plan, names: list[Name]) -> Iterator[tuple[str, list[Name]]]:

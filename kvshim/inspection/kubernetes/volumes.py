@@ -10,7 +10,7 @@ from typing import Final
 
 from kvshim.base.text import shell
 from kvshim.inspection.kubernetes.keys import Name
-from kvshim.inspection.kubernetes.kubectl import Command, Join, compact, kubectl, patch
+from kvshim.inspection.kubernetes.kubectl import Command, Join, Once, compact, kubectl, patch
 from kvshim.inspection.kubernetes.manifests import Manifest, for_create, is_terminating, remove
 from kvshim.inspection.kubernetes.paths import lookup
 from kvshim.inspection.kubernetes.plan import KnownObjects, Objects, Plan
@@ -166,7 +166,7 @@ def _reserve(plan: Plan, name: Name, key: Name, volume: Value, cluster: KnownObj
         if uid := lookup(volume.content, ("spec", "claimRef", "uid")):
             path = "/spec/claimRef/uid"
             change = [{"op": "test", "path": path, "value": uid}, {"op": "remove", "path": path}]
-            plan.before.append(patch(key, change))
+            plan.before.append(Once(patch(key, change), _was_freed(name, key, uid)))
         return
     _protect(plan, key, None)
     if is_retained(volume):
@@ -181,6 +181,16 @@ def _reserve(plan: Plan, name: Name, key: Name, volume: Value, cluster: KnownObj
     )
     output = "go-template={{if " + is_released + "}}pv/{{.metadata.name}}{{end}}"
     plan.before.append(_patch_if(key, output, {"spec": {"claimRef": {"uid": None}}}))
+
+
+def _was_freed(name: Name, key: Name, uid: object) -> Command:
+    """Succeeds if the volume is reserved for the claim's name, and no longer for its old UID."""
+    is_freed = (
+        f"and (ne (print .uid) {compact(uid)})"
+        f" (eq .namespace {compact(name.namespace)}) (eq .name {compact(name.name)})"
+    )
+    output = "go-template={{with .spec.claimRef}}{{if " + is_freed + "}}freed{{end}}{{end}}"
+    return [*kubectl("get", key, "-o", output), Join.PIPE, "grep", "freed"]
 
 
 def _patch_if(key: Name, output: str, change: object) -> Command:

@@ -230,12 +230,16 @@ def test_the_folder_is_private_and_replaces_only_that_of_an_undo(tmp_path):
     file, folder = tmp_path / "f", tmp_path / "f.d"
     for _ in range(2):
         write_files(made, steps_of(made, str(file)), file, force=True)
-    assert [each.stat().st_mode & 0o777 for each in (folder, *folder.iterdir())] == [0o700, 0o600]
+    assert [each.stat().st_mode & 0o777 for each in (folder, *folder.iterdir())] == [
+        0o700,
+        0o600,
+        0o600,
+    ]
     (folder / "mine").touch()
     for refused in (file, tmp_path / "a,b"):
         with pytest.raises(KvshimError):
             write_files(made, steps_of(made, str(refused)), refused, force=True)
-    assert len(list(folder.iterdir())) == 2
+    assert len(list(folder.iterdir())) == 3
 
 
 def test_an_earlier_volume_of_the_same_claim_is_named():
