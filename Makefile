@@ -3,6 +3,7 @@ PYTHON ?= python3
 BIN := .venv/bin
 SETUP := .venv/.setup
 CONFORMANCE_SETUP := .venv/.setup-conformance
+DOCS_SETUP := .venv/.setup-docs
 BROWSER_SETUP := .venv/.setup-browser
 PYTEST := $(BIN)/python -m pytest
 # Install the versions and hashes pinned in requirements/, then the project itself without dependencies.
@@ -92,7 +93,7 @@ PART ?= $(PARTS)
 
 .DEFAULT_GOAL := help
 .PHONY: demo-undo kubernetes-types surface released-stores other-python
-.PHONY: help-all pair-faults bench-pair
+.PHONY: docs help-all pair-faults bench-pair
 .PHONY: help setup run run-cluster fmt lint type proto compatibility lock demo-ha demo-backup demo-install
 .PHONY: clean test test-long conformance test-all test-parts coverage suites users differential
 .PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators bad-weeks many versions wheel deb
@@ -130,6 +131,10 @@ $(CONFORMANCE_SETUP): $(SETUP) requirements/conformance.txt
 	$(BIN)/python $(LOCKED)/conformance.txt
 	@touch $@
 
+$(DOCS_SETUP): $(SETUP) requirements/docs.txt
+	$(BIN)/python $(LOCKED)/docs.txt
+	@touch $@
+
 $(BROWSER_SETUP): $(SETUP) requirements/browser.txt
 	$(BIN)/python $(LOCKED)/browser.txt
 	@touch $@
@@ -165,6 +170,10 @@ surface: $(SETUP) ## record additions to the public surface; for a new release, 
 
 released-stores: $(SETUP) ## add the stores that a commit writes to the upgrade tests (needs PostgreSQL): COMMIT=HEAD
 	$(BIN)/python -m tests.system.released.make_stores $(COMMIT)
+
+docs: $(DOCS_SETUP) ## build the manual as a site with a search, in build/site; a broken link fails
+	rm -rf build/site
+	$(BIN)/python -m sphinx -q -W -E -c docs/site -d build/site-cache . build/site
 
 lock: $(UV) ## update the pinned dependency versions in requirements/
 	build/uv/bin/python scripts/lock.py

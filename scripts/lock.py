@@ -23,6 +23,7 @@ FILES = {
     "kvshim": ("backup", "dqlite", "notify", "postgres"),
     "conformance": ("conformance",),
     "browser": ("browser",),
+    "docs": ("docs",),
 }
 """The extras of each file. The other files take the versions of the first one."""
 

@@ -30,7 +30,7 @@ esac
 """
 EMPTY_FILES = (
     *("pyproject.toml", "kvshim/a.py", "pglog/a.py", "raft/a.py"),
-    *(f"requirements/{name}.txt" for name in ("conformance", "dev", "kvshim")),
+    *(f"requirements/{name}.txt" for name in ("conformance", "dev", "docs", "kvshim")),
 )
 PROGRAMS = ("cc", "go", "java", "micromamba", "mvn", "node", "npm")
 STUBBED = (".ci/install", *(f"bin/{name}" for name in PROGRAMS))

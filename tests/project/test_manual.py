@@ -6,9 +6,15 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from scripts import command_reference
+
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
-PAGES = [*ROOT.glob("*.md"), *DOCS.rglob("*.md"), ROOT / "conformance" / "README.md"]
+PAGES = [
+    *ROOT.glob("*.md"),
+    *DOCS.rglob("*.md"),
+    *(ROOT / name / "README.md" for name in ("bench", "conformance")),
+]
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 CODE = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 
@@ -44,6 +50,11 @@ def test_files_that_the_manual_names_exist() -> None:
     names = {name for page in pages for name in named.findall(page.read_text())}
     names -= {"kvshim/etcd", "deploy/grafana"}  # an image, and a Deployment
     assert [name for name in names if not (ROOT / name).exists()] == []
+
+
+def test_command_reference_is_that_of_the_parsers() -> None:
+    is_current = command_reference.PAGE.read_text() == command_reference.page()
+    assert is_current, "run python -m scripts.command_reference"
 
 
 def test_emergency_pages_begin_with_a_command() -> None:
