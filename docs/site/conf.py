@@ -14,7 +14,8 @@ from kvshim import __version__
 project = "kvshim"
 release = __version__
 root_doc = "docs/README"
-include_patterns = ["*.md", "docs/*.md", "docs/adr/*.md", "bench/README.md", "conformance/*.md"]
+include_patterns = ["*.md", "docs/**.md", "bench/*.md", "conformance/**.md", "tests/**.md"]
+exclude_patterns = [".*", "build", "**/node_modules"]
 extensions = ["myst_parser"]
 myst_heading_anchors = 4
 smartquotes = False  # they would turn the two hyphens of a flag into a dash
@@ -48,6 +49,15 @@ def _add_navigation(_app: Any, name: str, source: list[str]) -> None:
         source[0] += _tree(":glob:", ":maxdepth: 1", "", "0*")
 
 
+def _name_folders(app: Any, name: str, source: list[str]) -> None:
+    """The site has no page for a folder of the repository, so such a link becomes its text."""
+
+    def unless_folder(link: re.Match[str]) -> str:
+        return link[1] if (Path(app.srcdir, name).parent / link[2]).is_dir() else link[0]
+
+    source[0] = re.sub(r"\[([^\]]+)\]\(([\w./-]+)\)", unless_folder, source[0])
+
+
 def _write_start_page(app: Any, _error: BaseException | None) -> None:
     redirect = f'<!doctype html><meta http-equiv="refresh" content="0; url={root_doc}.html">\n'
     Path(app.outdir, "index.html").write_text(redirect)
@@ -56,4 +66,5 @@ def _write_start_page(app: Any, _error: BaseException | None) -> None:
 def setup(app: Any) -> None:
     """Sphinx calls this."""
     app.connect("source-read", _add_navigation)
+    app.connect("source-read", _name_folders)
     app.connect("build-finished", _write_start_page)

@@ -50,7 +50,7 @@ def new_certificate_lines(data_dir: Path) -> Iterator[str]:
         return
     yield f"On this machine, {found.name} reads {_listed(files)}."
     yield "When all members run, replace these files. On every control plane node, run:"
-    yield f"  kvshim certs install && systemctl restart {found.unit}"
+    yield f"  kvshim certs install && systemctl restart {shell(found.unit)}"
 
 
 def unread_folder_lines(data_dir: Path, folder: Path) -> Iterator[str]:

@@ -244,9 +244,9 @@ class DataComparison:
 
 def readd_command(member_id: int, name: str, peer_urls: Sequence[str]) -> str:
     """Replaces a member by etcd's calls. An addition is refused while connections are new."""
-    added = shell(name, f"--peer-urls={','.join(peer_urls)}")
+    add = shell("etcdctl", "member", "add", name, f"--peer-urls={','.join(peer_urls)}")
     wait = f"sleep {HEALTH_SECONDS + 1:.0f}"
-    return f"etcdctl member remove {member_id:x} && {wait} && etcdctl member add {added}"
+    return " && ".join([f"etcdctl member remove {member_id:x}", wait, add])
 
 
 def have_forked(one: End, one_committed: int, other: End, other_committed: int) -> bool:

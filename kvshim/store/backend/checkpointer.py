@@ -45,6 +45,9 @@ waits longer for them, and pauses between such attempts.
 AMPLE_SPACE_FACTOR: Final = 4
 """Commits and checkpoints are postponed only while this many times the WAL's limit is free."""
 
+REPEATS_MAX: Final = 4
+"""How often a postponed checkpoint is repeated while commits overlap it."""
+
 PINNED_AFTER_SECONDS: Final = 2.0
 """After this long without progress or a read by this process, another process pins the WAL."""
 
@@ -226,8 +229,9 @@ class Checkpointer:
         if due is Due.CHECKPOINT or is_asked or self._unfinished:
             self.run_once()
             # The WAL starts over only after a checkpoint that no commit overlapped: a short one.
-            if self._needs_checkpoint and not self._unfinished:
-                self.run_once()
+            for _ in range(REPEATS_MAX if self._was_postponed else 1):
+                if self._needs_checkpoint and not self._unfinished:
+                    self.run_once()
             self._was_postponed = False
         elif due is Due.WAL_SYNC:
             self._was_postponed = True
