@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import Any
+
+from sphinx.application import Sphinx
 
 from kvshim import __version__
 
@@ -42,14 +43,14 @@ def _tree(*lines: str) -> str:
     return "\n".join(["", "```{toctree}", *lines, "```", ""])
 
 
-def _add_navigation(_app: Any, name: str, source: list[str]) -> None:
+def _add_navigation(_app: Sphinx, name: str, source: list[str]) -> None:
     if name == root_doc:
         source[0] += _navigation(source[0])
     elif name == "docs/adr/README":
         source[0] += _tree(":glob:", ":maxdepth: 1", "", "0*")
 
 
-def _name_folders(app: Any, name: str, source: list[str]) -> None:
+def _name_folders(app: Sphinx, name: str, source: list[str]) -> None:
     """The site has no page for a folder of the repository, so such a link becomes its text."""
 
     def unless_folder(link: re.Match[str]) -> str:
@@ -58,12 +59,12 @@ def _name_folders(app: Any, name: str, source: list[str]) -> None:
     source[0] = re.sub(r"\[([^\]]+)\]\(([\w./-]+)\)", unless_folder, source[0])
 
 
-def _write_start_page(app: Any, _error: BaseException | None) -> None:
+def _write_start_page(app: Sphinx, _error: BaseException | None) -> None:
     redirect = f'<!doctype html><meta http-equiv="refresh" content="0; url={root_doc}.html">\n'
     Path(app.outdir, "index.html").write_text(redirect)
 
 
-def setup(app: Any) -> None:
+def setup(app: Sphinx) -> None:
     """Sphinx calls this."""
     app.connect("source-read", _add_navigation)
     app.connect("source-read", _name_folders)

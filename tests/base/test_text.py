@@ -75,6 +75,7 @@ QUOTED = re.compile(r"(shell|member_argument|int|len)\(.*|.*(revision|index).*|t
 SAFE = {
     ("cli/main.py", "name"),  # one of a fixed list of commands
     ("cli/banner.py", "_certificate_flags(config)"),  # quoted there
+    ("migration/distribution.py", "etcd"),  # one of two fixed loopback URLs
 }
 
 

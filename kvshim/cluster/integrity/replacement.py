@@ -108,7 +108,9 @@ class StoreReplacement(CorruptionHandler):
         here = "--data-dir", self._context.data_dir.absolute()
         recover = f"run `kvshim recover {shell(*here)}` on {name} to see where the newest data is"
         if not self._resync.has_source and self._resync.is_held:
-            discard = shell("kvshim", "recover", "--from-this-node", "--accept-data-loss", "--yes", *here)
+            discard = shell(
+                "kvshim", "recover", "--from-this-node", "--accept-data-loss", "--yes", *here
+            )
             return (
                 "all writes wait for one that needs the damaged key, which the log names. To"
                 f" discard that write, stop {name}, run `{discard}`, and start it"
