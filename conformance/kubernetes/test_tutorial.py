@@ -19,14 +19,21 @@ def test_tutorial_works_to_the_letter(tmp_path):
     blocks = re.findall(r"```sh\n(.*?)```", (DOCS / "tutorial.md").read_text(), re.DOTALL)
     environment = {"PATH": f"{KVSHIM.parent}:{programs()}:{os.environ['PATH']}", "HOME": tmp_path}
     done = subprocess.run(
-        [*ISOLATED, "bash", "-evc", "\n".join(["ip link set lo up", *blocks])],
+        [
+            "timeout",
+            "-sKILL",
+            "550",
+            *ISOLATED,
+            "bash",
+            "-evc",
+            "\n".join(["ip link set lo up", *blocks]),
+        ],
         cwd=tmp_path,
         env=environment,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=550,
         check=False,
     )
     print(done.stdout)

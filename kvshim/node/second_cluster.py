@@ -143,7 +143,7 @@ class SecondCluster:
         """Did this node begin without data, and has it never had another member?"""
         if not self._began_empty or len(self._registry.members) != 1:
             return False
-        with suppress(KvshimError), self._context.store.read_short() as view:
+        with suppress(KvshimError), self._context.store.read_meta() as view:
             return not removed_of(view)
         return False
 

@@ -41,7 +41,7 @@ class FirstNode:
         context.registry = Mock(own=own, own_id=1, members=[own, *others])
         context.log.status().fork = None
         context.store.applied_index = applied
-        view = context.store.read_short().__enter__()
+        view = context.store.read_meta().__enter__()
         view.meta.return_value = Members(removed=removed).SerializeToString()
         context.config.listen_peer_urls = [parse_url(f"{scheme}://127.0.0.1:2380")]
         context.config.peer_tls.trusted_ca_file = ca

@@ -34,10 +34,10 @@ class ChangeRecorder:
 
     def after_file(self) -> None:
         with self._store.read_once() as view:  # without a commit for each file
-            if not view.is_intact(self._revision):
-                raise StorageError(
-                    "the replay stalled, and lost changes to a compaction: try again"
-                )
+            is_intact = view.is_intact(self._revision)
+        if not is_intact:  # an error within the read would roll back a store that has no journal
+            raise StorageError("the replay stalled, and lost changes to a compaction: try again")
+        with self._store.read_once() as view:
             after = last_id(self._revision)
             while rows := view.rows(sql.VERSIONS_WITH_PREVIOUS, (after, _ROWS)):
                 for version_id, key, deleted, value, previous in rows:

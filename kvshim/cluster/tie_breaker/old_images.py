@@ -77,6 +77,6 @@ class OldImages:
         return BallotsReply(is_outdated)
 
     def _changed_index(self) -> int | None:
-        with suppress(KvshimError), self._context.store.read_short() as view:
+        with suppress(KvshimError), self._context.store.read_meta() as view:
             return ballots_changed_at(view)
         return None
