@@ -39,5 +39,5 @@ def test_tutorial_works_to_the_letter(tmp_path):
     print(done.stdout)
     assert done.returncode == 0
     assert len(re.findall(r"(?m)^  tea: .3\.50.$", done.stdout)) == 2  # repaired, and undone
-    assert "monday: 9-17" in done.stdout
+    assert 'monday: "9-17"' in done.stdout
     assert not (tmp_path / "kvshim-tutorial").exists()
