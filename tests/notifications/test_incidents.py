@@ -77,7 +77,7 @@ def test_damage_that_is_repaired_while_running(cluster, expect):
 
 
 @nightly
-@pytest.mark.parametrize(("size", "delay"), [(1, 10), (3, 45)])  # three retry every 30 s
+@pytest.mark.parametrize(("size", "delay"), [(1, 45), (3, 45)])  # a cure is noticed within 30 s
 def test_damage_without_a_source(receiver, expect, tmp_path, size, delay):
     with Cluster(size, tmp_path, *receiver.flags(f"{delay}s")) as cluster:
         put(cluster.start().target, b"victim", b"right")
