@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from kvshim.base.files import create_private
+from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.exchange.buckets import InvalidEtcdFile
 
 
@@ -29,6 +30,9 @@ class Content(Protocol):
 
 
 _ZIP: Final = b"PK\x03\x04"
+_ZIP_METHODS: Final = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
+"""With other methods, `zipfile` does not limit the memory that one read takes."""
+
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
 _STREAMS: Final[Mapping[bytes, Callable[[Path], io.BufferedIOBase]]] = {
     b"\x1f\x8b": gzip.GzipFile,
@@ -62,16 +66,16 @@ def is_archive(path: Path) -> bool:
 def unpack(path: Path, target: Path) -> None:
     """Write the one file that `path` contains.
 
-    Raises `InvalidEtcdFile`, and `OSError` for the target.
+    Raises `InvalidEtcdFile`, and `StorageError` or `OSError` for the target.
     """
     with create_private(target) as file:
-        for chunk in _chunks(path):
+        for chunk in _chunks(path, target.parent):
             file.write(chunk)
 
 
-def _chunks(path: Path) -> Iterator[bytes]:
+def _chunks(path: Path, folder: Path) -> Iterator[bytes]:
     try:
-        with _content(path) as content:
+        with _content(path, folder) as content:
             while chunk := content.read(_CHUNK_BYTES):
                 yield chunk
     except NotImplementedError:
@@ -86,10 +90,10 @@ def _chunks(path: Path) -> Iterator[bytes]:
 
 
 @contextmanager
-def _content(path: Path) -> Iterator[Content]:
+def _content(path: Path, folder: Path) -> Iterator[Content]:
     head = _head(path)
     if head.startswith(_ZIP):
-        with _in_zip(path) as content:
+        with _in_zip(path, folder) as content:
             yield content
         return
     opener = next((op for mark, op in _STREAMS.items() if head.startswith(mark)), None)
@@ -97,19 +101,22 @@ def _content(path: Path) -> Iterator[Content]:
         head = stream.read(_HEAD_BYTES)
         stream.seek(0)
         if _is_tar(head):
-            with _in_tar(path, _TarStream(path, stream)) as content:
+            with _in_tar(path, _TarStream(path, stream), folder) as content:
                 yield content
         else:
             yield stream
 
 
 @contextmanager
-def _in_zip(path: Path) -> Iterator[Content]:
+def _in_zip(path: Path, folder: Path) -> Iterator[Content]:
     with zipfile.ZipFile(path) as archive:
         files = [info for info in archive.infolist() if not info.is_dir()]
         _refuse_several(path, len(files))
         if files[0].flag_bits & 1:
             raise InvalidEtcdFile(f"{path} is encrypted: extract it, and pass the resulting file")
+        if files[0].compress_type not in _ZIP_METHODS:
+            raise NotImplementedError  # as `zipfile` does for a method that it lacks
+        require_space(folder, files[0].file_size, spare=0)
         with archive.open(files[0]) as content:
             yield content
 
@@ -137,11 +144,12 @@ class _TarStream(io.BufferedIOBase):
 
 
 @contextmanager
-def _in_tar(path: Path, stream: _TarStream) -> Iterator[Content]:
+def _in_tar(path: Path, stream: _TarStream, folder: Path) -> Iterator[Content]:
     with tarfile.open(fileobj=stream, mode="r:") as archive:
         files = [info for info in archive if info.isfile()]
         stream.is_listed = True
         _refuse_several(path, len(files))
+        require_space(folder, files[0].size, spare=0)  # a sparse file can claim any size
         content = archive.extractfile(files[0])
         assert content is not None
         with content:

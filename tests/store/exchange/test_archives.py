@@ -13,8 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, StorageError
 from kvshim.cli.data import import_data
+from kvshim.store.backend import disk_reserve
 from kvshim.store.exchange.archives import unpack
 from kvshim.store.exchange.export import Export
 from tests.store.exchange.support import change, open_store
@@ -157,3 +158,26 @@ def test_limit_of_tar_headers_does_not_apply_to_the_content(tmp_path: Path):
     in_tar(source, tmp_path / "a.tar.gz")
     unpack(tmp_path / "a.tar.gz", tmp_path / "unpacked")
     assert (tmp_path / "unpacked").stat().st_size == 9 << 20
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
+def test_zip_method_that_expands_in_memory_is_refused(tmp_path: Path, method: int):
+    with zipfile.ZipFile(tmp_path / "a.zip", "w", method) as archive:
+        archive.writestr("a", bytes(1000))
+    with pytest.raises(KvshimError) as raised:
+        unpack(tmp_path / "a.zip", tmp_path / "unpacked")
+    assert says(raised.value, wording("import.unknown_compression"))
+
+
+def test_sparse_file_is_unpacked_only_if_it_fits(tmp_path: Path, monkeypatch):
+    header, size = tarfile.TarInfo("a"), 2 << 20
+    header.pax_headers = {"GNU.sparse.map": f"{size},0", "GNU.sparse.size": str(size)}
+    (path := tmp_path / "a.tar").write_bytes(header.tobuf() + bytes(1024))
+    unpack(path, tmp_path / "fits")
+    assert (tmp_path / "fits").stat().st_size == size
+
+    small_disk = disk_reserve.DiskUsage(free=size - 1, total=size)
+    monkeypatch.setattr(disk_reserve, "disk_usage", lambda _path: small_disk)
+    with pytest.raises(StorageError):
+        unpack(path, tmp_path / "too-large")
+    assert (tmp_path / "too-large").stat().st_size == 0
