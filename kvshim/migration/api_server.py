@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.config.own_host import is_own_host
 from kvshim.config.url import parse_url
 from kvshim.migration.distribution import Distribution, MigrationError
 from kvshim.migration.sources import StoreEndpoint
-from kvshim.pki.certificates import inspect, is_issued_by_kvshim
+from kvshim.pki.certificates import PkiError, inspect, is_issued_by_kvshim, load_key
 from kvshim.pki.client_files import ClientFiles, copy_over
 from kvshim.pki.files import Pki, certificate_in, certificates_in
 
@@ -52,6 +52,12 @@ class ApiServerCertificate:
     def replace(self, new: ClientFiles) -> None:
         """Try the new files first: they may be of another cluster. Raises `KvshimError`."""
         try:
+            _check_as_issued(new)
+        except PkiError as error:
+            raise MigrationError(
+                f"nothing was changed: {error}; pass a directory as `kvshim certs client` wrote it"
+            ) from None
+        try:
             StoreEndpoint.of(self.url, *new).get("/registry/health")
         except KvshimError as error:
             raise MigrationError(
@@ -59,6 +65,19 @@ class ApiServerCertificate:
                 " check `kvshim status`, and that the certificate is from this cluster"
             ) from None
         copy_over(new, self.files)
+
+
+def _check_as_issued(files: ClientFiles) -> None:
+    """Raise `PkiError` for files that pass a read, but stop the API server or the next renewal."""
+    for path in (files.ca, files.certificate):
+        if not all(map(is_issued_by_kvshim, certificates_in(path))):
+            raise PkiError(f"{path} has a certificate that kvshim did not issue")
+    with os_errors_as(PkiError, f"cannot read {files.key}"):
+        key = files.key.read_bytes()
+    try:
+        load_key(key)
+    except PkiError:
+        raise PkiError(f"{files.key} is encrypted, damaged or not from kvshim") from None
 
 
 def uses_this_machine(found: Distribution) -> bool:

@@ -172,6 +172,20 @@ def test_certificate_of_another_issuer_is_not_replaced(site):
     assert [path.read_bytes() for path in site.files] == before
 
 
+def test_files_that_were_edited_after_their_issue_are_not_installed(site):
+    site.install("k3s")
+    new = ClientFiles.in_folder(site.root / "first")
+    before = [path.read_bytes() for path in site.files]
+    other_ca = "req -x509 -newkey ed25519 -nodes -subj /CN=other -keyout /dev/null"
+    encrypt = f"pkey -in {new.key} -aes128 -passout pass:secret"
+    for path, kept, command in ((new.ca, before[0], other_ca), (new.key, b"", encrypt)):
+        issued = path.read_bytes()
+        path.write_bytes(kept + subprocess.check_output(["openssl", *command.split()]))
+        assert str(path) in site.run("certs", "install", f"--from={path.parent}", code=1)
+        path.write_bytes(issued)
+    assert [path.read_bytes() for path in site.files] == before
+
+
 def test_standby_takes_a_certificate_from_a_voter_and_its_removal_names_the_service(
     site, monkeypatch
 ):
