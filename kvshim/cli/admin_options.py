@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
@@ -102,11 +103,12 @@ def _default_data_dir() -> Path:
     if (in_container := main_process_data_dir()) is not None:
         return in_container
     default = Path("default.kvshim")
-    if default.exists():
-        return default
-    named = [path for path in Path().glob("*.kvshim") if path.is_dir()]
-    if len(named) == 1:
-        return named[0]
+    with suppress(PermissionError):  # as with `sudo -u kvshim` in /root
+        if default.exists():
+            return default
+        named = [path for path in Path().glob("*.kvshim") if path.is_dir()]
+        if len(named) == 1:
+            return named[0]
     of_service = service_data_dir()
     return of_service if of_service.exists() else default
 

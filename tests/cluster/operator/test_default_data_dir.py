@@ -1,5 +1,8 @@
 """Which node a command uses without --data-dir. /proc is replaced: only these nodes are found."""
 
+import errno
+import os
+
 import pytest
 
 from kvshim.base.text import shell
@@ -112,6 +115,20 @@ def test_a_given_or_existing_directory_wins_over_a_running_node(
     (tmp_path / "service").mkdir()
     main(["status"])
     assert [each.name for each in asked] == ["default.kvshim", "absent", "service"]
+
+
+def test_service_is_found_from_a_closed_working_directory(tmp_path, start, asked, monkeypatch):
+    real_stat = os.stat
+
+    def stat(path, **options):
+        if str(path).endswith(".kvshim"):
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return real_stat(path, **options)
+
+    (tmp_path / "service").mkdir()
+    monkeypatch.setattr(os, "stat", stat)
+    main(["status"])
+    assert asked == [tmp_path / "service"]
 
 
 def test_commands_with_a_url_look_for_no_node(tmp_path, start, capsys):
