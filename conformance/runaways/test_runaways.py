@@ -8,6 +8,7 @@ import pytest
 
 from conformance.kubernetes import controllers
 from conformance.kubernetes.client import ApiError
+from conformance.real_cluster.blocks import block
 from conformance.runaways import advice
 from conformance.runaways.plane import SECONDS_MAX, Plane, Renewals, control_plane
 from conformance.runaways.runaways import (
@@ -96,6 +97,23 @@ def test_full_store_rolls_out_a_deployment_and_is_cured_by_its_advice(tmp_path: 
         plane.roll_out("meanwhile")
         cure(plane, runaway, named(plane, runaway))
         require_unharmed(plane, renewals)
+
+
+@pytest.mark.nightly(part="runaways")
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("kind", [Reports, Pods])
+def test_manual_deletes_a_runaway_in_pages(tmp_path: Path, kind: type[Runaway]) -> None:
+    runaway = kind(100)
+    script = block("runaway-delete", {Reports(0).path: runaway.path})
+    if kind is Reports:
+        script += block("runaway-finalizers")
+    with control_plane(Cluster(1, tmp_path), controllers.PATIENT) as plane:
+        with plane.apiserver.client() as api:
+            runaway.install(api)
+            for _ in range(60):  # two pages
+                runaway.step(api)
+        advice.follow(plane, [script])
+        assert [it["metadata"]["name"] for it in plane.get(runaway.path)["items"]] == [BYSTANDER]
 
 
 @pytest.mark.nightly(part="runaways")

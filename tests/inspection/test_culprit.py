@@ -69,7 +69,9 @@ def test_rewritten_object_is_named_and_nothing_is_deleted(find):
 
 def test_advice_for_a_large_runaway_gives_the_memory_that_kubectl_needs(find):
     culprit = replace(find(many("pods/shop", report())), live_bytes=2 << 30)
-    assert "16.0 GiB" in cure(SpaceReport(culprit=culprit), 42)
+    before_commands = cure(SpaceReport(culprit=culprit), 42).partition("`")[0]
+    assert "16.0 GiB" in before_commands
+    assert "docs/full-store.md#delete-with-little-memory" in before_commands
 
 
 def test_deleted_objects_are_history(find):
@@ -96,6 +98,21 @@ def test_built_in_objects_are_not_all_deleted_in_all_namespaces(find, folder, sc
 @pytest.mark.parametrize("folder", ["namespaces", "persistentvolumeclaims/shop"])
 def test_objects_that_hold_data_are_only_listed(find, folder):
     assert [words[1] for words in commands(find(many(folder, report())))] == ["get"]
+
+
+@pytest.mark.parametrize(
+    ("folder", "labels", "verbs"),
+    [
+        ("secrets/kube-system", {}, ["get"]),
+        ("clusterrolebindings", {}, ["get"]),
+        ("secrets/kube-system", {"app": "scan"}, ["get", "delete"]),
+        ("events/kube-system", {}, ["get", "delete"]),
+        ("example.com/reports/kube-system", {}, ["get", "delete"]),
+        ("certificatesigningrequests", {}, ["get", "delete"]),
+    ],
+)
+def test_objects_of_kubernetes_itself_are_not_deleted_with_a_runaway(find, folder, labels, verbs):
+    assert [words[1] for words in commands(find(many(folder, report(labels=labels))))] == verbs
 
 
 @pytest.mark.parametrize("finalizer", ["orphan", "batch.kubernetes.io/job-tracking"])

@@ -6,7 +6,9 @@ import pytest
 
 from conformance.real_cluster.blocks import DOCS, MARK, all_blocks, blocks_in
 
-SUITES = [DOCS.parent / "conformance" / name for name in ("real_cluster", "distributions")]
+SUITES = [
+    DOCS.parent / "conformance" / name for name in ("real_cluster", "distributions", "runaways")
+]
 USE = re.compile(r"""\b(?:block|follow)\(\s*["']([\w-]+)["']""")
 PAGE = """
 1. A step.

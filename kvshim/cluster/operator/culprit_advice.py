@@ -18,6 +18,8 @@ _NEVER_IN_BULK: Final = frozenset(
 )
 """Deleting one of these destroys more than kubectl lists."""
 
+_REPLACEABLE: Final = frozenset({"certificatesigningrequests", "events", "pods"})
+
 _MUCH_BYTES: Final = 128 << 20
 _KUBECTL_MEMORY_FACTOR: Final = 8
 _LIST_FILE: Final = "kvshim-runaway.yaml"
@@ -94,6 +96,11 @@ def _delete(culprit: Culprit) -> str:
     objects = shell(culprit.resource, *_scope(culprit))
     if culprit.resource in _NEVER_IN_BULK:
         return f"list them with `kubectl get {objects}`, and delete only those that hold no data"
+    if _includes_system_objects(culprit):
+        return (
+            f"list them with `kubectl get {objects}`, and delete only those that you recognize: "
+            "Kubernetes needs some of them"
+        )
     listing = _manifests(objects, "uid")
     advice = (
         f"list them with `{listing} > {_LIST_FILE}`; if they are not needed, run `kubectl delete "
@@ -109,8 +116,20 @@ def _delete(culprit: Culprit) -> str:
         )
     if culprit.live_bytes > _MUCH_BYTES:
         memory = format_size(_KUBECTL_MEMORY_FACTOR * culprit.live_bytes)
-        advice += f"; kubectl may need {memory} of memory, so do not run it on a small node"
+        advice = (
+            f"with less than {memory} of free memory for kubectl, follow "
+            f"docs/full-store.md#delete-with-little-memory; otherwise {advice}"
+        )
     return f"{advice}; if space runs out or the list expires, repeat these commands after 30 s"
+
+
+def _includes_system_objects(culprit: Culprit) -> bool:
+    """True if no label tells the runaway from Kubernetes' own roles, Secrets and the like."""
+    if culprit.selector:
+        return False
+    is_built_in = "." not in culprit.resource
+    is_needed = is_built_in and culprit.resource not in _REPLACEABLE
+    return is_needed and culprit.namespace in ("", "kube-system")
 
 
 def _manifests(objects: str, field: str) -> str:
