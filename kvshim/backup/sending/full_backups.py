@@ -11,6 +11,7 @@ from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.markers import TimelineOwner
 from kvshim.backup.layout.names import KEYS, MANIFEST, PREDECESSOR, TimelineName, cluster_folder
 from kvshim.backup.layout.position import Position
+from kvshim.backup.sending.host import NotCaughtUp
 from kvshim.backup.sending.housekeeping import Housekeeping
 from kvshim.backup.sending.progress import (
     RETRY_SECONDS,
@@ -56,6 +57,7 @@ class FullBackups:
         self.failures_total = 0
         self.failure = ""
         """Why the last scheduled full backup could not be uploaded."""
+        self.is_failure_transient = False
         self.unverified = ""
         """Why the newest one could not be verified."""
 
@@ -100,6 +102,7 @@ class FullBackups:
     def _record_result(self, task: asyncio.Task[UploadResult]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             self.failure = f"the full backup failed: {self._progress.reason_for(error)}"
+            self.is_failure_transient = isinstance(error, NotCaughtUp)
             self._backoff.fail(self._progress.clock.now())
             self.failures_total += 1
 
@@ -141,7 +144,7 @@ class FullBackups:
             async with asyncio.timeout(LEADER_SECONDS_MAX):
                 index = await progress.host.read_index()
         except (ProposalDropped, TimeoutError):
-            raise DestinationError("the cluster has no leader") from None
+            raise NotCaughtUp("the cluster has no leader") from None
         return await self._copier.copy(time_ms, index)
 
     async def _position_for(self, local: LocalCopy) -> Position:

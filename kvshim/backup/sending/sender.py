@@ -21,7 +21,7 @@ from kvshim.backup.sending.access_check import AccessCheck
 from kvshim.backup.sending.change_sender import FRESH_SECONDS_MAX, ChangeSender
 from kvshim.backup.sending.configured_destination import ConfiguredDestination
 from kvshim.backup.sending.full_backups import FullBackups, UploadResult
-from kvshim.backup.sending.host import BackupHost, Clock
+from kvshim.backup.sending.host import BackupHost, Clock, NotCaughtUp
 from kvshim.backup.sending.housekeeping import Housekeeping
 from kvshim.backup.sending.moments import CLOCK_MS_MAX, GAP_MS
 from kvshim.backup.sending.progress import SenderState
@@ -73,6 +73,7 @@ class BackupSender:
         self._answered_at = clock.now()
         self._failed_at = self._tried_at = float("-inf")
         self._send_failure = ""
+        self._is_failure_transient = False
         self._was_late = False
         self._opening_since = float("inf")
         self.sends = False
@@ -198,6 +199,7 @@ class BackupSender:
                 await self._send()
             except Exception as error:  # a backup failure must not affect the node
                 self._send_failure = self.progress.reason_for(error)
+                self._is_failure_transient = isinstance(error, NotCaughtUp)
                 self._failed_at = self._clock.now()
                 self._failures_total += 1
         self._record_failure(self._send_failure or self.full_backups.failure)
@@ -304,8 +306,7 @@ class BackupSender:
         progress = self.progress
         destination = await self._destination.open()
         if not self.sends:
-            if self._clock.now() > self._tried_at + FAILURE_SECONDS:
-                self._send_failure = self.full_backups.failure = ""
+            self._forget_failures()
             return
         self._tried_at = self._clock.now()
         progress.check_position()
@@ -319,6 +320,14 @@ class BackupSender:
         is_awaited = self.full_backups.awaited_index > position.at.index
         if (is_awaited or self.changes.is_due(position)) and await self.changes.send(destination):
             self._send_failure = ""
+
+    def _forget_failures(self) -> None:
+        """A leader has relieved this member, so a failure for lack of one is already over."""
+        is_old = self._clock.now() > self._tried_at + FAILURE_SECONDS
+        if is_old or self._is_failure_transient:
+            self._send_failure = ""
+        if is_old or self.full_backups.is_failure_transient:
+            self.full_backups.failure = ""
 
     def _record_failure(self, reason: str) -> None:
         if reason == self.failure:

@@ -3,9 +3,11 @@
 import asyncio
 from dataclasses import replace
 from itertools import pairwise
+from unittest.mock import Mock
 
 import pytest
 
+from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout import catalog
 from kvshim.backup.layout.encryption import AgeCipher, KeyFileError, Keyring, read_secrets
 from kvshim.backup.layout.names import TimelineName
@@ -16,7 +18,7 @@ from kvshim.backup.sending.sender_assignment import Assignment, SenderAssignment
 from kvshim.backup.work import copier
 from kvshim.backup.work.jobs import UploadJob
 from kvshim.base.errors import KvshimError
-from raft.interface import Index
+from raft.interface import Index, ProposalDropped
 from tests.support.backup_senders import Member, newest, settled
 from tests.support.backups import CLUSTER, content
 from tests.support.messages import pattern, says, wording
@@ -398,3 +400,34 @@ async def test_member_whose_destination_does_not_open_tells_the_leader(pair):
     (report,) = member.assignment.reports()
     assert says(report.error, wording("backup_sender.still_opening"))
     assert not restarted.sends
+
+
+@pytest.mark.parametrize("step", ["full backup", "resuming"])
+@pytest.mark.parametrize("lost", ["leader", "destination"])
+async def test_relieved_sender_forgets_only_a_failure_for_lack_of_a_leader(
+    pair, monkeypatch, step, lost
+):
+    async def read_index():
+        raise ProposalDropped("no leader")
+
+    monkeypatch.setattr(sender, "FAILURE_SECONDS", 3600)
+    await pair.write()
+    member = pair.member
+    await member.kill()
+    if lost == "leader":
+        member.read_index = read_index
+    else:
+        member.place._fail_at_random = Mock(side_effect=DestinationError("503"))
+    if step == "resuming":
+        member.uncommitted, member.assignment = 1, SenderAssignment(member.number, member.now)
+    else:
+        member.copy_seconds = 0
+        pair.source.write(20)
+    member.start()
+    await async_wait_until(lambda: member.sender.failure, 30)
+    member.assignment.ask = lambda *_: Assignment(may_send=False)
+    await async_wait_until(lambda: not member.sender.sends, 30)
+    await member.kill()
+    member.uptime_skipped += sender.RETRY_SECONDS
+    await member.sender.send()
+    assert bool(member.sender.report().error) == (lost == "destination")
