@@ -48,7 +48,8 @@ async def test_proposals_of_followers_reach_the_writer(start: Start, url: str):
     for member in (one, two, three):
         assert await member.read() == expected
         assert member.leaders[-1] == one.leaders[-1]
-    assert {row.id for row in two.log.front_ends} == {one.id, two.id, three.id}
+    everyone = {one.id, two.id, three.id}  # read again at each heartbeat
+    await async_wait_until(lambda: {row.id for row in two.log.front_ends} == everyone)
     await async_wait_until(lambda: dict(one.log.status().matches).keys() == {two.id, three.id})
 
 
