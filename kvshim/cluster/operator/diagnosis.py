@@ -19,6 +19,7 @@ from kvshim.cluster.operator.cluster_facts import (
     Quorum,
     member_argument,
 )
+from kvshim.cluster.operator.disk_causes import LOG_DAMAGED
 from kvshim.cluster.operator.leader_causes import (
     missing_voters,
     was_recovered,
@@ -30,6 +31,7 @@ from kvshim.cluster.operator.member_causes import (
     NODE_WAITS,
     OTHER_CLUSTER,
     REFUSES_LEADER,
+    REPAIRING,
     STARTED_EMPTY,
 )
 from kvshim.cluster.operator.pair_causes import one_copy, tie_breaker_causes, why_no_leader
@@ -84,11 +86,11 @@ class Diagnosis:
 
 def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
     """Diagnose a cluster from `facts`, and from causes that other modules have `reported`."""
-    reported = tuple(reported)
+    reported = _without_symptoms_of_forks(tuple(reported))
     if any(cause.code in LINK_CODES for cause in reported):  # new connections fail on such links
         reported = tuple(cause for cause in reported if cause.code not in (ONE_WAY, CRASH_LOOP))
-    if any(cause.code == STARTED_EMPTY for cause in reported):
-        reported = tuple(cause for cause in reported if cause.code != REFUSES_LEADER)
+    if any(cause.code == STARTED_EMPTY and explains_failures(cause) for cause in reported):
+        reported = tuple(c for c in reported if c.code not in (REFUSES_LEADER, "backup-shared"))
     apart = {cause.member_id for cause in reported if cause.code in _OTHER_HISTORY}
     facts = replace(facts, members=[replace(m, is_apart=m.id in apart) for m in facts.members])
     explained = any(map(explains_failures, reported))
@@ -112,6 +114,15 @@ def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
         failures_tolerated=facts.failures_tolerated,
         causes=list(once.values()),
     )
+
+
+def _without_symptoms_of_forks(reported: tuple[Cause, ...]) -> tuple[Cause, ...]:
+    """A member that refuses its leader is not repaired by it, and sends no backups."""
+    forked = {cause.member_id for cause in reported if cause.code == REFUSES_LEADER}
+    symptoms = {(code, member) for code in (LOG_DAMAGED, REPAIRING) for member in forked}
+    if forked:
+        symptoms.add(("backup-partial", 0))
+    return tuple(cause for cause in reported if (cause.code, cause.member_id) not in symptoms)
 
 
 def _with_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:

@@ -302,3 +302,21 @@ def test_recovered_cluster_is_reported_while_the_old_one_still_serves() -> None:
     assert codes(found) == ["last-majority", "recovered"]
     assert says(found.causes[1].text, wording("diagnosis.serves_beside_recovered"))
     assert not any(says(cause.advice, wording("diagnosis.bring_back")) for cause in found.causes)
+
+
+def test_diagnosis_promises_no_repair_of_a_member_that_refuses_the_leader() -> None:
+    kept = [("refuses-leader", 2), ("repairing", 3)]
+    symptoms = [("log-damaged", 2), ("repairing", 2), ("backup-partial", 0)]
+    reported = [Cause(code, Severity.WARNING, "", "", member) for code, member in kept + symptoms]
+    found = diagnose(facts(members(*[True] * 5)), reported)
+    assert [(cause.code, cause.member_id) for cause in found.causes] == kept
+
+
+@pytest.mark.parametrize("other", ["refuses-leader", "backup-shared"])
+@pytest.mark.parametrize("severity", [Severity.WARNING, Severity.CRITICAL])
+def test_only_an_empty_node_that_has_stopped_hides_other_histories(
+    severity: Severity, other: str
+) -> None:
+    reported = [Cause("started-empty", severity, "", "", 1), Cause(other, Severity.WARNING, "", "")]
+    found = diagnose(facts(members(True)), reported)
+    assert (other in codes(found)) == (severity is Severity.WARNING)
