@@ -121,7 +121,7 @@ def run(
             raise RecoverError(with_advice(found, compared))
         if not accept_data_loss:
             refuse_if_behind(compared)
-            refuse_beside_quorum(compared, ACCEPT_LOSS)
+            refuse_beside_quorum(compared, ACCEPT_LOSS, compared.advice())
         for clause in compared.unchecked:
             say(f"Warning: {clause}.")
         if is_sole_member(facts, found) and not new_ca and not may_be_stuck(directory, found):

@@ -125,6 +125,8 @@ class DataComparison:
     """This voter of a pair, or its running partner, is intact."""
     unverified: Sequence[str] = ()
     """The members that answer, but cannot be compared, as when TLS fails."""
+    has_fork: bool = False
+    """This node has recorded that another history exists, even if no candidate shows it."""
 
     @property
     def choices(self) -> list[Candidate]:
@@ -154,7 +156,7 @@ class DataComparison:
             parts.append(f"the last {count} log entries" if count > 1 else "the last log entry")
         elif newest > one.end:
             parts.append(f"the entries after term {one.end.term}")
-        if len(self.choices) > 1:
+        if len(self.choices) > 1 or self.has_fork:
             parts.append("what only the other histories have")
         if not parts and one.may_lack_more:
             return "may lose the latest writes"
@@ -185,6 +187,11 @@ class DataComparison:
             text = (
                 f"start {', '.join(self.silent)}, which may have newer data, and try again; if "
                 f"they are permanently lost, {text}"
+            )
+        elif self.has_fork and not self.running:
+            text = (
+                "follow the advice of kvshim status on the members of the other history; if they "
+                f"are permanently lost, {text}"
             )
         intact = Origin.MEMBER if self.running else Origin.THIS_NODE
         is_newest = any(one.origin is intact and not self.ahead_of(one) for one in self.candidates)
@@ -231,7 +238,7 @@ class DataComparison:
         )
 
     def _step(self, one: Candidate) -> str:
-        return one.step(accepts_loss=self.is_pair or bool(self.ahead_of(one)))
+        return one.step(accepts_loss=self.is_pair or self.has_fork or bool(self.ahead_of(one)))
 
     def _with_unchecked(self, text: str) -> str:
         unverified = (

@@ -117,6 +117,7 @@ async def compare(
         is_sole_voter=voters == {local.member_id},
         is_pair=local.is_pair or has_winner,
         may_win=local.is_pair and (local.can_start or bool(voting)),
+        has_fork=local.history.has_fork,
     )
 
 

@@ -84,6 +84,11 @@ def refuse_if_behind(compared: DataComparison) -> None:
             f"cannot compare this node with {', '.join(compared.unverified)}, so nothing was "
             f"changed. Pass {ACCEPT_LOSS} to recover anyway; otherwise {compared.advice()}"
         )
+    if compared.has_fork:
+        raise RecoverError(
+            f"this node has recorded a fork, so nothing was changed. Pass {ACCEPT_LOSS} to discard "
+            f"the other history; otherwise {compared.advice()}"
+        )
     if compared.is_pair:
         raise RecoverError(
             f"{PARTNER_MAY_BE_AHEAD}, so nothing was changed. Pass {ACCEPT_LOSS} to discard any "

@@ -23,10 +23,10 @@ WATCH_SECONDS: Final = 7.0
 """Longer than the default of --backup-send-interval."""
 
 
-def refuse_beside_quorum(compared: DataComparison, flag: str) -> None:
+def refuse_beside_quorum(compared: DataComparison, flag: str, advice: str) -> None:
     """Raise `RecoverError` if the other members can write without this one."""
     if compared.rejoin:
-        raise _still_running(f"on {', '.join(compared.running)}", flag, compared.advice())
+        raise _still_running(f"on {', '.join(compared.running)}", flag, advice)
 
 
 def refuse_beside_writer(directory: DataDir, on_step: Callable[[str], None]) -> None:
@@ -39,7 +39,9 @@ def refuse_beside_writer(directory: DataDir, on_step: Callable[[str], None]) -> 
         return
     setup = NodeSetup.recorded(directory.path)
     compared = compare_now(local, setup)
-    refuse_beside_quorum(compared, ALLOW_RUNNING)
+    # Unlike `recover`, this has not checked whether the node can start.
+    advice = f"start this node; if that fails, {compared.advice()}"
+    refuse_beside_quorum(compared, ALLOW_RUNNING, advice)
     before = _end_of_backups(compared)
     if before is None or (local.end is not None and before <= local.end):
         return

@@ -37,3 +37,13 @@ async def test_only_backups_that_advance_prevent_a_restore(
     ):
         second_writer.refuse_beside_writer(directory, print)
     assert compare.call_count == len(ends)
+
+
+async def test_refused_restore_advises_a_start_before_a_replacement(tmp_path: Path) -> None:
+    compared = DataComparison([], rejoin="REJOIN")
+    with (
+        closing(DataDir.open((await formed(tmp_path / "data")).clean)) as directory,
+        patch.object(second_writer, "compare_now", return_value=compared),
+        pytest.raises(RecoverError, match=r"start.*REJOIN"),
+    ):
+        second_writer.refuse_beside_writer(directory, print)

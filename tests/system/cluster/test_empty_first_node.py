@@ -16,6 +16,7 @@ from tests.serving.transport.certs import Authority
 from tests.support.advice import commands_in, paste
 from tests.support.waiting import wait_until
 from tests.system.cluster.addresses import put
+from tests.system.cluster.backup_checks import kvshim
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
@@ -111,6 +112,8 @@ def test_empty_node_stops_for_verified_members_and_is_replaced(emptied: Cluster)
     assert not ask_node(first.data_dir).health.can_read
 
     first.stop()
+    recover = ["recover", "--from-this-node", "--yes", f"--data-dir={first.data_dir}"]
+    assert commands_in(own.advice)[1] in commands_in(kvshim(*recover, code=1))
     shutil.rmtree(first.data_dir)
     third.kill()
     emptied.restart(third)  # the advice must work while its connections are new
