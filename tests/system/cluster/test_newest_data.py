@@ -273,6 +273,8 @@ def test_restore_beside_a_quorum_needs_consent(nodes: list[Node], nas: Path) -> 
     start(one)
     join_all(one, [two])
     wait_sender(one.data)
+    # Until it has a store, a new member is a spare, which also answers reads.
+    wait_on_nodes(lambda: not (two.data / "kv-1.db").exists(), two.tail)
     wait_on_nodes(lambda: count(two, b"any") == 0, two.tail)
     two.stop_cleanly(SECONDS_MAX)
     restore = "restore", f"--from={nas}", f"--data-dir={two.data}", "--address=127.0.0.1"
