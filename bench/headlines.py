@@ -71,7 +71,7 @@ def read(text: str) -> list[Headline]:
 def summary(headlines: Sequence[Headline]) -> str:
     """Format the table under the chart."""
     rows = [[one.label, *one.values.values(), one.runs, one.version] for one in headlines]
-    return page.table([["", *_SERVERS.values(), "runs", "version of kvshim"], *rows])
+    return _table([["", *_SERVERS.values(), "runs", "version of kvshim"], *rows])
 
 
 def readme(headlines: Sequence[Headline]) -> str:
@@ -84,7 +84,13 @@ def readme(headlines: Sequence[Headline]) -> str:
         if one.in_readme:
             label = one.label if one.version == version else f"{one.label} ({one.version})"
             rows.append([label, *one.values.values()])
-    return page.table(rows)
+    return _table(rows)
+
+
+def _table(rows: Sequence[Sequence[str]]) -> str:
+    """Without the columns of servers that were not measured."""
+    columns = [column for column in zip(*rows, strict=True) if any(column[1:])]
+    return page.table(list(zip(*columns, strict=True)))
 
 
 def chart(headlines: Sequence[Headline]) -> str:
