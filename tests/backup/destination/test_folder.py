@@ -285,11 +285,11 @@ async def test_hanging_share_blocks_neither_callers_nor_threads(
         for _ in range(HANGING_MAX):
             with refused(wording("backup_folder.hangs")):
                 await place.get("c/hangs")
-        threads = threading.active_count()
+        threads = set(threading.enumerate())
         for _ in range(20):
             with refused(wording("backup_folder.hangs")):
                 await place.get("c/5")
-        assert threading.active_count() == threads
+        assert set(threading.enumerate()) <= threads
     finally:
         for _ in range(HANGING_MAX):
             with suppress(OSError):

@@ -44,7 +44,8 @@ class One:
             )
         generation = self.log_file.generation
         remove_other_generations(self.data_dir, generation)
-        options = BackendOptions(checkpoint_seconds=0.1)
+        # The log is truncated only after a checkpoint, so that limit is small too.
+        options = BackendOptions(checkpoint_seconds=0.1, checkpoint_bytes=64 << 10)
         self.store = Store(Backend.open(self.data_dir.generation_path(generation), options))
         if self.store.applied_index == 0:
             with self.store.write() as batch:
