@@ -71,12 +71,13 @@ class Cache:
         path, found = data_dir.path, read_member(data_dir.path)
         note = found or MemberNote(generation=FIRST_GENERATION)
         with os_errors_as(StartupError, f"cannot clean up {path}"):
-            is_rebuilt = found is not None and not _is_usable(data_dir, note, cluster_id, options)
-            if is_rebuilt:
+            is_unusable = found is not None and not _is_usable(data_dir, note, cluster_id, options)
+            if is_unusable:
                 remove_database(data_dir.generation_path(note.generation))
             for other in data_dir.generations() - {note.generation}:
                 remove_database(data_dir.generation_path(other))
             (path / _DOUBTFUL).unlink(missing_ok=True)
+        had_cache = note.cluster_id != 0  # a move leaves a note, but no cache
         lost = note.lost_revision if note.cluster_id == cluster_id else 0
         note = replace(note, cluster_id=cluster_id, began=CACHE, running=False, lost_revision=lost)
         write_member(path, note)
@@ -84,7 +85,7 @@ class Cache:
         store.lost_revision = lost
         on_opened = partial(_record_generation, data_dir)
         generations = Generations(data_dir, note.generation, options, on_opened)
-        cache = cls(store, generations, data_dir, logger, is_rebuilt)
+        cache = cls(store, generations, data_dir, logger, is_rebuilt=had_cache and is_unusable)
         if not begun and store.applied_index == 0:
             cache._begin(cluster_id)
         change_member(path, lambda note: replace(note, running=True))

@@ -73,6 +73,7 @@ class Watcher(threading.Thread):
         super().__init__(daemon=True)
         self._client = EtcdClient(target)
         self._over = threading.Event()
+        self._cancellations: list[pb.WatchResponse] = []
         self.seen: list[tuple[int, bytes]] = []
 
     def run(self) -> None:
@@ -83,9 +84,11 @@ class Watcher(threading.Thread):
                     stream.send_create(b"w/", b"w0", start_revision=following)
                     while not self._over.is_set():
                         response = stream.next(1.0)
-                        assert not response.compact_revision
-                        self.seen += [(e.kv.mod_revision, e.kv.key) for e in response.events]
-                        following = max(following, response.header.revision + 1)
+                        if response.canceled:
+                            self._cancellations.append(response)
+                        for event in response.events:
+                            self.seen.append((event.kv.mod_revision, event.kv.key))
+                            following = event.kv.mod_revision + 1
             except (grpc.RpcError, AssertionError):
                 time.sleep(0.05)
 
@@ -93,6 +96,7 @@ class Watcher(threading.Thread):
         self._over.set()
         self.join()
         self._client.close()
+        assert not self._cancellations, self._cancellations
 
 
 def move(member: Member, url: str, *options: str) -> subprocess.Popen[str]:

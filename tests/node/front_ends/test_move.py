@@ -48,19 +48,19 @@ def test_log_move_keeps_writes_and_watches_going(cluster: Cluster, postgres: Pos
     writer.start()
     watcher.start()
     time.sleep(1.0)
-    before = len(writer.acknowledged)
 
     assert says(finished(move(last, postgres.url())), wording("move.done"))
 
     for member in cluster.members:
         wait_until(lambda member=member: is_front_end(member), 40)
-    wait_until(lambda: len(writer.acknowledged) > before + 50)
+    before = len(writer.acknowledged)
+    wait_until(lambda: len(writer.acknowledged) > before + 50, 40)
     writer.end()
     stored = client.range(b"w/", b"w0")
     found = {kv.key: kv.mod_revision for kv in stored.kvs}
     assert writer.acknowledged.items() <= found.items()
     assert all(kv.version == 1 for kv in stored.kvs)
-    wait_until(lambda: len(watcher.seen) >= len(found))
+    wait_until(lambda: len(watcher.seen) >= len(found), 40)
     watcher.end()
     assert watcher.seen == sorted((revision, key) for key, revision in found.items())
     assert stored.header.revision < 1_000_000_000

@@ -38,8 +38,16 @@ def test_doubtful_cache_is_rebuilt(tmp_path: Path, harm: Callable[[Path], None])
     harm(tmp_path)
     cache, data_dir = opened(tmp_path)
     assert cache.store.applied_index == 0
+    assert cache.was_just_repaired()
     close(cache, data_dir)
     fill(tmp_path)
+
+
+def test_first_cache_after_a_move_is_no_repair(tmp_path: Path) -> None:
+    write_member(tmp_path, MemberNote(began=CACHE, generation=1, moved=True))
+    cache, data_dir = opened(tmp_path)
+    assert not cache.was_just_repaired()  # or else the watches would not resume
+    close(cache, data_dir)
 
 
 def test_cache_of_another_log_is_rebuilt_if_no_key_was_ever_written(tmp_path: Path) -> None:
