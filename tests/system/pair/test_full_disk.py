@@ -22,7 +22,7 @@ def lacks_space(member):
     return False
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="pairs")
 def test_winner_on_a_nearly_full_disk_refuses_writes_and_serves_after_a_restart(form_pair):
     with ExitStack() as disks:
 

@@ -34,7 +34,7 @@ from tests.system.pair.life import (
 )
 from tests.system.pair.pair import SECONDS_MAX, JoinedPair, Pair
 
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="pairs")
 
 
 @pytest.mark.parametrize("kind", [pytest.param(Pair, marks=nightly), JoinedPair])

@@ -23,7 +23,7 @@ from tests.system.pair.pair import SECONDS_MAX, Pair, data_of, status_of
 
 __all__ = ["previous"]
 
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="pairs")
 RECOVER = "recover", "--from-this-node", "--yes"
 MAY_BE_AHEAD = wording("recover.partner_may_be_ahead")
 AFTER_A_PAIR = wording("recover.after_a_pair")

@@ -19,7 +19,7 @@ from tests.system.pair.pair import JoinedPair, data_of, failures_tolerated, shar
 
 __all__ = ["previous"]
 
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="pairs")
 ON, OFF = (("roles", "--tie-breaker", value) for value in ("backups", "none"))
 
 
