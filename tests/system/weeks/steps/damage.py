@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from tests.system.weeks.client import KEPT
 from tests.system.weeks.machine import EXISTING
 from tests.system.weeks.model import BACKUPS, Effect, Harm, Witness
+from tests.system.weeks.network import run
 from tests.system.weeks.site import say
 from tests.system.weeks.steps.step import FILES, step
 from tests.system.weeks.verdicts import Limit
@@ -124,6 +125,7 @@ def _put_back_later(site, machine, image):
             site.model.harms[machine.name] = {Harm.ROLLBACK}
             machine.erase()
             shutil.copytree(image, machine.data)
+            run("sync", "--file-system", machine.data)  # or a power cut would empty every file
         time.sleep(6)
     shutil.rmtree(image)
 
