@@ -50,6 +50,8 @@ class StoreReads(Protocol):
 
     def read_on_loop(self, function: Callable[[ReadView], _T]) -> _T: ...
 
+    async def wait_for_next_iteration(self) -> None: ...
+
     async def read(self, function: Callable[[ReadView], _T]) -> _T: ...
 
 
@@ -137,6 +139,7 @@ class Reserve:
         if self._policy is QuotaPolicy.ETCD or self._prefixes is not None:
             return
         with suppress(StorageError):  # after a restart, lists may keep the readers busy
+            await self._member.reader.wait_for_next_iteration()
             if self._member.reader.read_on_loop(has_default_prefix):
                 self._prefixes = (DEFAULT_PREFIX,)
         await self._count_until(lambda: self._prefixes is not None)
@@ -184,6 +187,7 @@ class Reserve:
 
         Commands take turns, so that no burst crosses the reserve before the store's size shows it.
         """
+        await self._wait_until_readable()
         if not self._is_vital(command):
             await self._wait_for_turn()
             if self._needs_count(command):
@@ -207,8 +211,18 @@ class Reserve:
                     await self._progress.wait()
                 if self._count_lags():
                     await self._count_until(lambda: not self._count_lags(), CHECK_SECONDS)
+                await self._wait_until_readable()
         except TimeoutError:
             raise RequestTimedOut from None
+
+    async def _wait_until_readable(self) -> None:
+        """Wait until `_write` can read the store without a long COMMIT on the event loop."""
+        if self._is_tight():
+            with suppress(StorageError):  # the store reports its own damage
+                await self._member.reader.wait_for_next_iteration()
+
+    def _is_tight(self) -> bool:
+        return self._level().stage is not Stage.BELOW or self._disk_room() < DiskRoom.ENOUGH
 
     def _needs_count(self, command: Command) -> bool:
         """True if the first count is missing, and may change the answer."""
@@ -231,8 +245,7 @@ class Reserve:
     def _is_vital(self, command: Command) -> bool:
         if command.kind == "lease_grant":
             return bool(command.request.TTL <= rules.SHORT_TTL_SECONDS)
-        is_tight = self._level().stage is not Stage.BELOW or self._disk_room() < DiskRoom.ENOUGH
-        return is_tight and not self._ordinary_writes(command)
+        return self._is_tight() and not self._ordinary_writes(command)
 
     def _passes(self, command: Command) -> bool:
         level, room = self._level(), self._disk_room()

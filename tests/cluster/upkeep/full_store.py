@@ -31,6 +31,7 @@ class FullStore:
     def __init__(self, directory):
         self.store = Store(Backend.open(directory / "kv-1.db", SCRATCH))
         self.reader, self.reads = self, 0
+        self.has_long_commit = False
         self.logged = []
         self.logger = SimpleNamespace(warn=self._log, info=self._log)
         self.free, self.is_sole_voter = 10_000 * MIB, True
@@ -121,13 +122,18 @@ class FullStore:
         self.alarms.append(raised)
         self.quota.observe(raised)
 
+    async def wait_for_next_iteration(self):
+        self.has_long_commit = False
+
     def read_on_loop(self, function):
+        assert not self.has_long_commit
         self.reads += 1
         with self.store.read() as view:
             return function(view)
 
     async def read(self, function):
         await asyncio.sleep(0.01)
+        await self.wait_for_next_iteration()
         return self.read_on_loop(function)
 
     def _log(self, event, **_fields):

@@ -51,6 +51,13 @@ async def test_store_below_the_warning_is_never_read(member):
     assert member.reads == 0
 
 
+async def test_admission_does_not_block_the_loop_during_a_long_commit(member):
+    member.fill(WIDGETS, 33)
+    for key in (POD, *OWN_KEYS):
+        member.has_long_commit = True
+        assert await member.put(key)
+
+
 async def test_store_below_the_quota_keeps_its_history_and_refuses_nothing(member):
     for _ in range(200):
         assert await member.put(HOT, OBJECT)
