@@ -117,10 +117,9 @@ def day(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[
         for contender in contenders:
             home = directory / contender.name
             group = []
-            if contender.kind is not Kind.ETCD:
+            if contender.kind is Kind.KVSHIM:
                 group.append(_site(scale, contender, home / "plain", None))
-            if contender.kind is not Kind.KINE:
-                group.append(_site(scale, contender, home / "backed", home / "backups"))
+            group.append(_site(scale, contender, home / "backed", home / "backups"))
             groups.append([stack.enter_context(site) for site in group])
         for stage in (Site.age, Site.warm_up, Site.cycle, Site.back_up):
             list(pool.map(stage, [site for group in groups for site in group]))
@@ -145,15 +144,12 @@ def projected(plain: Costs, backed: Costs) -> Figures:
         figures[f"day_requests_{unit}"] = causes["requests"]
         figures[f"day_compaction_{unit}"] = causes["compaction"]
         figures[f"day_plain_{unit}"] = without
-        if "backup" in backed:
-            figures[f"day_{unit}"] = sum(_a_day(backed, amount).values()) / size
-            figures[f"day_backup_{unit}"] = figures[f"day_{unit}"] - without
-    if "backup" in backed:
-        figures["day_scratch_gb"] = backed["backup"].discarded_bytes * TIMES_A_DAY["backup"] / 1e9
+        figures[f"day_{unit}"] = sum(_a_day(backed, amount).values()) / size
+        figures[f"day_backup_{unit}"] = figures[f"day_{unit}"] - without
+    figures["day_scratch_gb"] = backed["backup"].discarded_bytes * TIMES_A_DAY["backup"] / 1e9
     for cause in ("requests", "compaction", "backup"):
-        if cause in backed:
-            figures[f"day_{cause}_rss_mib"] = backed[cause].rss_mib
-            figures[f"day_{cause}_anonymous_mib"] = backed[cause].anonymous_mib
+        figures[f"day_{cause}_rss_mib"] = backed[cause].rss_mib
+        figures[f"day_{cause}_anonymous_mib"] = backed[cause].anonymous_mib
     return figures
 
 
@@ -167,5 +163,4 @@ DAY = Measurement(
     "a day of one member, with compactions and backups",
     SideBySide(day, with_tuned=True),
     rounds=1,
-    servers=(Kind.ETCD, Kind.KVSHIM, Kind.KINE),
 )

@@ -390,7 +390,6 @@ def test_bench_projects_each_cause_by_its_own_frequency():
     assert found["day_scratch_gb"] == pytest.approx(4.8)
     assert found["day_cpu_minutes"] == pytest.approx(24 + 4.8 + 2 + 1)
     assert set(found) == {figure.name for figure in shown(["day"])}
-    assert "day_gb" not in projected(plain, plain)
 
 
 # --- showing
