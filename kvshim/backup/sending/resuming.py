@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -76,12 +77,37 @@ async def resume(
     if not own:
         return Resumed(known or HistoryId(founding), None, None)
     if verdicts[0] is _Log.DIFFERS and founding:
-        return Resumed(_fork(founding), None, None, max(each.revision_max for each in own))
+        return await _after_rollback(host, own, found)
     # All clusters created by 0.1.0 have founding id 0, so only the log can identify them.
     if verdicts[0] is _Log.DIFFERS or not (founding or known or own[0].position is None):
         return Resumed(_fork(founding), None, None)
     assert own[0].history is not None
     return Resumed(own[0].history, own[0], None)
+
+
+async def _after_rollback(
+    host: BackupHost, own: Sequence[FoundHistory], found: Sequence[FoundHistory]
+) -> Resumed:
+    """The history that follows `own`, which is sorted newest first.
+
+    Several members may notice the rollback, so each derives the same id. A sole member draws one,
+    because only a second copy of its disk could derive the same.
+    """
+    founding, lost_revision = host.founding(), max(each.revision_max for each in own)
+    if len(host.log_status().membership.members) != 1:
+        successor = _successor(own[0])
+        begun = next((each for each in found if each.history == successor), None)
+        if begun is None or begun.position is None:
+            return Resumed(successor, begun, None, lost_revision)
+        if await _compare(host, begun.position) is _Log.HOLDS:
+            return Resumed(successor, begun, begun.position)
+    return Resumed(_fork(founding), None, None, lost_revision)
+
+
+def _successor(lost: FoundHistory) -> HistoryId:
+    assert lost.history is not None
+    fork = zlib.crc32(f"{lost.history.fork:x}-{lost.number}".encode())
+    return HistoryId(lost.history.founding, fork or 1)
 
 
 def _fork(founding: int) -> HistoryId:
