@@ -38,6 +38,8 @@ class PairView:
         self._now = asyncio.get_running_loop().time
         self._state, self._is_outdated = TieBreakerState(), True
         self._check, self._checked_at = BallotCheck((), BallotState.UNKNOWN), -inf
+        self._is_forgotten = False
+        """Was `forget_check` called since the latest check began?"""
         self._marks = count(int.from_bytes(os.urandom(8)))
         self._checking = asyncio.Lock()
         """Marks must be written in order. Callers that wait share the result."""
@@ -70,7 +72,7 @@ class PairView:
         return self._box
 
     def forget_check(self) -> None:
-        self._checked_at = -inf
+        self._checked_at, self._is_forgotten = -inf, True
 
     async def check(self, age_seconds_max: float) -> BallotCheck:
         """Check the open ballots, unless that was done recently."""
@@ -78,10 +80,20 @@ class PairView:
             age_seconds_max = min(age_seconds_max, RECHECK_SECONDS)
         oldest = self._now() - age_seconds_max
         async with self._checking:
-            while self._check.ballots != self.ballots or self._checked_at < oldest:
-                self._check = await self.check_now(self.ballots, next(self._marks))
-                self._checked_at = self._now()
+            if self._checked_at < oldest:
+                await self._check_again()
+            while self._check.ballots != self.ballots:
+                await self._check_again()
         return self._check
+
+    async def _check_again(self) -> None:
+        """A result is as old as its first read. A failure is new, so nobody waits for two."""
+        began_at, self._is_forgotten = self._now(), False
+        self._check = await self.check_now(self.ballots, next(self._marks))
+        if self._check.failure:
+            self._checked_at = self._now()
+        elif not self._is_forgotten:
+            self._checked_at = began_at
 
     async def check_now(self, ballots: tuple[int, ...], mark: int = 0) -> BallotCheck:
         """Check these ballots, which need not be open."""

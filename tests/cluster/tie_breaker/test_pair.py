@@ -1,0 +1,38 @@
+"""When a check of the destination is reused. All times are virtual."""
+
+from asyncio import create_task, gather, sleep
+
+from kvshim.cluster.membership.tie_breaker_messages import BallotState
+from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS
+from tests.cluster.tie_breaker.support import REQUEST_SECONDS, on_a_pair
+
+
+async def lose_ticket_during_a_check(pair, voter):
+    running = create_task(voter.tie_breaker.pair.check(0))
+    await sleep(1.5 * REQUEST_SECONDS)
+    del pair.folders[voter.ballots[0]][f"ticket-{voter.own_id}"]
+    return running
+
+
+@on_a_pair
+async def test_fresh_check_does_not_reuse_one_that_began_earlier(pair, leader, follower):
+    earlier = await lose_ticket_during_a_check(pair, follower)
+    assert (await follower.tie_breaker.pair.check(0)).state is BallotState.MISSING
+    assert (await earlier).state is BallotState.OPEN
+
+
+@on_a_pair
+async def test_check_that_is_forgotten_while_it_runs_is_not_reused(pair, leader, follower):
+    earlier = await lose_ticket_during_a_check(pair, follower)
+    follower.tie_breaker.pair.forget_check()
+    await earlier
+    assert (await follower.tie_breaker.pair.check(CHECK_SECONDS)).state is BallotState.MISSING
+
+
+@on_a_pair
+async def test_callers_wait_for_only_one_failing_check(pair, leader, follower):
+    follower.box.fails = lambda _: True
+    earlier = create_task(follower.tie_breaker.pair.check(0))
+    await sleep(REQUEST_SECONDS / 2)
+    await gather(earlier, follower.tie_breaker.pair.check(0))
+    assert len(follower.box.sent) == 1
