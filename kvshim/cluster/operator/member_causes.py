@@ -63,11 +63,11 @@ def not_storing(member: str, member_id: int) -> Cause:
 
 
 def refuses_leader(member: str, member_id: int, reason: str, choice: str = "") -> Cause:
-    """A member has committed entries that its leader lacks. `choice` comes from a comparison.
+    """A member's history differs from its leader's. `choice` comes from a comparison.
 
-    The other members show it as a warning.
+    Its own entries may all be empty, as on an old disk image. The others show it as a warning.
     """
-    text = f"{member} refuses the leader, and has writes that the other members have lost: {reason}"
+    text = f"{member} refuses the leader, and may have writes that the other members lack: {reason}"
     advice = choice or (
         f"keep all data directories; stop {member} and run `kvshim recover` on {member} to compare "
         "the two histories, then choose one"
