@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from kvshim.backup.layout.names import REHEARSAL
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
@@ -10,6 +12,7 @@ from kvshim.cluster.tie_breaker.ballots import BallotBox
 from kvshim.cluster.tie_breaker.component import TieBreakerHooks
 from kvshim.cluster.upkeep.disk_space import DiskSpace
 from kvshim.node.startup.own_log import OwnLog
+from kvshim.pki.files import Pki
 from kvshim.store.apply.members import founding_of, members_of
 from raft.stalls import HANG_SECONDS
 
@@ -42,4 +45,7 @@ def tie_breaker_hooks(
             return "its disk does not respond"
         return "its disk is full" if disk.is_critical else ""
 
-    return TieBreakerHooks(open_box, log.report_won, damage, log.concede)
+    def has_ca_key() -> bool:
+        return os.path.exists(Pki.of(context.data_dir).ca_key_file)
+
+    return TieBreakerHooks(open_box, log.report_won, damage, log.concede, has_ca_key)

@@ -9,6 +9,7 @@ import time
 import pytest
 
 from kvshim.base.errors import RequestTimedOut
+from kvshim.cluster.joining import certificates
 from kvshim.cluster.joining.admission import FAILED_ATTEMPTS_MAX, TOKEN_TTL_SECONDS
 from kvshim.cluster.joining.joiner import JoinFailed, Newcomer, join
 from kvshim.cluster.membership.joined import Joined
@@ -49,6 +50,7 @@ from tests.pki.cluster import (
     second_voter,
 )
 from tests.support.messages import pattern, says, wording
+from tests.support.waiting import async_wait_until
 
 
 @pytest.fixture
@@ -326,6 +328,24 @@ async def test_learner_gets_no_ca_key_and_sends_joining_nodes_to_a_voter(first, 
 
         third = await join_cluster(second, tmp_path / "third", await new_token(first), "third")
     assert first.shared.members[2].id == third.member_id
+
+
+async def test_new_voter_soon_asks_again_for_a_refused_ca_key(first, tmp_path, monkeypatch):
+    async def refuse(_request, _caller):
+        raise CallRefused("refused", "not yet")
+
+    monkeypatch.setattr(certificates, "STEP_SECONDS", YEAR)
+    monkeypatch.setattr(certificates, "CLOCK_CHECK_SECONDS", 0.05)
+    joined = await join_cluster(first, tmp_path / "second", await new_token(first))
+    async with second_voter(first, tmp_path / "second", joined) as second:
+        first.transport.handle(CA_KEY.name, refuse)
+        keeping = asyncio.create_task(second.keeper.run())
+        await second.step_done.wait()
+        assert not second.pki.ca_key_file.exists()
+        first.admission.serve(first.transport)
+        await async_wait_until(second.pki.ca_key_file.exists, 30)
+        keeping.cancel()
+        await asyncio.wait([keeping])
 
 
 def _asking_for_the_key():

@@ -10,6 +10,7 @@ that the certificate does not name, and fetches the certificate of the CA for cl
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -43,6 +44,9 @@ STEP_SECONDS: Final = 60.0
 """The time between two checks, and so the time until a failure is retried."""
 CLOCK_CHECK_SECONDS: Final = 5.0
 CALL_TIMEOUT_SECONDS: Final = 10.0
+
+KEY_ATTEMPTS: Final = 4
+"""Early attempts to fetch the CA's key: the voter that is asked may not know of a promotion yet."""
 
 _Request = TypeVar("_Request")
 _Reply = TypeVar("_Reply")
@@ -87,6 +91,7 @@ class CertificateRenewer:
         self._serves_clients = serves_clients
         self._wall_clock = wall_clock
         self._stepped_at = 0.0
+        self._key_attempts_left = KEY_ATTEMPTS
         self._stepped_with: tuple[Member, ...] = ()
 
     async def run(self) -> None:
@@ -102,6 +107,13 @@ class CertificateRenewer:
             await next_tick(CLOCK_CHECK_SECONDS, self._changed)
             if self._lacks_client_ca():  # all clients are refused until a retry succeeds
                 return
+            if self._key_attempts_left and self._lacks_ca_key():
+                self._key_attempts_left -= 1
+                return
+
+    def _lacks_ca_key(self) -> bool:
+        own = self._own()
+        return own is not None and not own.learner and not os.path.exists(self._pki.ca_key_file)
 
     def _lacks_client_ca(self) -> bool:
         return self._serves_clients and not self._pki.client_ca_file.exists()
@@ -179,8 +191,7 @@ class CertificateRenewer:
         self._log.info(LogEvent.CLIENT_CA_KNOWN)
 
     async def _fetch_ca_key(self) -> None:
-        own = self._own()
-        if own is None or own.learner or self._pki.ca_key_file.exists():
+        if not self._lacks_ca_key():
             return
         answer = await self._ask_voters(CA_KEY, CaKeyRequest())
         await asyncio.to_thread(self._pki.keep_ca_key, answer.key)

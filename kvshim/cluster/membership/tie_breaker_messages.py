@@ -62,6 +62,8 @@ class VoterReport:
     """True if it has won all open ballots."""
     renewal_failure: str = ""
     """On the leader: why it cannot open a new ballot."""
+    has_ca_key: bool | None = None
+    """None from 0.4.0."""
 
 
 @dataclass(frozen=True, slots=True)

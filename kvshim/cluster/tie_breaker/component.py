@@ -38,6 +38,7 @@ class TieBreakerHooks:
     damage: Callable[[], str]
     """What is wrong with this member's disk, log or store, as a clause; empty if nothing is."""
     concede: Callable[[int, str], None]
+    has_ca_key: Callable[[], bool]
 
 
 class TieBreaker:
@@ -47,6 +48,7 @@ class TieBreaker:
         self._context = context
         self._peers = peers
         self._damage = hooks.damage
+        self._has_ca_key = hooks.has_ca_key
         self._not_running = "it is starting"
         self.pair = PairView(context, hooks.open_box)
         self.renewal = Renewal(context, peers, self.pair, self._survey)
@@ -111,6 +113,7 @@ class TieBreaker:
             self.obstacle() if rival is None else rival.value,
             self.is_alone,
             self.renewal.failure if self._context.leadership.leads else "",
+            has_ca_key=self._has_ca_key(),
         )
 
     async def _survey(self, members: Sequence[int], request: ReportRequest) -> PairState:

@@ -31,6 +31,13 @@ class PairState:
         return has_ballots and is_open and not self.problem
 
     @property
+    def awaiting_ca_key(self) -> VoterReport | None:
+        """The voter that has yet to fetch it, and so could not replace a lost partner."""
+        if not any(each.has_ca_key for each in self.reports):
+            return None
+        return next((each for each in self.reports if each.has_ca_key is False), None)
+
+    @property
     def is_split(self) -> bool:
         """Does each have its own copy of a ballot? Otherwise the later check saw the earlier."""
         written = (BallotState.OPEN, BallotState.CLAIMED)

@@ -12,6 +12,7 @@ from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.membership.roles import RoleNumbersSetting
 from kvshim.cluster.tie_breaker.component import TieBreaker
+from kvshim.cluster.tie_breaker.reports import PairState
 from kvshim.pb.kvshim.command_pb2 import ClusterVersionRequest, ClusterVersionResponse
 from kvshim.pb.kvshim.member_pb2 import MembersResponse, TieBreakerRequest
 from kvshim.store.apply.commands import Command
@@ -105,23 +106,34 @@ class TieBreakerSetting:
                 raise KvshimError(f"{name} does not support a tie-breaker: upgrade kvshim there")
 
     async def _wait_for_effect(self) -> None:
-        """The leader opens or closes the ballots."""
+        """The leader opens or closes the ballots, and a new voter fetches the CA key."""
         problem = ""
         with suppress(TimeoutError):
             async with asyncio.timeout(EFFECT_SECONDS):
                 while True:
                     found = await self._tie_breaker.status()
-                    if found.is_ready if self._expects_pair() else not self._pair.ballots:
+                    if self._has_taken_effect(found):
                         return
-                    failures = "".join(each.renewal_failure for each in found.reports)
-                    problem = found.problem or failures
+                    problem = _delay_of(found)
                     await asyncio.sleep(POLL_SECONDS)
         raise KvshimError(
             "the setting is saved, but has not taken effect yet: "
             f"{problem or 'watch `kvshim status`'}"
         )
 
+    def _has_taken_effect(self, found: PairState) -> bool:
+        if self._expects_pair():
+            return found.is_ready and found.awaiting_ca_key is None
+        return not self._pair.ballots
+
     def _expects_pair(self) -> bool:
         voters = len(self._pair.voters)
         has_standby = any(m.learner and m.managed for m in self._registry.holders)
         return self._pair.enabled and (voters == 2 or (voters == 1 and has_standby))
+
+
+def _delay_of(found: PairState) -> str:
+    """Why the setting has no effect yet; empty if that is unknown."""
+    if found.is_ready and (voter := found.awaiting_ca_key) is not None:
+        return f"{voter.name} has not received the CA key: check its log, and run this again"
+    return found.problem or "".join(each.renewal_failure for each in found.reports)

@@ -99,6 +99,7 @@ class Voter:
         self.raft = pair.cluster.members[number]
         self.box = MemoryBox(pair.folders)
         self.damage = ""
+        self.has_ca_key = False
         self.link = SimpleNamespace(recovered_into=0, connected=True)
         self.calls = self
         self.transport = SimpleNamespace(status=lambda: {self._other: self.link})
@@ -121,6 +122,7 @@ class Voter:
             self.raft.node.report_won,
             self._damage,
             self.raft.node.concede,
+            lambda: self.has_ca_key,
         )
         self.tie_breaker = TieBreaker(context, self, hooks)
         self.task = asyncio.create_task(self.tie_breaker.run())

@@ -18,7 +18,7 @@ def test_old_image_concedes_to_the_winner_and_is_replaced(form_pair: FormPair) -
     first, winner = pair.members
     image = image_of(first)
     pair.turn_on()
-    wait_until((winner.data_dir / "pki" / "ca.key").exists, SECONDS_MAX, winner.tail)
+    assert (winner.data_dir / "pki" / "ca.key").exists()
     first.kill()
     pair.wait_writable(winner)
     put_all(winner)
