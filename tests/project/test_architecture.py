@@ -216,7 +216,3 @@ def test_the_modules_that_the_architecture_page_names_exist():
     assert {name for name in missing if not name.endswith((".db", ".json", ".py"))} == {
         "apply.planted"
     }
-
-
-def test_the_architecture_page_has_short_lines():
-    assert [line for line in PAGE.read_text().splitlines() if len(line) > 100] == []

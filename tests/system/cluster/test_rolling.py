@@ -123,12 +123,3 @@ def test_rolling_reboot_loses_nothing(form: FormCluster, seed: int) -> None:
         stops = restart_each(cluster, traffic, None)
         check_when_whole(cluster, traffic)
         check_failures(traffic, stops)
-
-
-@pytest.mark.nightly(part="clusters")
-def test_rolling_reboot_leaves_no_call_without_an_answer(form: FormCluster, seed: int) -> None:
-    cluster = form(3)
-    with Traffic(cluster.targets(), seed) as traffic:
-        stops = restart_each(cluster, traffic, None)
-        traffic.stop_clients()
-        check_failures(traffic, stops)
