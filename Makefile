@@ -87,9 +87,11 @@ STORIES := stacked stacked-upgrade stacked-recovery pair migration external exte
 STORY ?= $(STORIES)
 PARTS := seeds simulation clusters weeks databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))
-PARTS += conformance pairs runaways undo suites users browser
+PARTS += conformance pairs runaways undo suites users browser versions soaks searches demos
 PARTS += $(addprefix real-cluster-,$(STORIES))
 PART ?= $(PARTS)
+# In a variable, because `make -n` runs a recipe that names $(MAKE), and the parts would count as passed.
+RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' --all '$(PARTS)'
 
 .DEFAULT_GOAL := help
 .PHONY: demo-undo kubernetes-types surface released-stores other-python
@@ -100,7 +102,7 @@ PART ?= $(PARTS)
 .PHONY: image release bench bench-hour bench-ha bench-slow-disks bench-backups programs build/other
 .PHONY: test/collect test-long/real test-long/simulated conformance/alone conformance/others
 .PHONY: test/quick test-long/alone ci/alone ci/background
-.PHONY: programs/go programs/python real-cluster real-cluster/files install
+.PHONY: programs/etcd programs/go programs/python real-cluster real-cluster/files install
 .PHONY: $(addprefix part/,$(PARTS))
 
 COMMON := run run-cluster install deb image fmt lint type test test-long conformance bench
@@ -269,6 +271,9 @@ programs: programs/go $(CONFORMANCE_SETUP) ## build and install the other progra
 programs/go:
 	$(or $(wildcard $(BIN)/python),$(PYTHON)) conformance/build.py
 
+programs/etcd: $(SETUP)
+	$(BIN)/python conformance/build.py etcd etcdctl
+
 # The tests marked `alone` mostly wait, but must get a core at once. .ci/run gives the idle time to
 # work that has no timeout.
 ci/alone:
@@ -278,11 +283,15 @@ ci/background:
 	nice -n 19 $(MAKE) --no-print-directory test-long/simulated
 
 test-all: ## run the tests that are too long for CI, with a fresh seed, in named parts: make test-all PART=simulation
-	$(if $(filter-out $(PARTS),$(PART)),$(error unknown part in PART='$(PART)'; choose from: $(PARTS)))
-	$(MAKE) --no-print-directory -k -j 1 $(addprefix part/,$(PART)) SEED=$(SEED)
+	@$(RUN_PARTS) $(PART)
 
 test-parts: ## list the parts of test-all, which docs/suites.md describes
 	@echo $(PARTS)
+
+# A part builds the programs without which its tests would be skipped.
+WITH_CLUSTER_TESTS := $(addprefix part/,seeds sources $(addprefix python-,$(TESTED_PYTHONS)))
+$(WITH_CLUSTER_TESTS) part/clusters part/pairs part/weeks part/searches: $(if $(shell command -v go),programs/etcd)
+$(WITH_CLUSTER_TESTS): $(if $(shell command -v micromamba),programs/python)
 
 part/seeds: $(CONFORMANCE_SETUP) $(TESTED) programs
 	$(call in_turn,$(AS_TESTED) $(PYTEST) tests,seeded and not nightly)
@@ -318,7 +327,7 @@ part/conformance: $(CONFORMANCE_SETUP) $(TESTED) programs
 	$(call in_turn,$(AS_TESTED) $(PYTEST) conformance,nightly(part="conformance"),--no-loadscope-reorder)
 
 part/pairs: $(CONFORMANCE_SETUP) $(TESTED)
-	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="pairs")' $(WORKERS)
+	$(call in_turn,$(AS_TESTED) $(PYTEST) tests,nightly(part="pairs"))
 	$(AS_TESTED) $(PYTEST) conformance -m 'nightly(part="pairs")' -q
 	$(MAKE) --no-print-directory pair-faults FAULTS=20
 
@@ -329,7 +338,16 @@ part/undo part/runaways: part/%: $(CONFORMANCE_SETUP) $(TESTED)
 part/browser: $(BROWSER_SETUP) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="browser")' -q
 
-part/suites part/users: part/%: %
+part/suites part/users part/versions: part/%: %
+
+part/soaks: soak-wal soak-leaks many
+	$(MAKE) --no-print-directory soak-cluster SECONDS=30 TESTS=tests/system/cluster/test_kills.py
+
+part/searches:
+	$(MAKE) --no-print-directory soak differential fuzz operators coverage \
+		SEEDS=100 REQUESTS=5000 SECONDS=60 SHRINK=0 TESTS=tests/base
+
+part/demos: demo-ha demo-backup demo-undo demo-install
 
 $(addprefix part/real-cluster-,$(STORIES)): part/%: real-cluster/files
 	$(PYTEST) conformance -m 'nightly(part="$*")' --real-cluster -q -s
@@ -373,8 +391,8 @@ soak-wal: $(SETUP) ## list and write for ten minutes; check that the WAL, files 
 soak-leaks: $(SETUP) ## end 100,000 connections and calls in every way; check for memory and descriptor leaks
 	KVSHIM_LEAK_ENDINGS=100000 $(PYTEST) tests/system/leaks -q -s
 
-soak-cluster: $(SETUP) $(TESTED) ## inject faults into real clusters, ten minutes per scenario, and check the histories
-	$(AS_TESTED) $(PYTEST) tests/system/cluster --cluster-seconds 600 -q -s
+soak-cluster: $(SETUP) $(TESTED) ## inject faults into real clusters, and check the histories: make soak-cluster SECONDS=600, for each scenario
+	$(AS_TESTED) $(PYTEST) $(or $(TESTS),tests/system/cluster) --cluster-seconds $(SECONDS) -q -s
 
 power-cuts: $(SETUP) $(TESTED) ## cut the power of real clusters under load (needs root and xfsprogs): make power-cuts CUTS=200 SEED=7
 	$(AS_TESTED) $(BIN)/python -m tests.system.real_cuts.many --cuts $(CUTS) --jobs $(JOBS) --seed $(SEED)
@@ -402,7 +420,7 @@ define TRY_VERSIONS
 $(UV) venv --quiet --clear --python $(2) build/versions/$(1)
 $(UV) pip install --quiet --python build/versions/$(1) --upgrade --resolution $(1) -e '.[test]'
 $(UV) pip freeze --quiet --python build/versions/$(1) --exclude-editable
-build/versions/$(1)/bin/python -m pytest $(VERSIONS_TESTS) $(WORKERS)
+$(call in_turn,build/versions/$(1)/bin/python -m pytest $(VERSIONS_TESTS),not nightly)
 endef
 
 ##@ Build and measure

@@ -5,6 +5,7 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
@@ -38,4 +39,5 @@ jobs:
         .ci/install mmdebstrap runc patroni zsh fish
         ${{ endsWith(matrix.part, 'arm64') && 'gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static' || '' }}
         ${{ matrix.part == 'browser' && 'chromium' || '' }}
-        && make test-all PART=${{ matrix.part }}
+        ${{ matrix.part == 'demos' && 'systemd-container' || '' }}
+        && make test-all STRICT_SKIPS=1 PART=${{ matrix.part }}

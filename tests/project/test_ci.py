@@ -9,12 +9,14 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).parents[2]
 STUB = """#!/bin/sh
+[ "$1" != scripts/parts.py ] || exec "$REAL_PYTHON" -S "$@"
 command="${0##*/} $*"
 echo "$command" >> commands
 echo "${TEST_SEED:-0}" >> seeds
@@ -24,6 +26,7 @@ case "$command" in
 *"-m venv"*)
     mkdir -p "$3/bin"
     for name in python ruff mypy; do ln -sf "$STUB" "$3/bin/$name"; done ;;
+*"-m pytest"*) echo "needs root" >> "${TEST_SKIPS:-/dev/null}" ;;
 micromamba*) mkdir -p "${command##* }/bin"; ln -s "$STUB" "${command##* }/bin/python" ;;
 *"-m build"* | *"-m scripts.wheel"*) mkdir -p "${command##* }" ;;
 esac
@@ -32,6 +35,7 @@ EMPTY_FILES = (
     *("pyproject.toml", "kvshim/a.py", "pglog/a.py", "raft/a.py"),
     *(f"requirements/{name}.txt" for name in ("conformance", "dev", "docs", "kvshim")),
 )
+COPIED = ("Makefile", ".ci/run", "scripts/parts.py")
 PROGRAMS = ("cc", "go", "java", "micromamba", "mvn", "node", "npm")
 STUBBED = (".ci/install", *(f"bin/{name}" for name in PROGRAMS))
 
@@ -44,7 +48,7 @@ def run(project: Path, *command: str, failing: str = "") -> tuple[int, list[str]
     Commands that match the shell pattern `failing` fail. The output is kept in the file `output`.
     """
     stub = project / "bin" / "python"
-    for name in (*EMPTY_FILES, *STUBBED):
+    for name in (*EMPTY_FILES, *STUBBED, *COPIED):
         (project / name).parent.mkdir(parents=True, exist_ok=True)
     for name in EMPTY_FILES:
         (project / name).touch()
@@ -52,11 +56,12 @@ def run(project: Path, *command: str, failing: str = "") -> tuple[int, list[str]
     stub.chmod(0o755)
     for name in STUBBED:
         (project / name).symlink_to(stub)
-    for name in ("Makefile", ".ci/run"):
+    for name in COPIED:
         shutil.copy(ROOT / name, project / name)
     environment = {
         "PATH": f"{stub.parent}{os.pathsep}{os.environ['PATH']}",
         "PYTHON": str(stub),
+        "REAL_PYTHON": sys.executable,
         "STUB": str(stub),
         "FAILING": failing,
     }
@@ -162,3 +167,20 @@ def test_part_runs_both_turns_and_fails_with_either(tmp_path: Path, failing: str
     code, commands = run(tmp_path, "make", "test-all", "PART=clusters", failing=failing)
     assert code != 0
     assert sum("-m pytest" in line for line in commands) == 2
+
+
+def test_make_test_all_keeps_results_and_continues_with_the_remaining_parts(tmp_path: Path):
+    make = "make test-all PARTS='simulation wheels debian'"
+    first = f"{make} PART='simulation wheels'; {make} -n; cp build/test-all/summary.txt first"
+    script = f"{first}; : > commands; FAILING= {make} PART=remaining"
+
+    code, commands = run(tmp_path, "sh", "-c", script, failing="*simulation*")
+
+    rows = [re.split(r"  +", line) for line in (tmp_path / "first").read_text().splitlines()[1:4]]
+    assert [row[1] for row in rows] == ["failed", "passed", "not run"]
+    assert rows[1][-1] == "needs root (1); not strict"
+    assert code == 0
+    assert re.findall(r'part="(\w+)"', "".join(commands)) == ["simulation", "debian"]
+    kept = tmp_path / "build/test-all"
+    assert (tmp_path / "output").read_text().endswith((kept / "summary.txt").read_text())
+    assert "-m pytest" in (kept / "wheels.log").read_text()

@@ -39,6 +39,7 @@ def run(directory, tests, strict):
     (directory / "test_sample.py").write_text(tests)
     command = [sys.executable, "-m", "pytest", "-q", "-ptests.support.skips", *WITHOUT]
     environment = {**os.environ, "STRICT_SKIPS": strict, "PYTHONPATH": str(ROOT)}
+    environment["TEST_SKIPS"] = str(directory / "skips")
     done = subprocess.run(
         command, cwd=directory, env=environment, capture_output=True, text=True, check=False
     )
@@ -51,6 +52,7 @@ def test_skips_are_listed_in_one_line(tmp_path):
     assert lines[-2] == (
         "left out: needs root (2), needs PostgreSQL (1), etcd behaves differently (1)"
     )
+    assert (tmp_path / "skips").read_text().splitlines().count("needs root") == 2
 
 
 @pytest.mark.parametrize(

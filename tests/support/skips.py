@@ -1,7 +1,8 @@
 """Makes skipped tests visible. A pytest plugin.
 
 A test that cannot run here skips with the reason "needs <what>", and one line at the end of the run
-says what was left out. With `STRICT_SKIPS=1`, which only `.ci/run` sets, such a skip is a failure.
+says what was left out. With `STRICT_SKIPS=1`, as in CI and at night, such a skip is a failure.
+The reason of each skip is also appended to the file `$TEST_SKIPS`, for `make test-all`.
 """
 
 from __future__ import annotations
@@ -9,11 +10,14 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Generator
+from pathlib import Path
 
 import pytest
 
 ALLOWED = {
     "etcd behaves differently": "the run on etcd checks the tests, and leaves out our extensions",
+    "front ends have no member API": "these tests also run on members with their own log",
+    "the grpcio transport serves no HTTP": "these tests also run on the default transport",
 }
 """The skips that CI accepts, and why. CI runs each of these tests in another configuration."""
 
@@ -41,6 +45,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     if reasons:
         listed = ", ".join(f"{reason} ({count})" for reason, count in reasons.most_common())
         terminalreporter.write_line(f"left out: {listed}")
+    is_worker = hasattr(terminalreporter.config, "workerinput")  # its controller counts for it
+    if not is_worker and (path := os.environ.get("TEST_SKIPS")):
+        with Path(path).open("a") as file:
+            file.writelines(f"{reason}\n" for reason in reasons.elements())
 
 
 def _checked(report: Report) -> Report:
