@@ -8,6 +8,10 @@ on:
         description: The shell command to run in the checkout.
         type: string
         required: true
+      artifact:
+        description: A folder in build/ to keep under its name, if the command passes.
+        type: string
+        default: ""
       save-caches:
         description: Save the caches if the command passes. One copy takes gigabytes, so only CI does.
         type: boolean
@@ -79,6 +83,13 @@ jobs:
         env:
           COMMAND: ${{ inputs.command }}
         run: sh -c "$COMMAND"
+
+      - if: inputs.artifact != ''
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ inputs.artifact }}
+          path: build/${{ inputs.artifact }}
+          if-no-files-found: error
 
       - name: Save the caches
         if: inputs.save-caches && steps.caches.outputs.cache-hit != 'true'

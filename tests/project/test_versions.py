@@ -19,7 +19,17 @@ def test_changelog_has_this_version_and_then_every_release():
     project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
     assert project["version"] == __version__
     headings = re.findall(r"(?m)^## (.*)", (REPOSITORY / "CHANGELOG.md").read_text())
-    assert headings == [f"{__version__}, not released yet", *reversed(RELEASES)]
+    assert headings[0] in (f"{__version__}, not released yet", __version__)
+    assert headings[1:] == list(reversed(RELEASES))
+
+
+def test_changelog_gives_each_release_its_date_and_commit():
+    changelog = (REPOSITORY / "CHANGELOG.md").read_text()
+    for version in re.findall(rf"(?m)^## ({VERSION})$", changelog):
+        expected = rf"## {version}\n\nReleased on \d{{4}}-\d\d-\d\d\."
+        if version != __version__:  # a commit cannot name itself
+            expected += rf" Commit {RELEASES[version][:8]}\."
+        assert re.search(expected, changelog), version
 
 
 @pytest.mark.parametrize("name", ROLLBACKS)

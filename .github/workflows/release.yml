@@ -1,0 +1,67 @@
+# Untried: this passes actionlint, but has never run on GitHub. See docs/releasing.md.
+name: Release
+
+on:
+  workflow_dispatch:
+    inputs:
+      publish:
+        description: Tag and publish. Otherwise the run only tests, and keeps the files.
+        type: boolean
+        default: false
+
+permissions:
+  contents: read
+
+concurrency: release
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # for the tags
+          persist-credentials: false
+      - run: python3 -m scripts.release check
+
+  ci:
+    needs: check
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: .ci/run
+
+  test-all:
+    needs: check
+    uses: ./.github/workflows/nightly.yml
+
+  build:
+    needs: check
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: >-
+        .ci/install mmdebstrap gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+        && python3 -m scripts.release build
+      artifact: release
+
+  publish:
+    if: inputs.publish
+    needs: [ci, test-all, build]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: actions/download-artifact@v5
+        with:
+          name: release
+          path: build/release
+      - name: Tag and publish
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GIT_COMMITTER_NAME: ${{ github.actor }}
+          GIT_COMMITTER_EMAIL: ${{ github.actor_id }}+${{ github.actor }}@users.noreply.github.com
+        run: python3 -m scripts.release tag publish --tested-elsewhere

@@ -1,0 +1,252 @@
+"""Tests, builds, tags and publishes the commit that is checked out. See docs/releasing.md.
+
+Each step checks the work of those before it, and may be repeated. Only `publish` changes anything
+outside the clone. It needs only the standard library, and runs in the root of the checkout.
+"""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import json
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urljoin
+
+from scripts import parts
+
+FILES = Path("build/release")
+CHECKSUMS = FILES / "SHA256SUMS"
+BUILT_COMMIT = FILES / "COMMIT"
+CI_PASSED_COMMIT = Path("build/ci-passed")
+REMOTE = "origin"
+STEPS = ("check", "test", "build", "tag", "publish")
+
+
+class ReleaseError(Exception):
+    """A step cannot continue. The text says what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    """A version, its commit, and its section of the changelog."""
+
+    version: str
+    commit: str
+    notes: str
+
+    @property
+    def tag(self) -> str:
+        """The name of its tag."""
+        return f"v{self.version}"
+
+
+def check() -> Release:
+    """The release that is checked out. It must be committed, dated, and the only one of its tag."""
+    if changes := _output("git", "status", "--porcelain"):
+        raise ReleaseError(f"commit or remove these changes first:\n{changes}")
+    version = tomllib.loads(Path("pyproject.toml").read_text())["project"]["version"]
+    heading, _, notes = Path("CHANGELOG.md").read_text().split("\n## ")[1].partition("\n\n")
+    if heading != version or not re.match(r"Released on \d{4}-\d\d-\d\d\.", notes):
+        raise ReleaseError(
+            f"{version} has no date in CHANGELOG.md: change its heading to '## {version}',"
+            " put 'Released on YYYY-MM-DD.' below it, and commit"
+        )
+    release = Release(version, _output("git", "rev-parse", "HEAD"), notes)
+    if _is_tagged(release) and _output("git", "rev-list", "-1", release.tag) != release.commit:
+        raise ReleaseError(
+            f"{release.tag} names another commit: raise the version or, if the tag was never"
+            f" pushed, run `git tag -d {release.tag}`"
+        )
+    return release
+
+
+def run_tests(release: Release) -> None:
+    """Run CI and the parts of `make test-all`, except what has already passed on this commit."""
+    if _read(CI_PASSED_COMMIT) != release.commit:
+        _run(".ci/run")
+        _require_unchanged(release)
+        CI_PASSED_COMMIT.write_text(f"{release.commit}\n")
+    if untested := _untested_parts():
+        _run("make", "test-all", "STRICT_SKIPS=1", f"PART={' '.join(untested)}")
+    _require_tested(release)
+
+
+def build(release: Release) -> None:
+    """Build all files, and record their commit and checksums."""
+    if _is_tagged(release):
+        _require_tagged_files(release)  # another build would not have the tag's checksums
+        return
+    shutil.rmtree("build/pure", ignore_errors=True)  # make does not notice a deleted source file
+    _run("make", "release")
+    _require_unchanged(release)
+    BUILT_COMMIT.write_text(f"{release.commit}\n")
+    CHECKSUMS.write_text(f"{_checksums(FILES)}\n")
+
+
+def tag(release: Release) -> None:
+    """Create a local tag whose message has the checksums."""
+    if not _is_tagged(release):
+        _require_built(release)
+        message = f"kvshim {release.version}\n\n{_read(CHECKSUMS)}"
+        _run("git", "tag", "--annotate", "--message", message, release.tag, release.commit)
+    _require_tagged_files(release)
+
+
+def publish(release: Release) -> None:
+    """Push the tag, and upload the files. They become public once a download of them is intact."""
+    if not _is_tagged(release):
+        raise ReleaseError(f"{release.tag} does not exist: run the step `tag`")
+    _require_tagged_files(release)
+    _run("git", "fetch", "--quiet", "--no-tags", REMOTE, "main")
+    if _output("git", "rev-list", f"FETCH_HEAD..{release.commit}"):
+        raise ReleaseError(f"this commit is not on {REMOTE}'s main: push or merge it first")
+    remote_url = _output("git", "remote", "get-url", REMOTE)
+    url = json.loads(_output("gh", "repo", "view", remote_url, "--json", "url"))["url"]
+
+    def github(*arguments: str) -> str:
+        return _output("gh", "release", *arguments, "--repo", url)
+
+    listed = json.loads(github("list", "--limit", "1000", "--json", "tagName,isDraft"))
+    existing = next((entry for entry in listed if entry["tagName"] == release.tag), None)
+    is_public = existing is not None and not existing["isDraft"]
+
+    _run("git", "push", REMOTE, f"refs/tags/{release.tag}")
+    if existing is None:
+        notes = _with_absolute_links(release.notes, f"{url}/blob/{release.tag}/CHANGELOG.md")
+        title = f"kvshim {release.version}"
+        github("create", release.tag, "--draft", "--verify-tag", "--title", title, "--notes", notes)
+    if not is_public:
+        github("upload", release.tag, "--clobber", *map(str, sorted(FILES.iterdir())))
+    with tempfile.TemporaryDirectory(dir=FILES.parent) as downloaded:
+        github("download", release.tag, "--dir", downloaded)
+        if not _has_checksums(Path(downloaded), _read(CHECKSUMS)):
+            raise ReleaseError(
+                f"the files of {release.tag} at {url}/releases differ from {FILES}:"
+                " if it is still a draft, delete it and run the step `publish` again"
+            )
+    if not is_public:
+        github("edit", release.tag, "--draft=false")
+
+
+def _require_unchanged(release: Release) -> None:
+    if check() != release:
+        raise ReleaseError("another commit was checked out meanwhile: run the step again")
+
+
+def _require_tested(release: Release) -> None:
+    untested = _untested_parts()
+    if _read(CI_PASSED_COMMIT) != release.commit:
+        untested.insert(0, "CI")
+    if untested:
+        raise ReleaseError(
+            f"not passed on this commit with strict skips: {' '.join(untested)}."
+            " Run the step `test`, or pass --tested-elsewhere"
+        )
+
+
+def _require_built(release: Release) -> None:
+    if _read(BUILT_COMMIT) != release.commit or not _has_checksums(FILES, _read(CHECKSUMS)):
+        raise ReleaseError(f"{FILES} is not an intact build of this commit: run the step `build`")
+
+
+def _require_tagged_files(release: Release) -> None:
+    tagged = _output("git", "tag", "--list", "--format=%(contents:body)", release.tag)
+    if not tagged or not _has_checksums(FILES, tagged):
+        raise ReleaseError(
+            f"{FILES} differs from the checksums in {release.tag}: put those files back or, if the"
+            f" tag was never pushed, run `git tag -d {release.tag}` and the step `build`"
+        )
+
+
+def _untested_parts() -> list[str]:
+    commit = parts.checkout()
+
+    def has_passed(result: parts.Result) -> bool:
+        counts = result.commit == commit and result.strict_skips
+        return counts and result.outcome is parts.Outcome.PASSED
+
+    names = _output("make", "-s", "--no-print-directory", "test-parts").split()
+    return [name for name in names if not has_passed(parts.latest(name))]
+
+
+def _is_tagged(release: Release) -> bool:
+    return bool(_output("git", "tag", "--list", release.tag))
+
+
+def _has_checksums(folder: Path, expected: str) -> bool:
+    """Whether the folder has exactly these files, and lists them in its SHA256SUMS."""
+    return _read(folder / CHECKSUMS.name) == expected and _checksums(folder) == expected
+
+
+def _checksums(folder: Path) -> str:
+    lines = []
+    for path in sorted(folder.iterdir()):
+        if path.name != CHECKSUMS.name:
+            with path.open("rb") as file:
+                lines.append(f"{hashlib.file_digest(file, 'sha256').hexdigest()}  {path.name}")
+    return "\n".join(lines)
+
+
+def _with_absolute_links(markdown: str, page_url: str) -> str:
+    return re.sub(r"\]\(([^)\s]+)\)", lambda link: f"]({urljoin(page_url, link[1])})", markdown)
+
+
+def _read(path: Path) -> str:
+    return path.read_text().strip() if path.exists() else ""
+
+
+def _run(*command: str) -> None:
+    subprocess.run(command, check=True)
+
+
+def _output(*command: str) -> str:
+    if shutil.which(command[0]) is None:
+        raise ReleaseError(f"{command[0]} is not in PATH: install it")
+    return subprocess.check_output(command, text=True).rstrip()
+
+
+def main(arguments: list[str] | None = None) -> int:
+    """Run the given steps in order. Returns 1 at the first that fails."""
+    parser = argparse.ArgumentParser("python3 -m scripts.release", description=__doc__)
+    parser.add_argument("steps", nargs="+", choices=STEPS)
+    parser.add_argument(
+        "--tested-elsewhere", action="store_true", help="tag without test results in this clone"
+    )
+    options = parser.parse_args(arguments)
+    try:
+        for step in options.steps:
+            release = check()
+            match step:
+                case "test":
+                    run_tests(release)
+                case "build":
+                    build(release)
+                case "tag":
+                    if not options.tested_elsewhere:
+                        _require_tested(release)
+                    tag(release)
+                case "publish":
+                    publish(release)
+            print(f"{step}: done for {release.tag} at {release.commit[:8]}", flush=True)
+    except (ReleaseError, OSError) as error:
+        print(f"release: {error}", file=sys.stderr)
+        return 1
+    except subprocess.CalledProcessError as error:
+        command = shlex.join(error.cmd[:2])
+        print(f"release: `{command}` failed: fix that, and run the step again", file=sys.stderr)
+        return 1
+    except KeyboardInterrupt:
+        return 130
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,154 @@
+"""The release script, in a throwaway repository with a local remote and a stand-in for `gh`."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from scripts import parts, release
+
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("_clone")]
+
+HUB = Path("../hub")
+PROJECT = {
+    ".gitignore": "build\n",
+    "pyproject.toml": '[project]\nversion = "1.2.0"\n',
+    "CHANGELOG.md": "# Changelog\n\n## 1.2.0\n\nReleased on 2027-01-05.\n\n- [New](docs/a.md#b)\n"
+    "\n## 1.1.0\n\n- Old\n",
+    ".ci/run": "#!/bin/sh\nmkdir -p build && make part/ci\n",
+    "Makefile": f"""
+test-parts: ; @echo one two
+test-all: ; '{sys.executable}' -S '{parts.__file__}' --make make --seed 1 --all 'one two' $(PART)
+part/%: ; echo $* >> build/ran && [ "$$FAILING" != $* ]
+release: ; rm -rf build/release && mkdir -p build/release && echo $$$$ > build/release/kvshim.deb
+""",
+}
+
+
+def shell(script):
+    return subprocess.check_output(["sh", "-ec", script], text=True).strip()
+
+
+def steps(line):
+    return release.main(line.split())
+
+
+@pytest.fixture
+def _clone(tmp_path, monkeypatch):
+    for name in list(os.environ):
+        if name.startswith(("GIT_", "MAKE", "STRICT_SKIPS")):
+            monkeypatch.delenv(name)
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
+    monkeypatch.setenv("HUB", str(HUB))
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    shutil.copy(Path(__file__).with_name("fake_gh.sh"), tmp_path / "gh")
+    (tmp_path / "clone/.ci").mkdir(parents=True)
+    monkeypatch.chdir(tmp_path / "clone")
+    for name, text in PROJECT.items():
+        Path(name).write_text(text)
+    shell("""
+        chmod +x .ci/run
+        git init -q --bare ../remote; git init -q -b main; git remote add origin ../remote
+        git config user.name test; git config user.email test@example.com
+        git add .; git commit -qm first; git push -q origin main
+    """)
+
+
+def test_release_publishes_the_tested_commit_with_its_checksums_and_notes():
+    assert steps("test build tag") == 0
+    assert shell("git -C ../remote tag") == ""
+    assert not HUB.exists()
+
+    assert steps("publish") == 0
+
+    assert shell("git -C ../remote rev-list -1 v1.2.0") == shell("cat ../hub/files/COMMIT")
+    assert shell("cd ../hub/files; sha256sum -c SHA256SUMS") == "COMMIT: OK\nkvshim.deb: OK"
+    assert shell("cat ../hub/files/SHA256SUMS") in shell("git -C ../remote cat-file tag v1.2.0")
+    assert shell("cat ../hub/draft") == "false"
+    notes = (HUB / "notes").read_text()
+    assert "(https://example.com/kvshim/blob/v1.2.0/docs/a.md#b)" in notes
+    assert "Old" not in notes
+
+
+@pytest.mark.parametrize(("failing", "ran"), [("ci", "ci ci one two"), ("one", "ci one two one")])
+def test_release_needs_all_tests_and_repeats_only_the_failed(monkeypatch, failing, ran):
+    monkeypatch.setenv("FAILING", failing)
+    assert steps("test") == 1
+    assert steps("build tag") == 1
+    assert shell("git tag") == ""
+
+    monkeypatch.delenv("FAILING")
+    assert steps("test tag") == 0
+    assert shell("xargs < build/ran") == ran
+
+
+@pytest.mark.parametrize(
+    ("change", "ran"),
+    [("git commit -qm more --allow-empty", "ci one two"), ("make test-all PART=two", "two")],
+    ids=["another commit", "skips allowed"],
+)
+def test_release_counts_only_strict_results_of_its_commit(change, ran):
+    assert steps("test") == 0
+    shell(f"{change}; : > build/ran")
+    assert steps("test") == 0
+    assert shell("xargs < build/ran") == ran
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "touch forgotten.py",
+        "printf '\\n## 1.2.0, not released yet\\n\\n' > CHANGELOG.md; git commit -qam undated",
+        "git tag v1.2.0; git commit -qm more --allow-empty",
+    ],
+    ids=["uncommitted", "undated", "version taken"],
+)
+def test_release_refuses_an_unfit_checkout(change):
+    assert steps("check") == 0
+    shell(change)
+    assert steps("check") == 1
+
+
+@pytest.mark.parametrize(
+    "change",
+    ["git commit -qm more --allow-empty", ": > build/release/kvshim.deb", "touch build/release/x"],
+)
+def test_release_tags_only_an_intact_build_of_its_commit(change):
+    assert steps("build") == 0
+    shell(change)
+    assert steps("tag --tested-elsewhere") == 1
+    assert shell("git tag") == ""
+    assert steps("build tag --tested-elsewhere") == 0
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "git tag -d v1.2.0",
+        "cd build/release; : > kvshim.deb; sha256sum COMMIT kvshim.deb > SHA256SUMS",
+        "git push -qf origin $(git commit-tree -m other HEAD^{tree}):main",
+        "git -C ../remote tag v1.2.0 main",
+    ],
+    ids=["no tag", "other files", "not on main", "tag taken"],
+)
+def test_release_publishes_nothing_that_differs_from_its_tag_or_the_remote(change):
+    assert steps("build tag --tested-elsewhere") == 0
+    shell(change)
+    before = shell("git ls-remote origin")
+    assert steps("publish") == 1
+    assert shell("git ls-remote origin") == before
+    assert not HUB.exists()
+
+
+def test_release_stays_a_draft_until_it_is_intact_and_then_never_changes(monkeypatch):
+    for failing, code, is_draft in [
+        ("upload", 1, "true"),
+        ("", 0, "false"),
+        ("upload", 0, "false"),
+    ]:
+        monkeypatch.setenv("FAILING", failing)
+        assert steps("build tag publish --tested-elsewhere") == code
+        assert shell("cat ../hub/draft") == is_draft
