@@ -52,6 +52,11 @@ def test_files_that_the_manual_names_exist() -> None:
     assert [name for name in names if not (ROOT / name).exists()] == []
 
 
+def test_diagrams_need_no_renderer() -> None:
+    """The site and the Debian package would show Mermaid's source. Draw in a `text` block."""
+    assert [page.name for page in PAGES if "```mermaid" in page.read_text()] == []
+
+
 def test_command_reference_is_that_of_the_parsers() -> None:
     is_current = command_reference.PAGE.read_text() == command_reference.page()
     assert is_current, "run python -m scripts.command_reference"
