@@ -46,6 +46,7 @@ class Cause:
     """One problem: `text` describes it, `advice` says what to do. Neither ends in a full stop.
 
     `code` is stable, for scripts. `member_id` is 0 if the problem is not about a single member.
+    Build one with `kvshim.admin.status_codes`.
     """
 
     code: str
@@ -53,6 +54,20 @@ class Cause:
     text: str
     advice: str = ""
     member_id: Annotated[int, HEX] = 0
+    steps: Annotated[Sequence[str] | None, OMIT_NONE] = None
+    """The same advice as a list, if it is too long to read as one line."""
+
+    @property
+    def text_with_code(self) -> str:
+        """The text, and the code by which a reader looks it up."""
+        return f"{self.text} [{self.code}]"
+
+    @property
+    def advice_lines(self) -> list[str]:
+        """The advice: one line, numbered steps, or nothing."""
+        if self.steps:
+            return [f"{number}. {step}" for number, step in enumerate(self.steps, 1)]
+        return [self.advice] if self.advice else []
 
     @property
     def sentence(self) -> str:

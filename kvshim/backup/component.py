@@ -24,7 +24,8 @@ from kvshim.admin.calls import (
     PruneReply,
     PruneRequest,
 )
-from kvshim.admin.status import BackupReport, Cause, Severity
+from kvshim.admin.status import BackupReport, Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.backup.layout.names import PIN_NAME, REHEARSAL
 from kvshim.backup.sending.sender_assignment import AssignmentRequest, SenderAssignment
 from kvshim.base.component import first_of
@@ -49,9 +50,7 @@ if TYPE_CHECKING:
 KNOWN_SECONDS: Final = 20.0
 """A member that is connected this long without asking for an assignment has no --backup-to."""
 
-_NOT_COMPARED: Final = Cause(
-    "backup-not-compared",
-    Severity.WARNING,
+_NOT_COMPARED: Final = StatusCode.BACKUP_NOT_COMPARED.cause(
     "the backup destination has not answered yet, so it is unknown whether it has newer data",
     "wait, or check that the destination is reachable",
 )

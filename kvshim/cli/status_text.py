@@ -21,10 +21,10 @@ from kvshim.admin.status import (
     Status,
     View,
 )
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.text import utc
 from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.cli.output import LABELS, Style, table
-from kvshim.cluster.operator.diagnosis import REHEARSAL_CODE
 
 BACKUP_ADVICE: Final = (
     "Continuous backups are off: to turn them on, give every member --backup-to=FOLDER or"
@@ -112,9 +112,9 @@ def _answer(yes: bool) -> str:  # noqa: FBT001
 
 def _causes(causes: Sequence[Cause]) -> Iterator[str]:
     for cause in causes:
-        yield f"{_LABELS[cause.severity]}: {cause.text}"
-        if cause.advice:
-            yield f"  -> {cause.advice}"
+        yield f"{_LABELS[cause.severity]}: {cause.text_with_code}"
+        for line in cause.advice_lines:
+            yield f"  -> {line}"
 
 
 def _table(members: Sequence[MemberSummary]) -> list[str]:
@@ -179,7 +179,7 @@ def _lacks_backups(status: NodeStatus) -> bool:
 
 
 def _is_rehearsal(status: NodeStatus) -> bool:
-    return any(cause.code == REHEARSAL_CODE for cause in status.health.causes)
+    return any(cause.code == StatusCode.REHEARSAL for cause in status.health.causes)
 
 
 def _store(store: MemberView | EndpointStatus, label: str) -> str:

@@ -20,8 +20,8 @@ from kvshim.admin.status import (
     EndpointStatus,
     MemberSummary,
     RemoteStatus,
-    Severity,
 )
+from kvshim.admin.status_codes import StatusCode
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.cluster.operator.diagnosis import requests_stalled
 from kvshim.cluster.operator.member_causes import not_storing
@@ -61,7 +61,7 @@ def ask_cluster(
     # The usual advice for this cause is to pass --cluster.
     advice = "they advertise no client URL of their own: add theirs to --endpoints"
     causes = [
-        replace(cause, advice=advice) if cause.code == "not-asked" else cause
+        replace(cause, advice=advice) if cause.code == StatusCode.NOT_ASKED else cause
         for cause in found.health.causes
     ]
     return replace(found, health=replace(found.health, causes=causes))
@@ -178,17 +178,17 @@ def _causes(answers: Sequence[EndpointAnswer], newest: EndpointAnswer) -> Iterat
             " them can be queried"
         )
         advice = "give each member a distinct, reachable address in --advertise-client-urls"
-        yield Cause("shared-address", Severity.INFO, text, advice)
+        yield StatusCode.SHARED_ADDRESS.cause(text, advice)
     names = {member.ID: member.name for member in newest.members}
     written = {a.member_id for a in answers if a.writes and a.cluster_id == newest.cluster_id}
     for answer in answers:
         if answer.error:
             text = f"{answer.endpoint} did not respond: {answer.error}"
             advice = "check that a node is running there, and whether it requires TLS or --user"
-            yield Cause("endpoint-silent", Severity.WARNING, text, advice)
+            yield StatusCode.ENDPOINT_SILENT.cause(text, advice)
         elif answer.cluster_id != newest.cluster_id:
             text = f"{answer.endpoint} belongs to another cluster, {answer.cluster_id:x}"
-            yield Cause("endpoint-strange", Severity.WARNING, text, "remove it from --endpoints")
+            yield StatusCode.ENDPOINT_STRANGE.cause(text, "remove it from --endpoints")
         elif newest.reads and not answer.reads and not answer.status.isLearner:
             behind = max(0, newest.status.raftIndex - answer.status.raftAppliedIndex)
             sees_leader = answer.status.leader != 0

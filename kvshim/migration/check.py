@@ -15,6 +15,7 @@ from typing import Final
 
 from kvshim.admin.calls import STATUS, StatusRequest
 from kvshim.admin.status import FRONT_END, MemberView, NodeStatus
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress
 from kvshim.base.text import shell
@@ -231,9 +232,13 @@ def _backups_in(status: NodeStatus) -> CheckLine | None:
             *backup_commands(LOCAL_BACKUPS),
         )
     for cause in status.health.causes:
-        if cause.code in ("backup-partial", "backup-failing", "backup-unproved"):
+        if cause.code in (
+            StatusCode.BACKUP_PARTIAL,
+            StatusCode.BACKUP_FAILING,
+            StatusCode.BACKUP_UNPROVED,
+        ):
             return failed(f"Backups are not complete: {cause.sentence}.")
-    if any(cause.code == "backup-behind" for cause in status.health.causes):
+    if any(cause.code == StatusCode.BACKUP_BEHIND for cause in status.health.causes):
         return None
     for report in reports:
         if report.sends and report.verified_ms and not report.awaits_full_backup:

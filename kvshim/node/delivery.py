@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from threading import get_ident
 
 from kvshim.admin.space import SpaceReport
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.types import Revision
 from kvshim.cluster.leases.lessor import Lessor
 from kvshim.cluster.membership.cluster_version import ClusterVersion
@@ -118,6 +119,8 @@ class OutcomeDispatcher:
                 disk=self.disk.usage if is_own and guards_disk else None,
             )
             advice = cause.advice
-            if cause.code == "corrupt" and len(members) > 1:  # it depends on the others' stores
+            if (
+                cause.code == StatusCode.CORRUPT and len(members) > 1
+            ):  # it depends on the others' stores
                 advice = "run `kvshim status` on a member, and follow its advice"
             self.reports.alarm_changed(change, advice)

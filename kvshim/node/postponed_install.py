@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.shortage import report_shortage
 from kvshim.cluster.membership.context import MemberContext, own_name
 
@@ -38,4 +39,4 @@ class PostponedInstall:
             return []
         text = f"{own_name(self._context)} cannot install a snapshot: {self._reason}"
         advice = "check its limits on tasks and open files, and its data directory's permissions"
-        return [Cause("shortage", Severity.WARNING, text, advice, self._context.registry.own_id)]
+        return [StatusCode.SHORTAGE.cause(text, advice, self._context.registry.own_id)]

@@ -52,24 +52,32 @@ def compose(
     if event is Occasion.RESOLVED:
         kind = "success"
         advice = _AFTER_A_REPAIR if repairs else "nothing more about this"
-        lines += [f"No longer the case: {cause.text}" for cause in ordered]
+        lines += [f"No longer the case: {cause.text_with_code}" for cause in ordered]
         lines += [f"Repaired: {_redacted(repair).sentence}" for repair in repairs]
         lines += [f"What kvshim did: {action}", f"What to do: {advice}"]
     elif event is Occasion.REPAIRED:
         kind = "info"
-        lines += [f"What happened: {worst.text}", f"What kvshim did: {worst.advice}"]
+        lines += [f"What happened: {worst.text_with_code}", f"What kvshim did: {worst.advice}"]
         lines += [f"What to do: {_AFTER_A_REPAIR}"]
     else:
         kind = "failure" if worst.severity is Severity.CRITICAL else "warning"
-        advice = worst.advice or "run `kvshim status`"
         first = [cause for cause in ordered if cause.advice == worst.advice]
-        lines += [f"What happened: {cause.text}" for cause in first]
-        lines += [f"What kvshim did: {action}", f"What to do: {advice}"]
-        lines += [f"Another problem: {cause.sentence}" for cause in ordered if cause not in first]
+        lines += [f"What happened: {cause.text_with_code}" for cause in first]
+        lines += [f"What kvshim did: {action}", *_with_advice("What to do:", worst)]
+        for cause in ordered:
+            if cause not in first:
+                lines += _with_advice(f"Another problem: {cause.text_with_code};", cause)
+        lines += [f"Reference: docs/status-codes.md#{worst.code}"]
     summary = textwrap.shorten(printable(worst.text), _SUMMARY_CHARACTERS_MAX, placeholder="...")
     more = f" (and {len(ordered) - 1} more)" if len(ordered) > 1 else ""
     body = "\n".join(map(printable, [*lines, "", sender]))
     return Message(f"kvshim {event}: {summary}{more}", body, kind)
+
+
+def _with_advice(label: str, cause: Cause) -> list[str]:
+    if cause.steps:
+        return [label, *cause.advice_lines]
+    return [f"{label} {cause.advice or 'run `kvshim status`'}"]
 
 
 def _redacted(cause: Cause) -> Cause:

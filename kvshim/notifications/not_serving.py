@@ -15,7 +15,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import (
     BEFORE_ADVICE,
     KvshimError,
@@ -78,7 +79,7 @@ class LoneSender:
             advice = f"if that cannot be fixed, {steps}"
         if _is_container():
             advice += "; to run commands, see docs/containers.md or docs/kubeadm-recovery.md"
-        problem = Cause("not-serving", Severity.CRITICAL, f"{text}: {reason}", advice)
+        problem = StatusCode.NOT_SERVING.cause(f"{text}: {reason}", advice)
         # Another error has other advice. Numbers and paths may differ at each start.
         words = [word for word in reason.split() if word.strip(":,;").isalpha()][:_KEY_WORDS]
         try:
@@ -99,7 +100,7 @@ class LoneSender:
         while True:
             await asyncio.sleep(start_delay(self.config))
             text = f"{self.name} has not finished starting: {phase()}"
-            problem = Cause("not-serving", Severity.CRITICAL, text, advice)
+            problem = StatusCode.NOT_SERVING.cause(text, advice)
             with contained(logger):
                 for failure in await self._send(f"{OWN}starting", problem, "it keeps waiting"):
                     logger.warn(LogEvent.NOTIFY_FAILED, error=failure)

@@ -16,7 +16,8 @@ from functools import partial
 from typing import Final
 
 from kvshim.admin.calls import NotifyTestReply
-from kvshim.admin.status import NOT_DIAGNOSED, Cause, NodeStatus, Severity
+from kvshim.admin.status import NOT_DIAGNOSED, Cause, NodeStatus
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.component import first_of
 from kvshim.base.periodic import next_tick
 from kvshim.cluster.membership.context import MemberContext, own_name
@@ -93,10 +94,10 @@ class ClusterNotifier:
         own_id, name, found = self._context.registry.own_id, own_name(self._context), []
         if self._outbox is not None and self._outbox.failures:
             text = f"{name} cannot send notifications: {'; '.join(self._outbox.failures)}"
-            found.append(Cause("notify-failed", Severity.WARNING, text, _ADVICE, own_id))
+            found.append(StatusCode.NOTIFY_FAILED.cause(text, _ADVICE, own_id))
         if self._beat_failures:
             text = f"{name} cannot call its heartbeat URL: {'; '.join(self._beat_failures)}"
-            found.append(Cause("heartbeat-failed", Severity.WARNING, text, _ADVICE, own_id))
+            found.append(StatusCode.HEARTBEAT_FAILED.cause(text, _ADVICE, own_id))
         return found
 
     async def test(self) -> NotifyTestReply:
@@ -180,7 +181,7 @@ class ClusterNotifier:
                 began = utc_minute(each.began_at)
                 text = f"the {each.part.value} of {name}, at {began}: {each.finding}"
                 key = f"repair/{each.part.value}/{each.began_at}"  # a recovery changes member ids
-                repairs[key] = Cause("repaired", Severity.INFO, text, each.action, member)
+                repairs[key] = StatusCode.REPAIRED.cause(text, each.action, member)
         return repairs
 
     async def _save(self) -> None:

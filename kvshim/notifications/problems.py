@@ -7,16 +7,19 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from kvshim.admin.status import Cause, NodeStatus, Severity
+from kvshim.admin.status_codes import (
+    FOLLOW_FAILED_BACKUPS,
+    StatusCode,
+    Trait,
+    codes_with,
+    has_trait,
+    is_about_backups,
+    rule_of,
+)
 from kvshim.cluster.operator.backup_causes import is_backup_outage
-from kvshim.cluster.operator.space_causes import FILLING, QUOTA_FORECAST
-from kvshim.notifications.incidents import REASONS, covers
-from kvshim.notifications.unclean_starts import UNCLEAN_STARTS
+from kvshim.notifications.incidents import covers
 
-_FOLLOW_FAILED_BACKUPS: Final = ("backup-behind", "backup-failing", "backup-not-deleted")
-"""While backups cannot be sent, other causes with these codes are no news."""
-
-_ALWAYS_CRITICAL: Final = ("store-damaged", "refuses-leader")
-"""The requests of one member fail. If it alone called that critical, it would send again."""
+_REASONS: Final = codes_with(Trait.EXACT_ADVICE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,20 +39,19 @@ class Observation:
 
     def would_show(self, problem: Cause) -> bool:
         """False if the problem may only be hidden by a worse one."""
-        if problem.code.startswith("backup-") and any(
-            map(is_backup_outage, self.problems.values())
-        ):
+        present = self.problems.values()
+        if is_about_backups(problem) and any(map(is_backup_outage, present)):
             return False
-        if problem.code in FILLING:
-            worse = FILLING[FILLING.index(problem.code) + 1 :]
-            if any(cause.code in worse for cause in self.problems.values()):
-                return False
+        if any(problem.code in rule_of(cause).supersedes for cause in present):
+            return False
         return self.has_quorum and problem.member_id not in self.unreachable
 
 
 def key_of(cause: Cause) -> str:
     """The name of a problem in the ledger."""
-    if cause.code == UNCLEAN_STARTS:  # a front end does not know its id when it sends this
+    if (
+        cause.code == StatusCode.UNCLEAN_STARTS
+    ):  # a front end does not know its id when it sends this
         return cause.code
     return f"{cause.code}/{cause.member_id:x}"
 
@@ -64,7 +66,7 @@ def observation_of(status: NodeStatus) -> Observation:
     unreachable = frozenset(member.id for member in status.view.members if not member.reached)
     incidents = dict(_incidents(problems, status.view.member_id))
     # An outage that was sent with its reason has not ended when only that reason has.
-    with_reasons = {f"{key}/{reason}" for key in problems for reason in REASONS}
+    with_reasons = {f"{key}/{reason}" for key in problems for reason in _REASONS}
     covered = frozenset(with_reasons.union(problems) - incidents.keys())
     return Observation(incidents, status.health.can_read, unreachable, covered)
 
@@ -75,9 +77,9 @@ def _incidents(problems: Mapping[str, Cause], observer: int) -> Iterator[tuple[s
         if any(covers(other, cause, observer) for other in problems.values()):
             continue
         parts = [other for other in problems.values() if covers(cause, other, observer)]
-        told = [part for part in parts if part.code in (*REASONS, "last-majority")]
+        told = [part for part in parts if part.code in (*_REASONS, StatusCode.LAST_MAJORITY)]
         incident = replace(cause, text="; ".join(part.text for part in (cause, *told)))
-        if reason := next((part for part in parts if part.code in REASONS), None):
+        if reason := next((part for part in parts if part.code in _REASONS), None):
             # With a key of its own, a reason that is found later is sent too.
             yield f"{key}/{reason.code}", replace(incident, advice=reason.advice)
         else:
@@ -87,18 +89,18 @@ def _incidents(problems: Mapping[str, Cause], observer: int) -> Iterator[tuple[s
 def _causes(status: NodeStatus) -> Iterator[Cause]:
     missing = [each for each in status.view.members if each.role == "voter" and not each.reached]
     outages = list(filter(is_backup_outage, status.health.causes))
-    failures = [each for each in outages if each.code == "backup-failing"]
+    failures = [each for each in outages if each.code == StatusCode.BACKUP_FAILING]
     for cause in failures or outages:
         yield replace(cause, member_id=0)  # one problem, although the members take turns to try
     for cause in status.health.causes:
-        if cause in outages or (failures and cause.code in _FOLLOW_FAILED_BACKUPS):
+        if cause in outages or (failures and cause.code in FOLLOW_FAILED_BACKUPS):
             continue
-        if cause.code == "last-majority" and missing:
+        if cause.code == StatusCode.LAST_MAJORITY and missing:
             # It lasts for a whole rolling reboot, although each member is only away briefly.
             for member in missing:
                 text = f"{member.name or f'{member.id:x}'} is unreachable, and {cause.text}"
-                yield replace(cause, code="not-reached", text=text, member_id=member.id)
-        elif cause.code in _ALWAYS_CRITICAL:
+                yield StatusCode.NOT_REACHED.cause(text, cause.advice, member.id)
+        elif has_trait(cause, Trait.SENT_AS_CRITICAL):
             yield replace(cause, severity=Severity.CRITICAL)
-        elif cause.severity is not Severity.INFO or cause.code == QUOTA_FORECAST:
+        elif cause.severity is not Severity.INFO or has_trait(cause, Trait.SENT_AS_INFO):
             yield cause

@@ -14,12 +14,11 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from kvshim.admin.status import Cause, Severity
-from kvshim.cluster.operator.member_causes import CRASH_LOOP
+from kvshim.admin.status_codes import StatusCode
 from kvshim.notifications.incidents import may_end_by_repair
 from kvshim.notifications.ledger import OWN, Ledger, LedgerEntry, merged
 from kvshim.notifications.messages import Occasion
 from kvshim.notifications.problems import Observation
-from kvshim.notifications.unclean_starts import UNCLEAN_STARTS
 
 DAY_SECONDS: Final = 86400.0
 RELAPSES_MAX: Final = 4
@@ -146,17 +145,21 @@ class Schedule:
         return self._observed_seconds - since < WAIT_DELAYS_MAX * self._delay_seconds
 
     def _has_told_crashes(self, crash_loop: Cause) -> bool:
-        told = self._open().get(UNCLEAN_STARTS)
+        told = self._open().get(StatusCode.UNCLEAN_STARTS)
         return told is not None and told.member_id == crash_loop.member_id
 
     def _is_news(self, key: str, sighting: _Sighting) -> bool:
         is_critical = sighting.problem.severity is Severity.CRITICAL
         delay = self._critical_seconds if is_critical else self._delay_seconds
-        if sighting.problem.code == UNCLEAN_STARTS:  # the node may not last for the delay
+        if (
+            sighting.problem.code == StatusCode.UNCLEAN_STARTS
+        ):  # the node may not last for the delay
             delay = 0.0
         if sighting.seen_seconds < delay or sighting.version != self._version(key):
             return False
-        if sighting.problem.code == CRASH_LOOP and self._has_told_crashes(sighting.problem):
+        if sighting.problem.code == StatusCode.CRASH_LOOP and self._has_told_crashes(
+            sighting.problem
+        ):
             return False
         told = self._open().get(key)
         return told is None or (is_critical and told.severity is not Severity.CRITICAL)

@@ -13,13 +13,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import StartupError, StorageError
 from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.logs import LogEvent, Logger
 from kvshim.store.backend.member_file import MemberNote, change_member, read_member
-
-UNCLEAN_STARTS: Final = "unclean-starts"
 
 _REPORTED_STARTS: Final = 3
 """Power that returns often fails once more."""
@@ -86,7 +85,7 @@ def _causes(count: int, name: str, member_id: int) -> Sequence[Cause]:
     if count < _REPORTED_STARTS:
         return ()
     text = f"{name} keeps crashing: its last {count} runs ended without a clean stop"
-    return (Cause(UNCLEAN_STARTS, Severity.WARNING, text, _ADVICE, member_id),)
+    return (StatusCode.UNCLEAN_STARTS.cause(text, _ADVICE, member_id),)
 
 
 def _read(data_dir: Path) -> MemberNote:

@@ -8,7 +8,7 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from kvshim.cluster.operator.member_causes import STARTED_EMPTY
+from kvshim.admin.status_codes import StatusCode
 from kvshim.config.url import parse_url
 from kvshim.node.second_cluster import (
     NEW_SECONDS,
@@ -52,7 +52,11 @@ class FirstNode:
     def reaction(self) -> str:
         if self.concede.called:
             return "stops"
-        return "warns" if STARTED_EMPTY in [cause.code for cause in self.part.causes()] else "none"
+        return (
+            "warns"
+            if StatusCode.STARTED_EMPTY in [cause.code for cause in self.part.causes()]
+            else "none"
+        )
 
 
 @pytest.mark.parametrize(

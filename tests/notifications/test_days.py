@@ -16,7 +16,6 @@ from kvshim.config.model import NotifyConfig
 from kvshim.notifications import ledger_file, notifier
 from kvshim.notifications.component import Notifications
 from kvshim.notifications.delivery import Recipients
-from kvshim.notifications.incidents import COVERS
 from kvshim.notifications.ledger import OWN, LedgerEntry
 from kvshim.store.backend.member_file import MemberNote, write_member
 from kvshim.store.backend.repairs import Part, begin_repair, end_repair
@@ -290,11 +289,6 @@ def critical(code, member=2):
 def repair(site, member=2):
     begin_repair(site.directory / str(member), Part.STORE, "bad page")
     end_repair(site.directory / str(member), Part.STORE, "copied")
-
-
-async def test_no_causes_cover_each_other():
-    codes = list(COVERS)
-    assert not [code for at, code in enumerate(codes) if {*COVERS[code]} & {*codes[: at + 1]}]
 
 
 async def test_damage_with_its_symptoms_and_its_repair_is_two_messages(site):

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.sending.host import BackupHost
 from kvshim.backup.sending.moments import CLOCK_MS_MAX
@@ -56,5 +57,5 @@ def warning(other: Restorable, host: BackupHost, machine: Machine, options: Sequ
         f"{machine.run(machine.kvshim('backup', 'dismiss'))}"
     )
     if other.cluster_id == host.cluster_id:
-        return Cause("backup-shared", Severity.WARNING, text, advice, host.member_id)
-    return Cause("started-empty", Severity.WARNING, text, advice, host.member_id)
+        return StatusCode.BACKUP_SHARED.cause(text, advice, host.member_id)
+    return StatusCode.STARTED_EMPTY.cause(text, advice, host.member_id)

@@ -13,7 +13,8 @@ from typing import Final
 
 from kvshim.admin import calls as admin
 from kvshim.admin.calls import AdminHandler
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.component import Job
 from kvshim.base.errors import CorruptStore
 from kvshim.base.text import shell
@@ -102,7 +103,7 @@ class StoreReplacement(CorruptionHandler):
         if problem:
             text += f", and has not been replaced: {problem}"
         advice = self._advice(name) if problem else "wait while kvshim replaces it"
-        return (Cause("store-damaged", Severity.CRITICAL, text, advice, registry.own_id),)
+        return (StatusCode.STORE_DAMAGED.cause(text, advice, registry.own_id),)
 
     def _advice(self, name: str) -> str:
         here = "--data-dir", self._context.data_dir.absolute()

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from kvshim.admin.space import SpaceReport
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.cluster.operator.cluster_facts import (
     ClusterFacts,
     MemberFacts,
@@ -43,7 +44,7 @@ def alarm_causes(facts: ClusterFacts) -> Iterator[Cause]:
             advice = "the alarm will not clear automatically: run `etcdctl alarm disarm`"
             if member is None:
                 advice = "unless the alarm clears within seconds, run `etcdctl alarm disarm`"
-            yield Cause("alarm-left", Severity.CRITICAL, text, advice, member_id)
+            yield StatusCode.ALARM_LEFT.cause(text, advice, member_id)
         elif alarm == rpc_pb2.CORRUPT and _all_are_corrupt(facts):
             advice = "no member has a store to copy: see docs/self-repair.md#a-damaged-value"
             yield replace(_corrupt(name, member_id, alone=False), advice=advice)
@@ -81,9 +82,7 @@ def alarm_cause(
             return _corrupt(member, member_id, alone=alone)
         case _:
             text = f"a client raised alarm {alarm} for {member}"
-            return Cause(
-                "alarm", Severity.WARNING, text, "run `etcdctl alarm disarm` to clear it", member_id
-            )
+            return StatusCode.ALARM.cause(text, "run `etcdctl alarm disarm` to clear it", member_id)
 
 
 def _corrupt(member: str, member_id: int, *, alone: bool) -> Cause:
@@ -103,7 +102,7 @@ def _corrupt(member: str, member_id: int, *, alone: bool) -> Cause:
         advice = (
             "decide which member has the wrong data, and run `kvshim repair --member` with its name"
         )
-    return Cause("corrupt", Severity.CRITICAL, text, advice, member_id)
+    return StatusCode.CORRUPT.cause(text, advice, member_id)
 
 
 def _corrupt_unrepairable(member: MemberFacts) -> Cause:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from kvshim.admin.status import BackupReport, Cause, Severity
+from kvshim.admin.status import BackupReport, Cause
+from kvshim.admin.status_codes import StatusCode
 
 LAG_SECONDS_MAX: Final = 30.0
 """There is a warning if changes wait longer than this to be sent."""
@@ -27,17 +28,13 @@ def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> It
     senders = {each.member_id for each in reports}
     missing = [name or f"{member:x}" for member, name in holders.items() if member not in senders]
     if missing:
-        yield Cause(
-            "backup-partial",
-            Severity.WARNING,
+        yield StatusCode.BACKUP_PARTIAL.cause(
             f"{', '.join(missing)} cannot take over sending backups",
             "start every voter and standby with the same --backup-to",
         )
     keys = {(each.destination_id, each.key) for each in reports if each.destination_id}
     if len(keys) > len({destination for destination, _ in keys}):
-        yield Cause(
-            "backup-keys-differ",
-            Severity.WARNING,
+        yield StatusCode.BACKUP_KEYS_DIFFER.cause(
             "members have different backup encryption keys, or some have none",
             "start all members with the same --backup-key-file",
         )
@@ -49,27 +46,21 @@ def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> It
         if not each.sends or each.error:
             continue
         if each.awaits_full_backup and each.lag_seconds > LOSS_SECONDS_MAX:
-            yield Cause(
-                "backup-behind",
-                Severity.WARNING,
+            yield StatusCode.BACKUP_BEHIND.cause(
                 f"changes from the last {each.lag_seconds:.0f} seconds cannot be restored "
                 "until a new full backup is uploaded",
                 "wait for the upload; this is expected after a key change, an upgrade or an outage",
                 each.member_id,
             )
         elif _lags(each):
-            yield Cause(
-                "backup-behind",
-                Severity.WARNING,
+            yield StatusCode.BACKUP_BEHIND.cause(
                 f"changes from the last {each.lag_seconds:.0f} seconds are not backed up yet",
                 "check that the backup destination is reachable, and that the network to it is "
                 "fast enough",
                 each.member_id,
             )
         if each.unverified:
-            yield Cause(
-                "backup-unproved",
-                Severity.WARNING,
+            yield StatusCode.BACKUP_UNPROVED.cause(
                 f"the newest full backup is not verified: {each.unverified}",
                 "fix the cause, then run `kvshim backup now`",
                 each.member_id,
@@ -80,12 +71,15 @@ def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> It
 def cannot_take_over(member: str, member_id: int, reason: str) -> Cause:
     """The key file or the credentials of a member that does not send no longer work."""
     text = f"member {member} could not take over sending backups: {reason}"
-    return Cause("backup-failing", Severity.WARNING, text, _TAKE_OVER_ADVICE, member_id)
+    return StatusCode.BACKUP_FAILING.cause(text, _TAKE_OVER_ADVICE, member_id)
 
 
 def is_backup_outage(cause: Cause) -> bool:
     """Does the cause say that writes are not backed up? `cannot_take_over` only shares a code."""
-    return cause.code in ("backup-behind", "backup-failing") and cause.advice != _TAKE_OVER_ADVICE
+    return (
+        cause.code in (StatusCode.BACKUP_BEHIND, StatusCode.BACKUP_FAILING)
+        and cause.advice != _TAKE_OVER_ADVICE
+    )
 
 
 def not_mounted(member: str, member_id: int, mount_point: str) -> Cause:
@@ -95,7 +89,7 @@ def not_mounted(member: str, member_id: int, mount_point: str) -> Cause:
         f"mounted at {mount_point}"
     )
     advice = f"mount the backup volume on {member}, or give it a --backup-to of its own"
-    return Cause("backup-not-mounted", Severity.WARNING, text, advice, member_id)
+    return StatusCode.BACKUP_NOT_MOUNTED.cause(text, advice, member_id)
 
 
 def _lags(report: BackupReport) -> bool:
@@ -107,32 +101,26 @@ def _failure(report: BackupReport, name: str, reports: Sequence[BackupReport]) -
         return cannot_take_over(name, report.member_id, report.error)
     text = f"member {name} cannot send backups: {report.error}"
     advice = "fix the cause, then check with `kvshim backup now`; new writes are not backed up"
-    return Cause("backup-failing", Severity.WARNING, text, advice, report.member_id)
+    return StatusCode.BACKUP_FAILING.cause(text, advice, report.member_id)
 
 
 def _housekeeping_causes(report: BackupReport, name: str) -> Iterator[Cause]:
     member = report.member_id
     if report.not_deleted:
-        yield Cause(
-            "backup-not-deleted",
-            Severity.WARNING,
+        yield StatusCode.BACKUP_NOT_DELETED.cause(
             f"expired backups are not being deleted: {report.not_deleted}",
             "backups will use more and more space; fix the cause, then run `kvshim backup prune`",
             member,
         )
     if report.key_problem:
-        yield Cause(
-            "backup-key-changed",
-            Severity.WARNING,
+        yield StatusCode.BACKUP_KEY_CHANGED.cause(
             f"on {name}, {report.key_problem}",
             "check --backup-key-file; if you changed the key on purpose, keep the old key until "
             "its backups expire",
             member,
         )
     if others := report.other_clusters:
-        yield Cause(
-            "backup-shared",
-            Severity.WARNING,
+        yield StatusCode.BACKUP_SHARED.cause(
             f"the backup destination also contains backups of {', '.join(others)}, which has the "
             "same cluster ID but different data: either a second site, or this cluster before it "
             "lost its data",

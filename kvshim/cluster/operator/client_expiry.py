@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 from weakref import WeakKeyDictionary
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.periodic import run_periodically
 from kvshim.base.text import printable, utc
 from kvshim.cluster.joining.certificate_expiry import WARN_DAYS
@@ -144,7 +145,7 @@ class ClientExpiry:
             f'client certificate "{certificate.name}" (connecting to {self._member} from '
             f"{certificate.address or 'a Unix socket'}) {expires} on {certificate.date}"
         )
-        return Cause("client-certificate", Severity.WARNING, text, _ADVICE, self._member_id)
+        return StatusCode.CLIENT_CERTIFICATE.cause(text, _ADVICE, self._member_id)
 
 
 def _is_open(use: Use) -> bool:

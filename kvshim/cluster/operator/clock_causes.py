@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.text import utc
 from kvshim.pki.certificates import NEW_CA_ADVICE, Validity
 from kvshim.pki.clock import is_set
@@ -32,13 +33,13 @@ def clock_causes(clocks: Sequence[ClockFacts]) -> Iterator[Cause]:
         if not is_set(clock.seconds):
             text = f"{shows}, so it is not set"
             advice = "set it, for example with NTP; kvshim needs no restart"
-            yield Cause("clock-wrong", Severity.WARNING, text, advice, clock.member_id)
+            yield StatusCode.CLOCK_WRONG.cause(text, advice, clock.member_id)
             continue
         median = plausible[(len(plausible) - 1) // 2]
         if abs(clock.seconds - median.seconds) > SKEW_SECONDS_MAX:
             text = f"{shows}, but that of {median.member} shows {utc(median.seconds)}"
             advice = "synchronize the clocks, for example with NTP; kvshim needs no restart"
-            yield Cause("clock-skew", Severity.WARNING, text, advice, clock.member_id)
+            yield StatusCode.CLOCK_SKEW.cause(text, advice, clock.member_id)
 
 
 def ca_causes(ca: Validity, now: float) -> Iterator[Cause]:
@@ -51,4 +52,4 @@ def ca_causes(ca: Validity, now: float) -> Iterator[Cause]:
         advice = NEW_CA_ADVICE
         if now < ca.not_before:
             advice = f"wait until the CA is valid; or, {advice}"
-        yield Cause("ca-dates", Severity.WARNING, text, advice)
+        yield StatusCode.CA_DATES.cause(text, advice)

@@ -76,7 +76,14 @@ def cure(space: SpaceReport, revision: int) -> str:
             "find the large keys with `kvshim du --by key`, delete those that you do not need, and "
             "run `etcdctl compact` with the newest revision"
         )
-    return f"{_stop(culprit)}; {_delete(culprit)}"
+    return "; ".join(deletion_steps(culprit))
+
+
+def deletion_steps(culprit: Culprit | None) -> list[str]:
+    """The steps of `cure` if Kubernetes objects pile up; otherwise empty."""
+    if culprit is None or culprit.is_history or not culprit.resource:
+        return []
+    return [_stop(culprit), *_delete(culprit)]
 
 
 def compact_advice(revision: int) -> str:
@@ -92,35 +99,37 @@ def _stop(culprit: Culprit) -> str:
     return f"stop or fix {culprit.writer}"
 
 
-def _delete(culprit: Culprit) -> str:
+def _delete(culprit: Culprit) -> list[str]:
     objects = shell(culprit.resource, *_scope(culprit))
     if culprit.resource in _NEVER_IN_BULK:
-        return f"list them with `kubectl get {objects}`, and delete only those that hold no data"
+        return [f"list them with `kubectl get {objects}`, and delete only those that hold no data"]
     if _includes_system_objects(culprit):
-        return (
+        return [
             f"list them with `kubectl get {objects}`, and delete only those that you recognize: "
             "Kubernetes needs some of them"
+        ]
+    steps = []
+    listing = f"list them with `{_manifests(objects, 'uid')} > {_LIST_FILE}`"
+    if culprit.live_bytes > _MUCH_BYTES:
+        memory = format_size(_KUBECTL_MEMORY_FACTOR * culprit.live_bytes)
+        steps.append(
+            f"with less than {memory} of free memory for kubectl, follow "
+            "docs/full-store.md#delete-with-little-memory"
         )
-    listing = _manifests(objects, "uid")
-    advice = (
-        f"list them with `{listing} > {_LIST_FILE}`; if they are not needed, run `kubectl delete "
-        f"-f {_LIST_FILE} --interactive --wait=false --ignore-not-found`, which shows them and "
-        "asks first"
+        listing = f"otherwise {listing}"
+    steps.append(listing)
+    steps.append(
+        f"if they are not needed, run `kubectl delete -f {_LIST_FILE} --interactive --wait=false "
+        "--ignore-not-found`, which shows them and asks first"
     )
     if culprit.finalizers and all(map(_is_third_party, culprit.finalizers)):
         deleted = _manifests(objects, "deletionTimestamp")
-        advice += (
-            f"; if no controller removes their finalizers ({', '.join(culprit.finalizers)}), skip "
+        steps.append(
+            f"if no controller removes their finalizers ({', '.join(culprit.finalizers)}), skip "
             f"that cleanup for the deleted ones with `{deleted} | kubectl patch -f - --type=merge "
             f"-p {shell(_NO_FINALIZERS)}`"
         )
-    if culprit.live_bytes > _MUCH_BYTES:
-        memory = format_size(_KUBECTL_MEMORY_FACTOR * culprit.live_bytes)
-        advice = (
-            f"with less than {memory} of free memory for kubectl, follow "
-            f"docs/full-store.md#delete-with-little-memory; otherwise {advice}"
-        )
-    return f"{advice}; if space runs out or the list expires, repeat these commands after 30 s"
+    return [*steps, "if space runs out or the list expires, repeat these commands after 30 s"]
 
 
 def _includes_system_objects(culprit: Culprit) -> bool:

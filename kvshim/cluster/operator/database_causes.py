@@ -7,29 +7,20 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.status import Cause, Severity
-from kvshim.cluster.operator.diagnosis import DATABASE_UNAVAILABLE, LOG_MOVES
-from kvshim.cluster.operator.member_causes import DATABASE_REFUSES
+from kvshim.admin.status_codes import StatusCode
 
-_HIDDEN: Final = "database-hides"
-
-SYSTEM_HIDDEN: Final = Cause(
-    _HIDDEN,
-    Severity.INFO,
+SYSTEM_HIDDEN: Final = StatusCode.DATABASE_HIDES.cause(
     "the PostgreSQL system identifier is not readable, so a replaced server may go undetected",
     "grant EXECUTE on pg_control_system(), if the service allows it",
 )
 
-TIMELINE_HIDDEN: Final = Cause(
-    _HIDDEN,
-    Severity.INFO,
+TIMELINE_HIDDEN: Final = StatusCode.DATABASE_HIDES.cause(
     "the PostgreSQL timeline is not readable, so kvshim cannot reject a former primary, and only "
     "a front end that had the lost writes can detect data loss in a failover",
     "grant EXECUTE on pg_current_wal_lsn() and pg_walfile_name(), if the service allows it",
 )
 
-START_TIME_HIDDEN: Final = Cause(
-    _HIDDEN,
-    Severity.INFO,
+START_TIME_HIDDEN: Final = StatusCode.DATABASE_HIDES.cause(
     "the PostgreSQL start time is not readable, so two primaries on one timeline, or a pooler "
     "that switches servers, may go undetected",
     "grant EXECUTE on pg_postmaster_start_time(), if the service allows it",
@@ -42,17 +33,14 @@ def missing_rights(rights: Sequence[str]) -> Cause:
         f"the PostgreSQL role lacks {', '.join(rights)}, so the tables may keep growing and a "
         "failed writer may not be replaced"
     )
-    return Cause("database-rights", Severity.WARNING, text, "grant these privileges to the role")
+    return StatusCode.DATABASE_RIGHTS.cause(text, "grant these privileges to the role")
 
 
 def server_refuses(reason: str) -> Cause:
     """A server in the URL refuses new connections, although existing ones work."""
     advice = "fix this before that server is needed for a failover, or remove it from the URL"
-    return Cause(
-        DATABASE_REFUSES,
-        Severity.INFO,
-        f"a PostgreSQL server is refusing new connections: {reason}",
-        advice,
+    return StatusCode.DATABASE_REFUSES.cause(
+        f"a PostgreSQL server is refusing new connections: {reason}", advice, severity=Severity.INFO
     )
 
 
@@ -60,21 +48,21 @@ def locked_out(reason: str) -> Cause:
     """The primary takes no new connection from this front end, although existing ones work."""
     text = f"new connections to PostgreSQL fail, so writes stop when an open one closes: {reason}"
     advice = "correct the password, the TLS files or the server's settings before anything restarts"
-    return Cause(DATABASE_REFUSES, Severity.WARNING, text, advice)
+    return StatusCode.DATABASE_REFUSES.cause(text, advice)
 
 
 def caches_set_aside(paths: Sequence[Path]) -> Cause:
     """Preserved copies of the cache contain writes that the database has lost."""
     text = f"writes that PostgreSQL lost are preserved in {', '.join(map(str, paths))}"
     advice = "use `kvshim import` to recover them, and delete each file when you no longer need it"
-    return Cause("cache-set-aside", Severity.INFO, text, advice)
+    return StatusCode.CACHE_SET_ASIDE.cause(text, advice)
 
 
 def database_unavailable(reason: str) -> Cause:
     """PostgreSQL, which holds the log, cannot be used."""
     text = f"the PostgreSQL datastore is unavailable: {reason}"
     advice = "writes are blocked until this is fixed; watches and serializable reads still work"
-    return Cause(DATABASE_UNAVAILABLE, Severity.CRITICAL, text, advice)
+    return StatusCode.DATABASE_AWAY.cause(text, advice)
 
 
 def log_grows(reason: str) -> Cause:
@@ -86,7 +74,7 @@ def log_grows(reason: str) -> Cause:
         "make sure that the writer has disk space for a second copy of the store, and that "
         "PostgreSQL has free space and a free connection; the writer retries automatically"
     )
-    return Cause("log-grows", Severity.WARNING, text, advice)
+    return StatusCode.LOG_GROWS.cause(text, advice)
 
 
 def log_moves(address: str) -> Cause:
@@ -96,7 +84,7 @@ def log_moves(address: str) -> Cause:
         "this normally takes a few seconds; if it takes longer, check that PostgreSQL is "
         "reachable. If PostgreSQL is permanently lost, run `kvshim recover`"
     )
-    return Cause(LOG_MOVES, Severity.CRITICAL, text, advice)
+    return StatusCode.LOG_MOVES.cause(text, advice)
 
 
 def history_lost(sentence: str) -> Cause:
@@ -106,4 +94,4 @@ def history_lost(sentence: str) -> Cause:
         "this warning clears when you delete the preserved caches, or after an hour if there are "
         "none"
     )
-    return Cause("history-lost", Severity.WARNING, sentence, advice)
+    return StatusCode.HISTORY_LOST.cause(sentence, advice)

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from kvshim.admin.status import Cause, PairMode, Severity
+from kvshim.admin.status_codes import StatusCode, Trait, has_trait, hides
 from kvshim.cluster.operator.alarm_causes import alarm_causes
 from kvshim.cluster.operator.cluster_facts import (
     LAG_ENTRIES_MAX,
@@ -19,51 +20,15 @@ from kvshim.cluster.operator.cluster_facts import (
     Quorum,
     member_argument,
 )
-from kvshim.cluster.operator.disk_causes import LOG_DAMAGED
 from kvshim.cluster.operator.leader_causes import (
     missing_voters,
     was_recovered,
     with_last_resort,
 )
-from kvshim.cluster.operator.link_causes import HELD_UP, LINK_CODES, with_link_advice
-from kvshim.cluster.operator.member_causes import (
-    CRASH_LOOP,
-    NODE_WAITS,
-    OTHER_CLUSTER,
-    REFUSES_LEADER,
-    REPAIRING,
-    STARTED_EMPTY,
-)
+from kvshim.cluster.operator.link_causes import HELD_UP, with_link_advice
 from kvshim.cluster.operator.pair_causes import one_copy, tie_breaker_causes, why_no_leader
 from kvshim.cluster.operator.space_causes import store_causes
 from kvshim.cluster.operator.tls_causes import tls_causes
-
-ONE_WAY: Final = "one-way"
-"""The code of `one_way`: it replaces the cause that the member is unreachable."""
-
-STARTING: Final = "starting"
-"""The code for a member that has just joined; like `ONE_WAY`, it replaces "not-reached"."""
-
-DATABASE_UNAVAILABLE: Final = "database-away"
-LOG_MOVES: Final = "log-moves"
-WRITER_UNREACHABLE: Final = "writer-unreachable"
-WRITER_REFUSES: Final = "writer-refuses"
-
-EXPLAIN_FAILURES: Final = (
-    DATABASE_UNAVAILABLE,
-    LOG_MOVES,
-    WRITER_UNREACHABLE,
-    WRITER_REFUSES,
-    REFUSES_LEADER,
-    STARTED_EMPTY,
-)
-"""The codes of causes that say why requests fail, which replace the guesses of `quorum_causes`."""
-
-REHEARSAL_CODE: Final = "rehearsal"
-"""The code of `rehearsal`: it replaces the advice to make backups."""
-
-_OTHER_HISTORY: Final = (REFUSES_LEADER, OTHER_CLUSTER)
-"""Such a member does not return until the operator has chosen which data to keep."""
 
 _CHECK_MEMBER: Final = "check that it is running and that its peer address is reachable"
 
@@ -86,21 +51,19 @@ class Diagnosis:
 
 def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
     """Diagnose a cluster from `facts`, and from causes that other modules have `reported`."""
-    reported = _without_symptoms_of_forks(tuple(reported))
-    if any(cause.code in LINK_CODES for cause in reported):  # new connections fail on such links
-        reported = tuple(cause for cause in reported if cause.code not in (ONE_WAY, CRASH_LOOP))
-    if any(cause.code == STARTED_EMPTY and explains_failures(cause) for cause in reported):
-        reported = tuple(c for c in reported if c.code not in (REFUSES_LEADER, "backup-shared"))
-    apart = {cause.member_id for cause in reported if cause.code in _OTHER_HISTORY}
+    reported = tuple(reported)
+    reported = _not_hidden(reported, by=reported)
+    apart = {cause.member_id for cause in reported if has_trait(cause, Trait.OTHER_HISTORY)}
     facts = replace(facts, members=[replace(m, is_apart=m.id in apart) for m in facts.members])
     explained = any(map(explains_failures, reported))
     causes = [
-        *(cause for cause in reported if cause.code == "store-damaged"),  # explains the others
+        # Damage comes first, since it explains the others.
+        *(cause for cause in reported if cause.code == StatusCode.STORE_DAMAGED),
         *tls_causes(facts.members),
         *(_with_advice(cause, reported) for cause in quorum_causes(facts) if not explained),
         *(_with_advice(cause, reported) for cause in alarm_causes(facts)),
         *store_causes(facts),
-        *_member_causes(facts, reported),
+        *_not_hidden(_member_causes(facts), by=reported),
         *reported,
     ]
     causes = with_last_resort(causes)
@@ -116,29 +79,25 @@ def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
     )
 
 
-def _without_symptoms_of_forks(reported: tuple[Cause, ...]) -> tuple[Cause, ...]:
-    """A member that refuses its leader is not repaired by it, and sends no backups."""
-    forked = {cause.member_id for cause in reported if cause.code == REFUSES_LEADER}
-    symptoms = {(code, member) for code in (LOG_DAMAGED, REPAIRING) for member in forked}
-    if forked:
-        symptoms.add(("backup-partial", 0))
-    return tuple(cause for cause in reported if (cause.code, cause.member_id) not in symptoms)
+def _not_hidden(causes: Iterable[Cause], *, by: Sequence[Cause]) -> list[Cause]:
+    return [cause for cause in causes if not any(hides(reason, cause) for reason in by)]
 
 
 def _with_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
     """The cause, with the advice of a reported cause that explains it."""
-    for each in reported:
-        if (cause.code, each.code) == ("no-leader", REFUSES_LEADER):
-            return replace(cause, advice=each.sentence)
-        is_symptom = cause.code in ("corrupt", "leader-silent") and each.code == "store-damaged"
-        if is_symptom and each.member_id == cause.member_id:
-            return replace(cause, advice=each.advice)
+    may_be_damage = cause.code in (StatusCode.CORRUPT, StatusCode.LEADER_SILENT)
+    for reason in reported:
+        if cause.code == StatusCode.NO_LEADER and reason.code == StatusCode.REFUSES_LEADER:
+            return replace(cause, advice=reason.sentence)
+        is_same_member = reason.member_id == cause.member_id
+        if may_be_damage and is_same_member and reason.code == StatusCode.STORE_DAMAGED:
+            return replace(cause, advice=reason.advice)
     return with_link_advice(cause, reported)
 
 
 def explains_failures(cause: Cause) -> bool:
     """Does the cause say why this member's requests fail? Those of other members are warnings."""
-    return cause.code in EXPLAIN_FAILURES and cause.severity is Severity.CRITICAL
+    return has_trait(cause, Trait.EXPLAINS_FAILURES) and cause.severity is Severity.CRITICAL
 
 
 def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
@@ -152,16 +111,12 @@ def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
     elif not facts.reads:
         yield _reads_fail(facts)
     elif not facts.writes:
-        yield Cause(
-            "writes-stuck",
-            Severity.CRITICAL,
+        yield StatusCode.WRITES_STUCK.cause(
             "reads succeed, but writes time out before a quorum has synced them to disk",
             "check the voters' disks, and look for `slow fdatasync` in their logs",
         )
     elif quorum.not_asked:
-        yield Cause(
-            "not-asked",
-            Severity.INFO,
+        yield StatusCode.NOT_ASKED.cause(
             f"{quorum.not_asked} of {quorum.voters} voters were not queried, so the cluster may "
             "tolerate more failures than shown",
             "list all of them in --endpoints, or pass --cluster",
@@ -169,11 +124,8 @@ def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
     elif quorum.is_alone:
         yield one_copy(facts, _missing_advice(facts))
     elif quorum.failures_tolerated == 0 and any(map(_is_missing, facts.members)):
-        yield Cause(
-            "last-majority",
-            Severity.WARNING,
-            "the cluster will lose quorum if one more voter fails",
-            _missing_advice(facts),
+        yield StatusCode.LAST_MAJORITY.cause(
+            "the cluster will lose quorum if one more voter fails", _missing_advice(facts)
         )
     if facts.reads:
         yield from tie_breaker_causes(facts)
@@ -191,7 +143,7 @@ def _reads_fail(facts: ClusterFacts) -> Cause:
         f"check whether {leader.display_name} is overloaded, stopped or partitioned from the "
         "network"
     )
-    return Cause("leader-silent", Severity.CRITICAL, text, advice, leader.id)
+    return StatusCode.LEADER_SILENT.cause(text, advice, leader.id)
 
 
 def _writer_causes(facts: ClusterFacts) -> Iterator[Cause]:
@@ -201,11 +153,11 @@ def _writer_causes(facts: ClusterFacts) -> Iterator[Cause]:
     elif not facts.writes:
         text = "reads succeed, but writes time out waiting for PostgreSQL to commit"
         advice = "check the disk of the PostgreSQL server, and its synchronous standbys"
-        yield Cause("writes-stuck", Severity.CRITICAL, text, advice)
+        yield StatusCode.WRITES_STUCK.cause(text, advice)
     elif Quorum.of(facts.members).voters == 1:
         text = "only one front end is running, so none can take over if it fails"
         advice = "start another with the same --datastore-endpoint"
-        yield Cause("one-front-end", Severity.INFO, text, advice)
+        yield StatusCode.ONE_FRONT_END.cause(text, advice)
 
 
 def _voter_count_causes(facts: ClusterFacts, quorum: Quorum) -> Iterator[Cause]:
@@ -217,22 +169,21 @@ def _voter_count_causes(facts: ClusterFacts, quorum: Quorum) -> Iterator[Cause]:
             text += " unless it has a tie-breaker, which --endpoints cannot see"
             advice = "run `kvshim status` on a node, or add a third node"
         if not facts.pair_mode:
-            yield Cause("two-voters", Severity.INFO, text, advice)
+            yield StatusCode.TWO_VOTERS.cause(text, advice)
     elif quorum.voters == 1 and len(facts.members) == 2 and facts.voters_wanted > 1:
         text = "only one of the two nodes is a voter, so writes stop if it fails"
         if facts.pair_mode is PairMode.UNUSED and not facts.has_own_ca:
             learner = next(member for member in facts.members if not member.votes)
             advice = f"run `etcdctl member promote {learner.id:x}`"
-        yield Cause("one-voter", Severity.INFO, text, advice)
+        yield StatusCode.ONE_VOTER.cause(text, advice)
     elif quorum.voters % 2 == 0 and quorum.voters:
         text = f"{quorum.voters} voters tolerate no more failures than {quorum.voters - 1}"
-        yield Cause("even-voters", Severity.INFO, text, "use an odd number of voters")
+        yield StatusCode.EVEN_VOTERS.cause(text, "use an odd number of voters")
 
 
-def _member_causes(facts: ClusterFacts, reported: Iterable[Cause]) -> Iterator[Cause]:
-    """The causes about members, without those that `quorum_causes` or `reported` covers."""
+def _member_causes(facts: ClusterFacts) -> Iterator[Cause]:
+    """The causes about members, without those that `quorum_causes` covers."""
     covers_voters = not facts.reads or Quorum.of(facts.members).failures_tolerated == 0
-    explained = {cause.member_id for cause in reported if cause.code in (ONE_WAY, STARTING)}
     for member in facts.members:
         name = member.display_name
         if member.reached is None:
@@ -240,8 +191,8 @@ def _member_causes(facts: ClusterFacts, reported: Iterable[Cause]) -> Iterator[C
         if not member.reached and not member.name:
             text = f"member {name} was added but has not started yet"
             advice = f"start it, or remove it with `kvshim remove-node {member.id:x}`"
-            yield Cause("not-started", Severity.WARNING, text, advice, member.id)
-        elif member.id in explained or (member.is_apart and not member.recovered_into):
+            yield StatusCode.NOT_STARTED.cause(text, advice, member.id)
+        elif member.is_apart and not member.recovered_into:
             continue
         elif not member.reached and member.recovered_into and facts.reads:
             text = (
@@ -252,15 +203,15 @@ def _member_causes(facts: ClusterFacts, reported: Iterable[Cause]) -> Iterator[C
                 "keep one cluster: stop the nodes of the other, empty their data directories and "
                 "join them again"
             )
-            yield Cause("recovered", Severity.WARNING, text, advice, member.id)
+            yield StatusCode.RECOVERED.cause(text, advice, member.id)
         elif not member.reached and not (member.votes and covers_voters):
             text = f"{name} is unreachable"
             advice = _CHECK_MEMBER + _if_data_lost(facts, [member])
-            yield Cause("not-reached", Severity.WARNING, text, advice, member.id)
+            yield StatusCode.NOT_REACHED.cause(text, advice, member.id)
         elif member.reached and member.votes and (member.lag_entries or 0) > LAG_ENTRIES_MAX:
             text = f"{name} is {member.lag_entries} entries behind the leader"
             advice = "it should catch up automatically; if not, check its disk and network"
-            yield Cause("lagging", Severity.WARNING, text, advice, member.id)
+            yield StatusCode.LAGGING.cause(text, advice, member.id)
 
 
 def one_way(member: str, member_id: int, observer: str, failure: str | None) -> Cause:
@@ -279,14 +230,12 @@ def one_way(member: str, member_id: int, observer: str, failure: str | None) -> 
             "allow them to connect to its peer address; until then it receives no data and cannot "
             "vote"
         )
-    return Cause(ONE_WAY, Severity.WARNING, text, advice, member_id)
+    return StatusCode.ONE_WAY.cause(text, advice, member_id)
 
 
 def rehearsal() -> Cause:
     """The note for a cluster that `kvshim restore --rehearse` made."""
-    return Cause(
-        REHEARSAL_CODE,
-        Severity.INFO,
+    return StatusCode.REHEARSAL.cause(
         "this cluster is a restore rehearsal and does not send backups",
         "when you are done, stop it and delete its data directory",
     )
@@ -294,9 +243,7 @@ def rehearsal() -> Cause:
 
 def runs_twice(member: str, member_id: int, first: str, second: str) -> Cause:
     """A second process was started on a copy of a member's data."""
-    return Cause(
-        "runs-twice",
-        Severity.WARNING,
+    return StatusCode.RUNS_TWICE.cause(
         f"{member} was started a second time, at {second}, from a copy of its data directory; the "
         f"instance at {first} keeps running",
         "make sure that the copy is not started again",
@@ -318,18 +265,14 @@ def requests_stalled(member: str, member_id: int, behind: int, *, sees_leader: b
         reason = "it has lost contact with the leader, although other members have not"
         advice = f"restore connectivity between {name} and the leader"
     text = f"requests to {name} are stalled: {reason}"
-    return Cause(NODE_WAITS, Severity.WARNING, text, advice, member_id)
+    return StatusCode.NODE_WAITS.cause(text, advice, member_id)
 
 
 def no_data(member: str, member_id: int, voters: Iterable[str]) -> Cause:
     """The operator requested a change on a member without data, which cannot propose it."""
     text = f"{member or f'{member_id:x}'} has no data, so it cannot change the cluster"
-    return Cause(
-        "no-data",
-        Severity.INFO,
-        text,
-        f"run this command on a voter: {', '.join(voters)}",
-        member_id,
+    return StatusCode.NO_DATA.cause(
+        text, f"run this command on a voter: {', '.join(voters)}", member_id
     )
 
 
@@ -339,7 +282,7 @@ def certificate(member: str, member_id: int, text: str) -> Cause:
         "`kvshim certs` lists the certificates that kvshim issues and renews automatically; renew "
         "any others manually"
     )
-    return Cause("certificate", Severity.WARNING, f"on {member}, {text}", advice, member_id)
+    return StatusCode.CERTIFICATE.cause(f"on {member}, {text}", advice, member_id)
 
 
 def _is_missing(member: MemberFacts) -> bool:

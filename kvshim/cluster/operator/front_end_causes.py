@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from kvshim.admin.status import Cause, Severity
-from kvshim.cluster.operator.diagnosis import WRITER_REFUSES, WRITER_UNREACHABLE
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,14 +22,14 @@ class PeerFacts:
 def writer_unreachable(caller: str, writer: PeerFacts, failure: str) -> Cause:
     """The front end `caller` has no connection to the writer, so its clients cannot write."""
     text = f"{caller} cannot reach the writer, {_name_and_address(writer)}: {failure}"
-    return Cause(WRITER_UNREACHABLE, Severity.CRITICAL, text, _advice(writer), writer.id)
+    return StatusCode.WRITER_UNREACHABLE.cause(text, _advice(writer), writer.id)
 
 
 def writer_refuses(writer: PeerFacts, reason: str) -> Cause:
     """The writer is reachable, but rejects commands."""
     text = f"the writer, {writer.name}, is rejecting writes: {reason}"
     advice = f"run `kvshim status` on {writer.name}, or check its log"
-    return Cause(WRITER_REFUSES, Severity.CRITICAL, text, advice, writer.id)
+    return StatusCode.WRITER_REFUSES.cause(text, advice, writer.id)
 
 
 def peer_unreachable(caller: str, peer: PeerFacts) -> Cause:
@@ -38,7 +38,7 @@ def peer_unreachable(caller: str, peer: PeerFacts) -> Cause:
         f"{caller} cannot connect to {_name_and_address(peer)}, so writes through {caller} fail"
         f" whenever {peer.name} is the writer"
     )
-    return Cause("peer-unreachable", Severity.WARNING, text, _advice(peer), peer.id)
+    return StatusCode.PEER_UNREACHABLE.cause(text, _advice(peer), peer.id)
 
 
 def _name_and_address(peer: PeerFacts) -> str:

@@ -6,14 +6,14 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.cluster.operator.cluster_facts import (
     MemberFacts,
     Quorum,
 )
 from kvshim.cluster.operator.tls_causes import tls_causes
 
-_LAST_RESORT: Final = "last-resort"
 _COMPARE: Final = "stop this node and run `kvshim recover` to find the newest data"
 IF_MAJORITY_LOST: Final = "if a majority of voters is permanently lost"
 _RECOVER: Final = f"{IF_MAJORITY_LOST}, {_COMPARE}"
@@ -21,16 +21,16 @@ _RECOVER: Final = f"{IF_MAJORITY_LOST}, {_COMPARE}"
 
 def last_resort(advice: str, member_id: int) -> Cause:
     """A member's result of `kvshim.cluster.operator.newest_data`, for `with_last_resort`."""
-    return Cause(_LAST_RESORT, Severity.INFO, "quorum may be permanently lost", advice, member_id)
+    return StatusCode.LAST_RESORT.cause("quorum may be permanently lost", advice, member_id)
 
 
 def with_last_resort(causes: Sequence[Cause]) -> list[Cause]:
     """Put the result of a comparison in the place of the advice to make one."""
-    found = next((each.advice for each in causes if each.code == _LAST_RESORT), _COMPARE)
+    found = next((each.advice for each in causes if each.code == StatusCode.LAST_RESORT), _COMPARE)
     return [
         replace(each, advice=each.advice.replace(_COMPARE, found))
         for each in causes
-        if each.code != _LAST_RESORT
+        if each.code != StatusCode.LAST_RESORT
     ]
 
 
@@ -41,7 +41,7 @@ def no_leader(members: Sequence[MemberFacts]) -> Cause:
             "another front end normally takes over within seconds; if not, check that PostgreSQL "
             "is reachable"
         )
-        return Cause("no-leader", Severity.CRITICAL, "no front end is acting as the writer", advice)
+        return StatusCode.NO_LEADER.cause("no front end is acting as the writer", advice)
     quorum = Quorum.of(members)
     reached = f"{quorum.reached} of {quorum.voters} voters are reachable"
     if quorum.reached + quorum.not_asked < quorum.majority:
@@ -51,13 +51,11 @@ def no_leader(members: Sequence[MemberFacts]) -> Cause:
                 "that cluster replaces this one: empty this node's data directory and join it to "
                 "the new cluster"
             )
-            return Cause(
-                "no-quorum", Severity.CRITICAL, f"{text}; {was_recovered(recovered)}", advice
-            )
+            return StatusCode.NO_QUORUM.cause(f"{text}; {was_recovered(recovered)}", advice)
         if tls := next(tls_causes(member for member in members if member.votes), None):
-            return Cause("no-quorum", Severity.CRITICAL, f"{text}; {tls.text}", tls.advice)
+            return StatusCode.NO_QUORUM.cause(f"{text}; {tls.text}", tls.advice)
         advice = f"start {missing_voters(members)}, or restore network connectivity; {_RECOVER}"
-        return Cause("no-quorum", Severity.CRITICAL, text, advice)
+        return StatusCode.NO_QUORUM.cause(text, advice)
     damaged = [member for member in members if member.votes and member.awaits_refill]
     if quorum.reached + quorum.not_asked - len(damaged) < quorum.majority:
         return _too_few_can_vote(members, damaged)
@@ -65,7 +63,7 @@ def no_leader(members: Sequence[MemberFacts]) -> Cause:
         "an election normally takes a second or two; if it takes longer, check the voters' logs"
     )
     text = "no leader" if quorum.not_asked else f"no leader, although {reached}"
-    return Cause("no-leader", Severity.CRITICAL, text, advice)
+    return StatusCode.NO_LEADER.cause(text, advice)
 
 
 def _too_few_can_vote(members: Sequence[MemberFacts], damaged: Sequence[MemberFacts]) -> Cause:
@@ -78,7 +76,7 @@ def _too_few_can_vote(members: Sequence[MemberFacts], damaged: Sequence[MemberFa
     if quorum.voters - len(damaged) >= quorum.majority:
         unreachable = missing_voters(member for member in members if not member.reached)
         advice = f"start {unreachable}; if that is not possible, {advice}"
-    return Cause("no-quorum", Severity.CRITICAL, text, advice)
+    return StatusCode.NO_QUORUM.cause(text, advice)
 
 
 def was_recovered(member: MemberFacts) -> str:

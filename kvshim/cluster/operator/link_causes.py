@@ -7,23 +7,20 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import LINK_CODES, StatusCode
 from raft.transport.link_probe import LinkFault
 
-_SLOW: Final = "link-slow"
-_STALLED: Final = "link-stalled"
-_LOSES_LARGE: Final = "link-loses-large-packets"
-FAULTY_LINK_CODES: Final = (_LOSES_LARGE, _STALLED)
-LINK_CODES: Final = (*FAULTY_LINK_CODES, _SLOW)
-
-HELD_UP: Final = Cause(
-    "writes-stuck",
-    Severity.CRITICAL,
+HELD_UP: Final = StatusCode.WRITES_STUCK.cause(
     "requests time out, because the network holds up the data between members",
     "check the links between the members",
 )
 
-_GUESS_THAT_IT_IS_DOWN: Final = ("no-quorum", "last-majority", "one-copy")
+_GUESS_THAT_IT_IS_DOWN: Final = (
+    StatusCode.NO_QUORUM,
+    StatusCode.LAST_MAJORITY,
+    StatusCode.ONE_COPY,
+)
 
 
 def link_causes(
@@ -42,23 +39,24 @@ def link_causes(
             case LinkFault.SLOW:
                 text = f"the link between {ends} is slow: a transfer takes several seconds"
                 advice = "wait for the transfer; writes that time out meanwhile may still commit"
-                yield Cause(_SLOW, Severity.INFO, text, advice, follower)
+                yield StatusCode.LINK_SLOW.cause(text, advice, follower)
             case LinkFault.STALLED:
                 text = f"the link between {ends} passes heartbeats, but no new connections"
                 advice = "check the firewalls between the two machines, and their limits on files"
-                yield Cause(_STALLED, Severity.WARNING, text, advice, follower)
+                yield StatusCode.LINK_STALLED.cause(text, advice, follower)
             case LinkFault.LOSES_LARGE_PACKETS:
                 text = f"the link between {ends} passes small packets, but loses large ones"
                 name = names[b if counts[b] > counts[a] else a]
                 advice = (
                     f"lower the MTU of the network interface or VPN of {name}, for example to 1280"
                 )
-                yield Cause(_LOSES_LARGE, Severity.WARNING, text, advice, follower)
+                yield StatusCode.LINK_LOSES_LARGE_PACKETS.cause(text, advice, follower)
 
 
 def with_link_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
     """A cause about the quorum, with the advice for the faulty link that explains it."""
     for link in (each for code in LINK_CODES for each in reported if each.code == code):
-        if cause == HELD_UP or (link.code == _LOSES_LARGE and cause.code in _GUESS_THAT_IT_IS_DOWN):
+        seems_down = link.code == StatusCode.LINK_LOSES_LARGE_PACKETS
+        if cause == HELD_UP or (seems_down and cause.code in _GUESS_THAT_IT_IS_DOWN):
             return replace(cause, advice=link.advice)
     return cause

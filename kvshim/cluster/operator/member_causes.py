@@ -7,28 +7,9 @@ from dataclasses import replace
 from typing import Final
 
 from kvshim.admin.status import Cause, Severity
-from kvshim.cluster.operator.disk_causes import DISK_HANGS, LOG_DAMAGED
-from kvshim.cluster.operator.link_causes import FAULTY_LINK_CODES
+from kvshim.admin.status_codes import StatusCode, Trait, codes_with
 
-CRASH_LOOP: Final = "crash-loop"
-DATABASE_REFUSES: Final = "database-refuses"
-FILES_LOST: Final = "files-lost"
-NODE_WAITS: Final = "node-waits"
-NOT_STORING: Final = "not-storing"
-OTHER_CLUSTER: Final = "other-cluster"
-REFUSES_LEADER: Final = "refuses-leader"
-REPAIRING: Final = "repairing"
-STARTED_EMPTY: Final = "started-empty"
-
-_IMPAIRING: Final = (
-    *(REFUSES_LEADER, REPAIRING, FILES_LOST, DISK_HANGS, LOG_DAMAGED),
-    *(DATABASE_REFUSES, *FAULTY_LINK_CODES, CRASH_LOOP, NODE_WAITS, NOT_STORING),
-)
-"""A voter with one of these causes does not count. Reasons come before their symptoms."""
-
-NOT_PROVED: Final = Cause(
-    "not-proved",
-    Severity.WARNING,
+NOT_PROVED: Final = StatusCode.NOT_PROVED.cause(
     "it is unknown how many voters may fail, because the leader did not answer this member",
     "run `kvshim status` on the leader",
 )
@@ -37,7 +18,8 @@ NOT_PROVED: Final = Cause(
 def impairments(causes: Iterable[Cause]) -> dict[int, Cause]:
     """By member, why it could not stand in for a failed voter, even if it is reachable."""
     warned = [cause for cause in causes if cause.severity is not Severity.INFO]
-    return {c.member_id: c for code in reversed(_IMPAIRING) for c in warned if c.code == code}
+    symptoms_first = reversed(codes_with(Trait.IMPAIRS))  # so that a reason replaces them
+    return {c.member_id: c for code in symptoms_first for c in warned if c.code == code}
 
 
 def crash_loop(member: str, member_id: int) -> Cause:
@@ -45,13 +27,13 @@ def crash_loop(member: str, member_id: int) -> Cause:
     name = member or f"{member_id:x}"
     text = f"{name} keeps restarting or losing its connection"
     advice = f"check the log, the memory, the power supply and the network of {name}"
-    return Cause(CRASH_LOOP, Severity.WARNING, text, advice, member_id)
+    return StatusCode.CRASH_LOOP.cause(text, advice, member_id)
 
 
 def address_gone(member: str, member_id: int, url: str, advice: str) -> Cause:
     """A member runs without its peer address."""
     text = f"{member} cannot listen at its peer address {url}, so other nodes cannot reach it"
-    return Cause("address-gone", Severity.WARNING, text, advice, member_id)
+    return StatusCode.ADDRESS_GONE.cause(text, advice, member_id)
 
 
 def not_storing(member: str, member_id: int) -> Cause:
@@ -59,7 +41,7 @@ def not_storing(member: str, member_id: int) -> Cause:
     name = member or f"{member_id:x}"
     text = f"{name} is reachable, but did not store a test write in time"
     advice = f"if it does not catch up, check the log, the disk and the network of {name}"
-    return Cause(NOT_STORING, Severity.WARNING, text, advice, member_id)
+    return StatusCode.NOT_STORING.cause(text, advice, member_id)
 
 
 def refuses_leader(member: str, member_id: int, reason: str, choice: str = "") -> Cause:
@@ -72,7 +54,7 @@ def refuses_leader(member: str, member_id: int, reason: str, choice: str = "") -
         f"keep all data directories; stop {member} and run `kvshim recover` on {member} to compare "
         "the two histories, then choose one"
     )
-    return Cause(REFUSES_LEADER, Severity.CRITICAL, text, advice, member_id)
+    return StatusCode.REFUSES_LEADER.cause(text, advice, member_id)
 
 
 def refused_leader(member: str, member_id: int, choice: str) -> Cause:
@@ -95,7 +77,7 @@ def other_cluster(member: str, member_id: int, replacement: str) -> Cause:
     )
     if replacement:
         advice += f"; if its data is lost, {replacement}"
-    return Cause(OTHER_CLUSTER, Severity.WARNING, text, advice, member_id)
+    return StatusCode.OTHER_CLUSTER.cause(text, advice, member_id)
 
 
 def started_empty(member: str, member_id: int, replacement: str) -> Cause:
@@ -108,7 +90,7 @@ def started_empty(member: str, member_id: int, replacement: str) -> Cause:
         f"stop {member}, mount its disk and start it again; if its data is lost, {replacement}; to "
         "keep the new cluster instead, stop the members of the old one"
     )
-    return Cause(STARTED_EMPTY, Severity.WARNING, text, advice, member_id)
+    return StatusCode.STARTED_EMPTY.cause(text, advice, member_id)
 
 
 def stopped_empty(started: Cause, recovery: str) -> Cause:
@@ -126,7 +108,7 @@ def not_reported(member: str, member_id: int, severity: Severity) -> Cause:
     name = member or f"{member_id:x}"
     text = f"{name} did not answer this member, so its problems are unknown"
     advice = f"run `kvshim status` on {name}, and check its log"
-    return Cause("not-reported", severity, text, advice, member_id)
+    return StatusCode.NOT_REPORTED.cause(text, advice, member_id, severity=severity)
 
 
 def as_warnings(causes: Iterable[Cause]) -> list[Cause]:

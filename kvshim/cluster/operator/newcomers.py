@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence, Set
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
-from kvshim.cluster.operator.diagnosis import STARTING
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.pb.kvshim.member_pb2 import Member
 
 START_SECONDS_MAX: Final = 20.0
@@ -38,6 +38,6 @@ class Newcomers:
         }
         names = {member: self._members[member].name or f"{member:x}" for member in self._admitted}
         return [
-            Cause(STARTING, Severity.INFO, f"{name} has just joined and is starting", "", member)
+            StatusCode.STARTING.cause(f"{name} has just joined and is starting", "", member)
             for member, name in names.items()
         ]

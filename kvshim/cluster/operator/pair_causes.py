@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from kvshim.admin.status import Cause, PairMode, Severity
+from kvshim.admin.status import Cause, PairMode
+from kvshim.admin.status_codes import StatusCode
 from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
 from kvshim.cluster.operator.leader_causes import IF_MAJORITY_LOST, no_leader
@@ -29,7 +30,7 @@ def one_copy(facts: ClusterFacts, bring_back: str) -> Cause:
     else:
         text = f"{partner} is unreachable, so {name} continues alone: new writes have one copy"
         advice = f"keep {name} running, and {bring_back}"
-    return Cause("one-copy", Severity.WARNING, text, advice, other.id)
+    return StatusCode.ONE_COPY.cause(text, advice, other.id)
 
 
 def tie_breaker_causes(facts: ClusterFacts) -> Iterator[Cause]:
@@ -54,7 +55,7 @@ def tie_breaker_causes(facts: ClusterFacts) -> Iterator[Cause]:
         advice = "keep both voters running; if this lasts, check their logs and the destination"
     if reason and mode in (PairMode.NOT_READY, PairMode.ALONE):
         text = f"the tie-breaker is not ready: {reason}"
-        yield Cause("tie-breaker", Severity.WARNING, text, advice)
+        yield StatusCode.TIE_BREAKER.cause(text, advice)
 
 
 def why_no_leader(members: Sequence[MemberFacts], pair: PairState) -> Cause:
@@ -65,7 +66,7 @@ def why_no_leader(members: Sequence[MemberFacts], pair: PairState) -> Cause:
     if is_recovered and any(each.check.state is not BallotState.LOST for each in reports):
         keep = "copy this node's data directory, which may hold writes that the new cluster lacks"
         return replace(cause, advice=f"first {keep}; {cause.advice}")
-    if cause.code != "no-quorum" or len(voters) != 2 or not reports or is_recovered:
+    if cause.code != StatusCode.NO_QUORUM or len(voters) != 2 or not reports or is_recovered:
         return cause
     own = min(reports, key=lambda each: voters[each.member_id].awaits_refill)
     other = next(voter for voter in voters.values() if voter.id != own.member_id)

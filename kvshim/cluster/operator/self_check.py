@@ -14,10 +14,10 @@ from enum import Enum, auto
 from pathlib import Path
 from urllib.parse import unquote
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import StartupError
 from kvshim.cluster.membership.context import MemberContext, own_name
-from kvshim.cluster.operator.member_causes import FILES_LOST, REPAIRING
 from kvshim.config import Config
 from kvshim.config.backup_url import CLOUD_FILES
 from kvshim.pki.certificates import PkiError
@@ -68,15 +68,15 @@ class SelfCheck:
                 "gone, save the data with `etcdctl snapshot save FILE`, and restart "
                 f"{name}, which repairs itself or says what to do"
             )
-            yield Cause(FILES_LOST, Severity.WARNING, text, advice, self._id)
+            yield StatusCode.FILES_LOST.cause(text, advice, self._id)
         elif lacking := _shortage():
             advice = "raise its limits on open files and tasks, or stop what is using them up"
-            yield Cause("shortage", Severity.WARNING, f"{name} {lacking}", advice, self._id)
+            yield StatusCode.SHORTAGE.cause(f"{name} {lacking}", advice, self._id)
         else:
             for problem in self._unusable_files():
                 advice = f"put the file back, or correct its permissions, before {name} restarts"
                 text = f"on {name}, {problem}"
-                yield Cause("file-unusable", Severity.WARNING, text, advice, self._id)
+                yield StatusCode.FILE_UNUSABLE.cause(text, advice, self._id)
 
     def _repairs(self, name: str) -> Iterator[Cause]:
         data_dir = self._context.data_dir
@@ -85,11 +85,11 @@ class SelfCheck:
             if not each.action:
                 text = f"{name} is repairing its {each.part.value}: {each.finding}"
                 advice = "keep the other members running until the repair has ended"
-                yield Cause(REPAIRING, Severity.WARNING, text, advice, self._id)
+                yield StatusCode.REPAIRING.cause(text, advice, self._id)
         for part in Part if records else ():
             if advice := repair_obstacle(data_dir, part, enabled=True):
                 text = f"{name} has repeatedly found damage in its {part.value}"
-                yield Cause("repairs-stopped", Severity.WARNING, text, advice, self._id)
+                yield StatusCode.REPAIRS_STOPPED.cause(text, advice, self._id)
 
     def _note_log_files(self) -> None:
         """The log of a new member gets its file of entries later, with the cluster's version."""

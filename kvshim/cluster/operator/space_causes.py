@@ -8,18 +8,12 @@ from typing import Final
 
 from kvshim.admin.space import SpaceReport
 from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status_codes import StatusCode
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, StoreFacts, is_near_quota
-from kvshim.cluster.operator.culprit_advice import compact_advice, cure, describe
+from kvshim.cluster.operator.culprit_advice import compact_advice, cure, deletion_steps, describe
 from kvshim.cluster.upkeep.disk_space import is_nearly_full
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
-
-QUOTA_FORECAST: Final = "quota-forecast"
-QUOTA_NEAR: Final = "quota-near"
-QUOTA_REFUSING: Final = "quota-refusing"
-NOSPACE: Final = "nospace"
-FILLING: Final = (QUOTA_FORECAST, QUOTA_NEAR, QUOTA_REFUSING, NOSPACE)
-"""Each of these causes hides those before it."""
 
 _STILL_SERVED: Final = "only reads, deletes and compactions are allowed"
 _FREE_DISK: Final = "free up space on that disk"
@@ -36,14 +30,14 @@ def store_causes(facts: ClusterFacts) -> Iterator[Cause]:
                 f"the disk of {store.member} is nearly full, and only Leases, deletes and "
                 "some small updates are allowed"
             )
-            yield Cause(NOSPACE, Severity.CRITICAL, text, _FREE_DISK, store.member_id)
+            yield StatusCode.NOSPACE.cause(text, _FREE_DISK, store.member_id)
         elif store.disk is not None and is_nearly_full(store.disk):
             left = store.disk.free >> 20
             text = (
                 f"the disk of {store.member} has only {left} MiB left, and the member will exit if "
                 "it fills up"
             )
-            yield Cause("disk-near", Severity.WARNING, text, _FREE_DISK, store.member_id)
+            yield StatusCode.DISK_NEAR.cause(text, _FREE_DISK, store.member_id)
 
 
 def space_of(facts: ClusterFacts, member_id: int) -> SpaceReport:
@@ -77,14 +71,14 @@ def full_quota(member: str, member_id: int, revision: int, space: SpaceReport) -
             f"{_advice(space, revision)}. The alarm clears automatically once 10% of the quota is "
             "free"
         )
-    return Cause(NOSPACE, Severity.CRITICAL, _named(text, space), advice, member_id)
+    return StatusCode.NOSPACE.cause(_named(text, space), advice, member_id)
 
 
 def full_disk(member: str, member_id: int, disk: DiskUsage) -> Cause:
     """A member has raised NOSPACE for its disk."""
     text = f"NOSPACE: the disk of {member} has {disk.free >> 20} MiB left, and {_STILL_SERVED}"
     advice = "free up space on that disk; the alarm then clears automatically"
-    return Cause(NOSPACE, Severity.CRITICAL, text, advice, member_id)
+    return StatusCode.NOSPACE.cause(text, advice, member_id)
 
 
 def _quota_causes(facts: ClusterFacts) -> Sequence[Cause]:
@@ -116,7 +110,7 @@ def _refusing(store: StoreFacts, revision: int) -> Cause:
         f"{refused} are refused, because the store of {store.member} has used its "
         f"{store.quota >> 20} MiB quota and {used}% of the reserve"
     )
-    return Cause(QUOTA_REFUSING, severity, _named(text, space), _advice(space, revision))
+    return _with_cure(StatusCode.QUOTA_REFUSING.cause(text, severity=severity), space, revision)
 
 
 def _near(stores: Sequence[StoreFacts], revision: int) -> Iterator[Cause]:
@@ -127,11 +121,11 @@ def _near(stores: Sequence[StoreFacts], revision: int) -> Iterator[Cause]:
             f"the store of {store.member} uses {store.in_use * 100 // store.quota}% of its "
             f"{store.quota >> 20} MiB quota, and {refused} are rejected from 100%"
         )
+        cause = StatusCode.QUOTA_NEAR.cause(text, member_id=store.member_id)
         if store is stores[0]:
-            text, advice = _named(text, store.space), _advice(store.space, revision)
+            yield _with_cure(cause, store.space, revision)
         else:
-            advice = f"follow the advice about the store of {stores[0].member}"
-        yield Cause(QUOTA_NEAR, Severity.WARNING, text, advice, store.member_id)
+            yield replace(cause, advice=f"follow the advice about the store of {stores[0].member}")
 
 
 def _forecast(store: StoreFacts, seconds: int, revision: int) -> Cause:
@@ -139,8 +133,15 @@ def _forecast(store: StoreFacts, seconds: int, revision: int) -> Cause:
         f"the store of {store.member} is growing steadily, and will reach its "
         f"{store.quota >> 20} MiB quota in about {max(1, round(seconds / 3600))} h"
     )
-    advice = _advice(store.space, revision)
-    return Cause(QUOTA_FORECAST, Severity.INFO, _named(text, store.space), advice)
+    return _with_cure(StatusCode.QUOTA_FORECAST.cause(text), store.space, revision)
+
+
+def _with_cure(cause: Cause, space: SpaceReport, revision: int) -> Cause:
+    """The cause with what fills the store, and how to remove it."""
+    cause = replace(cause, text=_named(cause.text, space), advice=_advice(space, revision))
+    if steps := deletion_steps(space.culprit):
+        return replace(cause, steps=(*steps, "to keep more data, raise --quota-backend-bytes"))
+    return cause
 
 
 def _named(text: str, space: SpaceReport) -> str:

@@ -28,6 +28,7 @@ from kvshim.admin.status import (
     PeerReport,
     Severity,
 )
+from kvshim.admin.status_codes import LINK_CODES, StatusCode
 from kvshim.base.errors import KvshimError, RequestError
 from kvshim.base.text import utc
 from kvshim.base.version import FORMAT_VERSION
@@ -43,7 +44,6 @@ from kvshim.cluster.operator.diagnosis import (
     requests_stalled,
 )
 from kvshim.cluster.operator.disk_causes import disk_causes
-from kvshim.cluster.operator.link_causes import LINK_CODES
 from kvshim.cluster.operator.member_causes import (
     NOT_PROVED,
     as_warnings,
@@ -344,7 +344,7 @@ class ClusterStatus:
                     f"{self._name} cannot check itself: {error}",
                     self._context.registry.own_id,
                 )
-                found.append(Cause("check-failed", Severity.WARNING, text, "check its log", own_id))
+                found.append(StatusCode.CHECK_FAILED.cause(text, "check its log", own_id))
         return found
 
     def _certificates(self) -> tuple[list[Expiry], list[str]]:

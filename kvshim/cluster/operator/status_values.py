@@ -25,6 +25,7 @@ from kvshim.admin.status import (
     RemoteStatus,
     View,
 )
+from kvshim.admin.status_codes import FAULTY_LINK_CODES, LINK_CODES
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts, Quorum, StoreFacts
 from kvshim.cluster.operator.diagnosis import (
     diagnose,
@@ -32,7 +33,6 @@ from kvshim.cluster.operator.diagnosis import (
     quorum_causes,
 )
 from kvshim.cluster.operator.disk_causes import with_disk_state
-from kvshim.cluster.operator.link_causes import FAULTY_LINK_CODES, LINK_CODES
 from kvshim.cluster.operator.member_causes import impairments
 from kvshim.cluster.operator.pair_causes import why_no_leader
 from kvshim.cluster.tie_breaker.reports import PairState

@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.text import shell
 from kvshim.cluster.operator.cluster_facts import MemberFacts
 
@@ -29,4 +30,4 @@ def tls_causes(members: Iterable[MemberFacts]) -> Iterator[Cause]:
                 "command on that member"
             )
         text = f"TLS with {member.display_name} fails: {reason}"
-        yield Cause("peer-tls", Severity.WARNING, text, advice, member.id)
+        yield StatusCode.PEER_TLS.cause(text, advice, member.id)

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from kvshim.admin.status_codes import StatusCode
 from kvshim.cli.cluster.status import ask_node
-from kvshim.cluster.operator.member_causes import REFUSES_LEADER
 from tests.support.advice import commands_in
 from tests.system.cluster.backup_checks import SECONDS_MAX
 from tests.system.cluster.clients import client
@@ -57,7 +57,11 @@ def forked_nodes(tmp_path: Path, flags: Sequence[str]) -> Iterator[tuple[Node, N
 
 def wait_for_choices(node: Node) -> list[str]:
     def choices() -> list[str]:
-        causes = [each for each in ask_node(node.data).health.causes if each.code == REFUSES_LEADER]
+        causes = [
+            each
+            for each in ask_node(node.data).health.causes
+            if each.code == StatusCode.REFUSES_LEADER
+        ]
         found[:] = [command for each in causes for command in commands_in(each.advice)]
         return found
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster.status import ask_node
-from kvshim.cluster.operator.member_causes import OTHER_CLUSTER, STARTED_EMPTY
 from tests.serving.transport.certs import Authority
 from tests.support.advice import commands_in, paste
 from tests.support.waiting import wait_until
@@ -67,8 +67,8 @@ def test_both_sides_warn_in_a_cluster_formed_by_join(joined: list[Node]) -> None
     shutil.rmtree(one.data)
     one.start()
 
-    (replace,) = commands_in(wait_for_cause(one.data, STARTED_EMPTY).advice)
-    assert commands_in(wait_for_cause(two.data, OTHER_CLUSTER).advice) == [replace]
+    (replace,) = commands_in(wait_for_cause(one.data, StatusCode.STARTED_EMPTY).advice)
+    assert commands_in(wait_for_cause(two.data, StatusCode.OTHER_CLUSTER).advice) == [replace]
 
     one.stop_cleanly(SECONDS_MAX)
     shutil.rmtree(one.data)
@@ -106,8 +106,8 @@ def emptied(form: FormCluster, tmp_path: Path) -> Cluster:
 
 def test_empty_node_stops_for_verified_members_and_is_replaced(emptied: Cluster) -> None:
     first, second, third = emptied.members
-    own = wait_for_cause(first.data_dir, STARTED_EMPTY, Severity.CRITICAL)
-    (replace,) = commands_in(wait_for_cause(second.data_dir, OTHER_CLUSTER).advice)
+    own = wait_for_cause(first.data_dir, StatusCode.STARTED_EMPTY, Severity.CRITICAL)
+    (replace,) = commands_in(wait_for_cause(second.data_dir, StatusCode.OTHER_CLUSTER).advice)
     assert commands_in(own.advice)[0] == replace
     assert not ask_node(first.data_dir).health.can_read
 
@@ -127,7 +127,7 @@ def test_empty_node_stops_for_verified_members_and_is_replaced(emptied: Cluster)
 @NIGHTLY
 def test_first_node_returns_once_its_disk_is_mounted(emptied: Cluster, tmp_path: Path) -> None:
     first, second, _ = emptied.members
-    wait_for_cause(second.data_dir, OTHER_CLUSTER)
+    wait_for_cause(second.data_dir, StatusCode.OTHER_CLUSTER)
     first.stop()
     shutil.rmtree(first.data_dir)
     (tmp_path / "disk").rename(first.data_dir)
@@ -140,11 +140,13 @@ def test_first_node_returns_once_its_disk_is_mounted(emptied: Cluster, tmp_path:
 @NIGHTLY
 def test_empty_node_stays_stopped_until_the_operator_keeps_it(emptied: Cluster) -> None:
     first = emptied.members[0]
-    wait_for_cause(first.data_dir, STARTED_EMPTY, Severity.CRITICAL)
+    wait_for_cause(first.data_dir, StatusCode.STARTED_EMPTY, Severity.CRITICAL)
     for member in emptied.members:
         member.stop()
     first.start(emptied.initial_cluster([first]))
-    _, keep = commands_in(wait_for_cause(first.data_dir, STARTED_EMPTY, Severity.CRITICAL).advice)
+    _, keep = commands_in(
+        wait_for_cause(first.data_dir, StatusCode.STARTED_EMPTY, Severity.CRITICAL).advice
+    )
     first.stop()
     paste(keep)
     first.start(emptied.initial_cluster([first]))

@@ -13,8 +13,8 @@ import apsw
 import grpc
 import pytest
 
+from kvshim.admin.status_codes import StatusCode
 from kvshim.cli.cluster.status import ask_node
-from kvshim.cluster.operator.member_causes import REFUSES_LEADER
 from kvshim.store.backend.member_file import change_member, read_member
 from raft.history import Fork
 from raft.storage.format import save_fork
@@ -53,7 +53,7 @@ def test_advice_for_a_fork_keeps_the_history_of_the_voter(forked: tuple[Node, No
     choices = wait_for_choices(voter)
     health = ask_node(standby.data).health
     assert (health.can_read, health.can_write) == (False, False)
-    assert [cause.code for cause in health.causes] == [REFUSES_LEADER]
+    assert [cause.code for cause in health.causes] == [StatusCode.REFUSES_LEADER]
 
     standby.stop_cleanly(SECONDS_MAX)
     voter.stop_cleanly(SECONDS_MAX)
@@ -93,7 +93,10 @@ def test_fork_outlasts_a_restart_and_holds_up_no_backup(forked: tuple[Node, Node
 
     standby.start()
     wait_on_nodes(
-        lambda: REFUSES_LEADER in {each.code for each in ask_node(standby.data).health.causes},
+        lambda: (
+            StatusCode.REFUSES_LEADER
+            in {each.code for each in ask_node(standby.data).health.causes}
+        ),
         standby.tail,
     )
     voter.start()

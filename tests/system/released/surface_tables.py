@@ -181,6 +181,9 @@ def calls_in_sources(marker: str) -> Iterator[tuple[str, ast.Call]]:
 
 def cause_codes() -> Facts:
     """The values of `causes[].code` in the JSON of `kvshim status`."""
+    if (Path(kvshim.__file__).parent / "admin" / "status_codes.py").exists():  # since 0.5.0
+        for code in module("kvshim.admin.status_codes").StatusCode:
+            yield f"json status .causes[].code may be {json.dumps(code)}"
     for name, call in calls_in_sources("Cause("):
         match call:
             case ast.Call(ast.Name("Cause"), [ast.Constant(code), *_]):

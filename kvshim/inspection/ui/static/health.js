@@ -47,12 +47,16 @@ function running({ status, details }) {
     h("div.tiles", null, verdict(level, title, works), voters(status), size(status), backups(status)),
     status.causes.map((cause) =>
       notice(cause.severity, h("strong", null, sentence(cause.text, names)), " ",
-        cause.advice && sentence(cause.advice))),
+        h("span.muted", null, `[${cause.code}]`), " ", advice(cause))),
     h("details", { id: "members", open },
       h("summary", { "data-id": "members" }, "Members and details"),
       members(status), h("ul.details", null, details.map((line) => h("li", null, line)))),
   ];
 }
+
+const advice = (cause) =>
+  cause.steps ? h("ol", null, cause.steps.map((step) => h("li", null, sentence(step))))
+    : cause.advice && sentence(cause.advice);
 
 const verdict = (level, title, text) =>
   h(`div.tile.verdict.${level}`, null, h("span.lamp"),
