@@ -403,7 +403,7 @@ pair-faults: $(CONFORMANCE_SETUP) $(TESTED) ## inject faults into real pairs, on
 
 bad-weeks: $(SETUP) $(if $(KVSHIM_PROGRAM),,$(TESTED)) ## search for overlapping faults that break a real cluster (needs root): make bad-weeks MINUTES=60 SEED=7
 	$(if $(KVSHIM_PROGRAM),,$(AS_TESTED)) $(BIN)/python -m tests.system.weeks --minutes $(MINUTES) --seed $(SEED) --jobs $(JOBS) \
-		--week='$(WEEK)' --steps='$(STEPS)' --shapes='$(SHAPES)' --flags='$(FLAGS)' $(if $(SHRINK),--shrink $(SHRINK)) $(if $(INTO),--into '$(INTO)')
+		--week='$(WEEK)' --steps='$(STEPS)' --shapes='$(SHAPES)' --flags="$$FLAGS" $(if $(SHRINK),--shrink $(SHRINK)) $(if $(INTO),--into '$(INTO)')
 
 operators: ## bad weeks with only an operator's changes and mistakes: make operators SECONDS=3600
 	$(MAKE) --no-print-directory bad-weeks SEED=$(SEED) MINUTES=$$((($(SECONDS) + 59) / 60)) \

@@ -8,6 +8,7 @@ import pytest
 from tests.support.datastore import REPOSITORY
 from tests.support.waiting import repeating
 from tests.system.weeks import results
+from tests.system.weeks.__main__ import main
 from tests.system.weeks.ledger import Ledger, Version
 from tests.system.weeks.model import Condition, Effect, Harm, Model
 from tests.system.weeks.patience import Patience
@@ -129,3 +130,22 @@ def test_manual_lists_every_limit_and_step():
     page = (REPOSITORY / "docs/bad-weeks.md").read_text()
     assert [name for name in STEPS if f"`{name}`" not in page] == []
     assert set(KNOWN_FAULTS) <= set(STEPS)
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        "--jobs=0",
+        "--minutes=-1",
+        "--minutes=0",
+        "--flags=--nonsense",
+        '--flags=--name="a',
+        "--steps=nonsense",
+        f"--into={REPOSITORY / 'Makefile'}",
+    ],
+    ids=lambda mistake: mistake.partition("/")[0],
+)
+def test_search_refuses_a_mistake_before_its_first_week(mistake, tmp_path):
+    with pytest.raises(SystemExit, match="2"):
+        main(["--minutes=0.001", f"--into={tmp_path}", mistake])
+    assert not list(tmp_path.iterdir())
