@@ -40,4 +40,4 @@ def test_tutorial_works_to_the_letter(tmp_path):
     assert done.returncode == 0
     assert len(re.findall(r"(?m)^  tea: .3\.50.$", done.stdout)) == 2  # repaired, and undone
     assert 'monday: "9-17"' in done.stdout
-    assert not (tmp_path / "kvshim-tutorial").exists()
+    assert list(tmp_path.iterdir()) == []  # which is also the home folder
