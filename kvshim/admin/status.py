@@ -56,6 +56,8 @@ class Cause:
     member_id: Annotated[int, HEX] = 0
     steps: Annotated[Sequence[str] | None, OMIT_NONE] = None
     """The same advice as a list, if it is too long to read as one line."""
+    stops_backups: Annotated[bool | None, OMIT_NONE] = None
+    """For `backup-failing`: False if the member only could not take over from the sender."""
 
     @property
     def text_with_code(self) -> str:
@@ -126,6 +128,15 @@ class MemberSummary:
     client_urls: Sequence[str]
 
 
+@dataclass(frozen=True, slots=True)
+class TlsVerdict:
+    """Whether a connection has failed on TLS or a certificate."""
+
+    failed: bool
+    replaced_member_id: Annotated[int, HEX] = 0
+    """The member whose certificate was refused because it has had a later one."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberStatus(MemberSummary):
     """A member, as another member sees it."""
@@ -133,6 +144,8 @@ class MemberStatus(MemberSummary):
     failure_domain: str
     failure: str = ""
     """Why it is not reachable."""
+    tls: Annotated[TlsVerdict | None, OMIT_NONE] = None
+    """None without a failure, or if an older member gave only its text."""
     recovered_into: Annotated[int, HEX] = 0
     """The id of the cluster that `kvshim recover` made from its data."""
     program_version: int | None

@@ -462,15 +462,20 @@ class StartupError(KvshimError):
     """The node cannot start. The text says what is wrong and what to do. Nothing was changed."""
 
 
-BEFORE_ADVICE = ". If that cannot be fixed, "
-"""Separates the finding of a `DataLost` from its advice."""
-
-
 class DataLost(StartupError):
     """Part of a member's data is missing or damaged.
 
     The text has the finding, and how to undo it. `startup.data_survey` adds what else can be done.
     """
+
+
+class AdvisedDataLost(DataLost):
+    """A `DataLost`, with what to do if it cannot be undone."""
+
+    def __init__(self, finding: str, advice: str) -> None:
+        super().__init__(f"{finding}. If that cannot be fixed, {advice}")
+        self.finding = finding
+        self.advice = advice
 
 
 class UnusableStore(StartupError):
@@ -508,7 +513,7 @@ class CorruptStore(StorageError):
 class DamagedRow(CorruptStore):
     """One version of a key differs from what was written.
 
-    The message names no key, because findings are sent in notifications.
+    The message names no key, because notifications quote it even after a successful repair.
     """
 
     def __init__(self, key: bytes, revision: int) -> None:

@@ -18,7 +18,7 @@ from typing import Final
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import (
-    BEFORE_ADVICE,
+    AdvisedDataLost,
     KvshimError,
     MemberRemoved,
     MemberRetired,
@@ -55,6 +55,15 @@ def _is_container() -> bool:
     return os.getpid() == 1
 
 
+def _key_of_exit(reason: str) -> str:
+    """The ledger's key for an error, so that a message is not repeated but another one is sent.
+
+    It omits numbers and paths, which may differ at each start.
+    """
+    words = [word for word in reason.split() if word.strip(":,;").isalpha()]
+    return OWN + " ".join(words[:_KEY_WORDS])
+
+
 @dataclass(frozen=True, slots=True)
 class LoneSender:
     """Sends for one node."""
@@ -69,21 +78,20 @@ class LoneSender:
             return ()
         if not isinstance(error, MemberRetired | StorageError) and self._restarts_during_boot():
             return ()
-        reason, _, steps = str(error).partition(BEFORE_ADVICE)
         if isinstance(error, StorageError):
             text, action = f"{self.name} has stopped", "it exited to protect the data"
         else:
             text, action = f"{self.name} refuses to start", "it exited without serving clients"
-        advice = "do what the error says, then start the node; its log has the details"
-        if steps:
-            advice = f"if that cannot be fixed, {steps}"
+        if isinstance(error, AdvisedDataLost):
+            reason, advice = error.finding, f"if that cannot be fixed, {error.advice}"
+        else:
+            reason = str(error)
+            advice = "do what the error says, then start the node; its log has the details"
         if _is_container():
             advice += "; to run commands, see docs/containers.md or docs/kubeadm-recovery.md"
         problem = StatusCode.NOT_SERVING.cause(f"{text}: {reason}", advice)
-        # Another error has other advice. Numbers and paths may differ at each start.
-        words = [word for word in reason.split() if word.strip(":,;").isalpha()][:_KEY_WORDS]
         try:
-            return asyncio.run(self._send(OWN + " ".join(words), problem, action))
+            return asyncio.run(self._send(_key_of_exit(reason), problem, action))
         except (OSError, RuntimeError) as shortage:  # of descriptors or threads
             return [str(shortage)]
 

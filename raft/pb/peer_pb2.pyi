@@ -48,7 +48,7 @@ class Hello(_message.Message):
     def __init__(self, oldest_version: _Optional[int] = ..., newest_version: _Optional[int] = ..., cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., target_id: _Optional[int] = ..., purpose: _Optional[_Union[Hello.Purpose, str]] = ..., format_version: _Optional[int] = ..., run_id: _Optional[int] = ..., peer_urls: _Optional[_Iterable[str]] = ..., moved: _Optional[bool] = ..., founding_id: _Optional[int] = ...) -> None: ...
 
 class HelloAnswer(_message.Message):
-    __slots__ = ("refusal", "version", "cluster_id", "member_id", "format_version", "removed", "run_id", "runs_twice", "founding_id")
+    __slots__ = ("refusal", "version", "cluster_id", "member_id", "format_version", "removed", "run_id", "runs_twice", "founding_id", "certificate_refused", "certificate_replaced")
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +58,8 @@ class HelloAnswer(_message.Message):
     RUN_ID_FIELD_NUMBER: _ClassVar[int]
     RUNS_TWICE_FIELD_NUMBER: _ClassVar[int]
     FOUNDING_ID_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATE_REFUSED_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATE_REPLACED_FIELD_NUMBER: _ClassVar[int]
     refusal: str
     version: int
     cluster_id: int
@@ -67,7 +69,9 @@ class HelloAnswer(_message.Message):
     run_id: int
     runs_twice: bool
     founding_id: int
-    def __init__(self, refusal: _Optional[str] = ..., version: _Optional[int] = ..., cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., format_version: _Optional[int] = ..., removed: _Optional[bool] = ..., run_id: _Optional[int] = ..., runs_twice: _Optional[bool] = ..., founding_id: _Optional[int] = ...) -> None: ...
+    certificate_refused: bool
+    certificate_replaced: bool
+    def __init__(self, refusal: _Optional[str] = ..., version: _Optional[int] = ..., cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., format_version: _Optional[int] = ..., removed: _Optional[bool] = ..., run_id: _Optional[int] = ..., runs_twice: _Optional[bool] = ..., founding_id: _Optional[int] = ..., certificate_refused: _Optional[bool] = ..., certificate_replaced: _Optional[bool] = ...) -> None: ...
 
 class Entry(_message.Message):
     __slots__ = ("index", "term", "data", "kind")

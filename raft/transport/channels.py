@@ -19,7 +19,7 @@ from raft.core.messages import AppendRequest, Forward, Message
 from raft.transport.codec import encode
 from raft.transport.connection import FrameConnection
 from raft.transport.dialler import Dialler, ping_until_closed
-from raft.transport.failures import describe
+from raft.transport.failures import describe, with_url
 from raft.transport.handshake import Recovered
 from raft.transport.link_probe import LinkFault, probe
 from raft.transport.options import Purpose, Receiver, TransportHooks
@@ -140,7 +140,7 @@ class Channel:
         try:
             connection, hello = await self._dialler.open(self._url, self._member, self._purpose)
         except (OSError, LogError) as error:
-            self.failure = f"{self._url}: {describe(error)}"
+            self.failure = with_url(self._url, describe(error))
             if isinstance(error, TimeoutError):
                 self.suspect.set()
             if isinstance(error, Recovered):
@@ -162,7 +162,7 @@ class Channel:
         reason = await ping_until_closed(connection, self._dialler)
         self.connected.clear()
         self.suspect.set()
-        self.failure = f"{self._url}: {reason}"
+        self.failure = with_url(self._url, reason)
         self._connection = None
         self._queue.clear()
         self._bytes = 0

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 from raft.aio.connecting import start_protocol
 from raft.aio.tracebacks import drop_tracebacks
 from raft.transport.connection import FrameConnection
+from raft.transport.failures import TlsReason
 from raft.transport.handshake import HandshakeRefused, Removed, SecondRun, dial_handshake
 from raft.transport.links import Links
 from raft.transport.options import (
@@ -92,7 +93,9 @@ class Dialler:
         address = Address.of(url)
         context = tls or self.options.client_tls
         if address.tls and context is None:
-            raise LogError(f"{url} requires TLS, but this member has no peer certificate")
+            raise LogError(
+                TlsReason(f"{url} requires TLS, but this member has no peer certificate")
+            )
         options = self.options
         timed = partial(self.hooks.timed, target, Timed.ROUND_TRIP)
         # TLS adds round trips and a signature.

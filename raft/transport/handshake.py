@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 
 from raft.pb import peer_pb2 as pb
 from raft.transport.connection import FrameConnection
+from raft.transport.failures import TlsReason, UnclassifiedReason
 from raft.transport.frames import FrameKind, ProtocolError, frame
 from raft.transport.options import (
     FIRST_FORMAT,
@@ -158,7 +159,10 @@ async def accept_handshake(
         if hello.target_id == me.member_id:
             # A recovery keeps this member's id, and counts all others as removed.
             answer.removed = is_removed
-    answer.refusal = reason or ""
+    if reason is not None:
+        answer.refusal = reason
+        answer.certificate_refused = isinstance(reason, TlsReason)
+        answer.certificate_replaced = isinstance(reason, TlsReason) and bool(reason.replaced_member)
     connection.write(frame(FrameKind.HELLO_ANSWER, answer.SerializeToString()))
     if reason is not None:
         raise HandshakeRefused(reason)
@@ -223,6 +227,10 @@ def _refused(
             return Removed(text, other.member_id)
         if answer.runs_twice:
             return SecondRun(answer.refusal)
+    if not answer.HasField("certificate_refused"):
+        return HandshakeRefused(UnclassifiedReason(text))
+    if answer.certificate_refused:
+        return HandshakeRefused(TlsReason(text, me.member_id if answer.certificate_replaced else 0))
     return HandshakeRefused(text)
 
 

@@ -1,8 +1,10 @@
 """The causes that `kvshim status` reports for backups."""
 
+from dataclasses import replace
+
 from kvshim.admin.status import BackupReport
 from kvshim.base.json_values import from_json
-from kvshim.cluster.operator.backup_causes import cannot_take_over, causes_of
+from kvshim.cluster.operator.backup_causes import cannot_take_over, causes_of, is_backup_outage
 from tests.support.messages import wording
 
 ONE, TWO, THREE = 1, 2, 3
@@ -82,3 +84,10 @@ def test_failure_beside_a_working_sender_only_prevents_a_takeover():
     )
     assert list(causes_of([state_of(ONE, sends=True), *rest], NAMES)) == [harmless]
     assert harmless not in causes_of([state_of(ONE, sends=True, lag_seconds=31.0), *rest], NAMES)
+
+
+def test_outage_is_told_by_its_advice_only_if_an_older_member_reports_it():
+    (outage,) = causes_of([BackupReport(member_id=TWO, sends=True, error="403")], {})
+    for cause in (outage, cannot_take_over("two", TWO, "403")):
+        assert is_backup_outage(replace(cause, advice="reworded")) == (cause is outage)
+        assert is_backup_outage(replace(cause, stops_backups=None)) == (cause is outage)

@@ -291,6 +291,13 @@ def repair(site, member=2):
     end_repair(site.directory / str(member), Part.STORE, "copied")
 
 
+async def test_messages_name_their_code_even_if_only_a_later_version_knows_it(site):
+    await site.show(HOUR, critical("from-the-future"), warning("lagging"))
+    await site.show(HOUR)
+    for code in ("from-the-future", "lagging"):
+        assert site.events(text=f"[{code}]") == ["problem", "resolved"]
+
+
 async def test_damage_with_its_symptoms_and_its_repair_is_two_messages(site):
     causes = [*map(warning, ("store-damaged", "repairing", "lagging")), critical("corrupt")]
     for count in (1, 2, 3, *[4] * 10, 3, 2):

@@ -10,14 +10,12 @@ from unittest.mock import patch
 
 import pytest
 
-from kvshim.base.errors import MemberRemoved, StartupError, StorageError
+from kvshim.base.errors import AdvisedDataLost, MemberRemoved, StartupError, StorageError
 from kvshim.cli.main import main
-from kvshim.cluster.operator.newest_data import DataComparison
 from kvshim.config import load
 from kvshim.config.joiner_flags import flags_for_joiner, shared_flags
 from kvshim.config.model import NotifyConfig
 from kvshim.node.shutdown import unexpected_stop
-from kvshim.node.startup.data_survey import with_advice
 from kvshim.notifications import delivery
 from kvshim.notifications.delivery import HEARTBEAT, Recipients
 from kvshim.notifications.ledger_file import load_ledger
@@ -168,7 +166,7 @@ def test_service_does_not_report_a_failed_start_just_after_a_boot(receiver, tmp_
 
 
 def test_command_of_a_refusal_is_its_advice_and_is_not_repeated_at_its_end(receiver, tmp_path):
-    error = StartupError(with_advice("bad", DataComparison(rejoin="run `it`")))
+    error = AdvisedDataLost("bad", "run `it`")
     sender(receiver, tmp_path).report_exit(error)
     assert "`it`" in receiver.messages[0].body.partition("What to do:")[2]
     ledger = asyncio.run(load_ledger(tmp_path))

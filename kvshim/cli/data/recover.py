@@ -14,7 +14,7 @@ from pathlib import Path
 
 import click
 
-from kvshim.base.errors import DataLost
+from kvshim.base.errors import AdvisedDataLost, DataLost
 from kvshim.base.text import printable, shell
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
@@ -32,7 +32,7 @@ from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, AFTER_A_PAIR, DataC
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config.service_variables import service_data_dir, service_variables
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
-from kvshim.node.startup.data_survey import compare_now, with_advice
+from kvshim.node.startup.data_survey import compare_now
 from kvshim.node.startup.offline_member import OfflineMember, RecoverError, is_listening
 from kvshim.node.startup.recovery import (
     BACKUPS_NAME,
@@ -118,7 +118,7 @@ def run(
             _show(facts, found, compared)
             return
         if isinstance(found, DataLost):
-            raise RecoverError(with_advice(found, compared))
+            raise RecoverError(str(AdvisedDataLost(str(found), compared.advice())))
         if not accept_data_loss:
             refuse_if_behind(compared)
             refuse_beside_quorum(compared, ACCEPT_LOSS, compared.advice())

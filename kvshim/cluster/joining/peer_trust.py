@@ -22,6 +22,7 @@ from kvshim.pki.decoding import decode
 from kvshim.pki.files import Pki
 from kvshim.pki.peer_identity import authorize
 from kvshim.store.backend.member_file import MemberNote, change_member, read_member
+from raft.transport.failures import TlsReason
 from raft.transport.options import Hello, PeerCertificate
 
 RETRY_SECONDS: Final = 10.0
@@ -56,21 +57,23 @@ class PeerTrust:
         """For `TransportOptions.authorize`: why the peer is refused, or None."""
         der, member = certificate.der if certificate else b"", hello.member_id
         if reason := authorize(der, hello.cluster_id, member):
-            return reason
+            return TlsReason(reason)
         try:
             shown = decode(der)
             rank = shown.rank()
         except PkiError as error:
-            return str(error)
+            return TlsReason(str(error))
         now, latest = self._wall_clock(), self.ranks.get(member)
         is_ours = shown.owner() == (self._cluster_id, member)
         # Within its dates a peer need not be listed: this member may not have applied its addition.
         if not (shown.validity.holds(now) and self._ca.holds(now)):
             problem = f"the certificate of member {member:x} is not valid at {utc(now)}"
             if not is_ours or all(each.id != member for each in self._members()):
-                return f"{problem}, and that member is not listed"
+                return TlsReason(f"{problem}, and that member is not listed")
             if latest is not None and rank < latest:
-                return f"{problem}, and was replaced by a later one"
+                return TlsReason(
+                    f"{problem}, and was replaced by a later one", replaced_member=member
+                )
         if is_ours and (latest is None or rank > latest):
             self.ranks[member] = rank
             self._unsaved.set()

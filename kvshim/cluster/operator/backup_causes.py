@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from kvshim.admin.status import BackupReport, Cause
@@ -14,7 +15,7 @@ LAG_SECONDS_MAX: Final = 30.0
 LOSS_SECONDS_MAX: Final = 10.0
 """The data loss bound in the manual. A new timeline cannot meet it before its full backup."""
 
-_TAKE_OVER_ADVICE: Final = "fix this before the member that sends them stops"
+_TAKE_OVER_ADVICE_OF_0_4: Final = "fix this before the member that sends them stops"
 
 
 def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> Iterator[Cause]:
@@ -71,15 +72,17 @@ def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> It
 def cannot_take_over(member: str, member_id: int, reason: str) -> Cause:
     """The key file or the credentials of a member that does not send no longer work."""
     text = f"member {member} could not take over sending backups: {reason}"
-    return StatusCode.BACKUP_FAILING.cause(text, _TAKE_OVER_ADVICE, member_id)
+    advice = "fix this before the member that sends them stops"
+    return replace(StatusCode.BACKUP_FAILING.cause(text, advice, member_id), stops_backups=False)
 
 
 def is_backup_outage(cause: Cause) -> bool:
     """Does the cause say that writes are not backed up? `cannot_take_over` only shares a code."""
-    return (
-        cause.code in (StatusCode.BACKUP_BEHIND, StatusCode.BACKUP_FAILING)
-        and cause.advice != _TAKE_OVER_ADVICE
-    )
+    if cause.code != StatusCode.BACKUP_FAILING:
+        return cause.code == StatusCode.BACKUP_BEHIND
+    if cause.stops_backups is None:  # an older member sends only text
+        return cause.advice != _TAKE_OVER_ADVICE_OF_0_4
+    return cause.stops_backups
 
 
 def not_mounted(member: str, member_id: int, mount_point: str) -> Cause:
@@ -101,7 +104,8 @@ def _failure(report: BackupReport, name: str, reports: Sequence[BackupReport]) -
         return cannot_take_over(name, report.member_id, report.error)
     text = f"member {name} cannot send backups: {report.error}"
     advice = "fix the cause, then check with `kvshim backup now`; new writes are not backed up"
-    return StatusCode.BACKUP_FAILING.cause(text, advice, report.member_id)
+    cause = StatusCode.BACKUP_FAILING.cause(text, advice, report.member_id)
+    return replace(cause, stops_backups=True)
 
 
 def _housekeeping_causes(report: BackupReport, name: str) -> Iterator[Cause]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, Self
 
 from kvshim.admin.space import SpaceReport
-from kvshim.admin.status import PairMode
+from kvshim.admin.status import PairMode, TlsVerdict
 from kvshim.base.text import printable, shell
 from kvshim.cluster.tie_breaker.reports import PairState
 from kvshim.pb.kvshim.member_pb2 import SlowLeaderReplaced
@@ -50,6 +50,8 @@ class MemberFacts:
     """True if a cause says that it could not stand in for a failed voter."""
     is_apart: bool = False
     """True if a cause says that its data is of another history."""
+    tls: TlsVerdict | None = None
+    """What `failure` means; None if an older member gave only that text."""
 
     @property
     def in_sync(self) -> bool:

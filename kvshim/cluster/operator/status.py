@@ -63,6 +63,7 @@ from kvshim.cluster.operator.status_values import (
     with_quorum,
 )
 from kvshim.cluster.operator.survey import ClusterSurvey
+from kvshim.cluster.operator.tls_causes import tls_verdict
 from kvshim.cluster.operator.write_proof import WriteProof, prove_write
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT
 from kvshim.pki.files import Pki
@@ -423,7 +424,7 @@ class ClusterStatus:
         status, leadership = self._context.log.status(), self._context.leadership
         matches, reached = dict(status.matches), self._peers.reached()
         connections = {int(m): each for m, each in self._peers.transport.status().items()}
-        failures = {member: each.failure for member, each in connections.items()}
+        failures = {m: peer.failure for m, peer in connections.items() if m not in reached}
         recovered = {member: each.recovered_into for member, each in connections.items()}
         versions = {**self._peers.announced(), self._context.registry.own_id: FORMAT_VERSION}
         return [
@@ -434,7 +435,8 @@ class ClusterStatus:
                 failure_domain=member.failure_domain,
                 leads=member.id == leadership.leader_id,
                 reached=member.id in reached,
-                failure="" if member.id in reached else failures.get(member.id, ""),
+                failure=str(failures.get(member.id, "")),
+                tls=tls_verdict(failures.get(member.id, "")),
                 recovered_into=recovered.get(member.id, 0),
                 lag_entries=status.last_index - matches[member.id]  # type: ignore[index]
                 if member.id in matches

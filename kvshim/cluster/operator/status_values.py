@@ -151,6 +151,7 @@ def _member(member: MemberSummary) -> MemberFacts:
         reached=member.reached,
         lag_entries=member.lag_entries,
         failure=member.failure if isinstance(member, MemberStatus) else "",
+        tls=member.tls if isinstance(member, MemberStatus) else None,
         recovered_into=member.recovered_into if isinstance(member, MemberStatus) else 0,
         is_front_end=member.role == FRONT_END,
         is_spare=member.role == "spare",

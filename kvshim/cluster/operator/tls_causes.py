@@ -6,28 +6,44 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from kvshim.admin.status import Cause
+from kvshim.admin.status import Cause, TlsVerdict
 from kvshim.admin.status_codes import StatusCode
-from kvshim.base.text import shell
 from kvshim.cluster.operator.cluster_facts import MemberFacts
+from raft.transport.failures import TlsReason, UnclassifiedReason
 
-# Reasons arrive as text, also from older members. A connection that just ends is the network's.
+# The wording of versions up to 0.4.0. A connection that just ends is the network's.
 _TLS: Final = re.compile(r"\bcertificate\b|TLS failed: (?!.*EOF)")
 _REPLACED: Final = re.compile(r"certificate of member ([0-9a-f]+) .* replaced by a later one")
+
+
+def tls_verdict(failure: str) -> TlsVerdict | None:
+    """`MemberStatus.tls` for a failure that this member's transport has reported."""
+    if isinstance(failure, TlsReason):
+        return TlsVerdict(failed=True, replaced_member_id=failure.replaced_member)
+    if not failure or isinstance(failure, UnclassifiedReason):
+        return None
+    return TlsVerdict(failed=False)
 
 
 def tls_causes(members: Iterable[MemberFacts]) -> Iterator[Cause]:
     """A cause for each member that is unreachable for such a reason."""
     for member in members:
         reason = member.failure.partition(": ")[2]
-        if not _TLS.search(reason):
+        tls = member.tls or _verdict_of_older_member(reason)
+        if not tls.failed:
             continue
         advice = "check the clocks and the peer certificates of both machines"
-        if replaced := _REPLACED.search(reason):
+        if tls.replaced_member_id:
             advice = (
                 "if the clocks are right, stop the member with that certificate, run `kvshim "
-                f"add-node --renew {shell(replaced[1])}` on a voter, and run the printed "
+                f"add-node --renew {tls.replaced_member_id:x}` on a voter, and run the printed "
                 "command on that member"
             )
         text = f"TLS with {member.display_name} fails: {reason}"
         yield StatusCode.PEER_TLS.cause(text, advice, member.id)
+
+
+def _verdict_of_older_member(reason: str) -> TlsVerdict:
+    if replaced := _REPLACED.search(reason):
+        return TlsVerdict(failed=True, replaced_member_id=int(replaced[1], 16))
+    return TlsVerdict(failed=bool(_TLS.search(reason)))

@@ -19,6 +19,7 @@ from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.proposals.proposer import Proposer
 from kvshim.pb.kvshim.member_pb2 import Member, MemberAttributesRequest
 from kvshim.store.apply.outcome import Effect
+from raft.transport.failures import TlsReason
 from raft.transport.options import Hello, PeerCertificate
 
 REFUSAL: Final = (
@@ -107,7 +108,7 @@ class FrontEndRegistry(MemberRegistry):
         if info is None:
             return f"front end {hello.member_id:x} is not registered in the database"
         if certificate is None or certificate.der != info.certificate:
-            return (
+            return TlsReason(
                 f"the certificate of front end {hello.member_id:x} does not match the one"
                 " registered in the database"
             )

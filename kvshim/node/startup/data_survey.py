@@ -15,7 +15,7 @@ from typing import Final
 
 from kvshim.backup.destination.destinations import redacted_url
 from kvshim.backup.restore.candidates import find_backups
-from kvshim.base.errors import BEFORE_ADVICE, DataLost, KvshimError
+from kvshim.base.errors import AdvisedDataLost, DataLost, KvshimError
 from kvshim.base.threads import start_thread
 from kvshim.cluster.membership.joined import Peer
 from kvshim.cluster.membership.member_calls import AddressCalls, LogEndRequest
@@ -51,12 +51,7 @@ def advised(finding: DataLost, data_dir: DataDir, config: Config) -> DataLost:
         found = compare_now(read_local(gather(data_dir)), NodeSetup.of(config))
     except (KvshimError, OSError):  # the finding matters more
         return finding
-    return DataLost(with_advice(finding, found))
-
-
-def with_advice(finding: object, found: DataComparison) -> str:
-    """The message for data that cannot be used as it is."""
-    return f"{finding}{BEFORE_ADVICE}{found.advice()}"
+    return AdvisedDataLost(str(finding), found.advice())
 
 
 def compare_now(local: LocalData, setup: NodeSetup) -> DataComparison:

@@ -1,10 +1,14 @@
 """The status names wrong clocks, and gives TLS reasons before advice about the network."""
 
+import ssl
+
 import pytest
 
 from kvshim.cluster.operator.clock_causes import ClockFacts, clock_causes
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
 from kvshim.cluster.operator.diagnosis import diagnose
+from kvshim.cluster.operator.tls_causes import tls_causes, tls_verdict
+from raft.transport.failures import TlsReason, UnclassifiedReason, describe, with_url
 
 NOW = 1_800_000_000
 EXPIRED = "TLS failed: SSLV3_ALERT_CERTIFICATE_EXPIRED"
@@ -51,3 +55,32 @@ def test_quorum_that_fails_on_tls_gets_no_advice_to_recover():
 @pytest.mark.parametrize("reason", ["Connection refused", "TLS failed: UNEXPECTED_EOF"])
 def test_network_failure_is_not_blamed_on_tls(reason):
     assert [cause.code for cause in causes("", "", reason)] == ["last-majority"]
+
+
+def advice_for(reason):
+    failure = with_url("https://b:1", reason)
+    member = MemberFacts(2, "b", True, False, failure=str(failure), tls=tls_verdict(failure))
+    return [cause.advice for cause in tls_causes([member])]
+
+
+def test_class_of_a_reason_decides_and_not_its_text():
+    assert not advice_for("cannot resolve certificate.example to an address")
+    assert "--renew" not in advice_for(TlsReason("reworded"))[0]
+    assert "--renew ab`" in advice_for(TlsReason("reworded", 0xAB))[0]
+
+
+def test_refusal_by_an_older_member_is_judged_by_its_text():
+    old = "the certificate of member ab is not valid at noon, and was replaced by a later one"
+    assert "--renew ab`" in advice_for(UnclassifiedReason(old))[0]
+    assert not advice_for(UnclassifiedReason("not yet"))
+
+
+@pytest.mark.parametrize(("received", "is_tls"), [(b"", False), (b"HTTP/1.1 400 Bad\r\n", True)])
+def test_handshake_that_just_ends_is_not_blamed_on_tls(received, is_tls):
+    incoming = ssl.MemoryBIO()
+    incoming.write(received)
+    incoming.write_eof()
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(incoming, ssl.MemoryBIO())
+    with pytest.raises(ssl.SSLError) as failed:
+        client.do_handshake()
+    assert bool(advice_for(describe(failed.value))) == is_tls

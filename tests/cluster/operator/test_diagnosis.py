@@ -320,3 +320,11 @@ def test_only_an_empty_node_that_has_stopped_hides_other_histories(
     reported = [Cause("started-empty", severity, "", "", 1), Cause(other, Severity.WARNING, "", "")]
     found = diagnose(facts(members(True)), reported)
     assert (other in codes(found)) == (severity is Severity.WARNING)
+
+
+def test_code_of_a_later_version_is_shown_with_its_severity_and_hides_nothing() -> None:
+    members = [MemberFacts(n, f"m{n}", votes=n == 1, reached=n < 3) for n in (1, 2, 3)]
+    unknown = Cause("from-the-future", Severity.CRITICAL, "text", "advice", 3)
+    found = diagnose(ClusterFacts(members, 1, reads=True, writes=True), [unknown])
+    assert [cause.code for cause in found.causes] == ["from-the-future", "not-reached"]
+    assert not found.can_write

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvshim.admin.space import SpaceReport
+from kvshim.admin.space import Culprit, SpaceReport
 from kvshim.admin.status import Cause, Severity
 from kvshim.cluster.operator import space_watch
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts, StoreFacts
@@ -14,6 +14,7 @@ from kvshim.cluster.operator.diagnosis import diagnose
 from kvshim.cluster.operator.growth import Growth
 from kvshim.cluster.upkeep.reserve import ReserveState
 from kvshim.config import load
+from kvshim.notifications.messages import Occasion, compose
 from kvshim.notifications.problems import observation_of
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
@@ -111,3 +112,19 @@ def test_forecast_that_comes_true_is_not_resolved():
     near = observed(diagnosis(85, SpaceReport()))
     assert not near.would_show(Cause("quota-forecast", Severity.INFO, ""))
     assert near.would_show(Cause("quota-refusing", Severity.WARNING, ""))
+
+
+def test_long_advice_is_sent_as_steps_with_the_same_commands():
+    culprit = Culprit(
+        resource="widgets.example.com",
+        keys=9,
+        live_bytes=200 * MIB,
+        history_bytes=0,
+        is_history=False,
+        finalizers=("example.com/keep",),
+    )
+    cause = diagnosis(90, SpaceReport(culprit=culprit)).causes[0]
+    lines = compose(Occasion.PROBLEM, [cause], "", "").body.splitlines()
+    commands = [line.split("`")[1::2] for line in lines if "`" in line]
+    assert commands == [[command] for command in cause.advice.split("`")[1::2]]
+    assert len(commands) == 3

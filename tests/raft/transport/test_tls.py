@@ -15,6 +15,7 @@ from raft.transport import (
     PeerTransport,
     TransportOptions,
 )
+from raft.transport.failures import TlsReason
 from raft.transport.rate_limit import Rate
 from raft.types import Index, MemberId, Membership, SnapshotMeta, Term
 from tests.raft.transport.members import (
@@ -89,6 +90,28 @@ async def test_a_certificate_of_another_ca_is_refused(tmp_path: Path, ca: Ca):
         one.transport.set_peers({TWO: [two.url]})
         await one.notes.until(lambda: one.notes.failures)
         assert says(one.notes.failures[0], wording("peer.certificate_not_accepted"))
+        assert isinstance(one.transport.status()[TWO].failure, TlsReason)
+
+
+@pytest.mark.parametrize("refuser", [1, 2])
+@pytest.mark.parametrize("kind", ["other", "certificate", "replaced"])
+async def test_a_refusal_keeps_its_class_whichever_side_refuses(
+    tmp_path: Path, ca: Ca, refuser: int, kind: str
+):
+    refused = 2 if refuser == 1 else 1
+    reasons = {
+        "other": "certificate",
+        "certificate": TlsReason("no"),
+        "replaced": TlsReason("no", refused),
+    }
+    checks = {refuser: lambda *_: reasons[kind], refused: named_as_it_says}
+    one, two = [await member(n, tmp_path, ca.contexts(n), authorize=checks[n]) for n in (1, 2)]
+    async with hosts(one, two):
+        one.transport.set_peers({TWO: [two.url]})
+        await one.notes.until(lambda: one.notes.failures)
+        failure = one.transport.status()[TWO].failure
+    assert type(failure) is type(reasons[kind])
+    assert getattr(failure, "replaced_member", 0) == (refused if kind == "replaced" else 0)
 
 
 async def test_plain_tcp_to_a_tls_port_and_no_certificate_are_refused(tmp_path: Path, ca: Ca):

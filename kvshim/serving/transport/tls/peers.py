@@ -18,6 +18,7 @@ from kvshim.serving.transport.tls.context import VERSIONS, server_context
 from kvshim.serving.transport.tls.options import CurrentKeyPair, KeyPair, TlsOptions, Warn
 from kvshim.serving.transport.tls.self_signed import ensure_self_signed
 from raft.transport import Authorize, Hello, PeerCertificate
+from raft.transport.failures import TlsReason
 from raft.transport.options import authorize_all
 
 
@@ -112,11 +113,13 @@ def _client_context(options: TlsOptions, *, verify: bool) -> ssl.SSLContext:
 def _authorize_by(policy: ClientCertificatePolicy) -> Authorize:
     def authorize(certificate: PeerCertificate | None, _hello: Hello) -> str | None:
         if certificate is None:
-            return "the peer did not provide a certificate, which the --peer-cert-* flags require"
+            return TlsReason(
+                "the peer did not provide a certificate, which the --peer-cert-* flags require"
+            )
         try:
             policy.admit(ssl.DER_cert_to_PEM_cert(certificate.der).encode())
         except CertificateRefused:
-            return "the peer's certificate is not allowed by the --peer-* flags"
+            return TlsReason("the peer's certificate is not allowed by the --peer-* flags")
         return None
 
     return authorize
