@@ -43,6 +43,7 @@ class FoundDamage:
     def _report(self, error: CorruptStore) -> bool:
         if isinstance(error, DamagedRow):
             self._log(error.location)
+            self._context.damaged_key.record(self._context.store.backend.path, [error])
         return self._handler().on_corrupt(error)
 
     def _log(self, location: str) -> None:

@@ -73,7 +73,7 @@ def break_store(member):
 @nightly
 def test_damage_that_is_repaired_while_running(cluster, expect):
     damage(cluster.wait_leader())
-    expect("repaired")
+    assert "victim" not in expect("repaired")
 
 
 @nightly
@@ -85,6 +85,7 @@ def test_damage_without_a_source(receiver, expect, tmp_path, size, delay):
         damage(*cluster.members)
         told = expect("problem")
         assert "#a-damaged-value" in told
+        assert "'victim'" in told
         assert "repair --member" not in told
         give_up_the_value(cluster)
         expect("problem", "resolved")

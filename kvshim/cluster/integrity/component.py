@@ -35,6 +35,7 @@ class Integrity:
         """Also registers the handlers of this member's calls."""
         store, reader = context.store, context.reader
         self.corruption_handler = corruption_handler
+        self._context = context
         self._report = report
         self._survey = StoreSurvey(context, peers, rolling, corruption_handler)
         self.divergence = Divergence(context, self._survey, corruption_handler)
@@ -66,6 +67,8 @@ class Integrity:
 
     async def _on_damage(self, found: list[Damage]) -> None:
         self._report(found)
+        store_file = self._context.store.backend.path
+        self._context.damaged_key.record(store_file, (damage.row for damage in found))
         await self.corruption_handler.on_scrub_damage(
             f"the scrub found damage at {found[0].location}"
         )

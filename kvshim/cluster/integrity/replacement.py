@@ -99,11 +99,19 @@ class StoreReplacement(CorruptionHandler):
             return ()
         registry = self._context.registry
         name = (registry.own.name if registry.own else "") or f"{registry.own_id:x}"
-        text = f"the store of {name} is damaged ({finding})"
+        text = f"the store of {name} is damaged ({self._key_to_give_up() or finding})"
         if problem:
             text += f", and has not been replaced: {problem}"
         advice = self._advice(name) if problem else "wait while kvshim replaces it"
         return (StatusCode.STORE_DAMAGED.cause(text, advice, registry.own_id),)
+
+    def _key_to_give_up(self) -> str:
+        """The damaged key, if no good copy was found. Otherwise it stays out of notifications."""
+        context, repair = self._context, self._self_repair
+        no_other_voter_has_it = context.registry.is_sole_voter or repair.is_shared
+        if repair.problem and no_other_voter_has_it:
+            return context.damaged_key.description(context.store.backend.path)
+        return ""
 
     def _advice(self, name: str) -> str:
         here = "--data-dir", self._context.data_dir.absolute()
@@ -113,7 +121,7 @@ class StoreReplacement(CorruptionHandler):
                 "kvshim", "recover", "--from-this-node", "--accept-data-loss", "--yes", *here
             )
             return (
-                "all writes wait for one that needs the damaged key, which the log names. To"
+                "all writes wait for one that needs the damaged key. To"
                 f" discard that write, stop {name}, run `{discard}`, and start it"
             )
         if not self._resync.has_source:

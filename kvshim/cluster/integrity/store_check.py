@@ -22,15 +22,17 @@ PAUSE_FACTOR: Final = 10
 
 async def check_store(context: MemberContext) -> str:
     """What is wrong with the store; empty if it is intact. Raises `StorageError` if unknown."""
-    scrub = Scrub(context.store)
+    scrub, store_file = Scrub(context.store), context.store.backend.path
     try:
         while not scrub.finished:
             if found := await context.reader.on_thread(scrub.step):
                 place, reason = found[0].location, found[0].reason
                 context.logger.error(LogEvent.DAMAGE_FOUND, place=place, reason=reason)
+                context.damaged_key.record(store_file, (damage.row for damage in found))
                 return ROWS_DAMAGED
     finally:
         scrub.cancel()
+    context.damaged_key.record(store_file, ())
     return ""
 
 

@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from kvshim.base.damaged_key import DamagedKey
 from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.membership.log_handle import LogHandle
 from kvshim.cluster.membership.members import MemberRegistry
@@ -45,6 +46,7 @@ class MemberContext:
     served: ServedCertificates = field(default_factory=ServedCertificates)
     store_doubted: asyncio.Event = field(default_factory=asyncio.Event)
     """Set it to have the whole store checked soon."""
+    damaged_key: DamagedKey = field(default_factory=DamagedKey)
 
 
 def own_name(context: MemberContext) -> str:

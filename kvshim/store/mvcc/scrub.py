@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from kvshim.base.errors import StorageError
+from kvshim.base.errors import DamagedRow, StorageError
 from kvshim.store.backend import scrub_statements as sql
 from kvshim.store.backend.opening import is_damage
 from kvshim.store.backend.schema import HAS_AUTH
@@ -31,6 +31,8 @@ class Damage:
 
     location: str
     reason: str
+    row: DamagedRow | None = None
+    """Set if the damage is in one version of a key."""
 
 
 class Readable(Protocol):
@@ -134,8 +136,7 @@ class Scrub:
                 self._after_id = max(version_id, after + 1)
                 self.versions_total += 1
                 if reason := _what_is_wrong(row):
-                    where = f"revision {revision_of(version_id)}.{sub_of(version_id)}"
-                    found.append(Damage(f"{where} of key {row[6]!r}", reason))
+                    found.append(_damaged_version(version_id, row[6], reason))
                 size += len(row[7]) + len(row[9])
                 if size >= STEP_BYTES:
                     break
@@ -160,6 +161,13 @@ class _SingleView:
 
     def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
         return self.view.check_pages(is_cancelled)
+
+
+def _damaged_version(version_id: int, key: object, reason: str) -> Damage:
+    """Damage may have changed even the type of the key."""
+    revision = revision_of(version_id)
+    row = DamagedRow(key, revision) if isinstance(key, bytes) else None
+    return Damage(f"revision {revision}.{sub_of(version_id)} of key {key!r}", reason, row)
 
 
 def _what_is_wrong(row: tuple[Any, ...]) -> str | None:

@@ -11,9 +11,12 @@ import grpc
 import pytest
 
 from kvshim.base.errors import KvshimError
+from kvshim.cli import status_text
 from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
 from kvshim.node.startup.offline_member import opened_log
+from kvshim.notifications.messages import Occasion, compose
+from kvshim.notifications.problems import observation_of
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.backend.datadir import DataDir
@@ -50,6 +53,36 @@ def refusal(call: Callable[[], object]) -> str:
     return refused.value.details()
 
 
+def require_named(member: Member) -> None:
+    """The status, and the message that is made from it, name the key but not its value."""
+
+    def named() -> str:
+        status = ask_node(member.data_dir)
+        shown = [line for line in status_text.lines(status) if line.endswith("[store-damaged]")]
+        if not any("'victim'" in line for line in shown):
+            return ""
+        return compose(Occasion.PROBLEM, observation_of(status).problems.values(), "", "").body
+
+    message = wait_until(named, SECONDS_MAX, member.tail)
+    assert "'victim'" in message
+    assert "wrong" not in message
+
+
+def test_sole_member_names_the_key_that_its_scrub_finds_also_after_a_restart(
+    tmp_path: Path,
+) -> None:
+    with Cluster(1, tmp_path, "--scrub-interval=1s") as cluster:
+        put(cluster.start().target, b"victim", b"right")
+        (member,) = cluster.members
+        member.stop()
+        change(member, CHANGE)
+        for _ in range(2):
+            cluster.restart(member)
+            cluster.wait_leader()
+            require_named(member)
+            member.stop()
+
+
 def test_sole_member_names_a_damaged_key_and_lets_it_be_overwritten(form: FormCluster) -> None:
     cluster = form(1)
     (member,) = cluster.members
@@ -65,6 +98,7 @@ def test_sole_member_names_a_damaged_key_and_lets_it_be_overwritten(form: FormCl
         assert stream.next().compact_revision == 3
         ((named, alarm),) = wait_until(lambda: alarms(cluster), SECONDS_MAX, member.tail)
         assert "victim" in lines(member, LogEvent.DAMAGE_FOUND)[0]["place"]
+        require_named(member)
 
         etcd.alarm(pb.AlarmRequest.DEACTIVATE, member_id=named, alarm=alarm)
         refusal(lambda: etcd.put(b"victim", ignore_value=True))

@@ -1,0 +1,43 @@
+"""The damaged key that was found last, for `kvshim status` and notifications. Any thread."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from kvshim.base.errors import DamagedRow
+
+KEY_BYTES_MAX: Final = 256
+
+_NOT_PLAIN: Final = re.compile(rb"[^\w./-]")
+
+
+class DamagedKey:
+    """A finding holds for one file of the store, so a replacement ends it."""
+
+    def __init__(self) -> None:
+        self._finding: tuple[Path | None, str] = None, ""
+
+    def record(self, store_file: Path, rows: Iterable[DamagedRow | None]) -> None:
+        """Remember the first of these rows. Without one, the earlier finding is forgotten."""
+        row = next(filter(None, rows), None)
+        self._finding = store_file, _describe(row) if row else ""
+
+    def description(self, store_file: Path) -> str:
+        """The key and its revision, as a phrase; empty if none is known in this file."""
+        found_in, description = self._finding
+        return description if found_in == store_file else ""
+
+
+def _describe(row: DamagedRow) -> str:
+    key = _quoted(row.key[:KEY_BYTES_MAX])
+    name = f"key {key}" if len(row.key) <= KEY_BYTES_MAX else f"a key that begins with {key}"
+    return f"{name} at revision {row.revision}"
+
+
+def _quoted(key: bytes) -> str:
+    """One word of a shell. A client chose it: it must not pass for a sentence, command or URL."""
+    escaped = _NOT_PLAIN.sub(lambda byte: b"\\x%02x" % ord(byte[0]), key)
+    return f"'{key.decode()}'" if escaped == key else f"$'{escaped.decode()}'"
