@@ -49,6 +49,10 @@ FOLDER: Final = "pki"
 _END: Final = "-----END CERTIFICATE-----\n"
 
 
+class DamagedCertificate(PkiError):
+    """A certificate's file can be read, but not decoded."""
+
+
 @dataclass(frozen=True, slots=True)
 class Pki:
     """The PKI files of one data directory. Methods raise `PkiError` for unusable files."""
@@ -98,7 +102,12 @@ class Pki:
         # A crash may have left the draft of the first file.
         if names <= {"ca.crt.tmp", "joining.key.tmp"} or self.joining_key_file.name in names:
             return False
-        return not any(map(_names_kvshim, (self.ca_file, self.node_file, self.client_ca_file)))
+        certificates = (self.ca_file, self.node_file, self.client_ca_file)
+        if any(map(_names_kvshim, certificates)):
+            return False
+        # A power cut right after a copy leaves the names without their content.
+        blank = {file.name for file in (*certificates, self.ca_key_file) if _is_blank(file)}
+        return names != blank
 
     def _refuse_foreign(self) -> None:
         if self.is_foreign():
@@ -257,6 +266,13 @@ def _names_kvshim(file: Path) -> bool:
         return False
 
 
+def _is_blank(file: Path) -> bool:
+    try:
+        return file.is_file() and not any(file.read_bytes())
+    except OSError:
+        return False
+
+
 def _checked(file: Path, read: Callable[[DecodedCertificate], _T]) -> _T:
     """What `read` finds in a certificate's file. Raises `PkiError` with the file's name."""
     try:
@@ -264,7 +280,7 @@ def _checked(file: Path, read: Callable[[DecodedCertificate], _T]) -> _T:
     except OSError as error:
         raise _unreadable(file, error) from None
     except PkiError as error:
-        raise PkiError(f"{file} is damaged: {error}") from None
+        raise DamagedCertificate(f"{file} is damaged: {error}") from None
 
 
 def certificate_in(path: Path) -> bytes:

@@ -176,3 +176,12 @@ async def test_replacement_remembers_which_problems_were_sent(site):
     (ledger := site.data / "notified.json").touch()
     await site.join(await site.line())
     assert ledger.exists()
+
+
+@pytest.mark.parametrize("content", [b"", bytes(512)], ids=["empty", "zeros"])
+async def test_directory_whose_files_are_all_blank_is_replaced(site, content):
+    for name in site.files:
+        (site.data / name).write_bytes(content)
+    site.files = contents(site.data)
+    await site.join(await site.line())
+    site.require_replaced()

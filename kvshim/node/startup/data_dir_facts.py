@@ -15,9 +15,10 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from kvshim.base.errors import StartupError, UnusableStore
+from kvshim.base.text import shell
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
 from kvshim.node.startup.recovery_plan import RecoveryPlan
-from kvshim.pki.files import Pki
+from kvshim.pki.files import DamagedCertificate, Pki
 from kvshim.store.apply.auth import load_auth
 from kvshim.store.apply.members import cluster_of, members_of, removed_of, tie_breaker_of
 from kvshim.store.backend.datadir import DataDir
@@ -127,7 +128,7 @@ def gather(
     """Read the directory. Raises `KvshimError` for an unreadable file that is not damaged data."""
     path, raft_path = data_dir.path, data_dir.raft_path
     pki = Pki.of(path)
-    certificate = Owner(*pki.owner()) if pki.exists() else None
+    certificate = _certified_owner(pki, data_dir) if pki.exists() else None
     joining = pki.joining_key_file.exists() or (path / JOINED_NAME).exists()
     joined = Joined.load(path) if certificate is not None else None
     facts = DataDirFacts(
@@ -151,6 +152,24 @@ def gather(
         # A join that failed on a member's directory leaves only a key, which it never uses.
         facts = replace(facts, join_unfinished=False)
     return facts
+
+
+def _certified_owner(pki: Pki, data_dir: DataDir) -> Owner:
+    try:
+        return Owner(*pki.owner())
+    except DamagedCertificate as damage:
+        if has_content(data_dir.raft_path):
+            raise StartupError(
+                f"{damage}. Put back an intact copy, or move {pki.folder} elsewhere and start "
+                "again: a single node then creates a new CA, and any other says how to get a "
+                "certificate"
+            ) from None
+        raise StartupError(
+            f"{damage}, and {data_dir.raft_path} is empty or missing. Put back an intact copy of "
+            "the directory, or run `kvshim add-node --replace NAME` on another voter and the "
+            "printed command here; if no other member has the data, run `kvshim restore --from "
+            f"BACKUPS --data-dir {shell(data_dir.path)} --replace`"
+        ) from None
 
 
 def _with_databases(

@@ -142,6 +142,25 @@ async def test_missing_certificate_is_reissued_only_with_the_ca_key(voter):
         await start(voter)
 
 
+async def test_directory_of_empty_files_is_refused_with_advice(voter):
+    for file in filter(Path.is_file, voter.rglob("*")):
+        file.write_bytes(b"")
+    with pytest.raises(KvshimError, match=r"add-node --replace.*restore .*--replace"):
+        await start(voter)
+    assert "pki" in list_files(voter).own
+
+
+async def test_intact_data_without_any_certificate_is_kept_as_advised(voter, tmp_path):
+    for file in (voter / "pki").iterdir():
+        file.write_bytes(b"")
+    with pytest.raises(KvshimError, match=f"{voter / 'pki'} ") as refusal:
+        await start(voter)
+    assert "--replace" not in str(refusal.value)
+    (voter / "pki").rename(tmp_path / "elsewhere")
+    with pytest.raises(KvshimError, match="--renew"):
+        await start(voter)
+
+
 def test_ca_of_another_cluster_is_not_taken_for_damage(voter, tmp_path):
     Pki.of(tmp_path).found(1, 1, [], ISSUED_AT)
     for name in ("ca.crt", "ca.key"):
