@@ -479,7 +479,12 @@ def _assemble(core: _Core) -> Components:
     )
     client_expiry = ClientExpiry(own_name(context), context.registry.own_id, context.logger)
     periodic = StatusRequest(reuses_check=True)
-    notifications = Notifications(context, peers.calls, lambda: operator.status.admin(periodic))
+    notifications = Notifications(
+        context,
+        peers.calls,
+        lambda: operator.status.admin(periodic),
+        second_cluster.is_sent_by_others,
+    )
     operator: Operator = Operator(
         context,
         peers,

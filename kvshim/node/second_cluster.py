@@ -1,8 +1,8 @@
 """Notices a first node that was started on an empty disk, and so began a second cluster (ADR 0056).
 
 With peer flags, the handshake shows that to both sides. Without them the node has a new CA and no
-peer port, so its former members ask at its client port. Anybody could, so that only causes a
-warning. Event loop.
+peer port, so its former members ask it (`missing_member`). Anybody could, so that never stops
+it. Event loop.
 """
 
 from __future__ import annotations
@@ -10,14 +10,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from http import HTTPStatus
+from dataclasses import replace
+from functools import partial
 from math import inf
 from typing import Final
-from urllib.parse import urlencode
 
 from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
+from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.base.periodic import next_tick
+from kvshim.base.shortage import outlast_shortage
 from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.cluster_facts import member_argument
@@ -25,21 +28,17 @@ from kvshim.cluster.operator.member_causes import other_cluster, started_empty, 
 from kvshim.cluster.operator.newest_data import Candidate, Origin, readd_command
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.cluster.operator.status import FIRST_INDEX
-from kvshim.config.url import Url, parse_url
 from kvshim.logs import LogEvent
+from kvshim.node.missing_member import PATH, YES, MemberQuestion, ask
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.serving.http.routes import HttpRequest, HttpResponse, Routes, error_text, ok_text
 from kvshim.store.apply.members import removed_of
-from kvshim.store.backend.member_file import FOUNDED, MemberNote, read_member
-from raft.interface import MemberId
-from raft.transport.resolver import Resolver, connect
-
-PATH: Final = "/kvshim/missing-member"
-_IS_SECOND: Final = b"HTTP/1.1 %d " % HTTPStatus.CONFLICT
+from kvshim.store.backend.member_file import FOUNDED, MemberNote, change_member, read_member
+from raft.transport.resolver import Resolver
 
 ASK_SECONDS: Final = 5.0
-ANSWER_SECONDS: Final = 2.0
+RECORD_SECONDS: Final = 1.0
 SHOWN_SECONDS: Final = 30.0
 
 NEW_SECONDS: Final = 600.0
@@ -63,14 +62,19 @@ class SecondCluster:
         self._new_until = self._now() + NEW_SECONDS if is_first_run else -inf
         self._shown_until: dict[int, float] = {}
         """By the listed member that is in the wrong cluster, which may be this one."""
+        self._asked_until = self._met_until = -inf
+        """How long the last question counts, and the last handshake."""
+        self._others_notify_until = self._others_write_until = -inf
+        self._listed = asyncio.Event()
+        if note.other_cluster_writes:
+            self._others_write_until = self._now() + SHOWN_SECONDS
+            self._listed.set()
         self._resolver = Resolver()
-        self._members_changed = asyncio.Event()
-        context.registry.listeners.append(lambda _: self._members_changed.set())
         peers.founding_listeners.append(self._on_other_founding)
 
     def routes(self) -> Routes:
         """For the client port."""
-        return {PATH: self._answer}
+        return {PATH: self._answer_request}
 
     def causes(self) -> Iterator[Cause]:
         """For `kvshim status`."""
@@ -82,55 +86,91 @@ class SecondCluster:
                 replacement = self._replacement(member) if context.leadership.has_leader else ""
                 yield other_cluster(member.name or f"{member.id:x}", member.id, replacement)
 
+    def is_sent_by_others(self, cause: Cause) -> bool:
+        """Does the old cluster notify of this? Only that side is still there to report the end."""
+        if self._has_stopped():  # then it relies on its peers, as any member that is down
+            return self._now() < self._met_until
+        return cause.code == StatusCode.STARTED_EMPTY and self._now() < self._others_notify_until
+
     async def run(self) -> None:
-        """Ask the unreachable members whether they have begun another cluster, until cancelled."""
-        while True:
-            while self._context.config.datastore_endpoint or not self._others():
-                self._members_changed.clear()
-                await self._members_changed.wait()
-            await next_tick(ASK_SECONDS)
-            links = self._peers.transport.status()
-            for member in self._others():
-                link = links.get(MemberId(member.id))
-                if link is not None and not link.connected and await self._ask(member):
-                    self._show(member.id)
+        """Ask the unreachable members, and record who asks for this one, until cancelled."""
+        await first_of(self._keep_asking(), self._keep_recording())
 
     # -- the old cluster's side
+
+    async def _keep_asking(self) -> None:
+        while True:
+            while self._context.config.datastore_endpoint or not self._others():
+                await self._registry.changed()
+            await next_tick(ASK_SECONDS)
+            links = self._peers.transport.status().items()
+            unreachable = {int(member) for member, link in links if not link.connected}
+            await asyncio.gather(*(self._ask(m) for m in self._others() if m.id in unreachable))
 
     def _others(self) -> list[Member]:
         own_id = self._registry.own_id
         return [m for m in self._registry.members if m.id != own_id]
 
-    async def _ask(self, member: Member) -> bool:
-        """Does a node with this name say that it has begun another cluster?"""
-        loop = asyncio.get_running_loop()
-        query = urlencode({"cluster": f"{self._context.cluster_id:x}", "name": member.name})
-        with suppress(OSError, ValueError):
-            if (url := plain_client_url(member)) is not None:
-                request = f"GET {PATH}?{query} HTTP/1.1\r\nHost: {url.address}\r\n\r\n"
-                async with asyncio.timeout(ANSWER_SECONDS):
-                    with await connect(self._resolver, url.host, url.port, ANSWER_SECONDS) as sock:
-                        await loop.sock_sendall(sock, request.encode())
-                        return (await loop.sock_recv(sock, 1024)).startswith(_IS_SECOND)
-        return False
+    async def _ask(self, member: Member) -> None:
+        context, notify = self._context, self._context.config.notify
+        question = MemberQuestion(
+            f"{context.cluster_id:x}",
+            member.name,
+            has_leader=context.leadership.has_leader,
+            notifies=notify is not None and notify.file is not None,
+        )
+        if await ask(self._resolver, member, question):
+            self._show(member.id)
 
     # -- the empty node's side
 
-    async def _answer(self, request: HttpRequest) -> HttpResponse:
-        is_other = request.first("cluster") not in ("", f"{self._context.cluster_id:x}")
-        if (
-            is_other
-            and request.first("name") == own_name(self._context)
-            and self._is_lone_founder()
-        ):
-            self._show(self._registry.own_id)
-            return error_text(HTTPStatus.CONFLICT.value, "this node has begun another cluster")
+    async def _answer_request(self, request: HttpRequest) -> HttpResponse:
+        if self._answer(MemberQuestion.of(request)):
+            return error_text(YES.value, "this node has begun another cluster")
         return ok_text("ok\n")
+
+    def _answer(self, question: MemberQuestion) -> bool:
+        is_other = question.cluster not in ("", f"{self._context.cluster_id:x}")
+        if not is_other and not self._is_shown(self._registry.own_id):
+            return False  # equal peer flags give equal ids, and only the handshake can tell
+        if question.name != own_name(self._context) or not self._is_lone_founder():
+            return False
+        self._asked_until = self._now() + SHOWN_SECONDS
+        if question.notifies:
+            self._others_notify_until = self._asked_until
+        self._note_listing(may_write=question.has_leader)
+        return True
+
+    def _note_listing(self, *, may_write: bool) -> None:
+        self._show(self._registry.own_id)
+        if may_write:
+            self._others_write_until = self._now() + SHOWN_SECONDS
+        self._listed.set()
+
+    async def _keep_recording(self) -> None:
+        """For `kvshim restore --replace`."""
+        while True:
+            await self._listed.wait()
+            others_write = self._now() < self._others_write_until
+            if not others_write:
+                self._listed.clear()
+            await self._record(others_write=others_write)
+            await next_tick(RECORD_SECONDS)
+
+    async def _record(self, *, others_write: bool) -> None:
+        def change(note: MemberNote) -> MemberNote:
+            return replace(note, other_cluster_writes=others_write)
+
+        with suppress(KvshimError, OSError):  # a full disk is reported elsewhere
+            await outlast_shortage(partial(change_member, self._context.data_dir, change))
+
+    def _has_stopped(self) -> bool:
+        fork = self._context.log.status().fork
+        return fork is not None and fork.conceded
 
     def _own_causes(self, own: Member) -> Iterator[Cause]:
         context = self._context
-        fork = context.log.status().fork
-        has_stopped = fork is not None and fork.conceded
+        has_stopped = self._has_stopped()
         if (has_stopped or self._is_shown(own.id)) and self._is_lone_founder():
             cause = started_empty(own_name(context), own.id, self._replacement(own))
             if has_stopped:
@@ -158,7 +198,9 @@ class SecondCluster:
         if any(member.id == member_id for member in self._registry.members):
             self._show(member_id)
         elif member_id and self._is_lone_founder():
-            self._show(self._registry.own_id)
+            self._met_until = self._now() + SHOWN_SECONDS
+            # Only a question says whether that cluster has a leader.
+            self._note_listing(may_write=self._now() >= self._asked_until)
             if self._verifies_peers() and self._now() < self._new_until:
                 self._concede(
                     member_id,
@@ -183,12 +225,3 @@ class SecondCluster:
             command = readd_command(member.id, name, member.peer_urls)
             then = f"start {name} with the printed settings"
         return f"move its new data directory aside, run `{command}` on another voter, and {then}"
-
-
-def plain_client_url(member: Member) -> Url | None:
-    """Where this machine reaches the member's client port without TLS. Raises `ValueError`."""
-    is_here = all(parse_url(url).is_local for url in member.peer_urls)
-    for url in map(parse_url, member.client_urls):
-        if not url.tls and not url.is_unix and (is_here or not url.is_local):
-            return url
-    return None

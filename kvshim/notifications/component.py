@@ -32,7 +32,9 @@ class Notifications:
         context: MemberContext,
         calls: MemberCalls,
         status: Callable[[], Awaitable[NodeStatus]],
+        is_sent_by_others: Callable[[Cause], bool],
     ) -> None:
+        """`is_sent_by_others` selects the problems that another cluster notifies of."""
         self._context = context
         self._starts = UncleanStarts(context)
         self._notifier: ClusterNotifier | None = None
@@ -40,7 +42,12 @@ class Notifications:
             from kvshim.notifications import notifier
 
             self._notifier = notifier.ClusterNotifier(
-                context, context.config.notify, calls, status, self._starts
+                context,
+                context.config.notify,
+                calls,
+                status,
+                self._starts,
+                is_sent_by_others=is_sent_by_others,
             )
         calls.answer(NOTIFIED, self._answer)
 

@@ -60,11 +60,14 @@ class ClusterNotifier:
         calls: MemberCalls,
         status: Callable[[], Awaitable[NodeStatus]],
         starts: UncleanStarts,
+        *,
+        is_sent_by_others: Callable[[Cause], bool],
     ) -> None:
         self._context = context
         self._config = config
         self._status = status
         self._starts = starts
+        self._is_sent_by_others = is_sent_by_others
         self._schedule = Schedule(config.delay_s, {}, start_delay(config))
         self.agreement = Agreement(
             self._schedule, calls, context.registry.own_id, lambda: list(self._names())
@@ -121,7 +124,8 @@ class ClusterNotifier:
                 status = await self._status()
                 seconds, last = self._now() - last, self._now()
                 self._health = status.health
-                self._schedule.observe(observation_of(status), seconds)
+                observation = observation_of(status).covering(self._is_sent_by_others)
+                self._schedule.observe(observation, seconds)
                 self._wake()
             await next_tick(self._config.poll_s)
 

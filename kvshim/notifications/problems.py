@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -36,6 +36,11 @@ class Observation:
     def keys(self) -> frozenset[str]:
         """All that is present."""
         return self.covered.union(self.problems)
+
+    def covering(self, is_covered: Callable[[Cause], bool]) -> Observation:
+        """The same, but these problems need no message."""
+        problems = {key: cause for key, cause in self.problems.items() if not is_covered(cause)}
+        return replace(self, problems=problems, covered=self.keys.difference(problems))
 
     def would_show(self, problem: Cause) -> bool:
         """False if the problem may only be hidden by a worse one."""

@@ -3,23 +3,30 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from unittest.mock import MagicMock, Mock
 
 import pytest
 
+from kvshim.admin.status import Cause, Severity
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.component import cancel_and_wait
 from kvshim.config.url import parse_url
-from kvshim.node.second_cluster import (
-    NEW_SECONDS,
-    PATH,
-    SHOWN_SECONDS,
-    SecondCluster,
-    plain_client_url,
-)
+from kvshim.node.missing_member import PATH, MemberQuestion, plain_client_url
+from kvshim.node.second_cluster import NEW_SECONDS, SHOWN_SECONDS, SecondCluster
+from kvshim.node.startup.offline_member import RecoverError
+from kvshim.node.startup.second_writer import ALLOW_RUNNING, refuse_beside_writer
 from kvshim.pb.kvshim.member_pb2 import Member, Members
 from kvshim.serving.http.routes import HttpRequest
-from kvshim.store.backend.member_file import FOUNDED, RESTORED, MemberNote, write_member
+from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.member_file import (
+    FOUNDED,
+    RESTORED,
+    MemberNote,
+    write_member,
+)
+from raft.waiters import Notifier
 
 
 class FirstNode:
@@ -39,6 +46,8 @@ class FirstNode:
         write_member(path, MemberNote(began=began))
         own, context = Member(id=1, name="a"), MagicMock(data_dir=path, cluster_id=0xC1)
         context.registry = Mock(own=own, own_id=1, members=[own, *others])
+        self.context = context
+        context.registry.changed = Notifier().wait
         context.log.status().fork = None
         context.store.applied_index = applied
         view = context.store.read_meta().__enter__()
@@ -48,6 +57,20 @@ class FirstNode:
         peers, self.concede = Mock(founding_listeners=[]), Mock()
         self.part = SecondCluster(context, peers, self.concede)
         (self.meets,) = peers.founding_listeners
+
+    @asynccontextmanager
+    async def running(self):
+        task = asyncio.create_task(self.part.run())
+        try:
+            yield self
+            assert not task.done()
+        finally:
+            await cancel_and_wait(task)
+
+    async def is_asked(self, cluster="c2", **facts) -> None:
+        await self.part.routes()[PATH](
+            HttpRequest.of("GET", MemberQuestion(cluster, "a", **facts).target)
+        )
 
     def reaction(self) -> str:
         if self.concede.called:
@@ -103,3 +126,62 @@ def test_loopback_of_another_machine_is_not_asked():
     urls = ["http://localhost:2379", "https://192.0.2.1:2379", "http://192.0.2.1:2378"]
     member = Member(peer_urls=["https://192.0.2.1:2380"], client_urls=urls)
     assert str(plain_client_url(member)) == urls[-1]
+
+
+@pytest.mark.virtual_time
+async def test_restore_is_refused_only_while_the_old_cluster_has_a_leader(tmp_path, monkeypatch):
+    async def inline(function):
+        return function()
+
+    monkeypatch.setattr(asyncio, "to_thread", inline)
+
+    async def restore_after(seconds):
+        await asyncio.sleep(seconds)
+        with closing(DataDir.open(tmp_path)) as directory:
+            refuse_beside_writer(directory, print)
+
+    async with FirstNode(tmp_path).running() as node:
+        await node.is_asked(has_leader=False)
+        node.meets(2)
+        await restore_after(2)
+        await node.is_asked(has_leader=True)
+        with pytest.raises(RecoverError, match=ALLOW_RUNNING):
+            await restore_after(2)
+        await restore_after(SHOWN_SECONDS)
+        node.meets(2)
+        with pytest.raises(RecoverError, match=ALLOW_RUNNING):
+            await restore_after(2)
+
+
+@pytest.mark.virtual_time
+async def test_message_is_left_only_to_members_that_send_one(tmp_path):
+    node, other = FirstNode(tmp_path), Cause("no-leader", Severity.CRITICAL, "")
+    await node.is_asked(notifies=False)
+    (cause,) = node.part.causes()
+    assert not node.part.is_sent_by_others(cause)
+    await node.is_asked(notifies=True)
+    assert node.part.is_sent_by_others(cause)
+    assert not node.part.is_sent_by_others(other)
+    node.context.log.status().fork = Mock(conceded=True)
+    assert not node.part.is_sent_by_others(other)
+    node.meets(2)
+    assert node.part.is_sent_by_others(other)
+    await asyncio.sleep(SHOWN_SECONDS + 1)
+    assert not node.part.is_sent_by_others(cause)
+
+
+async def test_cluster_with_the_same_id_is_heard_after_its_handshake(tmp_path):
+    node = FirstNode(tmp_path, scheme="http")
+    node.meets(2)
+    await node.is_asked("c1", notifies=True)
+    assert node.part.is_sent_by_others(*node.part.causes())
+
+
+async def test_handshake_alone_silences_only_a_node_that_has_stopped(tmp_path):
+    node = FirstNode(tmp_path)
+    node.meets(2)
+    (cause,) = node.part.causes()
+    assert not node.part.is_sent_by_others(cause)
+    node.context.log.status().fork = Mock(conceded=True)
+    node.meets(2)
+    assert node.part.is_sent_by_others(cause)

@@ -39,6 +39,7 @@ class Site:
         self.causes, self.only_on = [], {}
         self.isolated, self.dead_urls, self.attempts = set(), set(), 0
         self.tasks, self.handlers, self.parts = {}, {}, {}
+        self.sent_by_others = []
         self.logger = Mock()
 
     def events(self, url="first", text=""):
@@ -61,7 +62,9 @@ class Site:
                 logger=self.logger,
             )
             calls = Mock(ask=partial(self._ask, member))
-            self.parts[member] = Notifications(context, calls, partial(self._status, member))
+            self.parts[member] = Notifications(
+                context, calls, partial(self._status, member), self.sent_by_others.__contains__
+            )
             self.handlers[member] = calls.answer.call_args.args[1]
             self.tasks[member] = asyncio.create_task(self.parts[member].run())
 
@@ -136,6 +139,17 @@ async def test_cluster_sends_begin_daily_reminder_and_end_once(site, monkeypatch
     assert site.events(text="disk-advice") == ["problem", "reminder"]
     assert not site.events(text="hint-text")
     assert writes.call_count == 3 * len(IDS)
+
+
+async def test_problem_that_another_cluster_sends_is_neither_sent_nor_ended(site):
+    site.sent_by_others.append(DISK)
+    await site.show(20 * MINUTE, DISK)
+    assert not site.events()
+    site.sent_by_others.clear()
+    await asyncio.sleep(20 * MINUTE)
+    site.sent_by_others.append(DISK)
+    await asyncio.sleep(20 * MINUTE)
+    assert site.events() == ["problem"]
 
 
 async def test_rolling_reboot_without_pauses_sends_nothing(site):

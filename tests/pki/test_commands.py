@@ -274,3 +274,11 @@ async def test_join_without_a_typed_token_is_one_sentence(monkeypatch, tmp_path,
     monkeypatch.setattr("getpass.getpass", end)
     assert await run("join", "127.0.0.1:1", "--data-dir", tmp_path / "second", *JOINING) != 0
     assert "join token" in capsys.readouterr().err
+
+
+async def test_add_node_tells_the_first_node_how_to_begin_no_second_cluster(
+    first, tmp_path, capsys, monkeypatch
+):
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
+    assert await run("add-node", "--data-dir", tmp_path / "first") == 0
+    assert "--initial-cluster-state=existing" in capsys.readouterr().err

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from pathlib import Path
@@ -19,6 +20,7 @@ from kvshim.cli.admin_options import (
 )
 from kvshim.cli.distributions import added_node_lines
 from kvshim.cli.output import say
+from kvshim.cluster.membership.joined import JOINED_NAME
 from kvshim.config.url import is_local
 
 
@@ -67,6 +69,11 @@ def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
     if not renew:
         for line in added_node_lines(data_dir):
             _hint(line)
+    if not (renew or replace or os.path.exists(data_dir / JOINED_NAME)):
+        _hint(
+            "Make sure that this node's flags include --initial-cluster-state=existing: otherwise,"
+            " on an empty or unmounted disk, it begins a second cluster."
+        )
     if is_local(answer.address):
         _hint(
             f"{answer.address} is reachable only from this machine: to join other machines,"

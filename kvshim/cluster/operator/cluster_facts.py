@@ -52,6 +52,8 @@ class MemberFacts:
     """True if a cause says that its data is of another history."""
     tls: TlsVerdict | None = None
     """What `failure` means; None if an older member gave only that text."""
+    is_first_node: bool = False
+    """True if the others joined it by tokens, so that its flags may begin another cluster."""
 
     @property
     def in_sync(self) -> bool:

@@ -21,6 +21,7 @@ from kvshim.cluster.operator.cluster_facts import (
     member_argument,
 )
 from kvshim.cluster.operator.leader_causes import (
+    if_started_empty,
     missing_voters,
     was_recovered,
     with_last_resort,
@@ -315,12 +316,15 @@ def _bring_back(members: Sequence[MemberFacts]) -> str:
 
 def _if_data_lost(facts: ClusterFacts, members: Iterable[MemberFacts]) -> str:
     """Advice on replacing those of the members that are unreachable."""
-    return "".join(
-        f"; if the data of {m.display_name} is lost, run `kvshim add-node --replace "
+    if not (facts.has_own_ca and facts.reads):
+        return ""
+    lost = list(filter(_may_be_lost, members))
+    replacements = (
+        f"if the data of {m.display_name} is lost, run `kvshim add-node --replace "
         f"{member_argument(m.name, m.id)}`"
-        for m in members
-        if facts.has_own_ca and facts.reads and _may_be_lost(m)
+        for m in lost
     )
+    return "".join(f"; {clause}" for clause in (*if_started_empty(lost), *replacements))
 
 
 def _replace_lost(members: Sequence[MemberFacts]) -> str:

@@ -54,7 +54,8 @@ def no_leader(members: Sequence[MemberFacts]) -> Cause:
             return StatusCode.NO_QUORUM.cause(f"{text}; {was_recovered(recovered)}", advice)
         if tls := next(tls_causes(member for member in members if member.votes), None):
             return StatusCode.NO_QUORUM.cause(f"{text}; {tls.text}", tls.advice)
-        advice = f"start {missing_voters(members)}, or restore network connectivity; {_RECOVER}"
+        otherwise = "; ".join([*if_started_empty(members), _RECOVER])
+        advice = f"start {missing_voters(members)}, or restore network connectivity; {otherwise}"
         return StatusCode.NO_QUORUM.cause(text, advice)
     damaged = [member for member in members if member.votes and member.awaits_refill]
     if quorum.reached + quorum.not_asked - len(damaged) < quorum.majority:
@@ -64,6 +65,16 @@ def no_leader(members: Sequence[MemberFacts]) -> Cause:
     )
     text = "no leader" if quorum.not_asked else f"no leader, although {reached}"
     return StatusCode.NO_LEADER.cause(text, advice)
+
+
+def if_started_empty(members: Iterable[MemberFacts]) -> list[str]:
+    """A clause for an unreachable first node. On an empty disk it runs, but has no peer port."""
+    return [
+        f"if {member.display_name} was restarted on an empty disk, it may now serve an empty "
+        "cluster: stop it, and mount its disk or move its new data directory aside"
+        for member in members
+        if member.is_first_node and member.reached is False and not member.is_apart
+    ]
 
 
 def _too_few_can_vote(members: Sequence[MemberFacts], damaged: Sequence[MemberFacts]) -> Cause:

@@ -95,6 +95,9 @@ PROOF_SECONDS_MAX: Final = 3.0
 TOTAL_SECONDS_MAX: Final = 9.0
 """The command gives up after 10 s."""
 
+_DEFAULT_MEMBER_ID: Final = 0x8E9E05C52164694D
+"""That of a node which began its cluster without peer flags, as in etcd."""
+
 FIRST_INDEX: Final = 1
 """The entry that represents a new cluster's initial members. It is committed without a vote."""
 
@@ -203,8 +206,14 @@ class ClusterStatus:
             failing=failing,
             is_proved=is_proved,
             has_own_ca=self._has_own_ca,
+            first_nodes=self._first_nodes(),
             pair=pair,
         )
+
+    def _first_nodes(self) -> set[int]:
+        """See `MemberFacts.is_first_node`. Once it was a standby, only its id tells."""
+        members = self._context.registry.members if self._has_own_ca else ()
+        return {m.id for m in members if not m.managed or m.id == _DEFAULT_MEMBER_ID}
 
     async def handle(self, request: str) -> PeerReport:
         """Answer another member."""

@@ -5,7 +5,7 @@ A value that an older version does not send counts as unknown.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
@@ -53,6 +53,7 @@ def with_diagnosis(
     failing: Iterable[int] = (),
     is_proved: bool = True,
     has_own_ca: bool = False,
+    first_nodes: Collection[int] = (),
     pair: PairState | None = None,
 ) -> _Status:
     """`status` with its health and the state of its quorum.
@@ -68,7 +69,11 @@ def with_diagnosis(
     facts = replace(
         facts,
         members=[
-            replace(with_disk_state(member, reported), is_impaired=member.id in impaired)
+            replace(
+                with_disk_state(member, reported),
+                is_impaired=member.id in impaired,
+                is_first_node=member.id in first_nodes,
+            )
             for member in facts.members
         ],
         has_own_ca=has_own_ca,

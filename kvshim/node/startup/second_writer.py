@@ -17,6 +17,7 @@ from kvshim.node.startup.data_survey import compare_now
 from kvshim.node.startup.local_data import read_local
 from kvshim.node.startup.offline_member import RecoverError
 from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.member_file import read_member
 
 ALLOW_RUNNING: Final = "--allow-running"
 WATCH_SECONDS: Final = 7.0
@@ -31,6 +32,7 @@ def refuse_beside_quorum(compared: DataComparison, flag: str, advice: str) -> No
 
 def refuse_beside_writer(directory: DataDir, on_step: Callable[[str], None]) -> None:
     """For a restore. A recovery need not watch the backups: it refuses if they are ahead at all."""
+    _refuse_in_second_cluster(directory)
     try:
         local = read_local(gather(directory))
     except (KvshimError, OSError):
@@ -51,6 +53,21 @@ def refuse_beside_writer(directory: DataDir, on_step: Callable[[str], None]) -> 
     if after is not None and after > before:
         advice = "restore network connectivity, and start this node"
         raise _still_running("and sending backups", ALLOW_RUNNING, advice)
+
+
+def _refuse_in_second_cluster(directory: DataDir) -> None:
+    """A node that was started on an empty disk knows no members to ask, but they have asked it."""
+    try:
+        note = read_member(directory.path)
+    except KvshimError:
+        return
+    if note is not None and note.other_cluster_writes:
+        raise RecoverError(
+            "another cluster lists this node as a member, and was running when this node stopped, "
+            "so nothing was changed. To rejoin it, mount this node's disk, or follow the advice of "
+            "`kvshim status` on another member; to replace it, stop all its members and pass "
+            f"{ALLOW_RUNNING}"
+        )
 
 
 def _end_of_backups(compared: DataComparison) -> End | None:

@@ -99,6 +99,8 @@ class MemberNote:
     """The peer addresses that kvshim has detected for this member, the oldest first."""
     forked_members: Mapping[int, str] = field(default_factory=dict)
     """The advice of each other member that has reported a fork."""
+    other_cluster_writes: bool = False
+    """When this sole node last ran, another cluster listed it, and may have had a leader."""
     unknown: Mapping[str, Any] = field(default_factory=dict)
     """Fields of another version."""
 
@@ -176,6 +178,8 @@ def _omitted(note: MemberNote) -> list[str]:
     names = [name for name in optional if not getattr(note, name)]
     if not note.forked_members:
         names.append("forked_members")
+    if not note.other_cluster_writes:
+        names.append("other_cluster_writes")
     if note.peers is None:
         names.append("peers")
     if not note.moves_to:

@@ -12,8 +12,12 @@ from kvshim.admin.status import Cause, Severity
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster.status import ask_node
+from kvshim.node.startup.second_writer import ALLOW_RUNNING
+from kvshim.store.backend.member_file import read_member
 from tests.serving.transport.certs import Authority
 from tests.support.advice import commands_in, paste
+from tests.support.messages import says, wording
+from tests.support.receiver import Receiver
 from tests.support.waiting import wait_until
 from tests.system.cluster.addresses import put
 from tests.system.cluster.backup_checks import kvshim
@@ -61,20 +65,41 @@ def joined(tmp_path: Path) -> Iterator[list[Node]]:
                 node.kill()
 
 
-def test_both_sides_warn_in_a_cluster_formed_by_join(joined: list[Node]) -> None:
+def test_both_sides_warn_in_a_cluster_formed_by_join(joined: list[Node], tmp_path: Path) -> None:
     one, two, _ = joined
     one.kill()
-    shutil.rmtree(one.data)
+    disk = one.data.rename(tmp_path / "disk")
+    unreachable = wait_for_cause(two.data, StatusCode.LAST_MAJORITY)
+    assert says(unreachable.advice, wording("diagnosis.if_started_empty", name="one"))
     one.start()
 
     (replace,) = commands_in(wait_for_cause(one.data, StatusCode.STARTED_EMPTY).advice)
     assert commands_in(wait_for_cause(two.data, StatusCode.OTHER_CLUSTER).advice) == [replace]
+    assert replace in commands_in(unreachable.advice)
 
+    wait_on_nodes(lambda: read_member(one.data).other_cluster_writes, one.tail)
     one.stop_cleanly(SECONDS_MAX)
+    restore = ["restore", f"--from={disk}", f"--data-dir={one.data}", "--replace"]
+    assert ALLOW_RUNNING in kvshim(*restore, code=1)
     shutil.rmtree(one.data)
     one.join(paste(f"{replace} --data-dir {two.data}"))
     wait_on_nodes(lambda: one.voters() == 3, one.tail)
     wait_on_nodes(lambda: all(ask_node(node.data).health.healthy for node in joined), one.tail)
+
+
+@NIGHTLY
+def test_only_the_old_cluster_sends_a_message(joined: list[Node], tmp_path: Path) -> None:
+    one, *others = joined
+    for node in joined:
+        node.kill()
+    shutil.rmtree(one.data)
+    with Receiver(tmp_path) as receiver:
+        one.start(*receiver.flags("2s"))  # it would send first
+        for node in others:
+            node.start(*receiver.flags("20s"))
+        text = wait_for_cause(others[0].data, StatusCode.OTHER_CLUSTER).text
+        receiver.wait("problem", text)
+        assert not receiver.of("problem", wait_for_cause(one.data, StatusCode.STARTED_EMPTY).text)
 
 
 @pytest.fixture
@@ -110,6 +135,7 @@ def test_empty_node_stops_for_verified_members_and_is_replaced(emptied: Cluster)
     (replace,) = commands_in(wait_for_cause(second.data_dir, StatusCode.OTHER_CLUSTER).advice)
     assert commands_in(own.advice)[0] == replace
     assert not ask_node(first.data_dir).health.can_read
+    wait_on_nodes(lambda: read_member(first.data_dir).other_cluster_writes, first.tail)
 
     first.stop()
     recover = ["recover", "--from-this-node", "--yes", f"--data-dir={first.data_dir}"]

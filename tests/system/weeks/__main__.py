@@ -99,9 +99,7 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--week", default="", help="replay this line, and record no result")
     parser.add_argument("--steps", type=str.split, default=[], help="choose only among these")
     parser.add_argument("--shapes", type=str.split, default=[], help="choose only among these")
-    parser.add_argument(
-        "--flags", type=shlex.split, default=[], help="more flags for every node"
-    )
+    parser.add_argument("--flags", type=shlex.split, default=[], help="more flags for every node")
     parser.add_argument("--shrink", type=int, default=8, help="tries to shorten each failure")
     parser.add_argument("--into", type=Path, default=BUILD_DIR / "bad-weeks", help="for results")
     options = parser.parse_args(arguments)

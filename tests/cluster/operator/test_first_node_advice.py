@@ -1,0 +1,18 @@
+"""An unreachable first node may be running, on an empty disk."""
+
+import pytest
+
+from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
+from kvshim.cluster.operator.diagnosis import diagnose
+from tests.support.messages import says, wording
+
+
+@pytest.mark.parametrize("is_first_node", [True, False])
+@pytest.mark.parametrize("voters", [1, 3, 5])
+def test_advice_names_an_empty_disk_only_for_the_first_node(voters, is_first_node):
+    lost = MemberFacts(1, "one", votes=True, reached=False, is_first_node=is_first_node)
+    others = [MemberFacts(n, f"m{n}", votes=n <= voters, reached=True) for n in range(2, 6)]
+    serves = voters > 1
+    facts = ClusterFacts([lost, *others], 2 if serves else 0, serves, serves, has_own_ca=True)
+    advice = diagnose(facts).causes[0].advice
+    assert bool(says(advice, wording("diagnosis.if_started_empty", name="one"))) == is_first_node
