@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from kvshim.base.errors import StartupError
 from kvshim.base.files import write_text_durably
+from kvshim.base.text import shell
 from kvshim.store.backend.datadir import RAFT_NAME
 
 MEMBER_NAME: Final = "member.json"
@@ -135,10 +136,22 @@ def read_member(data_dir: Path) -> MemberNote | None:
                 f"{path} is damaged: put back an intact copy or, on a front end, move {data_dir}"
                 " elsewhere to start with an empty cache"
             ) from None
+        if not (data_dir / RAFT_NAME).stat().st_size:  # deleting it might begin a new cluster
+            raise nothing_left(data_dir, f"{path} is damaged") from None
         raise StartupError(
             f"{path} is damaged: restore it from a backup, or delete it if you are sure that all"
             " other files in the directory belong to this member"
         ) from None
+
+
+def nothing_left(data_dir: Path, damage: str) -> StartupError:
+    """The refusal of a directory without a log, whose other files do not say whose it was."""
+    return StartupError(
+        f"{damage}, and {data_dir / RAFT_NAME} is empty or missing. Put back an intact copy of "
+        "the directory, or run `kvshim add-node --replace NAME` on another voter and do what it "
+        "says; if no other member has the data, run `kvshim restore --from BACKUPS --data-dir "
+        f"{shell(data_dir)} --replace`"
+    )
 
 
 def _decode(name: str, kept: Any) -> Any:  # noqa: ANN401

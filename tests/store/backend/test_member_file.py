@@ -64,9 +64,16 @@ def test_member_file_is_not_rewritten_without_change(tmp_path: Path):
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "7", '{"member_id": "no id"}', '{"peer_urls": 3}'])
 def test_damaged_member_file_is_refused_with_remedy(tmp_path: Path, text: str):
-    (tmp_path / "raft.db").touch()
+    (tmp_path / "raft.db").write_text("a log")
     (tmp_path / MEMBER_NAME).write_text(text)
     with pytest.raises(
         StartupError, match=pattern(wording("data_dir.member_file_damaged", path="member.json"))
     ):
+        read_member(tmp_path)
+
+
+def test_empty_member_file_beside_an_empty_log_advises_a_replacement(tmp_path: Path):
+    for name in ("raft.db", MEMBER_NAME):
+        (tmp_path / name).touch()
+    with pytest.raises(StartupError, match=r"add-node --replace.*restore .*--replace"):
         read_member(tmp_path)

@@ -107,6 +107,28 @@ def roll_back(node: Node) -> int:
     return revision
 
 
+@pytest.mark.nightly(part="clusters")
+def test_advice_for_blank_files_keeps_every_write(nodes: list[Node], nas: Path) -> None:
+    def blank(folder: Path) -> None:
+        for file in filter(Path.is_file, folder.rglob("*")):
+            file.write_bytes(b"")
+
+    node, pki = nodes[0], nodes[0].data / "pki"
+    start(node)
+    write_and_stop(node, b"early")
+    blank(pki)
+    assert f"{pki} " in refusal(node)
+    pki.rename(nas.with_name("elsewhere"))
+    start(node)
+    write_and_stop(node, b"late")
+
+    blank(node.data)
+    _, restore = commands_in(refusal(node))
+    paste(restore.replace("BACKUPS", f"'{nas}' --address=127.0.0.1:{node.peer}"))
+    start(node)
+    assert count(node, b"early") == count(node, b"late") == WRITES
+
+
 def test_advice_for_a_lost_store_keeps_every_write(node: Node) -> None:
     write_and_stop(node, b"late")
     (node.data / "kv-1.db").write_bytes(b"garbage" * 1000)
