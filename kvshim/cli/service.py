@@ -28,7 +28,7 @@ from kvshim.cli.output import say
 from kvshim.cli.service_urls import share_url_files, unusable_url_files
 from kvshim.cli.status_text import BACKUP_ADVICE
 from kvshim.cli.systemd import ServiceError, quoted
-from kvshim.cluster.operator.admin_socket import NOT_BEGUN, AdminError
+from kvshim.cluster.operator.admin_socket import AdminError, NotBegun
 from kvshim.config import ClusterState, LoadedConfig, UsageError, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.backup_url import absolute_destination
@@ -298,11 +298,12 @@ def _wait_for_start(data_dir: Path) -> _Start:
 def _needs_others(data_dir: Path) -> bool:
     """True if the node is running, and its cluster has other members."""
     try:
-        return (
-            len(node_at(data_dir).call(STATUS, StatusRequest(reuses_check=True)).view.members) > 1
-        )
-    except AdminError as error:
-        return str(error).startswith(NOT_BEGUN)
+        status = node_at(data_dir).call(STATUS, StatusRequest(reuses_check=True))
+    except NotBegun:
+        return True
+    except AdminError:
+        return False
+    return len(status.view.members) > 1
 
 
 def _belongs_to_cluster(data_dir: Path) -> bool:

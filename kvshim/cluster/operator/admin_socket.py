@@ -2,8 +2,9 @@
 
 The socket has mode 0600: only the owner of the data directory can open it, so there is no other
 authentication. A request is one line of JSON, `{"call": name, "arguments": {...}}`. The answer is
-another line, `{"result": {...}}` or `{"error": "a sentence"}`. A connection takes several requests,
-one after the other. `kvshim.admin.calls` has the table of calls.
+another line, `{"result": {...}}` or `{"error": "a sentence"}`; an error that a command acts on also
+has a `"code"`. A connection takes several requests, one after the other. `kvshim.admin.calls` has
+the table of calls.
 
 The server runs on the event loop; the client blocks, for commands that have no loop.
 `operator.abstract_socket` is the fallback where the directory cannot hold a socket.
@@ -34,7 +35,8 @@ from kvshim.logs import LogEvent, Logger
 SOCKET_NAME: Final = "admin.sock"
 
 NOT_BEGUN: Final = "the cluster has not begun"
-"""The prefix of every error from a member that is waiting for the other initial members."""
+"""How the sentence of `NotBegun` starts. Versions up to 0.4.0 send and read only that."""
+NOT_BEGUN_CODE: Final = "not-begun"
 
 REQUEST_BYTES_MAX: Final = 64 << 10
 ANSWER_BYTES_MAX: Final = 16 << 20
@@ -56,6 +58,10 @@ class NoAnswer(AdminError):
     """No node answers on the socket."""
 
 
+class NotBegun(AdminError):
+    """The member is waiting for the other initial members."""
+
+
 def _unknown_call() -> str:
     return "the running version of kvshim does not support this command"
 
@@ -69,11 +75,14 @@ class AdminServer:
         handlers: Iterable[AdminHandler],
         log: Logger,
         refusal: Callable[[], str] = _unknown_call,
+        *,
+        refusal_code: str = "",
     ) -> None:
         """`refusal` is the error of a call without a handler. Of two handlers, the last wins."""
         self._path = path
         self._handlers = {handler.call.name: handler for handler in handlers}
         self._refusal = refusal
+        self._refusal_code = refusal_code
         self._log = log
         self._server: asyncio.Server | None = None
         self._abstract: AbstractSocket | None = None
@@ -179,6 +188,8 @@ class AdminServer:
         if not isinstance(arguments, dict):
             return {"error": "invalid request: the arguments are not a JSON object"}
         if handler is None:
+            if self._refusal_code:
+                return {"error": self._refusal(), "code": self._refusal_code}
             return {"error": self._refusal()}
         try:
             values = from_json(handler.call.request, arguments)
@@ -276,11 +287,18 @@ def _result(line: bytes) -> JsonObject:
     try:
         answer = json.loads(line)
         if "error" in answer:
-            raise AdminError(str(answer["error"]))
+            raise _error(answer)
         result: JsonObject = answer["result"]
     except (ValueError, KeyError, TypeError):
         raise AdminError("the node closed the connection without responding") from None
     return result
+
+
+def _error(answer: JsonObject) -> AdminError:
+    message = str(answer["error"])
+    if answer.get("code") == NOT_BEGUN_CODE or message.startswith(NOT_BEGUN):
+        return NotBegun(message)
+    return AdminError(message)
 
 
 def _line(value: JsonObject) -> bytes:

@@ -23,11 +23,11 @@ from kvshim.serving.transport.client.grpcio_client import (  # noqa: E402 - grpc
     EtcdSource,
     SnapshotUnsupported,
     SourceError,
+    SourceNeedsRoot,
+    SourceTimedOut,
 )
 
 __all__ = ["Credentials", "import_endpoint"]
-
-_NEEDS_ROOT: Final = ("etcdserver: user name is empty", "etcdserver: permission denied")
 
 _SECOND_PAGE_KEYS: Final = PAGE_KEYS - 1
 """Other page boundaries reveal a server that skips keys between pages."""
@@ -67,14 +67,12 @@ def import_endpoint(
 
     try:
         return make_data(data_dir, fill)
-    except SourceError as error:
-        if "deadline exceeded" in str(error).lower():
-            raise SourceError(
-                f"{error}; it may have no quorum: start the other members, or stop all members and"
-                " import their directories"
-            ) from None
-        if not any(text in str(error) for text in _NEEDS_ROOT):
-            raise
+    except SourceTimedOut as error:
+        raise SourceError(
+            f"{error}; it may have no quorum: start the other members, or stop all members and"
+            " import their directories"
+        ) from None
+    except SourceNeedsRoot as error:
         raise SourceError(
             f"{error}; authentication is enabled there: pass --user with a user that has the root"
             " role"
@@ -98,7 +96,10 @@ def _load(source: EtcdSource, importer: Importer, scratch: Path) -> tuple[bytes,
 
 
 def _check(url: str, source: EtcdSource, keys: tuple[bytes, bytes], importer: Importer) -> None:
-    """The reads are linearizable, so they fail on a member that is cut off from its cluster."""
+    """Compare the copy with a second read, and watch for later writes.
+
+    The reads are linearizable, so they fail on a member that is cut off from its cluster.
+    """
     store = importer.store
 
     def later_write() -> str:

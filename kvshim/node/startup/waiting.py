@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import ClusterHasNoLeader
-from kvshim.cluster.operator.admin_socket import NOT_BEGUN, SOCKET_NAME, AdminServer
+from kvshim.cluster.operator.admin_socket import NOT_BEGUN, NOT_BEGUN_CODE, SOCKET_NAME, AdminServer
 from kvshim.config import Config
 from kvshim.logs import Logger
 from kvshim.metrics.registry import Metrics
@@ -52,15 +52,15 @@ def admin_socket(
         waited_for = "; ".join(f"{member}: {reason}" for member, reason in missing().items())
         return f"{NOT_BEGUN}; this member is {_REASON}: {waited_for}"
 
-    return refusing_socket(directory, refusal, logger)
+    return refusing_socket(directory, refusal, logger, code=NOT_BEGUN_CODE)
 
 
 @asynccontextmanager
 async def refusing_socket(
-    directory: Path, refusal: Callable[[], str], logger: Logger
+    directory: Path, refusal: Callable[[], str], logger: Logger, *, code: str = ""
 ) -> AsyncIterator[None]:
     """Refuse every admin call inside the block."""
-    server = AdminServer(directory / SOCKET_NAME, (), logger, refusal)
+    server = AdminServer(directory / SOCKET_NAME, (), logger, refusal, refusal_code=code)
     await server.start()
     try:
         yield

@@ -14,10 +14,13 @@ from kvshim.admin.calls import AdminCall, Empty
 from kvshim.base.errors import ClusterHasNoLeader, KvshimError
 from kvshim.cluster.operator.abstract_socket import AbstractSocket
 from kvshim.cluster.operator.admin_socket import (
+    NOT_BEGUN,
+    NOT_BEGUN_CODE,
     REQUEST_BYTES_MAX,
     AdminClient,
     AdminError,
     AdminServer,
+    NotBegun,
 )
 from kvshim.logs import make_logger
 from tests.support.messages import pattern, says, wording
@@ -80,6 +83,26 @@ async def node(tmp_path: Path):
 
 def call(path, name, arguments=None):
     return asyncio.to_thread(AdminClient(path).call_json, name, arguments)
+
+
+@pytest.mark.parametrize(
+    ("text", "code", "expected"),
+    [
+        ("reworded", NOT_BEGUN_CODE, NotBegun),
+        (f"{NOT_BEGUN}; as from 0.4.0", "", NotBegun),
+        ("another refusal", "", AdminError),
+    ],
+)
+async def test_waiting_member_is_known_by_its_code_or_its_old_text(tmp_path, text, code, expected):
+    path, log = tmp_path / "admin.sock", make_logger(Lines(), [], 10)
+    server = AdminServer(path, (), log, lambda: text, refusal_code=code)
+    await server.start()
+    try:
+        with pytest.raises(AdminError) as refused:
+            await call(path, "status")
+    finally:
+        await server.stop()
+    assert (refused.type, str(refused.value)) == (expected, text)
 
 
 async def test_admin_socket_answers_calls_and_has_mode_0600(node):

@@ -1,5 +1,6 @@
 """`kvshim import --from-endpoint` at a server that refuses, or that mislabels a page."""
 
+import grpc
 import pytest
 
 from kvshim.cli.main import main
@@ -20,11 +21,19 @@ from tests.support.messages import says, wording
 def test_import_advises_a_user_if_the_server_requires_one(
     answer, advises, tmp_path, monkeypatch, capsys
 ):
-    def refuse(url, _credentials):
-        raise endpoint.SourceError(f"{url} answered: etcdserver: {answer}")
+    class Refusal(grpc.RpcError):
+        def code(self):
+            return grpc.StatusCode.UNKNOWN
 
-    monkeypatch.setattr(endpoint.EtcdSource, "connected", refuse)
-    assert main(["import", "--from-endpoint=unix://absent", f"--data-dir={tmp_path / 'd'}"]) == 1
+        def details(self):
+            return f"etcdserver: {answer}"
+
+    def refuse(_source):
+        raise Refusal
+
+    monkeypatch.setattr(endpoint.EtcdSource, "catch_up", refuse)
+    url = f"unix://{tmp_path}/absent"
+    assert main(["import", f"--from-endpoint={url}", f"--data-dir={tmp_path / 'd'}"]) == 1
     error = capsys.readouterr().err
     assert answer in error
     assert says(error, wording("import.needs_root_user", "--user")) is advises

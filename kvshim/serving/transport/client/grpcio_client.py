@@ -28,12 +28,22 @@ PAGE_KEYS: Final = 500
 MESSAGE_BYTES_MAX: Final = 512 << 20
 """Ten times a page of Kubernetes' largest objects."""
 
+_NEEDS_ROOT: Final = ("etcdserver: user name is empty", "etcdserver: permission denied")
+
 KINE_KEYS: Final = b"/", b"0"
 ETCD_KEYS: Final = b"\x00", b"\x00"
 
 
 class SourceError(KvshimError):
     """The other server did not answer as it should; the message says how."""
+
+
+class SourceTimedOut(SourceError):
+    """A call's deadline has passed, here or in the server."""
+
+
+class SourceNeedsRoot(SourceError):
+    """The server has authentication enabled, and the user is missing or lacks permissions."""
 
 
 class SnapshotUnsupported(Exception):
@@ -80,7 +90,8 @@ class EtcdSource:
                     or error.details()
                     or error.code()
                 )
-                raise SourceError(f"{url} {what}: {reason}") from None
+                error_class = _class_of(error)
+                raise error_class(f"{url} {what}: {reason}") from None
 
     def get(self, key: bytes) -> rpc_pb2.RangeResponse:
         return self._call("KV/Range", rpc_pb2.RangeRequest(key=key), rpc_pb2.RangeResponse)
@@ -218,6 +229,16 @@ def _content(path: Path | None) -> bytes | None:
         return None
     with os_errors_as(SourceError, f"cannot read {path}"):
         return path.read_bytes()
+
+
+def _class_of(error: grpc.RpcError) -> type[SourceError]:
+    """The class for a failed call. etcd's API tells these errors apart only by their texts."""
+    details = error.details() or ""
+    if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED or "deadline exceeded" in details.lower():
+        return SourceTimedOut
+    if any(text in details for text in _NEEDS_ROOT):
+        return SourceNeedsRoot
+    return SourceError
 
 
 def _is_missing(error: grpc.RpcError) -> bool:
