@@ -20,7 +20,7 @@ from raft.stalls import HANG_SECONDS
 def tie_breaker_hooks(
     context: MemberContext, log: OwnLog, disk: DiskSpace, store: CorruptionHandler
 ) -> TieBreakerHooks:
-    """Nothing is imported or opened until the tie-breaker is used."""
+    """This node's hooks. Nothing is imported or opened until the tie-breaker is used."""
 
     async def open_box() -> BallotBox:
         from kvshim.backup.ballots.opening import open_ballot_box

@@ -25,11 +25,11 @@ class BallotFiles(Protocol):
     """
 
     async def read(self, name: str) -> bytes | None:
-        """None if the file or the folder is missing."""
+        """The file's content; None if the file or the folder is missing."""
         ...
 
     async def create(self, name: str, data: bytes) -> bool:
-        """False if the file exists."""
+        """Create a file. Returns False, and changes nothing, if it exists."""
         ...
 
     async def overwrite(self, name: str, data: bytes) -> None: ...
@@ -79,13 +79,13 @@ async def inspect(files: BallotFiles, own: int) -> BallotState:
     if (state := await _read_ticket(files, own)) is not BallotState.OPEN:
         return state
     claimed = await files.read(CLAIM)
-    if claimed not in (None, _name(own)):
-        return BallotState.LOST
-    return BallotState.OPEN if claimed is None else BallotState.CLAIMED
+    if claimed is None:
+        return BallotState.OPEN
+    return BallotState.CLAIMED if claimed == _name(own) else BallotState.LOST
 
 
 async def write_mark(files: BallotFiles, own: int, others: Iterable[int], mark: int) -> None:
-    """Raises unless this voter could write a claim against each of the `others`."""
+    """Record a check. Raises unless this voter could write a claim against all `others`."""
     await files.rehearse(_check(own), b"%x\n" % mark, [_ticket(other) for other in others])
 
 
@@ -98,7 +98,7 @@ async def read_mark(files: BallotFiles, voter: int) -> int:
 
 
 async def claim(files: BallotFiles, own: int, other: int) -> BallotState:
-    """Returns CLAIMED if this voter has won. After an error, start over."""
+    """Try to win the ballot. Returns CLAIMED if this voter has won. After an error, start over."""
     if (state := await _read_ticket(files, own)) is not BallotState.OPEN:
         return state
     try:

@@ -45,7 +45,7 @@ class ClaimChecks(Protocol):
     """What speaks against continuing alone."""
 
     def rival(self) -> Rival | None:
-        """A rival also ends a win, since both nodes would accept writes."""
+        """Why the partner may accept writes, if it may. That also ends a win."""
 
     def obstacle(self) -> str:
         """Why this member could not serve, or "". Its win would lock out a healthy partner."""
@@ -89,15 +89,19 @@ class Claimant:
 
     @property
     def has_tried(self) -> bool:
-        """A claim that got no answer may still arrive, so it spends its ballot too."""
-        return any(b in self._results or b in self._given_up for b in self._pair.ballots)
+        """Has this member tried to claim an open ballot?
+
+        A claim that got no answer may still arrive, so it spends its ballot too.
+        """
+        tried = {*self._results, *self._given_up}
+        return any(ballot in tried for ballot in self._pair.ballots)
 
     async def run(self) -> None:
         """Claim whenever that is due, until cancelled."""
         await first_of(self._keep_claiming(), self._keep_announcing())
 
     async def _keep_announcing(self) -> None:
-        """A task of its own, so that no claim waits for a frozen partner."""
+        """Tell the partner of wins. A separate task, so that no claim waits for a frozen one."""
         while True:
             await self._has_claimed_all.wait()
             self._has_claimed_all.clear()
@@ -126,8 +130,9 @@ class Claimant:
         self._wake.set()
 
     async def _step(self) -> float | None:
-        """Returns the seconds until the next step; None if only an event makes it due."""
-        is_due, self._partner_stops = self._partner_stops or self.is_alone, False
+        """Claim if that is due. Returns the seconds to the next step; None to await an event."""
+        is_due = self._partner_stops or self.is_alone
+        self._partner_stops = False
         if not self._pair.ballots or not self._pair.partner:
             return None
         has_met_fork = bool(self._given_up) or self._checks.rival() is Rival.FORKED
@@ -154,6 +159,7 @@ class Claimant:
         return is_silent and self._pair.ballots[0] in self._won()
 
     async def _delay(self) -> float:
+        """How many seconds without a leader must pass before this member claims."""
         leadership = self._leadership
         if leadership.term == self._led_term:
             return 0.0  # it has stepped down after an election timeout without answers
@@ -164,9 +170,14 @@ class Claimant:
         return delay if has_claimed else max(delay, STARTED_SECONDS)
 
     async def _claim_all(self) -> str:
-        """Returns why it failed. Oldest first: the loser of one ballot must not take the next."""
+        """Claim the open ballots. Returns why that failed; empty if it did not.
+
+        The oldest goes first: the loser of one ballot must not take the next.
+        """
         ballots, partner = self._pair.ballots, self._pair.partner
-        self._results = {b: result for b, result in self._results.items() if b in ballots}
+        self._results = {
+            ballot: state for ballot, state in self._results.items() if ballot in ballots
+        }
         if (rival := await self._settle_rivalry(ballots)) is not None:
             return rival.value
         for ballot in ballots:
@@ -187,7 +198,10 @@ class Claimant:
         return ""
 
     async def _settle_rivalry(self, ballots: tuple[int, ...]) -> Rival | None:
-        """Returns what forbids a claim. Against an old image, a claim is what stops it."""
+        """Give up the wins if there is a rival. Returns the rival that forbids a claim, if any.
+
+        An old image forbids none, since a claim is what stops it.
+        """
         rival = self._checks.rival()
         if rival is Rival.RECOVERED:
             self._results = dict.fromkeys(ballots, BallotState.LOST)
@@ -223,5 +237,8 @@ class Claimant:
         return state
 
     def _won(self) -> frozenset[int]:
-        claimed = (b for b, state in self._results.items() if state is BallotState.CLAIMED)
+        """The ballots that this member has won, and has not given up."""
+        claimed = (
+            ballot for ballot, state in self._results.items() if state is BallotState.CLAIMED
+        )
         return frozenset(claimed).difference(self._given_up)

@@ -42,7 +42,7 @@ class TieBreakerHooks:
 
 
 class TieBreaker:
-    """Does nothing in a cluster that has not turned it on."""
+    """Runs the claimant and the renewal. Idle in a cluster that has not turned it on."""
 
     def __init__(self, context: MemberContext, peers: Peers, hooks: TieBreakerHooks) -> None:
         self._context = context
@@ -106,18 +106,21 @@ class TieBreaker:
                 check = replace(check, state=BallotState.CLAIMED)
         registry, rival = self._context.registry, self.rival()
         return VoterReport(
-            registry.own_id,
-            (registry.own and registry.own.name) or f"{registry.own_id:x}",
-            _machine(),
-            check,
-            self.obstacle() if rival is None else rival.value,
-            self.is_alone,
-            self.renewal.failure if self._context.leadership.leads else "",
+            member_id=registry.own_id,
+            name=(registry.own and registry.own.name) or f"{registry.own_id:x}",
+            machine=_machine(),
+            check=check,
+            obstacle=self.obstacle() if rival is None else rival.value,
+            is_alone=self.is_alone,
+            renewal_failure=self.renewal.failure if self._context.leadership.leads else "",
             has_ca_key=self._has_ca_key(),
         )
 
     async def _survey(self, members: Sequence[int], request: ReportRequest) -> PairState:
-        """Both voters of a pair get here every few seconds, through `status`."""
+        """Collect these members' reports, and discard this voter's copy of a split ballot.
+
+        Both voters of a pair get here every few seconds, through `status`.
+        """
 
         async def ask(member: int) -> VoterReport | None:
             if member == self._context.registry.own_id:
@@ -127,14 +130,15 @@ class TieBreaker:
                     return await self._peers.calls.ask(member, VOTER_REPORT, request)
             return None
 
-        found = PairState([each for each in await asyncio.gather(*map(ask, members)) if each])
-        for each in found.reports:
-            if found.is_split and each.member_id == self._context.registry.own_id:
-                await self.pair.discard_copy(each.check)
-        return found
+        reports = await asyncio.gather(*map(ask, members))
+        state = PairState([report for report in reports if report is not None])
+        for report in state.reports:
+            if state.is_split and report.member_id == self._context.registry.own_id:
+                await self.pair.discard_copy(report.check)
+        return state
 
     def rival(self) -> Rival | None:
-        """See `ClaimChecks.rival`."""
+        """Why the partner may accept writes of its own, if it may."""
         link = self._peers.transport.status().get(MemberId(self.pair.partner))
         if link is not None and link.recovered_into:
             return Rival.RECOVERED
@@ -143,13 +147,13 @@ class TieBreaker:
         return None
 
     def obstacle(self) -> str:
-        """See `ClaimChecks.obstacle`."""
+        """Why this member could not serve alone; empty if it could."""
         return self._not_running or self._damage()
 
 
 @cache
 def _machine() -> str:
-    """Equal for all processes and containers on one machine."""
+    """An id that is equal for all processes and containers on one machine."""
     try:
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     except OSError:

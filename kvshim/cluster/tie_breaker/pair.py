@@ -27,7 +27,10 @@ RECHECK_SECONDS: Final = 5.0
 
 
 class PairView:
-    """`open_box` raises `KvshimError`, and is called until it succeeds."""
+    """The voters and the open ballots, and the latest check of those ballots.
+
+    `open_box` raises `KvshimError`, and is called until it succeeds.
+    """
 
     def __init__(
         self, context: MemberContext, open_box: Callable[[], Awaitable[BallotBox]]
@@ -57,16 +60,19 @@ class PairView:
 
     @property
     def voters(self) -> list[int]:
-        return [each.id for each in self._context.registry.members if not each.learner]
+        return [member.id for member in self._context.registry.members if not member.learner]
 
     @property
     def partner(self) -> int:
         """The other one of two voters; 0 if this member is not part of a pair."""
         voters, own = self.voters, self._context.registry.own_id
-        return voters[voters[0] == own] if len(voters) == 2 and own in voters else 0
+        if len(voters) != 2 or own not in voters:
+            return 0
+        first, second = voters
+        return second if first == own else first
 
     async def box(self) -> BallotBox:
-        """Raises `KvshimError`."""
+        """The ballots at the destination, opened at the first use. Raises `KvshimError`."""
         if self._box is None:
             self._box = await self._open_box()
         return self._box
@@ -98,7 +104,7 @@ class PairView:
     async def check_now(self, ballots: tuple[int, ...], mark: int = 0) -> BallotCheck:
         """Check these ballots, which need not be open."""
         own = self._context.registry.own_id
-        others = [each.id for each in self._context.registry.members if each.id != own]
+        others = [member.id for member in self._context.registry.members if member.id != own]
         worst, seen = BallotState.OPEN, 0
         try:
             box = await self.box()
@@ -115,11 +121,11 @@ class PairView:
             failure = str(error) or f"it did not answer within {ANSWER_SECONDS:.0f} s"
             check = BallotCheck(ballots, BallotState.UNKNOWN, failure)
         else:
-            check = BallotCheck(ballots, worst, "", is_local, mark, seen)
+            check = BallotCheck(ballots, worst, failure="", is_local=is_local, mark=mark, seen=seen)
         return replace(check, has_claimed=worst is BallotState.CLAIMED)
 
     async def discard_copy(self, check: BallotCheck) -> None:
-        """Each voter could win its own copy of a ballot. Deleting one is always safe."""
+        """Delete unclaimed ballots of which each voter could win its own copy. Always safe."""
         if check.state is BallotState.OPEN:
             with suppress(KvshimError, OSError):
                 for ballot in check.ballots:
@@ -130,7 +136,10 @@ class PairView:
         self._is_outdated = True
 
     def _applied(self) -> TieBreakerState:
-        """While the store cannot be read, the last known state. The log decides by its own."""
+        """The setting and the ballots in the store; the last known ones while it is unreadable.
+
+        The log decides by its own state.
+        """
         if self._is_outdated and self._context.version.current >= TIE_BREAKER_VERSION:
             with suppress(KvshimError), self._context.store.read_meta() as view:
                 self._state, self._is_outdated = tie_breaker_of(view), False

@@ -42,7 +42,10 @@ Survey: TypeAlias = Callable[[Sequence[int], ReportRequest], Awaitable[PairState
 
 
 class Renewal:
-    """Takes one step at a time, so that a new leader continues where the last one stopped."""
+    """Opens, closes and deletes ballots while this member leads.
+
+    It takes one step at a time, so that a new leader continues where the last one stopped.
+    """
 
     def __init__(
         self, context: MemberContext, peers: Peers, pair: PairView, survey: Survey
@@ -79,7 +82,8 @@ class Renewal:
         """Take the next step, if one is due; True if another may follow at once."""
         context, ballots = self._context, self._pair.ballots
         if ballots != self._ballots:
-            self._ballots, self._changed_at, self.failure = ballots, self._now(), ""
+            self._ballots, self._changed_at = ballots, self._now()
+            self.failure = ""
             self._open_after = 0.0 if ballots else self._now() + RESIZE_SECONDS
         if not context.leadership.leads or context.version.current < TIE_BREAKER_VERSION:
             return False
@@ -94,7 +98,8 @@ class Renewal:
     async def prepare(self, members: Sequence[int]) -> int:
         """Create a ballot, and have these members confirm their tickets. Raises `KvshimError`."""
         await self._confirm(members, ReportRequest(0.0))
-        ballot, box = int.from_bytes(os.urandom(8)) | 1 << 63, await self._pair.box()
+        ballot = int.from_bytes(os.urandom(8)) | (1 << 63)
+        box = await self._pair.box()
         try:
             await box.add(ballot)
             async with box.open(ballot) as files:
@@ -107,48 +112,55 @@ class Renewal:
         return ballot
 
     async def _confirm(self, members: Sequence[int], request: ReportRequest) -> None:
-        found = await self._survey(members, request)
-        if found.destination_problem:
-            raise KvshimError(found.destination_problem)
-        if len(found.reports) < len(members):
+        state = await self._survey(members, request)
+        if state.destination_problem:
+            raise KvshimError(state.destination_problem)
+        if len(state.reports) < len(members):
             raise KvshimError("a member did not answer: check `kvshim status`")
-        for each in found.reports:
-            if request.trial and each.check.state is not BallotState.OPEN:
+        for report in state.reports:
+            if request.trial and report.check.state is not BallotState.OPEN:
                 raise KvshimError(
-                    f"{each.name} does not see a new file at the backup destination: give all "
+                    f"{report.name} does not see a new file at the backup destination: give all "
                     "members the same --backup-to, and check that it is mounted"
                 )
 
     async def _keep_pair(self, partner: int, ballots: tuple[int, ...]) -> bool:
+        """Take the next step for two voters; True if another may follow at once."""
         if partner not in self._peers.reached():
             return False
-        found = await self._survey((self._registry.own_id, partner), ReportRequest(CHECK_SECONDS))
-        if len(found.reports) < 2 or ballots != self._pair.ballots:
+        state = await self._survey((self._registry.own_id, partner), ReportRequest(CHECK_SECONDS))
+        if len(state.reports) < 2 or ballots != self._pair.ballots:
             return False
-        own, other = (each.check for each in found.reports)
-        if found.reports[1].obstacle and own.state is BallotState.CLAIMED:
+        own_report, partner_report = state.reports
+        own, other = own_report.check, partner_report.check
+        if partner_report.obstacle and own.state is BallotState.CLAIMED:
             return False  # it could not take over, and may be about to hold up the writes again
-        if len(ballots) > self._pair.enabled:
+        ballots_wanted = 1 if self._pair.enabled else 0
+        if len(ballots) > ballots_wanted:
             return await self._close(partner, ballots[0])
         if other.ballots != ballots:
             return await self._soon(partner)
-        is_spent = bool({own.state, other.state} - {BallotState.OPEN, BallotState.UNKNOWN})
+        unspent = (BallotState.OPEN, BallotState.UNKNOWN)
+        is_spent = own.state not in unspent or other.state not in unspent
         is_old = self._now() - self._changed_at > BALLOT_SECONDS
         if self._pair.enabled and (is_spent or is_old or not ballots):
-            if not found.destination_problem:
+            if not state.destination_problem:
                 return await self._open(partner)
-            self._note_failure(found.destination_problem)
+            self._note_failure(state.destination_problem)
             return False
         self.failure = ""
-        if found.is_ready and ballots != self._announced:
+        if state.is_ready and ballots != self._announced:
             self._announced = ballots
             self._context.logger.info(LogEvent.TIE_BREAKER_READY)
-        if not found.destination_problem or not ballots:
+        if not state.destination_problem or not ballots:
             await self._settle(ballots)
         return False
 
     async def _form_pair(self) -> bool:
-        """A second voter without a ballot would lower the availability, so the tickets go first."""
+        """Make a standby the second voter, if one is ready.
+
+        A second voter without a ballot would lower the availability, so the tickets go first.
+        """
         if self._pair.enabled and self._registry.is_sole_voter:
             ready = self._peers.caught_up() & self._peers.reached()
             for member in self._registry.holders:
@@ -158,6 +170,7 @@ class Renewal:
         return False
 
     async def _open(self, partner: int) -> bool:
+        """Open a new ballot, and promote the partner if it is a standby. True if that was done."""
         if self._now() < self._open_after or not await self._keeps_up(partner):
             return False
         try:
@@ -198,6 +211,7 @@ class Renewal:
         return await self._keeps_up(partner)
 
     async def _keeps_up(self, partner: int) -> bool:
+        """Does the partner get all that is committed now within `CATCH_UP_SECONDS`?"""
         log = self._context.log
         wanted, until = log.status().commit_index, self._now() + CATCH_UP_SECONDS
         while dict(log.status().matches).get(MemberId(partner), 0) < wanted:

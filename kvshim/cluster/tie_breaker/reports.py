@@ -26,22 +26,22 @@ class PairState:
     def is_ready(self) -> bool:
         """Could either voter continue alone?"""
         reports = self.reports
-        has_ballots = len(reports) == 2 and all(each.check.ballots for each in reports)
-        is_open = all(each.check.state is BallotState.OPEN for each in reports)
+        has_ballots = len(reports) == 2 and all(report.check.ballots for report in reports)
+        is_open = all(report.check.state is BallotState.OPEN for report in reports)
         return has_ballots and is_open and not self.problem
 
     @property
     def awaiting_ca_key(self) -> VoterReport | None:
         """The voter that has yet to fetch it, and so could not replace a lost partner."""
-        if not any(each.has_ca_key for each in self.reports):
+        if not any(report.has_ca_key for report in self.reports):
             return None
-        return next((each for each in self.reports if each.has_ca_key is False), None)
+        return next((report for report in self.reports if report.has_ca_key is False), None)
 
     @property
     def is_split(self) -> bool:
         """Does each have its own copy of a ballot? Otherwise the later check saw the earlier."""
         written = (BallotState.OPEN, BallotState.CLAIMED)
-        match [each.check for each in self.reports if each.check.state in written]:
+        match [report.check for report in self.reports if report.check.state in written]:
             case [one, other] if one.mark and one.ballots and one.ballots == other.ballots:
                 return not one.has_seen(other) and not other.has_seen(one)
         return False
@@ -49,19 +49,26 @@ class PairState:
     @property
     def problem(self) -> str:
         """Why even a new ballot would not make the pair ready; empty if nothing is known."""
-        obstacles = (f"{r.name} cannot take over: {r.obstacle}" for r in self.reports if r.obstacle)
-        return self.destination_problem or next(obstacles, "")
+        if self.destination_problem:
+            return self.destination_problem
+        for report in self.reports:
+            if report.obstacle:
+                return f"{report.name} cannot take over: {report.obstacle}"
+        return ""
 
     @property
     def destination_problem(self) -> str:
-        """Members on one machine may use a destination there, for trials."""
-        machines = {each.machine for each in self.reports}
-        for each in self.reports:
-            if each.check.failure:
-                return f"{each.name} cannot use the backup destination: {each.check.failure}"
-            if each.check.is_local and len(machines) > 1:
+        """Why the destination cannot break a tie; empty if nothing is known.
+
+        Members on one machine may use a destination there, for trials.
+        """
+        machines = {report.machine for report in self.reports}
+        for report in self.reports:
+            if report.check.failure:
+                return f"{report.name} cannot use the backup destination: {report.check.failure}"
+            if report.check.is_local and len(machines) > 1:
                 return (
-                    f"the backup destination is on the machine of {each.name}, and would fail with "
-                    "it: set --backup-to to a share or a bucket on a third machine"
+                    f"the backup destination is on the machine of {report.name}, and would fail "
+                    "with it: set --backup-to to a share or a bucket on a third machine"
                 )
         return _SPLIT if self.is_split else ""

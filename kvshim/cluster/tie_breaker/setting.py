@@ -61,17 +61,20 @@ class TieBreakerSetting:
         return RolesReply(numbers.voters, numbers.standbys, self._pair.enabled, has_pair)
 
     async def _check(self, request: RolesRequest) -> None:
-        wanted, pair = request.tie_breaker, self._pair
-        if wanted or (wanted is None and request.voters and pair.enabled):
+        pair = self._pair
+        turns_on = request.tie_breaker is True
+        turns_off = request.tie_breaker is False
+        stays_on = request.tie_breaker is None and pair.enabled
+        if turns_on or (stays_on and request.voters):
             held = await self._numbers.admin(RolesRequest())
             if (request.voters or held.voters) == 1:
                 raise KvshimError(
                     "a tie-breaker needs two voters, which --voters 1 forbids: pass --voters 3, "
                     "or --tie-breaker none"
                 )
-        if wanted:
+        if turns_on:
             await self._try_everywhere()
-        elif wanted is not None and pair.ballots:
+        elif turns_off and pair.ballots:
             for absent in set(pair.voters) - self._peers.reached():
                 raise KvshimError(
                     f"without the tie-breaker the cluster would stop, since voter {absent:x} is "
@@ -86,7 +89,7 @@ class TieBreakerSetting:
         while True:
             try:
                 self._check_members()
-                holders = [each.id for each in self._registry.holders]
+                holders = [member.id for member in self._registry.holders]
                 trial = await self._tie_breaker.renewal.prepare(holders)
             except KvshimError:
                 if now() >= until:
@@ -106,34 +109,34 @@ class TieBreakerSetting:
                 raise KvshimError(f"{name} does not support a tie-breaker: upgrade kvshim there")
 
     async def _wait_for_effect(self) -> None:
-        """The leader opens or closes the ballots, and a new voter fetches the CA key."""
+        """Wait until the ballots are opened or closed, and a new voter has the CA key."""
         problem = ""
         with suppress(TimeoutError):
             async with asyncio.timeout(EFFECT_SECONDS):
                 while True:
-                    found = await self._tie_breaker.status()
-                    if self._has_taken_effect(found):
+                    state = await self._tie_breaker.status()
+                    if self._has_taken_effect(state):
                         return
-                    problem = _delay_of(found)
+                    problem = _delay_of(state)
                     await asyncio.sleep(POLL_SECONDS)
         raise KvshimError(
             "the setting is saved, but has not taken effect yet: "
             f"{problem or 'watch `kvshim status`'}"
         )
 
-    def _has_taken_effect(self, found: PairState) -> bool:
+    def _has_taken_effect(self, state: PairState) -> bool:
         if self._expects_pair():
-            return found.is_ready and found.awaiting_ca_key is None
+            return state.is_ready and state.awaiting_ca_key is None
         return not self._pair.ballots
 
     def _expects_pair(self) -> bool:
         voters = len(self._pair.voters)
-        has_standby = any(m.learner and m.managed for m in self._registry.holders)
+        has_standby = any(member.learner and member.managed for member in self._registry.holders)
         return self._pair.enabled and (voters == 2 or (voters == 1 and has_standby))
 
 
-def _delay_of(found: PairState) -> str:
+def _delay_of(state: PairState) -> str:
     """Why the setting has no effect yet; empty if that is unknown."""
-    if found.is_ready and (voter := found.awaiting_ca_key) is not None:
+    if state.is_ready and (voter := state.awaiting_ca_key) is not None:
         return f"{voter.name} has not received the CA key: check its log, and run this again"
-    return found.problem or "".join(each.renewal_failure for each in found.reports)
+    return state.problem or "".join(report.renewal_failure for report in state.reports)
