@@ -45,7 +45,7 @@ _REVISIONS_PER_ENTRY_MAX: Final = 2
 
 @dataclass(slots=True)
 class Cache:
-    """Implements `kvshim.node.startup.own_log.OwnStorage`."""
+    """A front end's open store. Implements `kvshim.node.startup.own_log.OwnStorage`."""
 
     store: Store
     generations: Generations
@@ -68,10 +68,12 @@ class Cache:
         `begun` is whether the log holds entries. If not, the log begins with this store. Raises
         `StartupError`.
         """
-        path, found = data_dir.path, read_member(data_dir.path)
-        note = found or MemberNote(generation=FIRST_GENERATION)
+        path, recorded = data_dir.path, read_member(data_dir.path)
+        note = recorded or MemberNote(generation=FIRST_GENERATION)
         with os_errors_as(StartupError, f"cannot clean up {path}"):
-            is_unusable = found is not None and not _is_usable(data_dir, note, cluster_id, options)
+            is_unusable = recorded is not None and not _is_usable(
+                data_dir, note, cluster_id, options
+            )
             if is_unusable:
                 remove_database(data_dir.generation_path(note.generation))
             for other in data_dir.generations() - {note.generation}:
@@ -138,10 +140,12 @@ class Cache:
         store = self.store
         with store.read() as view:  # `store.revision` is set a moment after the applied index
             state = StoreEnd(store.applied_index, store.applied_term, view.revision)
-        if state.revision == 1:
+        if state.is_empty:
             return
         gap = state_of(snapshot, self.backend.options).revision - state.revision
-        if is_ahead or not 0 <= gap <= _REVISIONS_PER_ENTRY_MAX * (index - state.index):
+        gap_max = _REVISIONS_PER_ENTRY_MAX * (index - state.index)
+        may_be_same_history = 0 <= gap <= gap_max
+        if is_ahead or not may_be_same_history:
             store.lost_revision = max(store.lost_revision, state.revision)
             _set_aside(self.data_dir, state, partial(keep_copy, write=self._copy), self.logger)
 
@@ -197,7 +201,10 @@ def rescue_unusable(data_dir: DataDir, state: StoreEnd, logger: Logger) -> None:
 def _set_aside(
     data_dir: DataDir, state: StoreEnd, keep: Callable[[Path, int, int], Path], logger: Logger
 ) -> None:
-    """Raises `StorageError`; the caller must then keep the store."""
+    """Record the store's revision as lost, and preserve the store with `keep`.
+
+    Raises `StorageError`; the caller must then keep the store.
+    """
     try:
         change_member(
             data_dir.path,
@@ -224,7 +231,8 @@ def _is_usable(
     """Does the directory hold a consistent state of this cluster?"""
     path = data_dir.generation_path(note.generation)
     lost_wal = has_lost_wal(data_dir, note)
-    if note.cluster_id != cluster_id or lost_wal or (data_dir.path / _DOUBTFUL).exists():
+    is_of_other_cluster = note.cluster_id != cluster_id
+    if is_of_other_cluster or lost_wal or (data_dir.path / _DOUBTFUL).exists():
         return False
     try:
         read_existing(path, options, lambda _: None)

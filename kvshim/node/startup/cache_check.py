@@ -29,6 +29,11 @@ class StoreEnd:
     index: int = 0
     term: int = 0
     revision: int = 1
+    """0 for a store that cannot be read."""
+
+    @property
+    def is_empty(self) -> bool:
+        return self.revision == 1
 
 
 def read_cache_note(data_dir: DataDir) -> MemberNote | None:
@@ -51,43 +56,59 @@ def check_cache(
     `log_id` is 0 if there is none. A log that has not `begun` begins with this directory's store,
     which may not be empty if the log `must_exist`.
     """
-    path, note = data_dir.path, read_cache_note(data_dir)
-    if note is not None and note.cluster_id == log_id and begun:
-        return
-    store = data_dir.generation_path(FIRST_GENERATION if note is None else note.generation)
-    state = StoreEnd(revision=0)  # damaged, and perhaps the last copy
+    note = read_cache_note(data_dir)
     if note is None:
-        state = state_of(store, options)
-    elif not has_lost_wal(data_dir, note):
-        with suppress(StartupError):
-            state = state_of(store, options)
-    is_empty = state.revision == 1
-    if note is None and (state.index or data_dir.generations() - {FIRST_GENERATION}):
-        raise StartupError(
-            f"{path} contains a store but no {MEMBER_NAME}, which identifies its cluster: restore "
-            "that file, or move the directory elsewhere to start with an empty cache"
-        )
-    if note is None and begun and not is_empty:
-        raise StartupError(
-            f"{path} contains imported data, but the database already contains a cluster with "
-            "different data: pass an empty --data-dir to serve that cluster, or use an empty "
-            "database to serve the imported data"
-        )
-    is_of_log = note is not None and note.cluster_id == log_id and state.index <= 1
-    if note is not None and not is_of_log and not is_empty:
-        raise StartupError(_other_log(store, state, note.cluster_id, log_id if begun else 0))
-    if note is not None and note.moved and not begun:
-        raise StartupError(
-            f"the database contains no kvshim log, but the member in {path} has moved its "
-            "cluster's log to PostgreSQL: check that the database and schema are correct, or "
-            "restore the database"
-        )
+        state = _check_without_note(data_dir, options, begun=begun)
+    elif note.cluster_id == log_id and begun:
+        return
+    else:
+        state = _check_earlier_cache(data_dir, options, note, log_id, begun=begun)
     if must_exist and not begun and state.revision <= 1:
         raise StartupError(
             "the database contains no kvshim log, and --initial-cluster-state=existing forbids "
             "creating an empty one: check that the database and schema are correct, or restore the "
             "database"
         )
+
+
+def _check_without_note(data_dir: DataDir, options: BackendOptions, *, begun: bool) -> StoreEnd:
+    """Accept an empty directory, or imported data for a log that has not `begun`."""
+    path = data_dir.path
+    state = state_of(data_dir.generation_path(FIRST_GENERATION), options)
+    was_in_cluster = bool(state.index or data_dir.generations() - {FIRST_GENERATION})
+    if was_in_cluster:
+        raise StartupError(
+            f"{path} contains a store but no {MEMBER_NAME}, which identifies its cluster: restore "
+            "that file, or move the directory elsewhere to start with an empty cache"
+        )
+    if begun and not state.is_empty:
+        raise StartupError(
+            f"{path} contains imported data, but the database already contains a cluster with "
+            "different data: pass an empty --data-dir to serve that cluster, or use an empty "
+            "database to serve the imported data"
+        )
+    return state
+
+
+def _check_earlier_cache(
+    data_dir: DataDir, options: BackendOptions, note: MemberNote, log_id: int, *, begun: bool
+) -> StoreEnd:
+    """Accept a cache that is empty, or with which this log was about to begin."""
+    path, store = data_dir.path, data_dir.generation_path(note.generation)
+    state = StoreEnd(revision=0)  # damaged, and perhaps the last copy
+    if not has_lost_wal(data_dir, note):
+        with suppress(StartupError):
+            state = state_of(store, options)
+    begins_this_log = note.cluster_id == log_id and state.index <= 1
+    if not begins_this_log and not state.is_empty:
+        raise StartupError(_other_log(store, state, note.cluster_id, log_id if begun else 0))
+    if note.moved and not begun:
+        raise StartupError(
+            f"the database contains no kvshim log, but the member in {path} has moved its "
+            "cluster's log to PostgreSQL: check that the database and schema are correct, or "
+            "restore the database"
+        )
+    return state
 
 
 def has_lost_wal(data_dir: DataDir, note: MemberNote) -> bool:
@@ -97,11 +118,11 @@ def has_lost_wal(data_dir: DataDir, note: MemberNote) -> bool:
 
 
 def _other_log(store: Path, state: StoreEnd, cached_id: int, log_id: int) -> str:
-    found = f"the log of cluster {log_id:x}" if log_id else "no kvshim log"
+    logged = f"the log of cluster {log_id:x}" if log_id else "no kvshim log"
     cached = f"{cached_id:x} at revision {state.revision}" if state.revision else f"{cached_id:x}"
     return (
-        f"the database contains {found}, but {store} is a cache of cluster {cached} and may be the "
-        "last copy of its data. Check that the database and schema are correct, or restore the "
+        f"the database contains {logged}, but {store} is a cache of cluster {cached} and may be "
+        "the last copy of its data. Check that the database and schema are correct, or restore the "
         f"database. To start a new cluster from the cache, run `kvshim import {shell(store)} "
         f"--data-dir NEW` and use an empty database; to discard the cache, move {store.parent} "
         "elsewhere"

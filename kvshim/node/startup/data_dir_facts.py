@@ -144,10 +144,13 @@ def gather(
         holds_ca_key=pki.ca_key_file.exists(),
     )
     try:
-        facts = _with_databases(facts, data_dir, log_options, store_options or BackendOptions())
+        facts = _with_log(facts, data_dir, log_options)
+        facts = _with_stores(facts, data_dir, store_options or BackendOptions())
+        facts = _with_log_term(facts, data_dir, log_options)
     except LogError as error:
         raise StartupError(str(error)) from error
-    if facts.log is not None and facts.log.member_id and not (path / JOINED_NAME).exists():
+    is_member = facts.log is not None and facts.log.member_id != 0
+    if is_member and not (path / JOINED_NAME).exists():
         # A join that failed on a member's directory leaves only a key, which it never uses.
         facts = replace(facts, join_unfinished=False)
     return facts
@@ -166,12 +169,10 @@ def _certified_owner(pki: Pki, data_dir: DataDir) -> Owner:
         raise nothing_left(data_dir.path, str(damage)) from None
 
 
-def _with_databases(
-    facts: DataDirFacts,
-    data_dir: DataDir,
-    log_options: LogOptions | None,
-    store_options: BackendOptions,
+def _with_log(
+    facts: DataDirFacts, data_dir: DataDir, log_options: LogOptions | None
 ) -> DataDirFacts:
+    """Add the log's summary or damage, and the loss of its WAL or of one recorded earlier."""
     raft_path, note = data_dir.raft_path, facts.note
     if note.lost_wal and not has_content(facts.path / note.lost_wal):
         facts = replace(facts, lost_wal=facts.path / note.lost_wal)
@@ -182,32 +183,56 @@ def _with_databases(
             facts = replace(facts, log=summarize(raft_path, log_options))
         except LogDamaged as damage:
             facts = replace(facts, log_damage=damage.finding)
-    lost = STORE.fullmatch(facts.lost_wal.name) if facts.lost_wal is not None else None
-    if lost and facts.log is not None and int(lost[1]) < facts.log.generation:
-        facts = replace(facts, lost_wal=None)  # that store was replaced
+    if _is_wal_of_replaced_store(facts):
+        facts = replace(facts, lost_wal=None)
+    return facts
+
+
+def _is_wal_of_replaced_store(facts: DataDirFacts) -> bool:
+    """Did the lost WAL belong to an older store than the one that the log names?"""
+    if facts.lost_wal is None or facts.log is None:
+        return False
+    store_name = STORE.fullmatch(facts.lost_wal.name)
+    return store_name is not None and int(store_name[1]) < facts.log.generation
+
+
+def _with_stores(
+    facts: DataDirFacts, data_dir: DataDir, store_options: BackendOptions
+) -> DataDirFacts:
+    """Add the summary or the error of each store, except one that has lost its WAL."""
+    note = facts.note
     stores: dict[int, StoreSummary | str] = {}
     for generation in sorted(data_dir.generations()):
         path = data_dir.generation_path(generation)
+        if not path.exists():
+            continue
         # member.json does not name a generation that came into use just before a crash.
-        recorded = note.running and note.generation == generation
-        in_use = facts.log is None or facts.log.generation == generation
-        if recorded and in_use and path.exists() and not wal_of(path).exists():
+        was_left_open = note.running and note.generation == generation
+        is_in_use = facts.log is None or facts.log.generation == generation
+        if was_left_open and is_in_use and not wal_of(path).exists():
             facts = replace(facts, lost_wal=facts.lost_wal or wal_of(path))
-        elif path.exists():
+        else:
             try:
                 stores[generation] = _summarize_store(path, store_options)
             except StartupError as error:
                 stores[generation] = str(error)
                 if isinstance(error, UnusableStore):
                     facts = replace(facts, damaged_stores=facts.damaged_stores | {generation})
-    own = stores.get(facts.log.generation) if facts.log is not None else None
-    term = None
-    if isinstance(own, StoreSummary):
-        try:
-            term = term_in(raft_path, own.applied_index, log_options)
-        except LogDamaged as damage:
-            facts = facts.with_damage(damage)
-    return replace(facts, stores=stores, log_term=term)
+    return replace(facts, stores=stores)
+
+
+def _with_log_term(
+    facts: DataDirFacts, data_dir: DataDir, log_options: LogOptions | None
+) -> DataDirFacts:
+    """Add the log's term for the last entry of the store in use."""
+    store = facts.stores.get(facts.log.generation) if facts.log is not None else None
+    if not isinstance(store, StoreSummary):
+        return facts
+    try:
+        term = term_in(data_dir.raft_path, store.applied_index, log_options)
+    except LogDamaged as damage:
+        return facts.with_damage(damage)
+    return replace(facts, log_term=term)
 
 
 def _summarize_store(path: Path, options: BackendOptions) -> StoreSummary:
@@ -225,8 +250,8 @@ def _summarize_store(path: Path, options: BackendOptions) -> StoreSummary:
                 has_tie_breaker=tie_breaker_of(view).enabled,
             )
 
-        applied_index, applied_term, found = read_store_state(session, summarize_view)
-        return replace(found, applied_index=applied_index, applied_term=applied_term)
+        applied_index, applied_term, summary = read_store_state(session, summarize_view)
+        return replace(summary, applied_index=applied_index, applied_term=applied_term)
 
     try:
         return read_existing(path, options, read) or StoreSummary()

@@ -18,7 +18,7 @@ from kvshim.backup.restore.candidates import find_backups
 from kvshim.base.errors import AdvisedDataLost, DataLost, KvshimError
 from kvshim.base.threads import start_thread
 from kvshim.cluster.membership.joined import Peer
-from kvshim.cluster.membership.member_calls import AddressCalls, LogEndRequest
+from kvshim.cluster.membership.member_calls import AddressCalls, LogEndReply, LogEndRequest
 from kvshim.cluster.operator.newest_data import (
     Candidate,
     DataComparison,
@@ -48,10 +48,10 @@ def advised(finding: DataLost, data_dir: DataDir, config: Config) -> DataLost:
     try:
         if problem := access_problem(data_dir):
             return DataLost(problem)
-        found = compare_now(read_local(gather(data_dir)), NodeSetup.of(config))
+        compared = compare_now(read_local(gather(data_dir)), NodeSetup.of(config))
     except (KvshimError, OSError):  # the finding matters more
         return finding
-    return AdvisedDataLost(str(finding), found.advice())
+    return AdvisedDataLost(str(finding), compared.advice())
 
 
 def compare_now(local: LocalData, setup: NodeSetup) -> DataComparison:
@@ -85,35 +85,37 @@ async def compare(
     """
     here = replace(setup.machine(local.path), name=name)
     answers, backups = await asyncio.gather(_members(local, calls), _backups(local, setup, here))
-    answered = [each for each in answers if each.info is not None]
-    ours = [each for each in answered if _is_ours(each, local)]
+    answered = [answer for answer in answers if answer.info is not None]
+    ours = [answer for answer in answered if _is_ours(answer, local)]
     members = _listed(ours) or local.members
-    voters = {each.id for each in members if not each.learner}
-    voting = voters & {each.peer.id for each in ours if _may_vote(each)}
-    has_winner = any(each.log and each.log.leads_pair for each in ours if each.peer.id in voting)
-    has_quorum = has_winner or 2 * len(voting) > len(voters)
+    voters = {member.id for member in members if not member.learner}
+    voting = voters & {answer.peer.id for answer in ours if _may_vote(answer)}
+    of_voting = [answer for answer in ours if answer.peer.id in voting]
+    has_winner = any(answer.log and answer.log.leads_pair for answer in of_voting)
+    has_quorum = has_winner or _is_majority(voting, voters)
+    may_lack_more = local.is_pair or not local.knows_end
+    usable_here = [
+        replace(candidate, may_lack_more=may_lack_more)
+        for candidate in (*_own(local, here), *backups.candidates)
+    ]
     return DataComparison(
-        [
-            *(
-                replace(each, may_lack_more=local.is_pair or not local.knows_end)
-                for each in (*_own(local, here), *backups.candidates)
-            ),
-            *_others(local, ours),
-        ],
+        [*usable_here, *_others(local, ours)],
         local.reached,
-        silent=[each.name for each in answers if each.info is None and not each.is_unverified],
-        unverified=[each.name for each in answers if each.is_unverified],
-        running=[each.name for each in ours],
+        silent=[answer.name for answer in answers if answer.is_silent],
+        unverified=[answer.name for answer in answers if answer.is_unverified],
+        running=[answer.name for answer in ours],
         unchecked=[*_not_compared(local, answered), *backups.unchecked],
-        rejoin=_rejoin(local, members, [each for each in ours if each.peer.id in voting], name)
-        if has_quorum
-        else "",
-        can_start=local.can_start and 2 * len(voters & {*voting, local.member_id}) > len(voters),
+        rejoin=_rejoin(local, members, of_voting, name) if has_quorum else "",
+        can_start=local.can_start and _is_majority({*voting, local.member_id}, voters),
         is_sole_voter=voters == {local.member_id},
         is_pair=local.is_pair or has_winner,
         may_win=local.is_pair and (local.can_start or bool(voting)),
         has_fork=local.history.has_fork,
     )
+
+
+def _is_majority(members: set[int], voters: set[int]) -> bool:
+    return 2 * len(members & voters) > len(voters)
 
 
 def _own(local: LocalData, here: Machine) -> Iterator[Candidate]:
@@ -124,11 +126,11 @@ def _own(local: LocalData, here: Machine) -> Iterator[Candidate]:
     elif local.store is not None:
         source = ("--from", str(local.store.absolute()), "--allow-missing")
         yield Candidate(
-            Origin.STORE,
-            "this node's store without its log",
-            local.end,
-            here,
-            source,
+            origin=Origin.STORE,
+            title="this node's store without its log",
+            end=local.end,
+            machine=here,
+            source=source,
             needs_new_flags=len(local.members) > 1,
         )
 
@@ -141,15 +143,17 @@ async def _members(local: LocalData, calls: AddressCalls) -> list[MemberAnswer]:
     answers: list[MemberAnswer] = []
     members, entry = local.members, await _last_committed(local)
     for _ in range(2):
-        asked = {local.member_id, *(each.peer.id for each in answers)}
-        new = [each for each in members if each.id not in asked and not each.spare]
+        asked = {local.member_id, *(answer.peer.id for answer in answers)}
+        new = [member for member in members if member.id not in asked and not member.spare]
         answers += await ask_members(calls, new, entry, SECONDS_MAX / 2)
-        members = _listed([each for each in answers if _is_ours(each, local)])
+        members = _listed([answer for answer in answers if _is_ours(answer, local)])
     return answers
 
 
 def _may_vote(answer: MemberAnswer) -> bool:
-    return answer.log is None or not (answer.log.awaits_refill or answer.log.has_fork)
+    if answer.log is None:  # 0.3.0 does not say
+        return True
+    return not answer.log.awaits_refill and not answer.log.has_fork
 
 
 def _is_ours(answer: MemberAnswer, local: LocalData) -> bool:
@@ -158,36 +162,41 @@ def _is_ours(answer: MemberAnswer, local: LocalData) -> bool:
 
 def _listed(answers: Sequence[MemberAnswer]) -> list[Peer]:
     """The member list of the member that has committed most."""
-    best = max(answers, key=lambda each: each.log.committed if each.log else 0, default=None)
-    return [Peer.of(each) for each in best.info.members.members] if best and best.info else []
+    best = max(answers, key=lambda answer: answer.log.committed if answer.log else 0, default=None)
+    return [Peer.of(member) for member in best.info.members.members] if best and best.info else []
 
 
 async def _last_committed(local: LocalData) -> LogEndRequest:
     if (path := local.history.log_path) is not None:
         with suppress(LogError):
             if marks := await asyncio.to_thread(marks_in, path, local.history.committed):
-                last, *earlier = [(each.index, each.term, each.crc) for each in marks]
+                last, *earlier = [(mark.index, mark.term, mark.crc) for mark in marks]
                 return LogEndRequest(*last, earlier)
     return LogEndRequest()
 
 
 def _others(local: LocalData, answers: Sequence[MemberAnswer]) -> Iterator[Candidate]:
-    for each in answers:
-        if each.log is not None and each.log.index:
-            end = End(each.log.term, each.log.index)
-            is_fork = local.end is not None and have_forked(
-                local.end, min(local.history.committed, local.end.entry), end, each.log.committed
-            )
-            is_fork = is_fork or each.log.contradicts or each.log.has_fork != local.history.has_fork
-            title = f"member {each.name}"
+    for answer in answers:
+        if answer.log is not None and answer.log.index:
             yield Candidate(
-                Origin.MEMBER,
-                title,
-                end,
-                _machine(each),
-                is_fork=is_fork,
+                origin=Origin.MEMBER,
+                title=f"member {answer.name}",
+                end=End(answer.log.term, answer.log.index),
+                machine=_machine(answer),
+                is_fork=_is_other_history(answer.log, local),
                 may_lack_more=local.is_pair,
             )
+
+
+def _is_other_history(log: LogEndReply, local: LocalData) -> bool:
+    """Has another member's log forked from this node's data?"""
+    only_one_recorded_fork = log.has_fork != local.history.has_fork
+    if log.contradicts or only_one_recorded_fork:
+        return True
+    if local.end is None:
+        return False
+    own_committed = min(local.history.committed, local.end.entry)
+    return have_forked(local.end, own_committed, End(log.term, log.index), log.committed)
 
 
 def _machine(answer: MemberAnswer) -> Machine:
@@ -197,12 +206,12 @@ def _machine(answer: MemberAnswer) -> Machine:
 
 
 def _not_compared(local: LocalData, answers: Sequence[MemberAnswer]) -> Iterator[str]:
-    for each in answers:
-        if not _is_ours(each, local):
-            yield f"{each.name} is now in another cluster: if that replaced this one, join it"
-        elif each.log is None:
+    for answer in answers:
+        if not _is_ours(answer, local):
+            yield f"{answer.name} is now in another cluster: if that replaced this one, join it"
+        elif answer.log is None:
             yield (
-                f"{each.name} does not say where its log ends: first stop it, and compare what "
+                f"{answer.name} does not say where its log ends: first stop it, and compare what "
                 "kvshim recover shows there"
             )
 
@@ -211,7 +220,7 @@ def _rejoin(
     local: LocalData, members: Sequence[Peer], voters: Sequence[MemberAnswer], own_name: str
 ) -> str:
     voter = _machine(voters[0])
-    own = next((each for each in members if each.id == local.member_id), None)
+    own = next((member for member in members if member.id == local.member_id), None)
     if own is None:
         return "move this data directory aside, and add this machine as a new node"
     name = own.name or f"{own.id:x}"
@@ -232,7 +241,7 @@ async def _backups(local: LocalData, setup: NodeSetup, here: Machine) -> DataCom
     has_data = local.is_recoverable or local.store is not None
     try:
         async with asyncio.timeout(SECONDS_MAX):
-            found = await find_backups(
+            backups = await find_backups(
                 setup.backup_to,
                 setup.backup_key_file,
                 local.history,
@@ -245,8 +254,10 @@ async def _backups(local: LocalData, setup: NodeSetup, here: Machine) -> DataCom
         return DataComparison(
             unchecked=[f"the backups in {url} may be newer, and could not be checked ({reason})"]
         )
-    urls = [url for each in local.members if each.id == local.member_id for url in each.peer_urls]
+    urls = [
+        url for member in local.members if member.id == local.member_id for url in member.peer_urls
+    ]
     options = setup.restore_options(local.path, urls)
     return DataComparison(
-        [each.candidate(here, options, is_fork=is_fork) for each, is_fork in found]
+        [backup.candidate(here, options, is_fork=is_fork) for backup, is_fork in backups]
     )

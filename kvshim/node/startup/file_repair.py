@@ -64,6 +64,10 @@ class _Databases:
     members: list[Member]
 
     @property
+    def has_other_voter(self) -> bool:
+        return any(not member.learner and member.id != self.member_id for member in self.members)
+
+    @property
     def own(self) -> Member | None:
         return next((member for member in self.members if member.id == self.member_id), None)
 
@@ -102,19 +106,27 @@ def _repair(data_dir: Path, part: Part, writes: _Writes, action: str, logger: Lo
 
 
 def _notes(data_dir: DataDir) -> _Writes:
+    """The writes that rebuild a damaged member.json or joined.json."""
     path = data_dir.path
     lacks_note = _is_damaged(path / MEMBER_NAME, read_member)
     lacks_joined = _is_damaged(path / JOINED_NAME, Joined.load)
-    found = _read_databases(data_dir) if lacks_note or lacks_joined else None
+    databases = _read_databases(data_dir) if lacks_note or lacks_joined else None
     writes: dict[Path, Callable[[], object]] = {}
-    if found is not None and lacks_note:
+    if databases is not None and lacks_note:
         # As after a crash, so that a missing WAL is noticed.
-        note = MemberNote(found.cluster_id, found.member_id, found.generation, running=True)
+        note = MemberNote(
+            databases.cluster_id, databases.member_id, databases.generation, running=True
+        )
         writes[path / MEMBER_NAME] = partial(write_member, path, note)
-    if found is not None and lacks_joined and (own := found.own) is not None:
-        urls = tuple(own.peer_urls), tuple(own.client_urls)
-        peers = tuple(map(Peer.of, found.members))
-        joined = Joined(found.cluster_id, own.id, own.name, *urls, peers)
+    if databases is not None and lacks_joined and (own := databases.own) is not None:
+        joined = Joined(
+            cluster_id=databases.cluster_id,
+            member_id=own.id,
+            name=own.name,
+            peer_urls=tuple(own.peer_urls),
+            client_urls=tuple(own.client_urls),
+            members=tuple(map(Peer.of, databases.members)),
+        )
         writes[path / JOINED_NAME] = partial(joined.save, path)
     return writes
 
@@ -128,32 +140,42 @@ def _is_damaged(file: Path, read: Callable[[Path], object]) -> bool:
 
 
 def _identity(data_dir: DataDir, pki: Pki) -> _Writes:
+    """The writes that restore the member's certificate; none if that is not possible."""
     has_source = (pki.exists() or pki.ca_key_file.exists()) and not pki.is_foreign()
-    found = _read_databases(data_dir) if has_source else None
-    if found is None:
+    databases = _read_databases(data_dir) if has_source else None
+    if databases is None:
         return {}
-    if not pki.exists() and len(found.members) == 1 and not (data_dir.path / JOINED_NAME).exists():
+    is_sole_founder = len(databases.members) == 1 and not (data_dir.path / JOINED_NAME).exists()
+    if is_sole_founder and not pki.exists():
         return {}  # as after an interrupted first start, which `MemberTls` completes
-    hosts = hosts_of(found.own) if found.own is not None else []
+    hosts = hosts_of(databases.own) if databases.own is not None else []
     try:
-        contents = restored_identity(pki, (found.cluster_id, found.member_id), hosts, time.time())
+        contents = restored_identity(
+            pki, (databases.cluster_id, databases.member_id), hosts, time.time()
+        )
     except PkiError:
         return {}
     return {file: partial(write_atomically, file, content) for file, content in contents.items()}
 
 
 def _ca_files(data_dir: DataDir, pki: Pki) -> _Writes:
-    """`CertificateRenewer` restores these. The only copy of the CA's key stays, even if damaged."""
+    """Removals of the damaged CA files, which `CertificateRenewer` restores.
+
+    The only copy of the CA's key stays, even if it is damaged.
+    """
     files = damaged_ca_files(pki)
     if pki.ca_key_file in files:
-        found = _read_databases(data_dir)
-        if found is None or all(m.learner or m.id == found.member_id for m in found.members):
+        databases = _read_databases(data_dir)
+        if databases is None or not databases.has_other_voter:
             return {}
     return {file: file.unlink for file in files}
 
 
 def _read_databases(data_dir: DataDir) -> _Databases | None:
-    """None without a usable log. Opens no database without its WAL, which would hide the loss."""
+    """Read the log and the store; None without a usable log.
+
+    Opens no database without its WAL, which would hide the loss.
+    """
     try:
         log = summarize(data_dir.raft_path, None) if wal_of(data_dir.raft_path).exists() else None
     except LogError:

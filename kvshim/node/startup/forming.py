@@ -75,7 +75,8 @@ async def _form(storage: Storage, config: Config, directory: Path, logger: Logge
             infos = await wait_for_cluster(_others(config), config, directory, logger)
             return Formation(*own, infos[0].members.members)
         case _:
-            if len(storage.members()) == len(config.initial_cluster) == 1:
+            has_founded_alone = len(storage.members()) == 1
+            if has_founded_alone and len(config.initial_cluster) == 1:
                 # Its first start failed, and the flags may already be those meant for restarts.
                 config = replace(config, initial_cluster_state=ClusterState.NEW)
             check_initial_cluster(config)
@@ -98,8 +99,11 @@ def _complete(storage: Storage, config: Config, directory: Path) -> None:
 
 
 def _record_rebuild(storage: Storage, directory: Path) -> None:
-    """An unfinished repair may have raised an alarm, so the running node ends that one."""
-    if all(each.action for each in recorded_repairs(directory) if each.part is Part.STORE):
+    """Record that the store was rebuilt from the log, unless a repair is unfinished.
+
+    An unfinished repair may have raised an alarm, so the running node ends that one.
+    """
+    if all(repair.action for repair in recorded_repairs(directory) if repair.part is Part.STORE):
         begin_repair(directory, Part.STORE, f"{storage.backend.path} is missing or empty")
         end_repair(directory, Part.STORE, "rebuilt the store from the log")
 
@@ -184,7 +188,8 @@ def _remembered(config: Config, own_id: int, note: MemberNote) -> list[Member]:
         if note.peer_urls and not config.advertise_peer_urls_given:
             own.peer_urls[:] = note.peer_urls  # it binds them before it replays the log
         return [own]
-    if not {own_id, *note.founders} <= {member.id for member in members}:
+    lists_all_founders = {own_id, *note.founders} <= {member.id for member in members}
+    if not lists_all_founders:
         raise StartupError(
             f"the store in {config.data_dir} is missing, and --initial-cluster does not list the "
             "cluster's initial members: pass the original --initial-cluster"
@@ -204,20 +209,20 @@ async def _join(storage: Storage, config: Config, directory: Path, logger: Logge
             f" mounted, and that the other members are running{restore}"
         ) from None
     urls = tuple(sorted(map(str, config.initial_advertise_peer_urls)))
-    found: tuple[ClusterInfo, int] | None = None
+    added: tuple[ClusterInfo, int] | None = None
     for info in infos:  # one member may lag behind the others
         for member in info.members.members:
             if _is_at(member, config.initial_advertise_peer_urls):
                 if member.name:
                     own = Founder(config.name, member.id, urls)
                     raise StartupError(bootstrapped(own, config.data_dir))
-                found = info, member.id
-    if found is None:
+                added = info, member.id
+    if added is None:
         raise StartupError(
             f"the cluster has no member with peer URL {','.join(urls)}: add it first with `etcdctl "
             "member add`"
         )
-    info, member_id = found
+    info, member_id = added
     storage.begin_joining(info.cluster_id, member_id)
     return Formation(MemberId(member_id), ClusterID(info.cluster_id), info.members.members)
 

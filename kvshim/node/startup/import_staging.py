@@ -60,10 +60,10 @@ def make_data(
         draft, source = path / DRAFT_NAME, path / SOURCE_NAME
         if (stored := find_store(source)) is not None:
             copy_store(stored, draft)
-        found = _fill(draft, lambda store: fill(store, source))
+        result = _fill(draft, lambda store: fill(store, source))
         remove_database(source)
         commit_draft(directory)
-    return found
+    return result
 
 
 @contextmanager
@@ -73,7 +73,7 @@ def drafting(path: Path) -> Iterator[DataDir]:
     Raises `StagingError`, `StartupError` and the block's errors; the draft is then removed.
     """
     check_unoccupied(path)
-    new = [each for each in (path, *path.parents) if not each.exists()]
+    new = [folder for folder in (path, *path.parents) if not folder.exists()]
     directory = DataDir.open(path)
     try:
         _clear(path)
@@ -83,8 +83,8 @@ def drafting(path: Path) -> Iterator[DataDir]:
             _clear(path)
             if new:
                 (path / LOCK_NAME).unlink()
-            for each in new:
-                each.rmdir()
+            for folder in new:
+                folder.rmdir()
             raise
     except OSError as error:
         raise StagingError(f"cannot write {path}: {error.strerror or error}") from error
@@ -113,13 +113,13 @@ def make_complete(store: Store) -> None:
 def check_unoccupied(path: Path) -> None:
     """Raise `StagingError` for a directory with data, other than an abandoned draft."""
     try:
-        found = list_files(path)
-        kinds = (IMPORT_DRAFT, *(_OF_A_MEMBER if DRAFT_NAME in found.own else ()))
+        files = list_files(path)
+        kinds = (IMPORT_DRAFT, *(_OF_A_MEMBER if DRAFT_NAME in files.own else ()))
         spared = {path / LOCK_NAME, *own_files(path, *kinds)}
     except OSError as error:
         raise StagingError(f"cannot use {path}: {error.strerror or error}") from error
-    names = [name for name in found.own if path / name not in spared] + found.conflicts
-    if "member" in found.foreign:
+    names = [name for name in files.own if path / name not in spared] + files.conflicts
+    if "member" in files.foreign:
         names.append("member")
     if names:
         raise StagingError(
@@ -132,14 +132,14 @@ def _fill(draft: Path, fill: Callable[[Store], _T]) -> _T:
     """Fill the draft, and remove compacted rows from it."""
     store = Store(Backend.open(draft))
     try:
-        found = fill(store)
+        result = fill(store)
         store.vacuum.request(0)
         while store.run_upkeep():
             pass
         make_complete(store)
     finally:
         store.close()
-    return found
+    return result
 
 
 def _clear(path: Path) -> None:

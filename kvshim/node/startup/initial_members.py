@@ -113,7 +113,8 @@ def evaluate_answer(
         return Verdict(objection)
     _require_listed(info, initial, other, data_dir)
     recorded = info.founders.get(initial.own.member_id)
-    if has_started(info, initial.own.member_id) or recorded not in (None, incarnation):
+    had_other_disk = recorded is not None and recorded != incarnation
+    if had_other_disk or has_started(info, initial.own.member_id):
         raise StartupError(bootstrapped(initial.own, data_dir))
     return Verdict() if recorded is None else Verdict(founders=dict(info.founders))
 

@@ -46,28 +46,28 @@ class LocalData:
     """An intact store, which is used if the log is not."""
     can_start: bool = False
     is_pair: bool = False
-    """See `DataDirFacts.is_pair`."""
+    """May one of two voters have continued alone?"""
 
 
 def read_local(facts: DataDirFacts) -> LocalData:
-    """Reads the whole log and the whole store."""
-    note, log = facts.note, facts.log if facts.log and facts.log.member_id else None
+    """Find out what is usable. Reads the whole log and the whole store."""
+    note = facts.note
+    log = facts.log if facts.log and facts.log.member_id else None
     owner = log or facts.certificate or note
+    is_log_whole = log is not None and not log.damage and not note.lost_wal
     local = LocalData(
-        facts.path,
-        owner.member_id,
-        OwnHistory(owner.cluster_id),
-        _remembered_members(facts),
+        path=facts.path,
+        member_id=owner.member_id,
+        history=OwnHistory(owner.cluster_id),
+        members=_remembered_members(facts),
         reached=max(note.commit_index, log.commit_index if log else 0),
-        knows_end=not note.running or bool(log and not log.damage and not note.lost_wal),
+        knows_end=not note.running or is_log_whole,
         is_pair=facts.is_pair,
     )
     stores = {
         generation: store
         for generation, store in facts.stores.items()
-        if isinstance(store, StoreSummary)
-        and not store.is_empty
-        and (not owner.cluster_id or store.cluster_id in (0, owner.cluster_id))
+        if isinstance(store, StoreSummary) and _may_hold_data_of(store, owner.cluster_id)
     }
     if stores:
         generation = log.generation if log and log.generation in stores else max(stores)
@@ -75,6 +75,12 @@ def read_local(facts: DataDirFacts) -> LocalData:
     if facts.lost_wal is not None:  # opening its database would hide the loss
         return replace(local, end=None, store=None, is_recoverable=_survives_lost_wal(facts))
     return local if log is None or facts.log_damage else _with_log(local, facts)
+
+
+def _may_hold_data_of(store: StoreSummary, cluster_id: int) -> bool:
+    are_both_known = cluster_id != 0 and store.cluster_id != 0
+    is_of_other_cluster = are_both_known and store.cluster_id != cluster_id
+    return not store.is_empty and not is_of_other_cluster
 
 
 def _survives_lost_wal(facts: DataDirFacts) -> bool:
@@ -95,7 +101,7 @@ def _remembered_members(facts: DataDirFacts) -> Sequence[Peer]:
     peers: dict[int, Peer] = {}
     with suppress(KvshimError):
         if (joined := Joined.load(facts.path)) is not None:
-            peers = {each.id: each for each in joined.members}
+            peers = {peer.id: peer for peer in joined.members}
     if (note := facts.note).peers is None:
         return list(peers.values())
     return [
@@ -105,12 +111,14 @@ def _remembered_members(facts: DataDirFacts) -> Sequence[Peer]:
 
 
 def _with_store(local: LocalData, path: Path, store: StoreSummary) -> LocalData:
+    """Add what a store knows of its cluster, and the store itself if it is intact."""
+
     def read(session: Session) -> LocalData:
         *_, (members, founding) = read_store_state(
             session, lambda view: (members_of(view), founding_of(view))
         )
         history = OwnHistory(store.cluster_id or local.history.cluster_id, founding)
-        return replace(local, history=history, members=[Peer.of(each) for each in members])
+        return replace(local, history=history, members=[Peer.of(member) for member in members])
 
     with suppress(KvshimError):
         local = read_existing(path, BackendOptions(), read) or local
@@ -124,13 +132,13 @@ def _is_intact(session: Session) -> bool:
 
 
 def _with_log(local: LocalData, facts: DataDirFacts) -> LocalData:
+    """Add what the log has committed, and its end if it continues the store."""
     log, path, applied = facts.log, facts.path / RAFT_NAME, local.end
     assert log is not None
-    is_sole_voter = all(each.learner or each.id == log.member_id for each in local.members)
+    is_sole_voter = all(member.learner or member.id == log.member_id for member in local.members)
     known = max(log.commit_index, applied.entry if applied else 0)
-    committed = (
-        log.last_index if is_sole_voter and not local.is_pair else min(known, log.last_index)
-    )
+    commits_alone = is_sole_voter and not local.is_pair
+    committed = log.last_index if commits_alone else min(known, log.last_index)
     history = replace(
         local.history,
         committed=committed,
@@ -138,12 +146,12 @@ def _with_log(local: LocalData, facts: DataDirFacts) -> LocalData:
         has_fork=log.fork is not None,
     )
     local = replace(local, history=history, reached=max(local.reached, committed))
-    if (
-        applied is not None
-        and local.store == facts.path / f"kv-{log.generation}.db"
-        and log.compacted_index <= applied.entry
-        and (log.damage or applied.entry <= log.last_index)
-    ):
+    is_store_of_log = local.store == facts.path / f"kv-{log.generation}.db"
+    if applied is None or not is_store_of_log:
+        return local
+    is_store_behind = applied.entry < log.compacted_index
+    is_store_ahead = not log.damage and applied.entry > log.last_index
+    if not is_store_behind and not is_store_ahead:
         with suppress(LogError):
             left = find_salvage(path, Index(applied.entry), Term(applied.term))
             return replace(local, end=End(left.last_term, left.last_index), is_recoverable=True)

@@ -100,7 +100,8 @@ def restart_old_log(
     if not isinstance(store, StoreSummary) or store.cluster_id != log.cluster_id:
         return ""
     newer = _newer_than_log(facts, store)
-    if not newer or store.voters <= {log.member_id}:
+    other_voters = store.voters - {log.member_id}
+    if not newer or not other_voters:
         return ""
     record_rollback(data_dir.raft_path, log_options)
     if not self_repair:
@@ -127,7 +128,8 @@ def _newer_than_log(facts: DataDirFacts, store: StoreSummary) -> str:
     was_replaced = facts.log_term is not None and facts.log_term < store.applied_term
     if store.applied_index > log.last_index or was_replaced:
         return "the store"
-    return MEMBER_NAME if note.commit_index > log.last_index and not log.awaits_refill else ""
+    lacks_committed = note.commit_index > log.last_index
+    return MEMBER_NAME if lacks_committed and not log.awaits_refill else ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,6 +44,11 @@ class MemberAnswer:
     """A process runs there, but could not be asked."""
 
     @property
+    def is_silent(self) -> bool:
+        """Is there no sign of a running member?"""
+        return self.info is None and not self.is_unverified
+
+    @property
     def name(self) -> str:
         return self.peer.name or f"{self.peer.id:x}"
 
@@ -77,13 +82,13 @@ async def ask_members(
                 return MemberAnswer(peer, is_unverified=await _is_running(url, error))
         if info.founding:
             return MemberAnswer(peer)
-        listed = (Peer.of(each) for each in info.members.members if each.id == info.member_id)
+        listed = (Peer.of(member) for member in info.members.members if member.id == info.member_id)
         return MemberAnswer(next(listed, peer), info, log)
 
     async def ask(peer: Peer) -> MemberAnswer:
         answers = await asyncio.gather(*(ask_at(peer, url) for url in peer.peer_urls))
-        unknown = MemberAnswer(peer, is_unverified=any(each.is_unverified for each in answers))
-        return next((each for each in answers if each.info is not None), unknown)
+        unknown = MemberAnswer(peer, is_unverified=any(answer.is_unverified for answer in answers))
+        return next((answer for answer in answers if answer.info is not None), unknown)
 
     return await asyncio.gather(*map(ask, peers))
 

@@ -88,7 +88,8 @@ def follow_moved_log(config: Config, directory: Path) -> Config:
     if not config.datastore_endpoint:
         return as_front_end(config, note.moves_to)
     _, schema = split_schema(note.moves_to)
-    if config.datastore_schema == SCHEMA_DEFAULT != schema:
+    needs_schema_flag = schema != SCHEMA_DEFAULT
+    if needs_schema_flag and config.datastore_schema == SCHEMA_DEFAULT:
         raise StartupError(
             f"the log of {directory} was moved to schema {schema}: pass --datastore-schema={schema}"
         )

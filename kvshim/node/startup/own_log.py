@@ -121,7 +121,7 @@ class OwnLog(Protocol):
         return
 
     def save_commit(self) -> None:
-        """See `RaftLog.save_commit`. PostgreSQL has only committed entries."""
+        """Write the commit index to the disk. PostgreSQL has only committed entries."""
         return
 
     def concede(self, to: int, reason: str) -> None:

@@ -42,7 +42,10 @@ REFRESH_SECONDS: Final = 60.0
 
 
 class QuorumAdvice:
-    """Does nothing on a front end, whose data is in PostgreSQL."""
+    """Answers `LOG_END`, and advises on a lost quorum or a fork.
+
+    Does nothing on a front end, whose data is in PostgreSQL.
+    """
 
     def __init__(
         self,
@@ -106,7 +109,8 @@ class QuorumAdvice:
                 await self._changed.wait()
             await asyncio.sleep(LEADERLESS_SECONDS)
             state = self._state()
-            if not self._peers.leader_id() and (state != self._compared or now() >= due):
+            is_outdated = state != self._compared or now() >= due
+            if is_outdated and not self._peers.leader_id():
                 advice = await self._compare()
                 if context.log.status().fork is not None:
                     await self._forked.report_own(advice)
@@ -114,16 +118,18 @@ class QuorumAdvice:
                 due = now() + REFRESH_SECONDS
 
     def _state(self) -> object:
+        """What a comparison depends on. When that changes, its advice is outdated."""
         peers, log = self._peers, self._context.log.status()
         return peers.leader_id(), set(peers.reached()), log.last_index, log.fork, self._is_damaged()
 
     async def _log_end(self, request: LogEndRequest) -> LogEndReply:
+        """Where this member's log ends, and whether it contradicts the caller's entries."""
         context = self._context
         status, registry, end = context.log.status(), context.registry, End(0, 0)
         path = context.data_dir / RAFT_NAME
         logged: list[EntryMark] = []
-        holds = any(each.id == registry.own_id for each in registry.holders)
-        if holds and not context.alarms.own_corrupt and not self._is_damaged():
+        holds_data = any(member.id == registry.own_id for member in registry.holders)
+        if holds_data and not context.alarms.own_corrupt and not self._is_damaged():
             try:
                 end = await asyncio.to_thread(_durable_end, path, status)
                 if 0 < request.index <= end.entry:
@@ -133,18 +139,18 @@ class QuorumAdvice:
         # Only a deposed leader's uncommitted entries may differ from a committed one.
         final = status.commit_index if end.term < request.term else None
         committed = [EntryMark(request.index, request.term, request.crc)]
-        committed += [EntryMark(*each) for each in request.earlier[:MARKS_MAX] if len(each) == 3]
-        found = compare_histories(Evidence(logged, final), Evidence(committed))
+        committed += [EntryMark(*mark) for mark in request.earlier[:MARKS_MAX] if len(mark) == 3]
+        histories = compare_histories(Evidence(logged, final), Evidence(committed))
         return LogEndReply(
-            end.term,
-            end.entry,
-            min(status.commit_index, end.entry),
-            self._awaits_refill(),
-            self._machine.data_dir,
-            self._machine.is_service,
-            found.is_forked,
-            context.leadership.leads and bool(status.membership.ballots),
-            status.fork is not None,
+            term=end.term,
+            index=end.entry,
+            committed=min(status.commit_index, end.entry),
+            awaits_refill=self._awaits_refill(),
+            data_dir=self._machine.data_dir,
+            is_service=self._machine.is_service,
+            contradicts=histories.is_forked,
+            leads_pair=context.leadership.leads and bool(status.membership.ballots),
+            has_fork=status.fork is not None,
         )
 
     async def _compare(self) -> str:
@@ -164,29 +170,38 @@ class QuorumAdvice:
                 founding = founding_of(view)
             path, has_fork = context.data_dir, log.has_fork
             local = LocalData(
-                path,
-                context.registry.own_id,
-                OwnHistory(context.cluster_id, founding, committed, path / RAFT_NAME, has_fork),
-                [Peer.of(each) for each in context.registry.members],
+                path=path,
+                member_id=context.registry.own_id,
+                history=OwnHistory(
+                    cluster_id=context.cluster_id,
+                    founding=founding,
+                    committed=committed,
+                    log_path=path / RAFT_NAME,
+                    has_fork=has_fork,
+                ),
+                members=[Peer.of(member) for member in context.registry.members],
                 reached=committed,
                 end=End(log.term, log.index) if log.index else None,
                 is_recoverable=bool(log.index),
                 is_pair=bool(context.log.status().membership.ballots),
             )
-            found = await compare(local, self._setup, self._peers.transport, own_name(context))
+            compared = await compare(local, self._setup, self._peers.transport, own_name(context))
         except (KvshimError, CallRefused, OSError, ImportError):
             return ""
         except Exception as error:  # a bug in advice must not stop a member that has no quorum
             context.logger.error(LogEvent.FAULT, where="the advice", exc_info=error)
             return ""
-        found = replace(found, running=["all members"])
+        compared = replace(compared, running=["all members"])
         if has_fork:
-            return found.choice_of_history()
-        return "" if found.rejoin else found.last_resort()
+            return compared.choice_of_history()
+        return "" if compared.rejoin else compared.last_resort()
 
 
 def _durable_end(path: Path, status: LogStatus) -> End:
-    """The last entries may still be on their way to the disk. Raises `LogError`."""
+    """Where the log ends on the disk.
+
+    The last entries may still be on their way to the disk. Raises `LogError`.
+    """
     for index in (status.last_index, status.commit_index):
         if (term := term_in(path, index)) is not None:
             return End(term, index)

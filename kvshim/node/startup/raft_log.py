@@ -164,7 +164,9 @@ class RaftOwnLog(OwnLog):
 
     def follow_version(self, version: ClusterVersion) -> None:
         def upgrade() -> None:
-            if formats := [each for least, each in LOG_FORMATS.items() if least <= version.current]:
+            if formats := [
+                number for least, number in LOG_FORMATS.items() if least <= version.current
+            ]:
                 self._node.upgrade_storage(max(formats))
 
         version.on_change(upgrade)
@@ -180,7 +182,7 @@ class RaftLink:
         self._snapshots: SnapshotSender | None = None
 
     def connect(self, machine: StateMachine, transport: PeerTransport) -> None:
-        """See `LogLink.connect`."""
+        """Give the log its transport, and a sender of the machine's snapshots."""
         self._snapshots = SnapshotSender(machine, transport, self._node, self._directory)
         self._node.connect(transport, self._snapshots)
 

@@ -112,18 +112,23 @@ def store_damage(path: Path) -> str:
 
 
 def recover(
-    data_dir: DataDir, found: OfflineMember, backups: Path, on_step: OnStep, *, new_ca: bool = False
+    data_dir: DataDir,
+    offline: OfflineMember,
+    backups: Path,
+    on_step: OnStep,
+    *,
+    new_ca: bool = False,
 ) -> RecoveryPlan:
     """Run all steps. Raises `KvshimError`; before the commit point the data is then unchanged."""
     earlier = RecoveryPlan.load(data_dir.path)  # interrupted before its commit point
-    if earlier is not None and earlier.generation != found.generation:
+    if earlier is not None and earlier.generation != offline.generation:
         remove_database(data_dir.generation_path(earlier.generation))
-    _check_free_space(data_dir, found.generation, backups)
+    _check_free_space(data_dir, offline.generation, backups)
     plan = RecoveryPlan(
-        old_cluster_id=found.cluster_id,
+        old_cluster_id=offline.cluster_id,
         cluster_id=new_cluster_id(),
-        member_id=found.member.id,
-        generation=max({found.generation, *data_dir.generations()}) + 1,
+        member_id=offline.member.id,
+        generation=max({offline.generation, *data_dir.generations()}) + 1,
         backup=str(backup_name(backups)),
         new_ca=new_ca,
     )
@@ -319,7 +324,7 @@ def replay(log: LogStorage, store: Store, on_discarded: OnStep | None = None) ->
 
 
 def _apply_or_discard(store: Store, entries: Sequence[Entry], on_discarded: OnStep | None) -> None:
-    """A batch fails as a whole, so it is halved until the entry is found."""
+    """Apply entries. A batch fails as a whole, so it is halved until the bad entry is found."""
     try:
         Replay(store).apply(entries)
     except KvshimError as error:

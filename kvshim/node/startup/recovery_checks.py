@@ -27,25 +27,25 @@ def inspect_member(
 ) -> tuple[OfflineMember | DataLost, LocalData]:
     """The member's state, or why it cannot be recovered; and what is usable of its data."""
     record_lost_wal(directory, facts)
-    found: OfflineMember | DataLost
+    offline: OfflineMember | DataLost
     try:
-        found = _read_member(directory, facts)
+        offline = _read_member(directory, facts)
     except DataLost as finding:
         with os_errors_as(RecoverError, f"cannot read {directory.path}"):
             if problem := access_problem(directory):
                 raise RecoverError(problem) from None
-        found = finding
+        offline = finding
     local = read_local(replace(gather(directory), lost_wal=None))  # the loss is recorded now
-    if isinstance(found, DataLost):
-        return found, replace(local, is_recoverable=False)
-    path = directory.generation_path(found.generation)
+    if isinstance(offline, DataLost):
+        return offline, replace(local, is_recoverable=False)
+    path = directory.generation_path(offline.generation)
     if not accepts_loss and (damage := store_damage(path)):
-        found = DataLost(f"{path} is corrupt ({damage}), and is used only with {ACCEPT_LOSS}")
-        return found, replace(local, end=None, store=None, is_recoverable=False)
-    end = End(found.last_term, found.last_index)
-    can_start = not found.damage and not facts.note.move and _may_start(facts)
-    can_start = can_start and not local.history.has_fork
-    return found, replace(local, end=end, is_recoverable=True, can_start=can_start)
+        offline = DataLost(f"{path} is corrupt ({damage}), and is used only with {ACCEPT_LOSS}")
+        return offline, replace(local, end=None, store=None, is_recoverable=False)
+    end = End(offline.last_term, offline.last_index)
+    is_log_in_doubt = bool(offline.damage or facts.note.move or local.history.has_fork)
+    can_start = not is_log_in_doubt and _may_start(facts)
+    return offline, replace(local, end=end, is_recoverable=True, can_start=can_start)
 
 
 def _read_member(directory: DataDir, facts: DataDirFacts) -> OfflineMember:
@@ -56,10 +56,10 @@ def _read_member(directory: DataDir, facts: DataDirFacts) -> OfflineMember:
         raise DataLost(facts.log_damage or f"{directory.raft_path} is missing")
     if facts.log and isinstance(store := facts.stores.get(facts.log.generation), str):
         raise DataLost(store)
-    found = read_offline_member(directory)
+    offline = read_offline_member(directory)
     if facts.lost_wal is not None:
         check_store_intact(directory)
-    return found
+    return offline
 
 
 def _may_start(facts: DataDirFacts) -> bool:
@@ -73,10 +73,14 @@ def _may_start(facts: DataDirFacts) -> bool:
 
 
 def refuse_if_behind(compared: DataComparison) -> None:
-    own = next(each for each in compared.candidates if each.origin is Origin.THIS_NODE)
+    """Raise `RecoverError` if a recovery from this node may discard newer data."""
+    own = next(
+        candidate for candidate in compared.candidates if candidate.origin is Origin.THIS_NODE
+    )
     if ahead := compared.ahead_of(own):
+        titles = " and ".join(candidate.title for candidate in ahead)
         raise RecoverError(
-            f"this node lacks data of {' and '.join(each.title for each in ahead)}, so nothing was "
+            f"this node lacks data of {titles}, so nothing was "
             f"changed. Pass {ACCEPT_LOSS} to discard that data; otherwise {compared.advice()}"
         )
     if compared.unverified:
@@ -96,17 +100,17 @@ def refuse_if_behind(compared: DataComparison) -> None:
         )
 
 
-def is_sole_member(facts: DataDirFacts, found: OfflineMember) -> bool:
+def is_sole_member(facts: DataDirFacts, offline: OfflineMember) -> bool:
     """True if this voter is the only member and no log move is pending: quorum cannot be lost."""
-    if found.damage:
+    if offline.damage:
         return False  # the revisions of lost writes must not be used again
     if facts.log is not None and facts.log.fork is not None:
         return False  # only a new cluster ends the record
-    has_others = found.others or facts.is_pair
-    return not has_others and not found.member.learner and not facts.note.move
+    has_others = offline.others or facts.is_pair
+    return not has_others and not offline.member.learner and not facts.note.move
 
 
-def may_be_stuck(directory: DataDir, found: OfflineMember) -> bool:
+def may_be_stuck(directory: DataDir, offline: OfflineMember) -> bool:
     """True if the store is damaged and lacks entries of the log, which may need what is damaged."""
-    lacks_entries = found.applied_index < found.last_index
-    return lacks_entries and bool(store_damage(directory.generation_path(found.generation)))
+    lacks_entries = offline.applied_index < offline.last_index
+    return lacks_entries and bool(store_damage(directory.generation_path(offline.generation)))

@@ -21,7 +21,10 @@ PLAN_NAME: Final = "recover.json"
 
 @dataclass(frozen=True, slots=True)
 class RecoveryPlan:
-    """`generation` is that of the new store, `backup` the path of the old data's copy."""
+    """What a recovery creates.
+
+    `generation` is that of the new store, `backup` the path of the old data's copy.
+    """
 
     old_cluster_id: int
     cluster_id: int

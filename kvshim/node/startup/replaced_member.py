@@ -52,13 +52,16 @@ async def take_place(
         raise JoinFailed(str(error)) from None
     listed = {member.id: member for member in cluster.members.members}
     successor = next((member for member in listed.values() if member.replaces == old_id), None)
-    if successor is not None and (ids == {successor.id} or not _has_old_files(data_dir)):
-        return Place(successor)
     if successor is not None:
+        is_successor = ids == {successor.id}
+        if is_successor or not _has_old_files(data_dir):
+            return Place(successor)
         raise already_replaced(successor)
-    if old_id not in ids and any(cluster_id != cluster.cluster_id for cluster_id, _ in owners):
+    is_old_member = old_id in ids
+    is_of_other_cluster = any(cluster_id != cluster.cluster_id for cluster_id, _ in owners)
+    if not is_old_member and is_of_other_cluster:
         raise other_cluster(data_dir)
-    if old_id not in ids and (others := ids & listed.keys()):
+    if not is_old_member and (others := ids & listed.keys()):
         raise JoinFailed(
             f"data directory {data_dir} belongs to member {min(others):x}, but this command "
             f"replaces member {old_id:x}: run it on that member's machine, or on a new one"
@@ -69,18 +72,21 @@ async def take_place(
 
 def _owners(data_dir: Path) -> set[tuple[int, int]]:
     """The ids of cluster and member in those files that can still be read."""
-    found = set()
+    owners = set()
     with suppress(KvshimError):
-        found.add(Pki.of(data_dir).owner())
+        owners.add(Pki.of(data_dir).owner())
     for read in (read_member, Joined.load):
         with suppress(KvshimError):
             if (note := read(data_dir)) is not None and note.cluster_id:
-                found.add((note.cluster_id, note.member_id))
-    return found
+                owners.add((note.cluster_id, note.member_id))
+    return owners
 
 
 def _has_old_files(data_dir: Path) -> bool:
-    """The key of an interrupted join does not count: the token may be bound to it."""
+    """Does the directory hold files of a member?
+
+    The key of an interrupted join does not count: the token may be bound to it.
+    """
     pki = Pki.of(data_dir)
     files = {path for path in own_files(data_dir, *OF_A_MEMBER) if path.suffix != ".tmp"}
     return bool(files - {pki.folder, pki.joining_key_file})
@@ -89,8 +95,8 @@ def _has_old_files(data_dir: Path) -> bool:
 def _move_aside(data_dir: Path) -> Path:
     folder = backup_name(data_dir / BACKUPS_NAME)
     with os_errors_as(JoinFailed, f"cannot move the old member's files to {folder}"):
-        for each in (folder.parent, folder):
-            each.mkdir(mode=0o700, exist_ok=True)
-            sync(each.parent)
+        for directory in (folder.parent, folder):
+            directory.mkdir(mode=0o700, exist_ok=True)
+            sync(directory.parent)
         move_member(data_dir, folder)
     return folder

@@ -151,7 +151,14 @@ def _start_new_cluster(
         detected_peer_urls=(str(new.address),) if new.is_address_detected else (),
     )
     write_member(directory.path, note)
-    return RestoredMember(rebuilt, cluster_id, revision, tokens, new.address, old)
+    return RestoredMember(
+        rebuilt=rebuilt,
+        cluster_id=cluster_id,
+        revision=revision,
+        tokens=tokens,
+        address=new.address,
+        old=old,
+    )
 
 
 def mark_rehearsal(store: Store) -> None:

@@ -31,13 +31,16 @@ def refuse_beside_quorum(compared: DataComparison, flag: str, advice: str) -> No
 
 
 def refuse_beside_writer(directory: DataDir, on_step: Callable[[str], None]) -> None:
-    """For a restore. A recovery need not watch the backups: it refuses if they are ahead at all."""
+    """Raise `RecoverError` if the old cluster has a quorum, or still sends backups.
+
+    For a restore. A recovery need not watch the backups: it refuses if they are ahead at all.
+    """
     _refuse_in_second_cluster(directory)
     try:
         local = read_local(gather(directory))
     except (KvshimError, OSError):
         return  # a restore is the remedy for an unreadable directory
-    if all(each.id == local.member_id for each in local.members):
+    if all(member.id == local.member_id for member in local.members):
         return
     setup = NodeSetup.recorded(directory.path)
     compared = compare_now(local, setup)
@@ -71,8 +74,8 @@ def _refuse_in_second_cluster(directory: DataDir) -> None:
 
 
 def _end_of_backups(compared: DataComparison) -> End | None:
-    backups = (each for each in compared.candidates if each.origin is Origin.BACKUPS)
-    return next((each.end for each in backups if not each.is_fork), None)
+    backups = (candidate for candidate in compared.candidates if candidate.origin is Origin.BACKUPS)
+    return next((backup.end for backup in backups if not backup.is_fork), None)
 
 
 def _still_running(sign: str, flag: str, advice: str) -> RecoverError:

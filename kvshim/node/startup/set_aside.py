@@ -27,8 +27,8 @@ _DRAFT: Final = "cache.tmp"
 def copies_in(directory: Path) -> list[Path]:
     """Return the copies of a data directory, the oldest first. Raises `OSError`."""
     folder = directory / SET_ASIDE_FOLDER
-    found = [path for path in folder.glob("*.db") if re.fullmatch(SET_ASIDE, path.name)]
-    return sorted(found, key=lambda path: path.stat().st_mtime_ns)
+    copies = [path for path in folder.glob("*.db") if re.fullmatch(SET_ASIDE, path.name)]
+    return sorted(copies, key=lambda path: path.stat().st_mtime_ns)
 
 
 def keep_copy(directory: Path, revision: int, term: int, write: Callable[[Path], object]) -> Path:
@@ -89,4 +89,5 @@ def _superfluous(copies: Sequence[Path]) -> Sequence[Path]:
     while first and times[first] - times[first - 1] < INCIDENT_SECONDS:
         first -= 1
     others = [path for path in copies if path != copies[first]]
-    return others[: 1 - COPIES_MAX]
+    newest_kept = COPIES_MAX - 1
+    return others[:-newest_kept]

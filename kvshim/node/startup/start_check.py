@@ -83,12 +83,12 @@ def check_start(facts: DataDirFacts) -> DataDirContents:
         log = replace(log, last_index=Index(store.applied_index), awaits_refill=True)
     _refuse_old_log(facts, log, store)
     if store.is_empty:
-        found = _check_without_store(facts, log)
+        contents = _check_without_store(facts, log)
     else:
         _refuse_mismatch(facts, log, store)
-        found = DataDirContents.MEMBER
+        contents = DataDirContents.MEMBER
     _refuse_other_data(facts, log)
-    return DataDirContents.NOTHING if _never_ran(facts, log, store) else found
+    return DataDirContents.NOTHING if _never_ran(facts, log, store) else contents
 
 
 def _never_ran(facts: DataDirFacts, log: LogSummary, store: StoreSummary) -> bool:
@@ -96,13 +96,11 @@ def _never_ran(facts: DataDirFacts, log: LogSummary, store: StoreSummary) -> boo
 
     A sole member elects itself, in term 2, before it serves any client.
     """
-    return (
-        log.term == 1
-        and log.last_index == store.applied_index == store.revision == 1
-        and store.members == {log.member_id}
-        and facts.note.began in ("", FOUNDED)
-        and facts.note.commit_index <= 1
-    )
+    had_election = log.term != 1
+    has_only_bootstrap = log.last_index == 1 and store.applied_index == 1 and store.revision == 1
+    has_committed_more = facts.note.commit_index > 1
+    was_founded_alone = store.members == {log.member_id} and facts.note.began in ("", FOUNDED)
+    return was_founded_alone and has_only_bootstrap and not had_election and not has_committed_more
 
 
 def refuse_lost_wal(facts: DataDirFacts) -> None:
@@ -130,14 +128,16 @@ def _refuse_damage_without_refill(
 ) -> None:
     """Raise `StartupError` if the log is damaged, and no leader can be elected to refill it."""
     is_sole_voter = store.voters == {log.member_id} and not facts.is_pair
-    if not log.damage and not (log.awaits_refill and is_sole_voter):
+    awaits_refill_in_vain = log.awaits_refill and is_sole_voter
+    if not log.damage and not awaits_refill_in_vain:
         return
     finding = log.damage or f"the log in {facts.path} was damaged, and its repair did not finish"
     if store.is_empty or store.is_imported or not _is_own(facts, store):
         refuse_damaged_log(facts, finding)
     if is_sole_voter:
         refuse_damaged_log(facts, f"{finding}; acknowledged writes may be lost")
-    if log.member_id in store.voters and len(store.voters) == 2 and not facts.is_pair:
+    is_one_of_two_voters = log.member_id in store.voters and len(store.voters) == 2
+    if is_one_of_two_voters and not facts.is_pair:
         raise DataLost(
             f"{finding}; this member cannot vote safely, and the other voter has no quorum without "
             f"it: {_UNDO}"
@@ -150,7 +150,7 @@ def _refuse_damage_without_refill(
 
 
 def _check_without_log(facts: DataDirFacts) -> DataDirContents:
-    """Either no cluster was bootstrapped here, or its data is gone.
+    """Classify a directory without a member's log. Raises `DataLost` if it once had one.
 
     A crash during bootstrap leaves a raft.db without an owner. Then the store holds at most the
     entry that represents the initial members.
@@ -167,8 +167,9 @@ def _check_without_log(facts: DataDirFacts) -> DataDirContents:
     first = facts.stores.get(FIRST_GENERATION)
     if isinstance(first, StoreSummary) and first.revision > 1:
         return DataDirContents.IMPORTED
-    if facts.certificate is not None and (facts.joined is None or facts.holds_ca_key):
-        # A joined member gets the CA's key once it votes; a founder creates it after the log.
+    # A joined member gets the CA's key once it votes; a founder creates it after the log.
+    may_have_just_joined = facts.joined is not None and not facts.holds_ca_key
+    if facts.certificate is not None and not may_have_just_joined:
         _refuse_lost_data(facts, facts.certificate)
     if facts.log_remains:
         _refuse_lost_data(facts, None)
@@ -210,11 +211,11 @@ def _refuse_files_of_others(facts: DataDirFacts, own: Owner) -> None:
             f"{MEMBER_NAME} belongs to {recorded}. Restore a matching set of files, or remove "
             f"{MEMBER_NAME} if all the other files match"
         )
-    for name, found in (("pki/node.pem", facts.certificate), ("joined.json", facts.joined)):
-        if found is not None and found != own:
+    for name, owner in (("pki/node.pem", facts.certificate), ("joined.json", facts.joined)):
+        if owner is not None and owner != own:
             raise StartupError(
                 f"{facts.path} contains files of two members: {RAFT_NAME} belongs to {own}, but "
-                f"{name} belongs to {found}. Restore a matching set of files"
+                f"{name} belongs to {owner}. Restore a matching set of files"
             )
 
 
@@ -224,10 +225,10 @@ def _refuse_old_log(facts: DataDirFacts, log: LogSummary, store: StoreSummary) -
     A sole member may be rolled back to a backup. A member of a larger cluster may have acknowledged
     entries to the others that it lacks now.
     """
-    note, may_lack = facts.note, len(store.members) == 1 or log.awaits_refill
-    is_shorter = note.commit_index > log.last_index and not may_lack
-    older = note.generation > log.generation or is_shorter
-    if older:
+    names_older_store = log.generation < facts.note.generation
+    lacks_entries = log.last_index < facts.note.commit_index
+    may_lack_entries = len(store.members) == 1 or log.awaits_refill
+    if names_older_store or (lacks_entries and not may_lack_entries):
         raise DataLost(
             f"{facts.path / RAFT_NAME} is older than it was when the member last ran: put the "
             f"newer file back"
@@ -291,14 +292,12 @@ def _was_recovered(facts: DataDirFacts) -> bool:
     """
     assert facts.log is not None
     log, note, store = facts.log, facts.note, facts.stores.get(facts.log.generation)
-    return (
-        isinstance(store, StoreSummary)
-        and note.member_id == log.member_id
-        and 0 < note.generation < log.generation
-        and store.cluster_id in (0, note.cluster_id)
-        and store.members == {log.member_id}
-        and bool(store.removed)
-    )
+    if not isinstance(store, StoreSummary) or note.member_id != log.member_id:
+        return False
+    is_later_generation = 0 < note.generation < log.generation
+    has_old_cluster_id = store.cluster_id in (0, note.cluster_id)
+    has_removed_all_others = store.members == {log.member_id} and bool(store.removed)
+    return is_later_generation and has_old_cluster_id and has_removed_all_others
 
 
 def _is_own(facts: DataDirFacts, store: StoreSummary) -> bool:
@@ -327,6 +326,7 @@ def _refuse_other_data(facts: DataDirFacts, log: LogSummary) -> None:
 def _is_superseded(
     facts: DataDirFacts, log: LogSummary, generation: int, store: StoreSummary | str
 ) -> bool:
+    """May a start delete this store, which the log does not name?"""
     if facts.plan is not None and facts.plan.generation == generation:
         return True  # from a recovery that was interrupted before its commit point
     if isinstance(store, str):

@@ -87,13 +87,14 @@ class Storage:
             )
             if rollback:
                 facts = gather(data_dir, log_options, store_options)
-            facts, found, log = _open_log(facts, data_dir, log_options, store_options)
+            facts, contents, log = _open_log(facts, data_dir, log_options, store_options)
         except LogDamaged as damage:
             refuse_damaged_log(facts, damage.finding)
         except (LogError, StorageError) as error:
             raise StartupError(str(error)) from error
         try:
-            if log.member_id != 0 and found is DataDirContents.NOTHING:
+            never_ran = log.member_id != 0 and contents is DataDirContents.NOTHING
+            if never_ran:
                 _forget_cluster(data_dir, log)
             if log.member_id != 0:
                 remove_other_generations(data_dir, log.generation)
@@ -103,7 +104,14 @@ class Storage:
             on_opened = partial(_record_generation, data_dir)
             generations = Generations(data_dir, log.generation, store_options, on_opened)
             damage_found = rollback or (facts.log.damage if facts.log is not None else "")
-            storage = cls(log, Store(backend), generations, data_dir, found, damage_found)
+            storage = cls(
+                log=log,
+                store=Store(backend),
+                generations=generations,
+                data_dir=data_dir,
+                found=contents,
+                log_damage=damage_found,
+            )
         except BaseException:
             log.abandon()
             raise
@@ -140,7 +148,7 @@ class Storage:
 
     def record_peers(self, members: Sequence[Member]) -> None:
         """Record the other members' addresses and the ballots, for a start without them."""
-        peers = {each.id: tuple(each.peer_urls) for each in members}
+        peers = {member.id: tuple(member.peer_urls) for member in members}
         peers.pop(self.log.member_id, None)
         with suppress(StartupError, StorageError):  # the next change or start tries again
             change_member(self.data_dir.path, lambda note: replace(note, peers=peers))
@@ -200,7 +208,7 @@ class Storage:
         return self.log.written_bytes
 
     def founding_id(self) -> int | None:
-        """See `kvshim.store.apply.members.founding_of`; None while there is no data. Event loop."""
+        """The id of the bootstrap that the data descends from; None without data. Event loop."""
         if self.store.applied_index == 0:
             return None
         with self.store.read_meta() as view:
@@ -245,7 +253,9 @@ class Storage:
     def begin_joining(self, cluster_id: int, member_id: int) -> None:
         """Initialize fresh data for a member that waits for its first snapshot."""
         if self.store.applied_index:  # the initial members of a cluster that never ran
-            self.store_initial_members(0, (), 0, Term(0), index=Index(0))
+            self.store_initial_members(
+                cluster_id=0, members=(), founding_id=0, term=Term(0), index=Index(0)
+            )
         self.log.set_identity(cluster_id, member_id)
 
     def name_sole_member(self, member: Member) -> None:
@@ -258,18 +268,18 @@ def _open_log(
     facts: DataDirFacts, data_dir: DataDir, log_options: LogOptions, store_options: BackendOptions
 ) -> tuple[DataDirFacts, DataDirContents, LogStorage]:
     """Open the log if a start is allowed, without its damaged entries if it has any."""
-    found = check_start(facts)
+    contents = check_start(facts)
     if facts.log is None or not facts.log.damage:
         try:
-            return facts, found, LogStorage.open(data_dir.raft_path, log_options)
+            return facts, contents, LogStorage.open(data_dir.raft_path, log_options)
         except LogDamaged as damage:  # only opening reads all entries
             facts = facts.with_damage(damage)
-            found = check_start(facts)
+            contents = check_start(facts)
     assert facts.log is not None
     store_path = data_dir.generation_path(facts.log.generation)
     begin_log_repair(facts, facts.log.damage)
     drop_damaged_entries(data_dir.raft_path, store_path, log_options, store_options)
-    return facts, found, LogStorage.open(data_dir.raft_path, log_options)
+    return facts, contents, LogStorage.open(data_dir.raft_path, log_options)
 
 
 def _forget_cluster(data_dir: DataDir, log: LogStorage) -> None:

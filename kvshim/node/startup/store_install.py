@@ -49,22 +49,30 @@ def store_damage(facts: DataDirFacts) -> str:
     log: it may be the only copy of its data. With a recorded fork, no copy can be trusted.
     """
     log = facts.log
-    if log is None or log.damage or log.fork or not log.member_id or _may_start(facts):
+    if log is None or not log.member_id:
+        return ""
+    if log.damage or log.fork or _may_start(facts):
         return ""
     path = facts.path / f"kv-{log.generation}.db"
-    store = facts.stores.get(log.generation, StoreSummary())
-    if facts.lost_wal is not None:
-        finding = "has lost its WAL" if facts.lost_wal == wal_of(path) else ""
-    elif isinstance(store, str):
-        finding = "is corrupt" if log.generation in facts.damaged_stores else ""
-    elif store.is_empty:
-        finding = "is missing or empty"
-    else:
-        is_old = 0 < store.applied_index < log.compacted_index
-        finding = f"is older than {RAFT_NAME}" * (is_old and store.cluster_id == log.cluster_id)
+    finding = _finding(facts, log, path)
     stores = {**facts.stores, log.generation: StoreSummary(log.last_index, log.last_term)}
     repaired = replace(facts, stores=stores, lost_wal=None, log_term=None)
     return f"{path} {finding}" if finding and _may_start(repaired) else ""
+
+
+def _finding(facts: DataDirFacts, log: LogSummary, path: Path) -> str:
+    """The damage of the store in use, as a predicate; empty if a copy must not replace it."""
+    if facts.lost_wal is not None:
+        return "has lost its WAL" if facts.lost_wal == wal_of(path) else ""
+    store = facts.stores.get(log.generation, StoreSummary())
+    if isinstance(store, str):
+        return "is corrupt" if log.generation in facts.damaged_stores else ""
+    if store.is_empty:
+        return "is missing or empty"
+    is_old = 0 < store.applied_index < log.compacted_index
+    if is_old and store.cluster_id == log.cluster_id:
+        return f"is older than {RAFT_NAME}"
+    return ""
 
 
 def _may_start(facts: DataDirFacts) -> bool:
@@ -111,9 +119,11 @@ class LostStore:
             path, self.store_options, lambda session: read_store_state(session, self._check_content)
         )
         last, logged = EntryMark(index, term), self._marks(index, self.committed)
-        found = compare_histories(Evidence([last]), Evidence(logged, self.committed))
+        histories = compare_histories(Evidence([last]), Evidence(logged, self.committed))
         meets_log = last in logged
-        if found.is_forked or not (meets_log or (from_leader and index > self.committed)):
+        supersedes_log = from_leader and index > self.committed
+        fits_log = meets_log or supersedes_log
+        if histories.is_forked or not fits_log:
             raise StorageError(f"its last entry, {index} of term {term}, is not in this log")
         snapshot = SnapshotMeta(Index(index), Term(term), membership)
         return StoreCopy(path, snapshot, meets_log, source)
@@ -152,15 +162,20 @@ class LostStore:
         end_repair(data_dir.path, Part.STORE, action)
 
     def _marks(self, *indexes: int) -> list[EntryMark]:
-        """Without checksums, since a store has none of its entries; see `compare_logs`."""
-        terms = {each: term_in(self.data_dir.raft_path, each, self.log_options) for each in indexes}
+        """The log's marks for those of these entries that it has.
+
+        Without checksums, since a store has none of its entries; see `compare_logs`.
+        """
+        terms = {
+            index: term_in(self.data_dir.raft_path, index, self.log_options) for index in indexes
+        }
         return [EntryMark(index, term) for index, term in terms.items() if term is not None]
 
     def _check_content(self, view: ReadView) -> Membership:
         refuse_damage(view)
         # A cluster that is bootstrapped again with the same flags has the same ids.
         founders = self.note.founders
-        founding = founding_id((Member(id=each) for each in founders), founders)
+        founding = founding_id((Member(id=founder) for founder in founders), founders)
         is_refounded = bool(founders) and founding_of(view) not in (0, founding)
         if is_refounded or cluster_of(view) != self.log.cluster_id:
             raise StorageError("its store belongs to another cluster")
@@ -171,9 +186,9 @@ class LostStore:
 
 def _restart_after(snapshot: SnapshotMeta, state: HardState) -> Ready:
     """What a follower writes for a snapshot whose last entry it lacks (paper, figure 13)."""
-    term, vote = (
-        (state.term, state.vote) if state.term >= snapshot.term else (snapshot.term, NOBODY)
-    )
+    term, vote = state.term, state.vote
+    if snapshot.term > term:
+        term, vote = snapshot.term, NOBODY
     return Ready(
         number=0,
         role=Role.FOLLOWER,

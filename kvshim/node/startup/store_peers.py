@@ -63,7 +63,7 @@ class StorePeers(StoreSearch[StoreCopy], NoReceiver):
     def __init__(self, lost: LostStore, config: Config, logger: Logger) -> None:
         """Raises `KvshimError`."""
         self._lost = lost
-        self._urls = {MemberId(each): urls for each, urls in (lost.note.peers or {}).items()}
+        self._urls = {MemberId(member): urls for member, urls in (lost.note.peers or {}).items()}
         self._names: dict[int, str] = {}
         self._sender = 0
         self._arrived: asyncio.Queue[Path] = asyncio.Queue()
@@ -80,8 +80,9 @@ class StorePeers(StoreSearch[StoreCopy], NoReceiver):
         self._hints = [
             str(url) for name, urls in config.initial_cluster if name != config.name for url in urls
         ]
-        for peer in joined.members if joined and lost.note.peers is None else ():
-            self._add(peer.id, peer.peer_urls)
+        if joined is not None and lost.note.peers is None:
+            for peer in joined.members:
+                self._add(peer.id, peer.peer_urls)
         self._listen_urls = self._urls_to_bind(config)
         self._options = self._credentials(config, logger)
         options = replace(
@@ -128,9 +129,10 @@ class StorePeers(StoreSearch[StoreCopy], NoReceiver):
     # -- finding members
 
     def _urls_to_bind(self, config: Config) -> Sequence[Url]:
-        """As `Peers.bind`: a sole member opens no port that it does not open when it runs."""
+        """Where to listen. As in `Peers.bind`, a sole member opens no more ports than usual."""
         urls: Sequence[Url] = config.listen_peer_urls
-        if not self._urls and self._lost.note.peers is not None:
+        is_sole_member = not self._urls and self._lost.note.peers is not None
+        if is_sole_member:
             return ()
         if not config.peer_urls_given:
             if self._speaks_tls:
@@ -140,7 +142,7 @@ class StorePeers(StoreSearch[StoreCopy], NoReceiver):
         return [url for url in urls if not url.is_unix]
 
     def _credentials(self, config: Config, logger: Logger) -> TransportOptions:
-        """As `MemberTls.options`, or else by the peer flags."""
+        """The TLS options: by the cluster's CA, as in `MemberTls.options`, or by the flags."""
         directory = self._lost.data_dir.path
         pki = Pki.of(directory)
         if not pki.exists():
@@ -149,7 +151,7 @@ class StorePeers(StoreSearch[StoreCopy], NoReceiver):
         trust = PeerTrust(
             directory,
             self._lost.log.cluster_id,
-            lambda: [Member(id=each) for each in self._urls],
+            lambda: [Member(id=member) for member in self._urls],
             logger,
             removed=(),
         )
@@ -207,9 +209,9 @@ class StorePeers(StoreSearch[StoreCopy], NoReceiver):
     async def _survey(self, member: int) -> int:
         self._transport.set_known(self._urls)
         info = await self._calls.ask(member, calls.CLUSTER_INFO, ClusterInfoRequest())
-        for each in info.members.members:
-            self._add(each.id, each.peer_urls)
-            self._names[each.id] = each.name
+        for listed in info.members.members:
+            self._add(listed.id, listed.peer_urls)
+            self._names[listed.id] = listed.name
         committed = self._lost.committed
         await self._compare(member, committed, committed)
         return await self._compare(member, committed, self._lost.log.last_index)

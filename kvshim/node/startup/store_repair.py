@@ -55,7 +55,8 @@ async def repair_store(config: Config, data_dir: DataDir, logger: Logger) -> boo
             source = "none"
         else:
             peers = StorePeers(lost, config, logger)
-            if not (peers.has_candidates or peers.may_be_dialled or config.backup):
+            may_have_peers = peers.has_candidates or peers.may_be_dialled
+            if not may_have_peers and config.backup is None:
                 return False
             logger.warn(LogEvent.STORE_UNUSABLE, reason=finding)
             source = await _replace(lost, peers, config, logger)
