@@ -27,7 +27,10 @@ class FoundDamage:
         self._logged: set[tuple[int, str]] = set()
 
     def on_corrupt(self, error: CorruptStore) -> bool:
-        """One damaged row stops no Raft member: without a source, it waits for the operator."""
+        """Report damage, and return whether the node can continue.
+
+        One damaged row stops no Raft member: without a source, it waits for the operator.
+        """
         has_source = self._report(error)
         return has_source or (isinstance(error, DamagedRow) and not self._is_front_end)
 

@@ -35,7 +35,9 @@ class ContentHash:
         self._store = store
         self._on_thread = on_thread
         self._is_unfit = is_unfit
-        self._hashing: tuple[int, asyncio.Task[KeyValueHash]] | None = None
+        self._task: asyncio.Task[KeyValueHash] | None = None
+        self._revision = 0
+        """The revision that the task hashes."""
 
     async def handle(self, request: HashRequest) -> HashReply | None:
         """Answer another member with `at`."""
@@ -48,27 +50,26 @@ class ContentHash:
         """
         if self._is_unfit():
             return HashReply(refused="the store cannot be compared now")
-        if self._hashing is None or self._hashing[0] != revision:
-            if revision > self._store.revision or (
-                self._hashing is not None and not self._hashing[1].done()
-            ):
+        if self._task is None or self._revision != revision:
+            is_busy = self._task is not None and not self._task.done()
+            if is_busy or revision > self._store.revision:
                 return None
-            self._hashing = revision, asyncio.create_task(self._hash(revision))
-            self._hashing[1].add_done_callback(retrieve_error)  # the caller may not ask again
-        task = self._hashing[1]
+            self._revision, self._task = revision, asyncio.create_task(self._hash(revision))
+            self._task.add_done_callback(retrieve_error)  # the caller may not ask again
+        task = self._task
         if not task.done():
             return None
-        self._hashing = None
+        self._task = None
         try:
-            found = task.result()
+            hashed = task.result()
         except (RequestError, KvshimError) as error:
             return HashReply(refused=str(error))
-        return HashReply(found.hash, found.compact_revision)
+        return HashReply(hashed.hash, hashed.compact_revision)
 
     async def _hash(self, revision: int) -> KeyValueHash:
-        """Raises `RevisionCompacted`, `StorageError`."""
+        """Hash the history up to a revision. Raises `RevisionCompacted`, `StorageError`."""
         backend = self._store.backend
-        found = await self._on_thread(lambda: hash_content(self._store, revision))
+        hashed = await self._on_thread(lambda: hash_content(self._store, revision))
         if self._store.backend is not backend or self._is_unfit():
             raise StorageError("the store was replaced")
-        return found
+        return hashed

@@ -89,9 +89,10 @@ class CopySources:
         )
 
     def _can_follow(self) -> bool:
-        """False for a sole voter, and for one of a pair whose partner is unreachable."""
+        """Could another member lead? Not beside a sole voter, or if the partner is away."""
         pair, registry = self._log.status().membership, self._context.registry
-        if pair.ballots and not (pair.voters - {registry.own_id}) & self._peers.reached():
+        partners = pair.voters - {registry.own_id}
+        if pair.ballots and partners.isdisjoint(self._peers.reached()):
             return False
         return not registry.is_sole_voter
 
@@ -127,7 +128,10 @@ class CopySources:
 
 
 class _Search(StoreSearch[str]):
-    """The log checks and installs a copy as it arrives. The result says what was done."""
+    """A running member's search.
+
+    The log checks and installs a copy as it arrives. The result says what was done.
+    """
 
     def __init__(
         self,
@@ -203,11 +207,12 @@ class _Search(StoreSearch[str]):
 def _other_holders(context: MemberContext) -> dict[int, str]:
     """The names of the other members that have a store."""
     registry = context.registry
-    return {each.id: each.name for each in registry.holders if each.id != registry.own_id}
+    return {member.id: member.name for member in registry.holders if member.id != registry.own_id}
 
 
 @asynccontextmanager
 async def _held(machine: ApplyMachine, log: RaftLog) -> AsyncIterator[Index]:
+    """Pause apply, and yield its last entry. Raises `StorageError` after a fork."""
     if refusal := log.status().refusal:
         raise StorageError(f"this store may be the only copy of some writes: {refusal}")
     try:

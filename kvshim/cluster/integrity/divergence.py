@@ -35,7 +35,7 @@ from kvshim.cluster.integrity.majority import (
 )
 from kvshim.cluster.integrity.polled_job import PolledJob
 from kvshim.cluster.integrity.store_check import OwnStore
-from kvshim.cluster.integrity.store_survey import COMPACTION, StoreSurvey
+from kvshim.cluster.integrity.store_survey import HashPoint, StoreSurvey
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.integrity_messages import (
     CompareReply,
@@ -84,7 +84,7 @@ class StoreComparison:
 class _Difference:
     """The hashes that these members took at one point differ."""
 
-    point: str
+    point: HashPoint
     members: frozenset[int]
     vote: Disagreement
 
@@ -125,7 +125,7 @@ class Divergence:
         self._comparing: defaultdict[int, PolledJob[StoreComparison]] = defaultdict(PolledJob)
         self._undecided_checks = 0
         self._is_tie_checked = False
-        self._settled: set[str] = set()
+        self._settled: set[HashPoint] = set()
         """Compactions that differed only in versions which they removed."""
         self._comparison_lock = asyncio.Lock()
         self._content_seconds = 0.0
@@ -144,14 +144,16 @@ class Divergence:
         member = request.member
         if member not in self._members():
             raise MemberIsNotLeader
-        found = await self._comparing[member].poll(request.attempt, partial(self._confirm, request))
-        if found is None:
+        compared = await self._comparing[member].poll(
+            request.attempt, partial(self._confirm, request)
+        )
+        if compared is None:
             return None
         return CompareReply(
-            found.revision,
-            equal=member in found.equal,
-            differing=[f"{wrong:x}" for wrong in sorted(found.wrong)],
-            unanswered=[f"{unknown:x}" for unknown in sorted(found.unknown)],
+            compared.revision,
+            equal=member in compared.equal,
+            differing=[f"{wrong:x}" for wrong in sorted(compared.wrong)],
+            unanswered=[f"{unknown:x}" for unknown in sorted(compared.unknown)],
         )
 
     # -- comparing, as the leader
@@ -168,7 +170,8 @@ class Divergence:
         if is_unknown and not self._has_seen_unknown:
             self._store_doubted.set()  # a leader of 0.4.0 raises it without asking for checks
         self._has_seen_unknown = is_unknown
-        self._has_raised_unknown &= is_unknown
+        if not is_unknown:
+            self._has_raised_unknown = False
         if not self._leadership.leads or len(self._registry.holders) < 2 or self._survey.is_unfit():
             return
         await self._compare_hashes()
@@ -182,68 +185,71 @@ class Divergence:
         Raises `RequestError` if the alarms cannot be changed.
         """
         async with self._comparison_lock:
-            found = await self._compare_stores(self._members())
-            if found.wrong - self._corruption_handler.corrupt_members():
-                found = await self._compare_stores(await self._survey.check(self._members()))
-        await self._raise_alarms(found.wrong, found.point)
-        return found
+            compared = await self._compare_stores(self._members())
+            if compared.wrong - self._corruption_handler.corrupt_members():
+                compared = await self._compare_stores(await self._survey.check(self._members()))
+        await self._raise_alarms(compared.wrong, compared.point)
+        return compared
 
     async def _confirm(self, request: CompareRequest) -> StoreComparison:
         """Compare, and clear the alarm of a repaired member if it is equal to the others."""
-        found, voters = await self.compare(), self._voters()
+        compared, voters = await self.compare(), self._voters()
         if request.member == self._registry.own_id and self._log.status().membership.ballots:
-            voters -= found.unknown  # a winner that is alone is its own majority
-        if request.automatic and 2 * len(found.equal & voters) <= len(voters):
-            return replace(found, equal=frozenset())
-        if request.member in found.equal:
+            voters -= compared.unknown  # a winner that is alone is its own majority
+        has_majority = 2 * len(compared.equal & voters) > len(voters)
+        if request.automatic and not has_majority:
+            return replace(compared, equal=frozenset())
+        if request.member in compared.equal:
             cleared = {request.member}
-            if found.all_equal and (self._has_raised_unknown or not request.automatic):
+            if compared.all_equal and (self._has_raised_unknown or not request.automatic):
                 cleared.add(UNKNOWN_MEMBER)  # otherwise it may be an operator's
             for member in sorted(self._corruption_handler.corrupt_members() & cleared):
                 await self._corruption_handler.set_corrupt(member, False)  # noqa: FBT003
-        return found
+        return compared
 
     async def _compare_hashes(self) -> None:
         """Compare the hashes that members have without reading."""
-        found = await self._new_difference(self._members())
-        if found is not None and not (found.is_tie and self._is_tie_checked):
-            found = await self._new_difference(await self._survey.check(self._members()))
-        self._is_tie_checked = found is not None and found.is_tie
-        if found is None:
+        difference = await self._new_difference(self._members())
+        is_known_tie = difference is not None and difference.is_tie and self._is_tie_checked
+        if difference is not None and not is_known_tie:
+            difference = await self._new_difference(await self._survey.check(self._members()))
+        self._is_tie_checked = difference is not None and difference.is_tie
+        if difference is None:
             self._undecided_checks = 0
-        elif found.is_tie:
-            await self._decide(found)
+        elif difference.is_tie:
+            await self._decide(difference)
         else:
-            await self._raise_alarms(found.vote.wrong, found.point)
+            await self._raise_alarms(difference.vote.wrong, difference.point.name)
 
     async def _new_difference(self, asked: AbstractSet[int]) -> _Difference | None:
         """A difference of those hashes that has no alarm yet. One with a majority comes first."""
         points = await self._survey.hashes(asked)
         self._settled &= points.keys()
-        found = [
+        differences = [
             _Difference(point, frozenset(values), vote)
             for point, values in points.items()
             if point not in self._settled
             and (vote := find_disagreement(values, self._members())).wrong
         ]
-        first = min(found, key=lambda each: each.is_tie, default=None)
+        first = min(differences, key=lambda difference: difference.is_tie, default=None)
         if first is None or first.vote.wrong <= self._corruption_handler.corrupt_members():
             return None
         return first
 
     async def _decide(self, tie: _Difference) -> None:
         """Compare the whole stores, because the hashes have no majority."""
-        found = await self.compare()
-        if found.wrong or self._corruption_handler.corrupt_members():
+        compared = await self.compare()
+        if compared.wrong or self._corruption_handler.corrupt_members():
             return
-        are_equal = tie.members <= found.equal
-        if are_equal and tie.point.startswith(COMPACTION):
+        are_equal = tie.members <= compared.equal
+        if are_equal and tie.point.is_compaction:
             self._settled.add(tie.point)
             self._is_tie_checked = False
             return
         self._undecided_checks += 1
-        if (are_equal and tie.vote.is_final) or self._undecided_checks > UNDECIDED_CHECKS_MAX:
-            await self._raise_alarms(tie.vote.wrong, tie.point)
+        cannot_be_broken = are_equal and tie.vote.is_final
+        if cannot_be_broken or self._undecided_checks > UNDECIDED_CHECKS_MAX:
+            await self._raise_alarms(tie.vote.wrong, tie.point.name)
 
     async def _compare_stores(self, asked: AbstractSet[int]) -> StoreComparison:
         members = self._members()
@@ -254,7 +260,13 @@ class Divergence:
             if tables.is_final:  # answers are often missing, and a tie would stop all writes
                 point, wrong = SMALL_TABLES, tables.wrong
         equal = frozenset(() if UNKNOWN_MEMBER in wrong else contents.keys() - wrong)
-        return StoreComparison(revision, equal, wrong, members - contents.keys(), point)
+        return StoreComparison(
+            revision=revision,
+            equal=equal,
+            wrong=wrong,
+            unknown=members - contents.keys(),
+            point=point,
+        )
 
     async def _comparable_contents(
         self, asked: AbstractSet[int]
@@ -264,11 +276,11 @@ class Divergence:
             began, revision = time.monotonic(), int(self._store.revision)
             if self._survey.is_unfit():
                 break
-            found = await self._survey.contents(asked, revision)
+            contents = await self._survey.contents(asked, revision)
             self._content_seconds = time.monotonic() - began
-            own = found.get(self._registry.own_id)
-            if own is not None and all(answer[1] == own[1] for answer in found.values()):
-                return revision, found
+            own = self._registry.own_id
+            if own in contents and _compacted_like(own, contents) == contents:
+                return revision, contents
         return revision, {}
 
     async def _raise_alarms(self, wrong: AbstractSet[int], point: str) -> None:
@@ -306,17 +318,17 @@ class Divergence:
         own, voters = self._registry.own_id, self._voters()
         for point, values in (await self._survey.hashes(asked)).items():
             if is_outvoted(values, own, self._leadership.leader_id, voters):
-                return Outvote.by(self._leadership.leader_id, point, values)
+                return Outvote.by(self._leadership.leader_id, point.name, values)
         revision = int(self._store.revision)
-        found = await self._survey.contents(asked, revision)
-        comparable = {m: a for m, a in found.items() if own in found and a[1] == found[own][1]}
+        contents = await self._survey.contents(asked, revision)
+        comparable = _compacted_like(own, contents)
         stored: dict[str, Mapping[int, Hashable]] = {
             f"revision {revision}": comparable,
             SMALL_TABLES: await self._survey.small_tables(asked),
         }
-        for point, hashes in stored.items():
+        for name, hashes in stored.items():
             if is_outvoted(hashes, own, self._leadership.leader_id, voters):
-                return Outvote.by(self._leadership.leader_id, point, hashes)
+                return Outvote.by(self._leadership.leader_id, name, hashes)
             if self._leadership.leads and own in find_disagreement(hashes, voters).wrong:
                 await self._log.resign()  # it was elected again
         return None
@@ -331,3 +343,17 @@ class Divergence:
         if self._every_seconds > 0:
             return self._every_seconds
         return max(CONTENT_SECONDS_MIN, CONTENT_SHARE * self._content_seconds)
+
+
+def _compacted_like(
+    own: int, contents: Mapping[int, tuple[int, int]]
+) -> dict[int, tuple[int, int]]:
+    """The answers that cover the same revisions as that of member `own`; none if it has none."""
+    if own not in contents:
+        return {}
+    _, own_compacted = contents[own]
+    return {
+        member: (hashed, compacted)
+        for member, (hashed, compacted) in contents.items()
+        if compacted == own_compacted
+    }

@@ -30,10 +30,8 @@ def replay_log(path: Path, log_path: Path, committed: int) -> SnapshotMeta:
                     f"cannot continue the copy from the raft log: {error}"
                 ) from error
             logged = Evidence([EntryMark(index, part.previous_term)] if part else ())
-            if (
-                part is None
-                or compare_histories(Evidence([EntryMark(index, term)]), logged).is_forked
-            ):
+            copied = Evidence([EntryMark(index, term)])
+            if part is None or compare_histories(copied, logged).is_forked:
                 raise StorageError(f"the copy ends with an entry {index} that the raft log lacks")
             if index >= committed:
                 with store.read() as view:

@@ -14,8 +14,10 @@ etcd's compaction check does the same."""
 
 @dataclass(frozen=True, slots=True)
 class Disagreement:
-    """`wrong` has the ids of members; `is_final` is False if answers that are missing may still
-    change it."""
+    """The result of a vote: the ids of the `wrong` members.
+
+    `is_final` is False if answers that are missing may still change it.
+    """
 
     wrong: frozenset[int]
     is_final: bool = True
@@ -34,7 +36,8 @@ class Outvote:
     @classmethod
     def by(cls, leader: int, point: str, values: Mapping[int, Hashable]) -> Outvote:
         """The vote of the members that agree with the leader."""
-        return cls(point, frozenset(m for m, held in values.items() if held == values[leader]))
+        agreeing = (member for member, held in values.items() if held == values[leader])
+        return cls(point, frozenset(agreeing))
 
 
 def is_outvoted(
@@ -43,7 +46,8 @@ def is_outvoted(
     """Do the leader and a majority of all `voters` hold a value that differs from the member's?"""
     if member not in values or leader not in values or values[member] == values[leader]:
         return False
-    return 2 * sum(values.get(voter) == values[leader] for voter in voters) > len(voters)
+    agreeing = [voter for voter in voters if values.get(voter) == values[leader]]
+    return 2 * len(agreeing) > len(voters)
 
 
 def find_disagreement(values: Mapping[int, Hashable], members: Collection[int]) -> Disagreement:
@@ -58,6 +62,8 @@ def find_disagreement(values: Mapping[int, Hashable], members: Collection[int]) 
         return EQUAL
     value, votes = counts.most_common(1)[0]
     complete = len(answers) == len(members)
-    if 2 * votes > len(members) or (2 * votes > len(answers) and len(answers) >= 3):
-        return Disagreement(frozenset(m for m, held in answers.items() if held != value))
+    has_most_members = 2 * votes > len(members)
+    has_most_answers = 2 * votes > len(answers) and len(answers) >= 3
+    if has_most_members or has_most_answers:
+        return Disagreement(frozenset(member for member, held in answers.items() if held != value))
     return Disagreement(frozenset({UNKNOWN_MEMBER}), is_final=complete)

@@ -86,9 +86,13 @@ class Repair:
 
     async def _repair(self) -> RepairReply:
         await self._resync.run("kvshim repair")
-        found = await self.compare()
+        compared = await self.compare()
         return RepairReply(
-            self._registry.own_id, found.revision, found.equal, found.differing, found.unanswered
+            member=self._registry.own_id,
+            revision=compared.revision,
+            equal=compared.equal,
+            differing=compared.differing,
+            unanswered=compared.unanswered,
         )
 
     async def _ask_leader(self, attempt: str, *, automatic: bool) -> CompareReply | None:
@@ -122,7 +126,7 @@ async def _until_done(
     silent_until = loop.time() + first_seconds
     while loop.time() < until:
         try:
-            found = await ask(attempt)
+            reply = await ask(attempt)
         except Exception as error:  # of the network or the other member, or a leader change
             if loop.time() > silent_until:
                 reason = str(error) or "timed out"
@@ -131,7 +135,7 @@ async def _until_done(
                 ) from None
         else:
             silent_until = loop.time() + SILENT_SECONDS_MAX
-            if found is not None:
-                return found
+            if reply is not None:
+                return reply
         await asyncio.sleep(POLL_SECONDS)
     raise RepairError("the store was replaced, but comparing it with the other members timed out")

@@ -57,9 +57,9 @@ class Scrubber:
         scrub = Scrub(self._store)
         try:
             while not scrub.finished:
-                if found := await self._step(scrub):
-                    self.damaged_total += len(found)
-                    await self._on_damage(found)
+                if damage := await self._step(scrub):
+                    self.damaged_total += len(damage)
+                    await self._on_damage(damage)
                 await self._sleep(STEP_INTERVAL_SECONDS)
         finally:
             scrub.cancel()

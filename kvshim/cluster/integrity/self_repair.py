@@ -149,7 +149,8 @@ class SelfRepair:
         if self._found.is_set() or not is_needed:
             self._found.clear()
             self._due, self._pause_seconds, self.problem = 0.0, 0.0, ""
-        self._is_checked |= not is_needed
+        if not is_needed:
+            self._is_checked = True
         began = self._loop.time()
         if not is_needed or began < self._due:
             return
@@ -197,7 +198,10 @@ class SelfRepair:
             await self._finish()
 
     def _needs_check(self) -> bool:
-        """A restart forgets a finding. Accepted damage may be removed by a compaction."""
+        """Is a check of the whole store due?
+
+        A restart forgets a finding. Accepted damage may be removed by a compaction.
+        """
         context = self._context
         if not self.finding:
             return not self._is_checked and (self._is_unfinished or context.config.self_repair)
@@ -235,14 +239,18 @@ class SelfRepair:
         self._is_old_lost = keep_damaged(data_dir, Part.STORE, (path, wal_of(path))) is None
 
     async def _finish(self) -> None:
-        """The record ends last, so that a power cut leaves no alarm that nobody clears."""
+        """Have the leader compare the store, and end the repair if that gives a verdict.
+
+        The record ends last, so that a power cut leaves no alarm that nobody clears.
+        """
         context = self._context
         await context.proposals.list_alarms()  # the alarm may be among the waiting entries
-        found = await self._repair.compare(automatic=True)
-        differs = f"{context.registry.own_id:x}" in found.differing
-        if found.equal or differs or (found.differing and not context.alarms.own_corrupt):
+        compared = await self._repair.compare(automatic=True)
+        differs = f"{context.registry.own_id:x}" in compared.differing
+        is_blamed_elsewhere = bool(compared.differing) and not context.alarms.own_corrupt
+        if compared.equal or differs or is_blamed_elsewhere:
             action = self._resync.action or "checked the store, and found no more damage"
-            if not found.equal:
+            if not compared.equal:
                 action += ", but the members still differ"
             if self._is_old_lost:
                 action += "; the old store could not be kept"

@@ -30,10 +30,10 @@ async def small_tables_at(context: MemberContext, index: int) -> int | None:
         async with asyncio.timeout(APPLY_SECONDS_MAX):
             while store.applied_index < index:  # noqa: ASYNC110 - it is rare
                 await asyncio.sleep(APPLY_POLL_SECONDS)
-        found = await context.reader.on_thread(read)
+        hashed = await context.reader.on_thread(read)
     except (TimeoutError, StorageError):
         return None
     except (struct.error, TypeError):  # damage has changed the type of a value
         context.store_doubted.set()
         return None
-    return found if store.small_tables_index <= index else None
+    return hashed if store.small_tables_index <= index else None

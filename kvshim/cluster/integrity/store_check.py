@@ -77,7 +77,7 @@ class StoreCheck:
         self._job = PolledJob[CheckReply]()
 
     async def poll(self, attempt: str) -> CheckReply | None:
-        """See `PolledJob.poll`."""
+        """Start or join a check; None until it ends. `attempt` is as in `PolledJob.poll`."""
         return await self._job.poll(attempt, self._check)
 
     async def run(self) -> None:

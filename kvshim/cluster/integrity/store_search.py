@@ -107,13 +107,20 @@ class StoreSearch(ABC, Generic[_Copy]):
 
     async def _from_members(self) -> _Copy | None:
         members = sorted(await self._members() - self._rejected)
-        answers = await asyncio.gather(*(self._try(each, self._survey(each)) for each in members))
-        applied = {m: index for m, index in zip(members, answers, strict=True) if index is not None}
+        surveys = (self._try(member, self._survey(member)) for member in members)
+        answers = await asyncio.gather(*surveys)
+        applied = {
+            member: index
+            for member, index in zip(members, answers, strict=True)
+            if index is not None
+        }
         for member in filter(self._may_lead, applied):
             if copy := await self._try(member, self._copy_from(member, as_leader=True)):
                 return copy
         others = {
-            m: i for m, i in applied.items() if m not in self._rejected and self._may_share(m)
+            member: index
+            for member, index in applied.items()
+            if member not in self._rejected and self._may_share(member)
         }
         for member in self._within_log(others):
             if copy := await self._try(member, self._copy_from(member, as_leader=False)):
@@ -137,11 +144,13 @@ class StoreSearch(ABC, Generic[_Copy]):
         return members
 
     async def _try(self, member: int, step: Awaitable[_T]) -> _T | None:
+        """Run a step with a member. After a failure, note what that shows, and return None."""
         try:
             return await step
         except _FAILURES as error:
             self._reasons[member] = str(error) or "no answer"
-            self._disputes_log |= isinstance(error, OtherHistory)
+            if isinstance(error, OtherHistory):
+                self._disputes_log = True
             if isinstance(error, OtherHistory | StorageError):
                 self._rejected.add(member)
             if isinstance(error, CallRefused) and error.code == STORE_DAMAGED:
@@ -153,7 +162,7 @@ class StoreSearch(ABC, Generic[_Copy]):
     # -- for subclasses
 
     async def _compare(self, member: int, committed: int, last: int) -> int:
-        """See `compare_logs`. Returns 0 if the member's version cannot tell."""
+        """A member's applied index, by `compare_logs`; 0 if its version cannot tell."""
         try:
             return await compare_logs(self._calls, member, self._log_path, committed, last)
         except CallRefused as refusal:
@@ -162,7 +171,10 @@ class StoreSearch(ABC, Generic[_Copy]):
             return 0
 
     def _require_whole_log(self) -> None:
-        """For a sole voter: nobody refills its log, so no copy is lossless if that is disputed."""
+        """Raise `OtherHistory` if a member has entries that this log lacks.
+
+        For a sole voter: nobody refills its log, so then no copy is lossless.
+        """
         if self._disputes_log:
             raise OtherHistory("it lacks writes that another member has, and so does this log")
 

@@ -54,9 +54,9 @@ async def compare_logs(
     """
     theirs = await calls.ask(member, APPLIED_ENTRIES, last)
     ours = await asyncio.to_thread(marks_in, log_path, min(last, theirs.applied), COMPARED_ENTRIES)
-    applied = Evidence([EntryMark(*each) for each in theirs.entries])
-    if (found := compare_histories(Evidence(ours, committed), applied)).is_forked:
-        raise OtherHistory(f"its history differs from this member's at entry {found.index}")
+    applied = Evidence([EntryMark(*mark) for mark in theirs.entries])
+    if (histories := compare_histories(Evidence(ours, committed), applied)).is_forked:
+        raise OtherHistory(f"its history differs from this member's at entry {histories.index}")
     return theirs.applied
 
 
@@ -94,7 +94,7 @@ class StoreSharing:
             )
         except LogError as error:
             raise MemberRefused(str(error)) from error
-        return AppliedEntries(applied, [(each.index, each.term, each.crc) for each in marks])
+        return AppliedEntries(applied, [(mark.index, mark.term, mark.crc) for mark in marks])
 
     def _require_fit(self) -> None:
         if reason := why_unfit(self._context, self._store):
@@ -131,7 +131,7 @@ class StoreSharing:
         return True
 
     def snapshot_sent(self, order: SnapshotOrder, index: Index, reason: str) -> None:
-        """See `SnapshotUser.snapshot_sent`."""
+        """A transfer has ended. `reason` says why it failed, in the receiver's words."""
         self._receivers.discard(order.to)
         if REJECTED in reason:
             self._context.store_doubted.set()

@@ -11,6 +11,7 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable, Hashable
 from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
@@ -47,9 +48,16 @@ READ_SECONDS_MAX: Final = 1800.0
 
 FAILURES_MAX: Final = 3
 
-COMPACTION: Final = "compaction"
 
 _CALL_FAILURES: Final = (OSError, CallRefused, LogError)
+
+
+@dataclass(frozen=True, slots=True)
+class HashPoint:
+    """Where members take a hash without reading: at a segment of the log, or at a compaction."""
+
+    name: str
+    is_compaction: bool = False
 
 
 class StoreSurvey:
@@ -71,15 +79,16 @@ class StoreSurvey:
         """True while this member gives no answers."""
         return bool(why_unfit(self._context, self._store))
 
-    async def hashes(self, members: AbstractSet[int]) -> dict[str, dict[int, Hashable]]:
+    async def hashes(self, members: AbstractSet[int]) -> dict[HashPoint, dict[int, Hashable]]:
         """The hashes that members have without reading, by the point at which they were taken."""
         answers = await _from_each(members, partial(self._ask, HASHES, self._own_hashes, Empty()))
-        points: dict[str, dict[int, Hashable]] = {}
+        points: dict[HashPoint, dict[int, Hashable]] = {}
         for member, hashes in answers.items():
             for number, crc in hashes.segments:
-                points.setdefault(f"log segment {number}", {})[member] = crc
+                points.setdefault(HashPoint(f"log segment {number}"), {})[member] = crc
             for value, compact, revision in hashes.compactions:
-                points.setdefault(f"{COMPACTION} of {revision} after {compact}", {})[member] = value
+                point = HashPoint(f"compaction of {revision} after {compact}", is_compaction=True)
+                points.setdefault(point, {})[member] = value
         return points
 
     async def contents(
@@ -93,10 +102,10 @@ class StoreSurvey:
             )
 
         answers = await _from_each(members, lambda member: _poll(ask, member))
-        return {member: each.result for member, each in answers.items() if each.result}
+        return {member: reply.result for member, reply in answers.items() if reply.result}
 
     async def small_tables(self, members: AbstractSet[int]) -> dict[int, TablesHash]:
-        """As of the last entry that this member has applied."""
+        """The hashes of the small tables, as of the last entry that this member has applied."""
         index = self._context.store.applied_index
         return await _from_each(members, partial(self._ask, TABLES_HASH, self._own_tables, index))
 
@@ -113,7 +122,7 @@ class StoreSurvey:
                 return CheckReply(passed=True)
 
         answers = await _from_each(members, lambda member: _poll(ask, member))
-        return frozenset(member for member, each in answers.items() if each.passed)
+        return frozenset(member for member, reply in answers.items() if reply.passed)
 
     async def _ask(
         self,
@@ -135,8 +144,8 @@ class StoreSurvey:
         return StoreHashes(segments, self._context.store.compaction_hashes())
 
     async def _own_tables(self, index: int) -> TablesHash | None:
-        found = None if self.is_unfit() else await small_tables_at(self._context, index)
-        return None if found is None else TablesHash(found)
+        hashed = None if self.is_unfit() else await small_tables_at(self._context, index)
+        return None if hashed is None else TablesHash(hashed)
 
 
 async def _from_each(

@@ -67,13 +67,13 @@ def recorded_repairs(data_dir: Path) -> list[RepairRecord]:
     """The latest repairs, the oldest first."""
     try:
         values = json.loads((data_dir / RECORD_NAME).read_bytes())
-        return [from_json(RepairRecord, each) for each in values]
+        return [from_json(RepairRecord, value) for value in values]
     except (OSError, ValueError, TypeError):
         return []
 
 
 def has_unfinished_repair(data_dir: Path, part: Part) -> bool:
-    return any(_is_unfinished(each, part) for each in recorded_repairs(data_dir))
+    return any(_is_unfinished(record, part) for record in recorded_repairs(data_dir))
 
 
 def repair_obstacle(data_dir: Path, part: Part, *, enabled: bool) -> str:
@@ -81,8 +81,11 @@ def repair_obstacle(data_dir: Path, part: Part, *, enabled: bool) -> str:
     if not enabled:
         return "automatic repairs are turned off by --self-repair=false"
     now = time.time()
-    ended = [each for each in recorded_repairs(data_dir) if each.part is part and each.action]
-    if sum(abs(now - each.began_at) < REPAIR_DAYS * 86400 for each in ended) < REPAIRS_MAX:
+    ended = [
+        record for record in recorded_repairs(data_dir) if record.part is part and record.action
+    ]
+    recent = [record for record in ended if abs(now - record.began_at) < REPAIR_DAYS * 86400]
+    if len(recent) < REPAIRS_MAX:
         return ""
     return (
         f"automatic repairs have stopped after {REPAIRS_MAX} in {REPAIR_DAYS} days: replace the "
@@ -95,7 +98,7 @@ def begin_repair(data_dir: Path, part: Part, finding: str) -> None:
     """Record a new repair, unless one of `part` is unfinished. Raises `StorageError`."""
     with _LOCK:
         records = recorded_repairs(data_dir)
-        if not any(_is_unfinished(each, part) for each in records):
+        if not any(_is_unfinished(record, part) for record in records):
             with suppress(OSError):
                 remove_own(data_dir, re.compile(f"{DAMAGED_FOLDER}/{part.value}"))
             _write(data_dir, [*records, RepairRecord(part, time.time(), finding)])
@@ -105,7 +108,10 @@ def end_repair(data_dir: Path, part: Part, action: str) -> None:
     """Complete the record of the unfinished repair, if there is one. Raises `StorageError`."""
     with _LOCK:
         old = recorded_repairs(data_dir)
-        new = [replace(each, action=action) if _is_unfinished(each, part) else each for each in old]
+        new = [
+            replace(record, action=action) if _is_unfinished(record, part) else record
+            for record in old
+        ]
         if new != old:
             _write(data_dir, new)
 
@@ -126,8 +132,8 @@ def keep_damaged(data_dir: Path, part: Part, files: Iterable[Path]) -> Path | No
             folder.mkdir(mode=0o700, exist_ok=True)
             duplicate = os.link if part is Part.STORE else _copy
             duplicate(file.resolve(), folder / file.name)
-        for each in (folder, folder.parent, data_dir):
-            sync(each)
+        for directory in (folder, folder.parent, data_dir):
+            sync(directory)
     except (OSError, StorageError):
         return None
     return folder
@@ -145,7 +151,7 @@ def _is_unfinished(record: RepairRecord, part: Part) -> bool:
 
 
 def _write(data_dir: Path, records: Sequence[RepairRecord]) -> None:
-    values = [to_json(each) for each in records[-RECORDS_MAX:]]
+    values = [to_json(record) for record in records[-RECORDS_MAX:]]
     write_text_durably(data_dir / RECORD_NAME, json.dumps(values) + "\n")
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from kvshim.cluster.integrity.divergence import CHECK_SECONDS, Divergence
 from kvshim.cluster.integrity.small_tables import small_tables_at
-from kvshim.cluster.integrity.store_survey import COMPACTION, StoreSurvey
+from kvshim.cluster.integrity.store_survey import HashPoint, StoreSurvey
 from kvshim.cluster.membership.integrity_messages import CheckReply
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.mvcc.offline import opened_store
@@ -25,7 +25,7 @@ class Stores:
 
     def __init__(self, contents: str, *, failing: str = "", tables: str = "") -> None:
         self._contents, self._tables = contents, tables
-        self.points: dict[str, str] = {}
+        self.points: dict[HashPoint, str] = {}
         self.check = AsyncMock(side_effect=lambda asked: asked - set(map(int, failing)))
         self.alarms: set[int] = set()
         self.context = context = Mock(log=AsyncMock(), store=Mock(revision=5))
@@ -79,7 +79,9 @@ async def test_member_is_outvoted_only_if_no_store_fails(failing: str) -> None:
 
 
 @pytest.mark.virtual_time
-@pytest.mark.parametrize(("point", "alarms"), [(COMPACTION, set()), ("a segment", {0})])
+@pytest.mark.parametrize(
+    ("point", "alarms"), [(HashPoint("one", is_compaction=True), set()), (HashPoint("one"), {0})]
+)
 @pytest.mark.parametrize("contents", ["aa", "aa-"])
 async def test_tie_about_versions_that_were_compacted_away_raises_no_alarm(
     point, alarms, contents
