@@ -94,7 +94,7 @@ class Backups:
         peers.calls.answer(BACKUP_HASH, contents.handle)
 
     async def before_serving(self) -> None:
-        """A sole voter has only its backups to tell it that it was rolled back."""
+        """Look for a rollback, of which only its backups can tell a sole voter."""
         if self.sender is not None and self._context.registry.is_sole_voter:
             await self.sender.look_for_rollback()
 
@@ -121,7 +121,7 @@ class Backups:
             return bool(view.meta(REHEARSAL))
 
     async def _until_rehearsal(self) -> None:
-        """A member that joins a rehearsal cluster finds that out from its first snapshot."""
+        """Wait until the store shows a rehearsal, as after a new member's first snapshot."""
         while not self._is_rehearsal():
             await self._context.registry.changed()
 
@@ -139,16 +139,19 @@ class Backups:
         own: list[Cause] = []
         if sender is not None and (sender.sends or self._context.registry.is_sole_voter):
             own += map(self._warning, sender.housekeeping.left_behind)
-            own += [_NOT_COMPARED] if sender.is_comparison_overdue else []
+            if sender.is_comparison_overdue:
+                own.append(_NOT_COMPARED)
         if not self._context.leadership.leads:
             return own
-        explained = {each.code for each in own}
+        explained = {cause.code for cause in own}
         others = causes_of(self.reports(), self._settled_holders())
         own += self._missing_mounts()
-        return [*own, *(each for each in others if each.code not in explained)]
+        return [*own, *(cause for cause in others if cause.code not in explained)]
 
     def _missing_mounts(self) -> Iterable[Cause]:
-        requests = {member: each.request for member, each in self._assignment.candidates().items()}
+        requests = {
+            member: candidate.request for member, candidate in self._assignment.candidates().items()
+        }
         for member in self._context.registry.holders:
             request = requests.get(member.id)
             if request and (other := next(filter(request.lacks_mount_of, requests.values()), None)):
@@ -157,7 +160,10 @@ class Backups:
     def own_causes(self) -> Iterable[Cause]:
         """What would keep this member from taking over the sending."""
         sender, own = self.sender, self._context.registry.own
-        if own and sender and sender.access.problem and not (sender.sends or sender.failure):
+        if own is None or sender is None:
+            return
+        is_standing_by = not sender.sends and not sender.failure
+        if is_standing_by and sender.access.problem:
             yield cannot_take_over(own.name, own.id, sender.access.problem)
 
     def admin_handlers(self) -> Sequence[AdminHandler]:
@@ -187,7 +193,11 @@ class Backups:
             raise KvshimError(f"invalid pin name: {pin!r}")
         done = await sender.back_up_now(pin)
         return BackupNowReply(
-            done.stem, done.revision, done.verified, done.reason, sender.report().url
+            name=done.stem,
+            revision=done.revision,
+            verified=done.verified,
+            reason=done.reason,
+            url=sender.report().url,
         )
 
     async def _prune(self, request: PruneRequest) -> PruneReply:
@@ -220,7 +230,9 @@ class Backups:
             return {}
         since = {**self._peers.connections().since, registry.own_id: 0.0}
         return {
-            each.id: each.name for each in registry.holders if since.get(each.id, now) < long_ago
+            member.id: member.name
+            for member in registry.holders
+            if since.get(member.id, now) < long_ago
         }
 
 

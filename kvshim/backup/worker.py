@@ -57,7 +57,8 @@ def main() -> int:
     share_one_heap()
     return_large_blocks(_LARGE_BYTES)
     job = decode_job(_read_job())
-    if isinstance(job, UploadJob) or (isinstance(job, SurveyJob) and job.retention is not None):
+    prunes = isinstance(job, SurveyJob) and job.retention is not None
+    if prunes or isinstance(job, UploadJob):
         lower_priorities()
     try:
         start_thread(_exit_with_node, "stdin")

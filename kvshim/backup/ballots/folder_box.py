@@ -186,7 +186,10 @@ class _OpenBallot(BallotFiles):
 
 
 def _require_writable(handles: ExitStack, folder: int, ticket: str) -> None:
-    """Only opens the ticket: a write could undo a void."""
+    """Raise unless this user could void the ticket.
+
+    Only opens the ticket: a write could undo a void.
+    """
     try:
         with suppress(FileNotFoundError):
             _open(handles, folder, ticket, os.O_WRONLY)
@@ -198,7 +201,10 @@ def _require_writable(handles: ExitStack, folder: int, ticket: str) -> None:
 
 
 def _create(folder: int, name: str, data: bytes) -> bool:
-    """Links a synced draft if the share has hard links: a crash can leave a new file empty."""
+    """Create a file durably; False if it exists.
+
+    Links a synced draft if the share has hard links: a crash can leave a new file empty.
+    """
     draft = f"draft-{secrets.token_hex(8)}"
     try:
         _write(folder, draft, data, os.O_CREAT | os.O_EXCL)
@@ -227,7 +233,10 @@ def _write(folder: int, name: str, data: bytes, flags: int) -> None:
 
 
 def _open(handles: ExitStack, parent: int | None, name: str | Path, flags: int) -> int:
-    """Follows no link inside the destination, where other machines can write."""
+    """Open a file until `handles` closes.
+
+    Follows no link inside the destination, where other machines can write.
+    """
     handle = os.open(name, flags if parent is None else flags | os.O_NOFOLLOW, 0o600, dir_fd=parent)
     handles.callback(os.close, handle)
     return handle
@@ -240,7 +249,10 @@ def _descend(handles: ExitStack, parent: int, folder: str) -> int:
 
 
 def _inherit_access(handle: int, parent: int, bits: int) -> None:
-    """The nodes may run as different users. Whoever may replace a file anyway may write it."""
+    """Give a file its folder's owner and permissions, as far as that is allowed.
+
+    The nodes may run as different users. Whoever may replace a file anyway may write it.
+    """
     own, about = os.fstat(handle), os.fstat(parent)
     if about.st_mode & stat.S_ISVTX:
         return

@@ -16,7 +16,10 @@ _SHARED: Final = r"nfs4?|cifs|smb3|ceph|lustre|gfs2|ocfs2|9p|virtiofs|vboxsf|fus
 
 
 def is_local_device(device: int) -> bool:
-    """Looks up the device, not a path: a bind mount in a container has that of its source."""
+    """Does this machine hold or serve the file system?
+
+    Looks up the device, not a path: a bind mount in a container has that of its source.
+    """
     if not MOUNTS.exists():
         return False  # only Linux tells
     for line in MOUNTS.read_text(errors="replace").splitlines():
@@ -29,8 +32,11 @@ def is_local_device(device: int) -> bool:
 
 
 def is_local_host(host: str) -> bool:
-    """Sends nothing to the host. A bind alone would accept any address with `ip_nonlocal_bind`,
-    which is common beside keepalived."""
+    """Is the host this machine?
+
+    Sends nothing to the host. A bind alone would accept any address with `ip_nonlocal_bind`,
+    which is common beside keepalived.
+    """
     with suppress(OSError, UnicodeError):  # a proxy may know the name
         for family, kind, _, _, address in socket.getaddrinfo(host, 9, type=socket.SOCK_DGRAM):
             with suppress(OSError), socket.socket(family, kind) as probe:

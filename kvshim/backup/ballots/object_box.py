@@ -44,7 +44,7 @@ TIMES: Final = _SingleAttempt(small=8.0)
 
 
 class ObjectBallotBox(BallotBox):
-    """`store` must have been opened with `TIMES`."""
+    """The ballots under `folder`. `store` must have been opened with `TIMES`."""
 
     def __init__(self, store: ObjectStore, folder: str) -> None:
         self._store, self._folder = store, folder

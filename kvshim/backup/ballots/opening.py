@@ -15,7 +15,10 @@ from kvshim.config.backup_url import OBJECT_STORES
 
 
 async def open_ballot_box(url: str, data_dir: Path, cluster_id: int, founding_id: int) -> BallotBox:
-    """Makes no request to the destination. Raises `DestinationError`."""
+    """The box for this kind of destination.
+
+    Makes no request to the destination. Raises `DestinationError`.
+    """
     folder = ballot_box_folder(cluster_id, founding_id)
     if not url.startswith(OBJECT_STORES):
         return FolderBallotBox(path_of(url), folder, data_dir)

@@ -34,7 +34,9 @@ class DataDisk:
 
     def check_mounted(self) -> None:
         """Raise `DestinationError` if a previously used folder has lost its marker file."""
-        if not self._url.startswith(OBJECT_STORES) and (self._was_used() or self._is_damaged()):
+        if self._url.startswith(OBJECT_STORES):
+            return
+        if self._was_used() or self._is_damaged():
             path = path_of(self._url)
             if path.is_dir() and not (path / ID_NAME).exists():
                 raise unmounted(path)
@@ -68,7 +70,7 @@ class DataDisk:
         return False
 
     def _is_damaged(self) -> bool:
-        """A damaged record may have named this folder. `check` writes it again."""
+        """Is the record unreadable? It may have named this folder. `check` writes it again."""
         try:
             json.loads((self._directory / RECORD_NAME).read_bytes())
         except (OSError, ValueError) as error:

@@ -185,7 +185,10 @@ class Folder:
         until: str,
         with_sizes: Callable[[Path, str, list[str]], list[StoredFile]],
     ) -> AsyncIterator[list[StoredFile]]:
-        """The mount is checked after each step, since a lost one looks like deleted files."""
+        """List a range of names in pages.
+
+        The mount is checked after each step, since a lost one looks like deleted files.
+        """
 
         def in_range() -> list[str]:
             names = sorted(names_of(self.path / folder))
@@ -206,8 +209,8 @@ class Folder:
         def query() -> list[str]:
             self._check_mounted()
             with suppress(FileNotFoundError), os.scandir(self.path / folder) as entries:
-                found = sorted(entry.name for entry in entries if entry.is_dir())
-                return [f"{name}/" for name in found if folder or name != DRAFTS]
+                names = sorted(entry.name for entry in entries if entry.is_dir())
+                return [f"{name}/" for name in names if folder or name != DRAFTS]
             return []
 
         return await self._call(query)
@@ -277,7 +280,10 @@ class Folder:
         sync(target.parent)
 
     def _move(self, draft: Path, target: Path) -> None:
-        """Retry, since another member may remove a new folder while it is still empty."""
+        """Rename a draft into its folder.
+
+        Retry, since another member may remove a new folder while it is still empty.
+        """
         for _ in range(10):
             with suppress(FileNotFoundError):
                 self._make_folder(target.parent)
@@ -315,30 +321,34 @@ def _names_below(directory: Path) -> list[str]:
 
 
 def _with_sizes(top: Path, folder: str, names: list[str]) -> list[StoredFile]:
-    """Omits files that another member has deleted since they were listed."""
+    """The files with their sizes, except those deleted since they were listed."""
     try:
         directory = os.open(top / folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except FileNotFoundError:
         return []
-    found = []
+    files = []
     try:
         for name in names:
             try:
                 about = os.stat(name, dir_fd=directory)
             except FileNotFoundError:
                 continue
-            found.append(StoredFile(folder + name, about.st_size))
+            files.append(StoredFile(folder + name, about.st_size))
     finally:
         os.close(directory)
-    return found
+    return files
 
 
 def _with_estimated_sizes(top: Path, folder: str, names: list[str]) -> list[StoredFile]:
-    """Sizes are exact for a partial page, and for one whose files are being deleted."""
+    """The files, each with the mean size of a sample.
+
+    Sizes are exact for a partial page, and for one whose files are being deleted.
+    """
     sampled = names[::_SAMPLE_STEP]
-    if len(names) == PAGE_FILES and len(sample := _with_sizes(top, folder, sampled)) == len(
-        sampled
-    ):
+    if len(names) != PAGE_FILES:
+        return _with_sizes(top, folder, names)
+    sample = _with_sizes(top, folder, sampled)
+    if len(sample) == len(sampled):
         size = sum(file.size for file in sample) // len(sample)
         return [StoredFile(folder + name, size) for name in names]
     return _with_sizes(top, folder, names)

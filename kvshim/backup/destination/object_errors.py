@@ -35,6 +35,9 @@ _FULL: Final = "is full: free up space or raise its quota"
 _IMMUTABLE: Final = "does not allow overwriting files: use a {bucket} without a retention policy"
 _BUSY: Final = "is overloaded or unavailable: try again later"
 
+_NO_BUCKET_CODES: Final = ("NoSuchBucket", "ContainerNotFound", "InvalidBucketName")
+_NO_PARTS_CODES: Final = ("NoSuchUpload", "InvalidBlockList")
+
 _BY_CODE: Final = {
     "InvalidAccessKeyId": _CREDENTIALS,
     "SignatureDoesNotMatch": _CREDENTIALS,
@@ -44,11 +47,8 @@ _BY_CODE: Final = {
     "AuthenticationFailed": _CREDENTIALS,
     "InvalidAuthenticationInfo": _CREDENTIALS,
     "NoAuthenticationInformation": _CREDENTIALS,
-    "NoSuchBucket": _NO_BUCKET,
-    "ContainerNotFound": _NO_BUCKET,
-    "InvalidBucketName": _NO_BUCKET,
-    "NoSuchUpload": _NO_PARTS,
-    "InvalidBlockList": _NO_PARTS,
+    **dict.fromkeys(_NO_BUCKET_CODES, _NO_BUCKET),
+    **dict.fromkeys(_NO_PARTS_CODES, _NO_PARTS),
     "PermanentRedirect": _REGION,
     "AuthorizationHeaderMalformed": _REGION,
     "IllegalLocationConstraintException": _REGION,
@@ -134,12 +134,12 @@ class ConnectionInterrupted(DestinationError):
 
 def lacks_bucket(error: Exception) -> bool:
     """Is the bucket missing, rather than a file in it?"""
-    return _BY_CODE.get(_code(error)) == _NO_BUCKET
+    return _code(error) in _NO_BUCKET_CODES
 
 
 def lacks_parts(error: Exception) -> bool:
     """Has the server lost the parts of the multipart upload that it was asked to complete?"""
-    return _BY_CODE.get(_code(error)) == _NO_PARTS
+    return _code(error) in _NO_PARTS_CODES
 
 
 def lacks_file(error: Exception) -> bool:
@@ -221,14 +221,14 @@ def _with_answer(message: str, error: Exception) -> str:
 
 
 def _status(error: Exception) -> str:
-    if (found := _CODE_OF_FILE.search(str(error))) and found[1].isdigit():
-        return found[1]
-    return (found[1] or found[2]) if (found := _STATUS.search(str(error))) else ""
+    if (match := _CODE_OF_FILE.search(str(error))) and match[1].isdigit():
+        return match[1]
+    return (match[1] or match[2]) if (match := _STATUS.search(str(error))) else ""
 
 
 def _code(error: Exception) -> str:
-    found = _CODE.search(str(error)) or _CODE_OF_FILE.search(str(error))
-    return found[1] if found and not found[1].isdigit() else ""
+    match = _CODE.search(str(error)) or _CODE_OF_FILE.search(str(error))
+    return match[1] if match and not match[1].isdigit() else ""
 
 
 def _first_line(text: str) -> str:

@@ -30,7 +30,10 @@ _name: Final = attrgetter("name")
 
 
 class ObjectListing:
-    """Event loop. `request(folder, offset)` gives the server's pages; only the last is short."""
+    """Sorted listings of one object store.
+
+    Event loop. `request(folder, offset)` gives the server's pages; only the last is short.
+    """
 
     def __init__(self, store_id: str, request: Callable[[str, str], Pages]) -> None:
         self._store_id = store_id
@@ -38,14 +41,14 @@ class ObjectListing:
         self._honors_offsets: bool | None = None
 
     async def files(self, folder: str, after: str, until: str) -> list[StoredFile]:
-        """See `Destination.files`."""
+        """The files between two names, sorted, in one list."""
         if after or until:
             with suppress(_Unsorted):
                 return [file async for page in self.pages(folder, after, until) for file in page]
         return await self._sorted_here(folder, after, until)
 
     async def pages(self, folder: str, after: str, until: str) -> Pages:
-        """See `Destination.pages`. Raises `DestinationError` if a later page is unsorted."""
+        """The same in pages. Raises `DestinationError` if a later page is unsorted."""
         has_begun = False
         try:
             async for page in self._sorted_by_server(folder, after, until):
@@ -54,9 +57,9 @@ class ObjectListing:
         except _Unsorted:
             if has_begun:
                 raise
-            found = await self._sorted_here(folder, after, until)
-            for start in range(0, len(found), PAGE_FILES):
-                yield found[start : start + PAGE_FILES]
+            files = await self._sorted_here(folder, after, until)
+            for start in range(0, len(files), PAGE_FILES):
+                yield files[start : start + PAGE_FILES]
 
     async def _sorted_by_server(self, folder: str, after: str, until: str) -> Pages:
         last = folder + after if after else ""
@@ -93,10 +96,10 @@ class ObjectListing:
 
     async def _sorted_here(self, folder: str, after: str, until: str) -> list[StoredFile]:
         async def read() -> list[StoredFile]:
-            found = []
+            files = []
             async for page in self._request(folder, ""):
-                found += _between(sorted(page), folder, after, until)
-            return sorted(found)
+                files += _between(sorted(page), folder, after, until)
+            return sorted(files)
 
         for _ in range(_INTERRUPTIONS_MAX):
             with suppress(ConnectionInterrupted):

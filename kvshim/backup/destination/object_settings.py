@@ -34,10 +34,10 @@ class Cloud:
 
 CLOUDS: Final = {
     "s3": Cloud(
-        "AWS_",
-        "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
-        ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
-        (
+        prefix="AWS_",
+        credentials="AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        endpoints=("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
+        identity=(
             "AWS_ACCESS_KEY_ID",
             "AWS_WEB_IDENTITY_TOKEN_FILE",
             "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
@@ -45,10 +45,10 @@ CLOUDS: Final = {
         ),
     ),
     "gs": Cloud(
-        "GOOGLE_",
-        "GOOGLE_APPLICATION_CREDENTIALS",
-        ("GOOGLE_BASE_URL",),
-        (
+        prefix="GOOGLE_",
+        credentials="GOOGLE_APPLICATION_CREDENTIALS",
+        endpoints=("GOOGLE_BASE_URL",),
+        identity=(
             "GOOGLE_APPLICATION_CREDENTIALS",
             "GOOGLE_SERVICE_ACCOUNT",
             "GOOGLE_SERVICE_ACCOUNT_PATH",
@@ -57,10 +57,10 @@ CLOUDS: Final = {
         ),
     ),
     "az": Cloud(
-        "AZURE_",
-        "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
-        ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"),
-        (
+        prefix="AZURE_",
+        credentials="AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
+        endpoints=("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"),
+        identity=(
             "AZURE_STORAGE_ACCOUNT_KEY",
             "AZURE_STORAGE_ACCESS_KEY",
             "AZURE_STORAGE_MASTER_KEY",
@@ -72,8 +72,8 @@ CLOUDS: Final = {
             "AZURE_STORAGE_CLIENT_SECRET",
             "AZURE_FEDERATED_TOKEN_FILE",
         ),
-        "container",
-        {"AZURE_STORAGE_ACCOUNT": "account_name", "AZURE_STORAGE_KEY": "account_key"},
+        bucket="container",
+        aliases={"AZURE_STORAGE_ACCOUNT": "account_name", "AZURE_STORAGE_KEY": "account_key"},
     ),
 }
 """By URL scheme."""

@@ -115,7 +115,7 @@ class ObjectStore:
         return is_new
 
     async def put_file(self, name: str, path: Path) -> None:
-        """Retry the upload once if the server has lost its parts.
+        """Upload a large file, and retry once if the server has lost its parts.
 
         If the response to the request that completes the upload is lost, the library repeats that
         request, but the server has already consumed the parts. An existing file of this name would
@@ -148,8 +148,8 @@ class ObjectStore:
 
     async def get(self, name: str) -> bytes:
         async def read() -> bytes:
-            found = await obstore.get_async(self._clients.small, name)
-            return bytes(await found.bytes_async())
+            response = await obstore.get_async(self._clients.small, name)
+            return bytes(await response.bytes_async())
 
         return await self._call(read)
 
@@ -196,7 +196,10 @@ class ObjectStore:
         return await self._call(get)
 
     async def exists(self, name: str) -> bool:
-        """A HEAD response has no body, so a missing bucket looks like a missing file."""
+        """Does the file exist?
+
+        A HEAD response has no body, so a missing bucket looks like a missing file.
+        """
         try:
             await self._call(lambda: obstore.head_async(self._clients.small, name))
         except _NotFound:
@@ -216,13 +219,13 @@ class ObjectStore:
             self._clients.small, folder, offset=offset or None, chunk_size=PAGE_FILES
         )
         while page := await self._next(pages, self._limits.small):
-            yield [StoredFile(each["path"], each["size"]) for each in page]
+            yield [StoredFile(listed["path"], listed["size"]) for listed in page]
 
     async def folders(self, folder: str = "") -> list[str]:
-        found = await self._call(
+        listing = await self._call(
             lambda: obstore.list_with_delimiter_async(self._clients.small, folder or None)
         )
-        names = (prefix.rstrip("/").rpartition("/")[2] for prefix in found["common_prefixes"])
+        names = (prefix.rstrip("/").rpartition("/")[2] for prefix in listing["common_prefixes"])
         return sorted(f"{name}/" for name in names)
 
     async def delete(self, names: Iterable[str]) -> None:
@@ -241,7 +244,7 @@ class ObjectStore:
         return await self._delete_singly(names)
 
     async def _delete_singly(self, names: list[str]) -> None:
-        """Gives up once a whole group of files is refused."""
+        """Delete with one request a file. Gives up once a whole group of files is refused."""
         refusals: list[_Refused] = []
 
         async def is_deleted(name: str) -> bool:
@@ -342,7 +345,7 @@ async def _all(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
 
 
 async def _create_client(create: Callable[[], _T]) -> _T:
-    """That reads files of credentials and certificates. Raises `DestinationError`."""
+    """Create a client on a thread, since that reads credentials. Raises `DestinationError`."""
     try:
         return await BlockingCalls("object store", *client_files()).run(create, LIMITS.small)
     except CallTimeout:

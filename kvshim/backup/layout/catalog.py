@@ -60,7 +60,9 @@ class FullBackup:
     @property
     def is_complete(self) -> bool:
         """True if both its database and its manifest exist."""
-        return MANIFEST in self.suffixes and any(each.startswith(".db") for each in self.suffixes)
+        return MANIFEST in self.suffixes and any(
+            suffix.startswith(".db") for suffix in self.suffixes
+        )
 
     @property
     def was_complete(self) -> bool:
@@ -85,7 +87,9 @@ class FullBackup:
         return max(map(int, self._values(UPTIME)), default=None)
 
     def _values(self, prefix: str) -> list[str]:
-        return [each.removeprefix(prefix) for each in self.suffixes if each.startswith(prefix)]
+        return [
+            suffix.removeprefix(prefix) for suffix in self.suffixes if suffix.startswith(prefix)
+        ]
 
 
 class TimelineEnd(NamedTuple):
@@ -126,6 +130,11 @@ class Timeline:
         return f"{cluster_folder(self.cluster_id)}{self.name}/"
 
     @property
+    def all_full_backups(self) -> list[FullBackup]:
+        """The complete full backups, and then the unfinished ones."""
+        return [*self.full_backups, *self.unfinished]
+
+    @property
     def begins_ms(self) -> int:
         """The earliest point in time that can be restored."""
         return self.full_backups[0].name.time_ms if self.full_backups else self.name.begun_ms
@@ -135,8 +144,8 @@ class Timeline:
         """The entry at which the timeline began, or else its oldest known entry."""
         if self.owner is not None:
             return self.owner.first_index
-        known = [backup.index for backup in (*self.full_backups, *self.unfinished)]
-        return min([*known, *(each.first - 1 for each in self.changes[:1])], default=0)
+        known = [backup.index for backup in self.all_full_backups]
+        return min([*known, *(file.first - 1 for file in self.changes[:1])], default=0)
 
     def cipher(self, keys: Keyring) -> Cipher | None:
         """The cipher that decrypts it; None if it is not encrypted. Raises `KeyFileError`."""
@@ -172,15 +181,15 @@ class Timeline:
 
 async def clusters(destination: Destination) -> list[int]:
     """Ids of the clusters that have backups in the destination."""
-    found = (cluster_named(folder.rstrip("/")) for folder in await destination.folders())
-    return [cluster_id for cluster_id in found if cluster_id is not None]
+    ids = (cluster_named(folder.rstrip("/")) for folder in await destination.folders())
+    return [cluster_id for cluster_id in ids if cluster_id is not None]
 
 
 async def timeline_names(destination: Destination, cluster_id: int) -> list[TimelineName]:
     """Names of a cluster's timelines, the oldest first."""
     folders = await destination.folders(cluster_folder(cluster_id))
-    found = (TimelineName.parse(folder.rstrip("/")) for folder in folders)
-    return sorted(name for name in found if name is not None)
+    names = (TimelineName.parse(folder.rstrip("/")) for folder in folders)
+    return sorted(name for name in names if name is not None)
 
 
 async def timelines(destination: Destination, cluster_id: int) -> list[Timeline]:
@@ -191,105 +200,109 @@ async def timelines(destination: Destination, cluster_id: int) -> list[Timeline]
 
 async def timeline(destination: Destination, cluster_id: int, name: TimelineName) -> Timeline:
     """Read one timeline, with the changes since its newest full backup."""
-    found = await with_full_backups(destination, Timeline(cluster_id, name))
-    for file in await destination.files(found.folder + KEYS):
-        found.key = file.name.rpartition("/")[2]
-    for about in _names(found, await destination.files(found.folder + ABOUT)):
-        found.owner = found.owner or TimelineOwner.parse(about)
+    listed = await with_full_backups(destination, Timeline(cluster_id, name))
+    for file in await destination.files(listed.folder + KEYS):
+        listed.key = file.name.rpartition("/")[2]
+    for about in _names(listed, await destination.files(listed.folder + ABOUT)):
+        listed.owner = listed.owner or TimelineOwner.parse(about)
         if (predecessor := Predecessor.parse(about)) is not None:
-            found.predecessors.append(predecessor)
+            listed.predecessors.append(predecessor)
         if (gap := Gap.parse(about)) is not None:
-            found.gaps.append(gap)
+            listed.gaps.append(gap)
         if (dismissal := Dismissal.parse(about)) is not None:
-            found.dismissals.append(dismissal)
+            listed.dismissals.append(dismissal)
     # List markers before changes: one uploaded in between would make the changes look incomplete.
-    found.idle = await _newest_idle(destination, found)
-    found = await with_changes(
-        destination, found, found.full_backups[-1].index if found.full_backups else 0
+    listed.idle = await _newest_idle(destination, listed)
+    listed = await with_changes(
+        destination, listed, listed.full_backups[-1].index if listed.full_backups else 0
     )
-    found.end, found.newest = TimelineEnd(*_end(found)), _newest(found)
-    return found
+    listed.end, listed.newest = TimelineEnd(*_end(listed)), _newest(listed)
+    return listed
 
 
-async def with_full_backups(destination: Destination, found: Timeline) -> Timeline:
+async def with_full_backups(destination: Destination, timeline: Timeline) -> Timeline:
     """The timeline with a fresh listing of its full backups."""
-    backups = list(_full_backups(found, await destination.files(found.folder + FULL_BACKUPS)))
+    backups = list(_full_backups(timeline, await destination.files(timeline.folder + FULL_BACKUPS)))
     complete = [backup for backup in backups if backup.is_complete]
     return replace(
-        found,
+        timeline,
         full_backups=complete,
         unfinished=[backup for backup in backups if not backup.is_complete],
     )
 
 
 async def with_changes(
-    destination: Destination, found: Timeline, index: int, last: int | None = None
+    destination: Destination, timeline: Timeline, index: int, last: int | None = None
 ) -> Timeline:
     """The timeline with the changes from entry `index` to the one after `last`, or to its end."""
     until = "" if last is None else f"{last + 2:020}"
-    changes = await _changes(destination, found, max(0, index - FILE_ENTRIES_MAX), index, until)
-    if index > FILE_ENTRIES_MAX and (not changes or changes[0].first > index + 1):
-        changes = await _changes(destination, found, 0, index, until)  # 0.2.0 wrote longer files
-    return replace(found, changes=changes)
+    changes = await _changes(destination, timeline, max(0, index - FILE_ENTRIES_MAX), index, until)
+    has_next_entry = bool(changes) and changes[0].first <= index + 1
+    if index > FILE_ENTRIES_MAX and not has_next_entry:  # 0.2.0 wrote longer files
+        changes = await _changes(destination, timeline, 0, index, until)
+    return replace(timeline, changes=changes)
 
 
 async def _changes(
-    destination: Destination, found: Timeline, first: int, index: int, until: str
+    destination: Destination, timeline: Timeline, first: int, index: int, until: str
 ) -> list[ChangesName]:
     """The files that start at or after entry `first`, and contain `index` or later entries.
 
     An empty file, which a power cut of the destination may leave, counts as missing.
     """
-    start, least = len(found.folder) + len(CHANGES) + 21, f"{index:020}"
+    # A name begins with its first and its last entry, each of 20 digits. Parsing all is slow.
+    start, least = len(timeline.folder) + len(CHANGES) + 21, f"{index:020}"
     names: list[ChangesName] = []
-    async for page in destination.pages(found.folder + CHANGES, f"{first:020}", until):
+    async for page in destination.pages(timeline.folder + CHANGES, f"{first:020}", until):
         wanted = (file for file in page if file.size and file.name[start : start + 20] >= least)
-        names += filter(None, map(ChangesName.parse, _names(found, wanted)))
+        names += filter(None, map(ChangesName.parse, _names(timeline, wanted)))
     return sorted(names)
 
 
-async def _newest_idle(destination: Destination, found: Timeline) -> Mark | None:
-    pages = cast(AsyncGenerator[list[StoredFile], None], destination.pages(found.folder + IDLE))
+async def _newest_idle(destination: Destination, timeline: Timeline) -> Mark | None:
+    pages = cast(AsyncGenerator[list[StoredFile], None], destination.pages(timeline.folder + IDLE))
     async with aclosing(pages):
         async for page in pages:
-            if mark := next(filter(None, map(Mark.parse, _names(found, page))), None):
+            if mark := next(filter(None, map(Mark.parse, _names(timeline, page))), None):
                 return mark
     return None
 
 
-def _end(found: Timeline) -> tuple[EntryName, int]:
-    if not found.full_backups:
-        return EntryName(0, 0), found.name.begun_ms
-    newest = found.full_backups[-1].name
+def _end(timeline: Timeline) -> tuple[EntryName, int]:
+    if not timeline.full_backups:
+        return EntryName(0, 0), timeline.name.begun_ms
+    newest = timeline.full_backups[-1].name
     at = newest.at
-    time_ms = max([newest.time_ms, *(each.time_ms for each in found.changes if each.last == at)])
-    for changes in found.since(at.index):
+    time_ms = max([newest.time_ms, *(file.time_ms for file in timeline.changes if file.last == at)])
+    for changes in timeline.since(at.index):
         at, time_ms = changes.last, max(time_ms, changes.time_ms)
-    if found.idle is not None and found.idle.index == at.index:
-        time_ms = max(time_ms, found.idle.time_ms)
+    if timeline.idle is not None and timeline.idle.index == at.index:
+        time_ms = max(time_ms, timeline.idle.time_ms)
     return at, time_ms
 
 
-def _newest(found: Timeline) -> Mark:
-    marks = [Mark(found.first_index, found.name.begun_ms), *filter(None, [found.idle])]
-    backups = (backup for backup in (*found.full_backups, *found.unfinished) if backup.was_complete)
+def _newest(timeline: Timeline) -> Mark:
+    marks = [Mark(timeline.first_index, timeline.name.begun_ms)]
+    if timeline.idle is not None:
+        marks.append(timeline.idle)
+    backups = (backup for backup in timeline.all_full_backups if backup.was_complete)
     marks += (Mark(backup.index, backup.name.time_ms) for backup in backups)
-    return max([*marks, *(Mark(each.last.index, each.time_ms) for each in found.changes)])
+    return max([*marks, *(Mark(file.last.index, file.time_ms) for file in timeline.changes)])
 
 
-def _names(found: Timeline, files: Iterable[StoredFile]) -> Iterator[str]:
-    length = len(found.folder)
+def _names(timeline: Timeline, files: Iterable[StoredFile]) -> Iterator[str]:
+    length = len(timeline.folder)
     return (file.name[length:] for file in files)
 
 
-def _full_backups(found: Timeline, files: list[StoredFile]) -> Iterator[FullBackup]:
+def _full_backups(timeline: Timeline, files: list[StoredFile]) -> Iterator[FullBackup]:
     suffixes: dict[FullBackupName, list[str]] = {}
     sizes: dict[FullBackupName, int] = {}
-    for file, file_name in zip(files, _names(found, files), strict=True):
+    for file, file_name in zip(files, _names(timeline, files), strict=True):
         parsed = FullBackupName.parse(file_name)
         if parsed is not None:
             name, suffix = parsed
             suffixes.setdefault(name, []).append(suffix)
             sizes[name] = sizes.get(name, 0) + file.size
-    for name in sorted(suffixes, key=lambda each: (each.at.index, each.time_ms)):
+    for name in sorted(suffixes, key=lambda backup: (backup.at.index, backup.time_ms)):
         yield FullBackup(name, tuple(suffixes[name]), sizes[name])

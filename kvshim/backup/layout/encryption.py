@@ -178,7 +178,7 @@ def read_secrets(path: Path) -> list[str]:
         )
     keys = [line for line in lines if line.upper().startswith(KEY_PREFIX)]
     passphrase = "\n".join(line for line in lines if line not in keys)
-    secrets = [each for each in (*keys, passphrase) if len(each) >= PASSPHRASE_CHARACTERS_MIN]
+    secrets = [secret for secret in (*keys, passphrase) if len(secret) >= PASSPHRASE_CHARACTERS_MIN]
     if not secrets:
         raise KeyFileError(
             f"{path} contains neither a key nor a passphrase of at least "
@@ -188,7 +188,7 @@ def read_secrets(path: Path) -> list[str]:
         raise KeyFileError(
             f"{path} contains an incomplete key: copy the whole line that begins with {KEY_PREFIX}"
         )
-    return [each for each in secrets if each not in keys or _is_key(each)]
+    return [secret for secret in secrets if secret not in keys or _is_key(secret)]
 
 
 def _is_key(line: str) -> bool:

@@ -57,41 +57,49 @@ class History:
     @property
     def latest(self) -> Timeline:
         """The timeline with the newest state that can be restored. There must be one."""
-        return max(self.restorable_timelines, key=lambda each: (each.end.entry.index, each.name))
+        return max(
+            self.restorable_timelines,
+            key=lambda timeline: (timeline.end.entry.index, timeline.name),
+        )
 
     @property
     def full_backups(self) -> list[tuple[Timeline, FullBackup]]:
         """All complete full backups, sorted by entry, since a clock may have been wrong."""
-        found = [
+        backups = [
             (timeline, backup) for timeline in self.timelines for backup in timeline.full_backups
         ]
-        return sorted(found, key=lambda each: (each[1].index, each[0].name, each[1].uptime_ms or 0))
+        return sorted(backups, key=_by_entry)
 
     @property
     def begun_ms(self) -> int:
         """When it sent its first backup, as far as that is known."""
-        owners = (each.owner.begun_ms for each in self.timelines if each.owner is not None)
-        return min([*owners, *(min(each.name.begun_ms, each.begins_ms) for each in self.timelines)])
+        owners = (
+            timeline.owner.begun_ms for timeline in self.timelines if timeline.owner is not None
+        )
+        return min(
+            [
+                *owners,
+                *(min(timeline.name.begun_ms, timeline.begins_ms) for timeline in self.timelines),
+            ]
+        )
 
     @property
     def newest(self) -> Mark:
         """The latest recorded activity."""
-        return max(self.timelines, key=lambda each: (each.newest.index, each.name)).newest
+        return max(
+            self.timelines, key=lambda timeline: (timeline.newest.index, timeline.name)
+        ).newest
 
     @property
     def pruned_index(self) -> int:
         """Retention has removed the changes up to this entry."""
-        backups = (
-            backup for each in self.timelines for backup in (*each.full_backups, *each.unfinished)
-        )
+        backups = (backup for timeline in self.timelines for backup in timeline.all_full_backups)
         return max((backup.index for backup in backups if PRUNED in backup.suffixes), default=0)
 
     @property
     def pins(self) -> list[str]:
         """The names under which its backups are pinned."""
-        backups = (
-            backup for each in self.timelines for backup in (*each.full_backups, *each.unfinished)
-        )
+        backups = (backup for timeline in self.timelines for backup in timeline.all_full_backups)
         return [pin for backup in backups for pin in backup.pins]
 
     @property
@@ -101,7 +109,7 @@ class History:
 
     @property
     def is_dismissed(self) -> bool:
-        return any(self.dismissal in each.dismissals for each in self.timelines)
+        return any(self.dismissal in timeline.dismissals for timeline in self.timelines)
 
     def as_predecessor(self) -> Predecessor:
         """The record of this history that a successor stores."""
@@ -110,53 +118,58 @@ class History:
     def links_to(self, other: History) -> list[Predecessor]:
         """Its predecessor records that refer to `other`."""
         return [
-            each
-            for each in self.predecessors
+            link
+            for link in self.predecessors
             if other is not self
-            and each.cluster_id == other.cluster_id
-            and (other.id is None or each.founding in (0, other.id.founding))
+            and link.cluster_id == other.cluster_id
+            and (other.id is None or link.founding in (0, other.id.founding))
         ]
 
 
+def _by_entry(stored: tuple[Timeline, FullBackup]) -> tuple[int, TimelineName, int]:
+    timeline, backup = stored
+    return backup.index, timeline.name, backup.uptime_ms or 0
+
+
 def tag_of(history: HistoryId) -> str:
-    """See `History.tag`."""
+    """A short name that distinguishes a history from others of its cluster id."""
     return f"{zlib.crc32(f'{history.founding:x}-{history.fork:x}'.encode()):08x}"
 
 
 async def read_histories(destination: Destination, without: int | None = None) -> list[History]:
     """All backups in a destination, `without` those of one id. Raises `DestinationError`."""
-    found: list[History] = []
+    all_histories: list[History] = []
     for cluster_id in await catalog.clusters(destination):
         if cluster_id == without:
             continue
         histories = group(await catalog.timelines(destination, cluster_id))
         if histories and not histories[0].predecessors:
             histories[0].predecessors = await _predecessors_of_old_format(destination, histories[0])
-        found += histories
-    return found
+        all_histories += histories
+    return all_histories
 
 
 def group(timelines: Sequence[Timeline]) -> list[History]:
     """The histories of one cluster id, in the order of their first timelines."""
     members: dict[HistoryId | TimelineName, list[Timeline]] = {}
     for run in _runs(timelines):
-        owners = (each.owner.history for each in run if each.owner is not None)
+        owners = (timeline.owner.history for timeline in run if timeline.owner is not None)
         key: HistoryId | TimelineName = next(owners, run[0].name)
         for timeline in run:
             key = key if timeline.owner is None else timeline.owner.history
             members.setdefault(key, []).append(timeline)
-    found = [
+    histories = [
         History(
             own[0].cluster_id,
             key if isinstance(key, HistoryId) else None,
             own,
-            sorted({predecessor for each in own for predecessor in each.predecessors}),
+            sorted({predecessor for timeline in own for predecessor in timeline.predecessors}),
         )
         for key, own in members.items()
     ]
-    for history in found:
-        history.shares_id = len(found) > 1
-    return found
+    for history in histories:
+        history.shares_id = len(histories) > 1
+    return histories
 
 
 def _runs(timelines: Sequence[Timeline]) -> Iterator[list[Timeline]]:
@@ -182,7 +195,10 @@ def _continues(before: Timeline, after: Timeline) -> bool:
 async def _predecessors_of_old_format(
     destination: Destination, history: History
 ) -> list[Predecessor]:
-    """0.2.0 recorded only the id of the cluster that it restored."""
+    """The predecessor that 0.2.0 recorded, if any.
+
+    0.2.0 recorded only the id of the cluster that it restored.
+    """
     name = cluster_folder(history.cluster_id) + PREDECESSOR
     if await destination.exists(name):
         with suppress(LostFile):
@@ -192,32 +208,32 @@ async def _predecessors_of_old_format(
     return []
 
 
-def replaced_by(history: History, found: Sequence[History]) -> list[History]:
+def replaced_by(history: History, histories: Sequence[History]) -> list[History]:
     """The histories that this one replaced, directly or indirectly, and that had ended by then."""
     lineage = [history]
     for successor in lineage:
         lineage += [
             other
-            for other in found
+            for other in histories
             if other not in lineage
             and any(not link.was_outlived_by(other.newest) for link in successor.links_to(other))
         ]
     return lineage[1:]
 
 
-def not_replaced(candidates: Sequence[History], found: Sequence[History]) -> list[History]:
+def not_replaced(candidates: Sequence[History], histories: Sequence[History]) -> list[History]:
     """The candidates that no other candidate replaced."""
-    replaced = [old for each in candidates for old in replaced_by(each, found)]
-    return [each for each in candidates if each not in replaced] or list(candidates)
+    replaced = [old for history in candidates for old in replaced_by(history, histories)]
+    return [history for history in candidates if history not in replaced] or list(candidates)
 
 
-def relatives(history: History, found: Sequence[History]) -> list[History]:
+def relatives(history: History, histories: Sequence[History]) -> list[History]:
     """The history, its forks, and all histories linked to it by restores or recoveries."""
     family = [history]
     for member in family:
         family += [
             other
-            for other in found
+            for other in histories
             if other not in family
             and (member.links_to(other) or other.links_to(member) or _are_forks(member, other))
         ]

@@ -57,14 +57,15 @@ class IndexName:
     def file(self) -> str:
         """The file's name in the timeline."""
         revisions = f"{self.first_revision}-{self.last_revision}"
-        return f"{INDEX}{self.first:020}-{self.last}-{revisions}.idx{ENCRYPTED * self.encrypted}"
+        suffix = ENCRYPTED if self.encrypted else ""
+        return f"{INDEX}{self.first:020}-{self.last}-{revisions}.idx{suffix}"
 
     @classmethod
     def parse(cls, name: str) -> Self | None:
         """None for a foreign file."""
-        if (found := _NAME.fullmatch(name)) is None:
+        if (match := _NAME.fullmatch(name)) is None:
             return None
-        first, last, term, crc, first_revision, last_revision, encrypted = found.groups()
+        first, last, term, crc, first_revision, last_revision, encrypted = match.groups()
         entry = EntryName(int(last), int(term), int(crc, 16))
         return cls(int(first), entry, int(first_revision), int(last_revision), bool(encrypted))
 
@@ -192,7 +193,7 @@ class IndexReader:
         self.format = summary.format
         self.first_revision, self.last_revision = summary.first_revision, summary.last_revision
         self._blocks, self._ticks = summary.blocks, summary.ticks
-        sizes = (each.changes_bytes + each.values_bytes for each in self._blocks)
+        sizes = (block.changes_bytes + block.values_bytes for block in self._blocks)
         self._offsets = list(accumulate(sizes, initial=begin))
 
     def changes(

@@ -42,12 +42,12 @@ class Manifest:
         """Read the file `name`. Raises `DestinationError`."""
         try:
             kept = json.loads(data)
-            found = cls(**{field: kept[field] for field in cls.__slots__ if field in kept})
-            if any(not isinstance(value, int) for value in (found.revision, found.size)):
+            manifest = cls(**{field: kept[field] for field in cls.__slots__ if field in kept})
+            if any(not isinstance(value, int) for value in (manifest.revision, manifest.size)):
                 raise TypeError("a number is missing")
         except (ValueError, TypeError) as error:
             raise DestinationError(f"{name} is damaged: {error}") from None
-        return found
+        return manifest
 
 
 async def manifest_of(destination: Destination, timeline: Timeline, backup: FullBackup) -> Manifest:

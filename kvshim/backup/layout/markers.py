@@ -53,9 +53,9 @@ class TimelineOwner:
     @classmethod
     def parse(cls, name: str) -> Self | None:
         """None for another file."""
-        if (found := _fields(_OWNER, name)) is None:
+        if (fields := _fields(_OWNER, name)) is None:
             return None
-        founding, fork, begun, first = found
+        founding, fork, begun, first = fields
         return cls(HistoryId(int(founding, 16), int(fork, 16)), time_ms(begun), int(first))
 
 
@@ -75,8 +75,8 @@ class Mark:
     @classmethod
     def parse(cls, name: str) -> Self | None:
         """None for another file."""
-        found = _fields(_IDLE, name)
-        return None if found is None else cls(int(found[0]), time_ms(found[1]))
+        fields = _fields(_IDLE, name)
+        return None if fields is None else cls(int(fields[0]), time_ms(fields[1]))
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -102,9 +102,9 @@ class Predecessor:
     @classmethod
     def parse(cls, name: str) -> Self | None:
         """None for another file."""
-        if (found := _fields(_AFTER, name)) is None:
+        if (fields := _fields(_AFTER, name)) is None:
             return None
-        cluster_id, founding, index, time = found
+        cluster_id, founding, index, time = fields
         return cls(int(cluster_id, 16), int(founding, 16), Mark(int(index), time_ms(time)))
 
 
@@ -124,8 +124,10 @@ class Gap:
     @classmethod
     def parse(cls, name: str) -> Self | None:
         """None for another file."""
-        found = _fields(_GAP, name)
-        return None if found is None else cls(int(found[0]), time_ms(found[1]), time_ms(found[2]))
+        fields = _fields(_GAP, name)
+        return (
+            None if fields is None else cls(int(fields[0]), time_ms(fields[1]), time_ms(fields[2]))
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,18 +144,18 @@ class Dismissal:
     @classmethod
     def parse(cls, name: str) -> Self | None:
         """None for another file."""
-        found = _fields(_DISMISSED, name)
-        return None if found is None else cls(int(found[0]))
+        fields = _fields(_DISMISSED, name)
+        return None if fields is None else cls(int(fields[0]))
 
 
 def _fields(pattern: re.Pattern[str], name: str) -> tuple[str, ...] | None:
-    found = pattern.fullmatch(name)
-    if found is None:
+    match = pattern.fullmatch(name)
+    if match is None:
         return None
     try:
-        for field in found.groups():
+        for field in match.groups():
             if field.endswith("Z"):
                 time_ms(field)
     except ValueError:
         return None
-    return found.groups()
+    return match.groups()

@@ -101,10 +101,10 @@ class FullBackupName:
     @classmethod
     def parse(cls, name: str) -> tuple[Self, str] | None:
         """The backup that a file belongs to, and the file's suffix; None for a foreign file."""
-        found = _match(_FULL_BACKUP, name)
-        if found is None:
+        match = _match(_FULL_BACKUP, name)
+        if match is None:
             return None
-        index, term, crc, time, suffix = found.groups()
+        index, term, crc, time, suffix = match.groups()
         return cls(EntryName(int(index), int(term), int(crc, 16)), time_ms(time)), suffix
 
 
@@ -126,17 +126,20 @@ class ChangesName:
     @classmethod
     def parse(cls, name: str) -> Self | None:
         """None for a foreign file."""
-        found = _match(_CHANGES, name)
-        if found is None:
+        match = _match(_CHANGES, name)
+        if match is None:
             return None
-        first, last, term, crc, time, encrypted = found.groups()
+        first, last, term, crc, time, encrypted = match.groups()
         entry = EntryName(int(last), int(term), int(crc, 16))
         return cls(int(first), entry, time_ms(time), encrypted is not None)
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class TimelineName:
-    """`number` increases. `begun_ms` distinguishes timelines that two members began at once."""
+    """The name of a timeline's folder.
+
+    `number` increases. `begun_ms` distinguishes timelines that two members began at once.
+    """
 
     number: int
     begun_ms: int
@@ -147,8 +150,8 @@ class TimelineName:
     @classmethod
     def parse(cls, name: str) -> Self | None:
         """None for a foreign folder."""
-        found = _match(_TIMELINE, name)
-        return None if found is None else cls(int(found[1]), time_ms(found[2]))
+        match = _match(_TIMELINE, name)
+        return None if match is None else cls(int(match[1]), time_ms(match[2]))
 
 
 def cluster_folder(cluster_id: int) -> str:
@@ -188,10 +191,10 @@ def time_ms(text: str) -> int:
 
 
 def _match(pattern: re.Pattern[str], name: str) -> re.Match[str] | None:
-    found = pattern.fullmatch(name)
-    if found is not None:
+    match = pattern.fullmatch(name)
+    if match is not None:
         try:
-            time_ms(found["time"])
+            time_ms(match["time"])
         except ValueError:
             return None
-    return found
+    return match

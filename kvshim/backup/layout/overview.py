@@ -47,7 +47,7 @@ class ListedCluster:
 
 
 async def read_overview(destination: Destination, history: History) -> ListedCluster:
-    runs = {each.name: await read_runs(destination, each) for each in history.timelines}
+    runs = {timeline.name: await read_runs(destination, timeline) for timeline in history.timelines}
     history = await with_current_full_backups(destination, history)
     limit = asyncio.Semaphore(_MANIFESTS_AT_ONCE)
 
@@ -64,7 +64,7 @@ async def read_overview(destination: Destination, history: History) -> ListedClu
     periods = []
     for timeline in history.restorable_timelines:
         backups = await asyncio.gather(
-            *(full_backup(timeline, each) for each in timeline.full_backups)
+            *(full_backup(timeline, stored) for stored in timeline.full_backups)
         )
         for span in spans_of(timeline, runs[timeline.name]):
             inside = [
@@ -73,7 +73,7 @@ async def read_overview(destination: Destination, history: History) -> ListedClu
                 if span.from_ms <= stored.name.time_ms <= span.to_ms
             ]
             periods.append(_period(timeline, span, inside))
-    size = sum(run.size for each in runs.values() for run in each)
+    size = sum(run.size for of_timeline in runs.values() for run in of_timeline)
     size += sum(stored.size for _, stored in history.full_backups)
     return ListedCluster(history.label, size, periods, missing_files(history, runs))
 
@@ -81,4 +81,10 @@ async def read_overview(destination: Destination, history: History) -> ListedClu
 def _period(timeline: Timeline, span: Span, backups: Sequence[ListedBackup]) -> ListedPeriod:
     start = format_start(span.from_ms)
     end = max(start, format_time(span.to_ms))
-    return ListedPeriod(start, end, timeline.full_backups[-1].encrypted, timeline.key, backups)
+    return ListedPeriod(
+        start=start,
+        end=end,
+        encrypted=timeline.full_backups[-1].encrypted,
+        key=timeline.key,
+        full_backups=backups,
+    )

@@ -41,4 +41,4 @@ def store_predecessors(batch: WritesMeta, predecessors: Iterable[Predecessor]) -
     if not kept:
         return
     batch.meta_put(PREDECESSOR, kept[0].cluster_id.to_bytes(8, "big"))
-    batch.meta_put(META_NAME, "\n".join(each.file for each in kept).encode())
+    batch.meta_put(META_NAME, "\n".join(predecessor.file for predecessor in kept).encode())

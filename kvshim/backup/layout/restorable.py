@@ -37,7 +37,15 @@ class Restorable:
         at, time_ms = timeline.end
         has_gap = history.newest.index > at.index
         dismissal = timeline.folder + history.dismissal.file
-        return cls(history.cluster_id, history.id, history.tag, at, time_ms, has_gap, dismissal)
+        return cls(
+            cluster_id=history.cluster_id,
+            history=history.id,
+            tag=history.tag,
+            at=at,
+            time_ms=time_ms,
+            has_gap=has_gap,
+            dismissal=dismissal,
+        )
 
     @property
     def label(self) -> str:
@@ -45,13 +53,16 @@ class Restorable:
         return f"{self.cluster_id:x}-{self.tag}"
 
     def candidate(self, machine: Machine, options: Sequence[str], *, is_fork: bool) -> Candidate:
-        """`options` are those of `NodeSetup.restore_options`."""
+        """These backups as a source of data. `options` are those of `NodeSetup.restore_options`."""
+        source = [*options, "--cluster", self.label]
+        if self.has_gap:
+            source.append("--allow-missing")
         return Candidate(
-            Origin.BACKUPS,
-            f"the backups of cluster {self.label} as of {format_time(self.time_ms)}",
-            End(self.at.term, self.at.index),
-            machine,
-            [*options, "--cluster", self.label, *["--allow-missing"] * self.has_gap],
-            is_fork,
+            origin=Origin.BACKUPS,
+            title=f"the backups of cluster {self.label} as of {format_time(self.time_ms)}",
+            end=End(self.at.term, self.at.index),
+            machine=machine,
+            source=source,
+            is_fork=is_fork,
             surplus=self.surplus,
         )

@@ -51,11 +51,11 @@ class Run:
 def runs_of(changes: Iterable[ChangesName]) -> list[Run]:
     """Merge sorted names into runs."""
     runs: list[Run] = []
-    for each in changes:
-        if not runs or each.first > runs[-1].last + 1:
-            runs.append(Run(each.first, each.last.index, each.time_ms, each.last.index))
-        runs[-1].last = max(runs[-1].last, each.last.index)
-        runs[-1].time_ms = max(runs[-1].time_ms, each.time_ms)
+    for file in changes:
+        if not runs or file.first > runs[-1].last + 1:
+            runs.append(Run(file.first, file.last.index, file.time_ms, file.last.index))
+        runs[-1].last = max(runs[-1].last, file.last.index)
+        runs[-1].time_ms = max(runs[-1].time_ms, file.time_ms)
     return runs
 
 
@@ -72,9 +72,9 @@ async def read_runs(destination: Destination, timeline: Timeline) -> list[Run]:
     )
     async for page in pages:
         for name, size in page:  # 150,000 times for a week: `max` would take a third of the time
-            if not size or (found := match(name, start)) is None:
+            if not size or (parsed := match(name, start)) is None:
                 continue
-            first, last, time = found.groups()
+            first, last, time = parsed.groups()
             if int(first) > run.last + 1:
                 runs.append(run := Run(int(first), int(last), 0, int(last)))
                 times.append(time)
@@ -116,7 +116,9 @@ def changes_kept_from(timeline: Timeline, runs: Sequence[Run], pruned_index: int
     file that ends before one of its full backups.
     """
     for before, backup in pairwise(timeline.full_backups):
-        if before.uptime_ms is None and (not runs or runs[0].first_file_last > backup.index):
+        is_of_old_format = before.uptime_ms is None
+        has_earlier_file = bool(runs) and runs[0].first_file_last <= backup.index
+        if is_of_old_format and not has_earlier_file:
             pruned_index = max(pruned_index, backup.index)
     return pruned_index
 
@@ -133,13 +135,17 @@ def lost_entries(timeline: Timeline, runs: Sequence[Run], pruned_index: int) -> 
         index = max(index, run.last)
     # The changes up to a verified backup, or up to an idle marker, must have existed.
     were_sent = [backup.index for backup in backups if backup.verified]
-    were_sent += [] if timeline.idle is None else [timeline.idle.index]
+    if timeline.idle is not None:
+        were_sent.append(timeline.idle.index)
     holes.append(range(index + 1, max(were_sent, default=0) + 1))
     return [hole for hole in holes if hole]
 
 
 def _run_after(runs: Sequence[Run], index: int) -> Run | None:
-    """A run that ends with the entry counts too: it may have been the last one for some time."""
+    """The run that continues from an entry.
+
+    A run that ends with the entry counts too: it may have been the last one for some time.
+    """
     return next((run for run in runs if run.first - 1 <= index <= run.last), None)
 
 

@@ -49,42 +49,44 @@ async def find_backups(
     node's own history says what it holds after that entry.
     """
     destination = await open_to_read(url)
-    found = [each for each in await read_histories(destination) if each.restorable_timelines]
-    if not found and isinstance(destination, Folder) and not await destination.exists(ID_NAME):
+    histories = [
+        history for history in await read_histories(destination) if history.restorable_timelines
+    ]
+    if not histories and isinstance(destination, Folder) and not await destination.exists(ID_NAME):
         raise DestinationError("the folder is empty or missing; check that its disk is mounted")
-    same = [each for each in found if _may_be_own(each, own)]
+    same = [history for history in histories if _may_be_own(history, own)]
     if not same:
-        return [(Restorable.of(each), True) for each in not_replaced(found, found) if not has_data]
-    latest = max(same, key=lambda each: each.timelines[-1].name)
-    others = not_replaced(list(dict.fromkeys([*same, *relatives(latest, found)])), found)
-    forks = [each for each in others if each is not latest and not each.is_dismissed]
+        if has_data:
+            return []
+        return [(Restorable.of(history), True) for history in not_replaced(histories, histories)]
+    latest = max(same, key=lambda history: history.timelines[-1].name)
+    others = not_replaced(list(dict.fromkeys([*same, *relatives(latest, histories)])), histories)
+    forks = [history for history in others if history is not latest and not history.is_dismissed]
     head = replace(Restorable.of(latest), surplus=await _surplus(destination, latest, after))
     verdict = (await _compare(destination, latest, own, key_file)).verdict
-    return [
-        (
-            head,
-            verdict is HistoryVerdict.FORKED
-            or (verdict is HistoryVerdict.UNKNOWN and own.has_fork),
-        ),
-        *((Restorable.of(each), True) for each in forks),
-    ]
+    is_unproved = verdict is HistoryVerdict.UNKNOWN and own.has_fork
+    is_fork = verdict is HistoryVerdict.FORKED or is_unproved
+    return [(head, is_fork), *((Restorable.of(fork), True) for fork in forks)]
 
 
 async def _surplus(destination: Destination, history: History, after: int) -> str:
-    """By the names of files, which need no key. Some entries do not raise the revision."""
+    """What the backups hold after an entry, in words.
+
+    By the names of files, which need no key. Some entries do not raise the revision.
+    """
     last, end_ms = history.latest.end
     if not 0 < after < last.index:
         return ""
     files = (await catalog.with_changes(destination, history.latest, after, after)).changes
-    first = next((each for each in files if each.first <= after + 1 <= each.last.index), None)
+    first = next((file for file in files if file.first <= after + 1 <= file.last.index), None)
     since = f"from {format_time(first.time_ms)} " if first else ""
     return f"up to {last.index - after} revisions, backed up {since}until {format_time(end_ms)}"
 
 
 def _may_be_own(history: History, own: OwnHistory) -> bool:
-    return history.cluster_id == own.cluster_id and (
-        history.id is None or own.founding in (0, history.id.founding)
-    )
+    if history.cluster_id != own.cluster_id:
+        return False
+    return history.id is None or own.founding in (0, history.id.founding)
 
 
 async def _compare(
@@ -92,29 +94,30 @@ async def _compare(
 ) -> HistoryComparison:
     """Compare the last committed entries that both the backups and the log hold, if readable."""
     index = min(own.committed, history.latest.end.entry.index)
-    begun = [each for each in history.restorable_timelines if each.first_index <= index]
+    begun = [timeline for timeline in history.restorable_timelines if timeline.first_index <= index]
     if (path := own.log_path) is None or not begun:
         return HistoryComparison(HistoryVerdict.UNKNOWN)
     timeline = await catalog.with_changes(destination, begun[-1], index, index)
-    ends = [each.name.at for each in timeline.full_backups]
-    ends += [each.last for each in timeline.changes]
-    sent = [each.mark for each in sorted(ends) if each.index <= index][-MARKS_MAX:]
+    ends = [backup.name.at for backup in timeline.full_backups]
+    ends += [file.last for file in timeline.changes]
+    sent = [end.mark for end in sorted(ends) if end.index <= index][-MARKS_MAX:]
     logged: list[EntryMark] = []
-    for last in {index, *(each.index for each in sent[-1:])}:
+    for last in {index, *(mark.index for mark in sent[-1:])}:
         with suppress(LogError):
             logged += await asyncio.to_thread(marks_in, path, last)
     by_names = compare_histories(Evidence(logged), Evidence(sent))
     if by_names.is_forked or by_names.is_same_through(index):
         return by_names
-    for name in [each for each in timeline.changes if each.first <= index <= each.last.index][:1]:
+    holding = (file for file in timeline.changes if file.first <= index <= file.last.index)
+    if (name := next(holding, None)) is not None:
         with suppress(KeyFileError, DestinationError):
             data = await destination.get(timeline.folder + name.file)
             keys = await keyring_in(key_file)
             cipher = await asyncio.to_thread(timeline.cipher, keys)
             changes = await asyncio.to_thread(decode_changes, name, data, cipher)
             sent += [
-                EntryMark.of(each)
-                for each in changes.entries
-                if 0 <= index - each.index < MARKS_MAX
+                EntryMark.of(entry)
+                for entry in changes.entries
+                if 0 <= index - entry.index < MARKS_MAX
             ]
     return compare_histories(Evidence(logged), Evidence(sent))

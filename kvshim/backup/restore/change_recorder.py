@@ -41,7 +41,9 @@ class ChangeRecorder:
             after = last_id(self._revision)
             while rows := view.rows(sql.VERSIONS_WITH_PREVIOUS, (after, _ROWS)):
                 for version_id, key, deleted, value, previous in rows:
-                    kind = DELETED if deleted else CREATED if previous is None else MODIFIED
+                    kind = CREATED if previous is None else MODIFIED
+                    if deleted:
+                        kind = DELETED
                     self._writer.add(version_id, key, kind, previous or b"", value)
                 after = rows[-1][0]
             self._revision = view.revision

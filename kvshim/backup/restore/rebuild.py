@@ -12,8 +12,8 @@ import hashlib
 import shutil
 import time
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing, nullcontext
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import aclosing, asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol, cast
@@ -35,6 +35,8 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.store.apply.replay import Replay
 from kvshim.store.backend.files import remove_database
+from kvshim.store.backend.options import BackendOptions
+from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 from raft.interface import Entry
 from raft.storage.format import entry_crc
@@ -144,6 +146,29 @@ async def fetch_full_backup(  # noqa: PLR0917
     return manifest
 
 
+@asynccontextmanager
+async def opened_backup(
+    destination: Destination,
+    timeline: Timeline,
+    backup: FullBackup,
+    *,
+    cipher: Cipher | None,
+    path: Path,
+    options: BackendOptions,
+    on_progress: ProgressCallback = lambda _done, _total: None,
+) -> AsyncIterator[Store]:
+    """A full backup as a store in the new file `path`, which is removed after the block.
+
+    Raises as `fetch_full_backup` and `opened_store` do.
+    """
+    try:
+        await fetch_full_backup(destination, timeline, backup, cipher, path, on_progress)
+        with opened_store(path, options) as store:
+            yield store
+    finally:
+        remove_database(path)
+
+
 def unpacks_to(manifest: Manifest, packed: Path, cipher: Cipher | None) -> bool:
     """Would `fetch_full_backup` accept this file? Writes nothing. Raises `OSError`."""
     unpacking = _Decompression(None, manifest.size, lambda _: None)
@@ -219,12 +244,12 @@ class _WriteSink:
         pass
 
 
-def _damage(found: _Decompression, manifest: Manifest) -> str:
-    if found.broken:
-        return found.broken
-    if found.size != manifest.size:
-        return f"its size is {found.size} bytes, expected {manifest.size}"
-    return "" if found.digest.hexdigest() == manifest.sha256 else "SHA-256 checksum mismatch"
+def _damage(unpacked: _Decompression, manifest: Manifest) -> str:
+    if unpacked.broken:
+        return unpacked.broken
+    if unpacked.size != manifest.size:
+        return f"its size is {unpacked.size} bytes, expected {manifest.size}"
+    return "" if unpacked.digest.hexdigest() == manifest.sha256 else "SHA-256 checksum mismatch"
 
 
 # -- the entries after it
@@ -301,7 +326,9 @@ class _ReplayRun:
             return True
         assert isinstance(changes, Changes)
         check_format_version(changes.cluster_version)
-        entries = [e for e in changes.entries if self._index is None or e.index <= self._index]
+        entries = [
+            entry for entry in changes.entries if self._index is None or entry.index <= self._index
+        ]
         self._apply(entries, changes.moments)
         self._moments.extend(changes.moments)
         store = self._store
@@ -367,11 +394,11 @@ async def _fetched(
                 return
             name, fetching = waiting[0]
             try:
-                found: Changes | DamagedChanges = await fetching
+                content: Changes | DamagedChanges = await fetching
             except DamagedChanges as damage:
-                found = damage
+                content = damage
             waiting.popleft()
-            yield name, found
+            yield name, content
     finally:
         await cancel_and_wait(*(task for _, task in waiting))
 

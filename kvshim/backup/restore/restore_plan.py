@@ -144,7 +144,12 @@ class RestorePlan:
             try:
                 on_progress = start_progress("Applying changes")
                 return store, await self._replay(
-                    store, window, cipher, backup, problems, on_progress
+                    store,
+                    window,
+                    cipher=cipher,
+                    backup=backup,
+                    problems=problems,
+                    on_progress=on_progress,
                 )
             except BaseException:
                 store.close()
@@ -158,7 +163,7 @@ class RestorePlan:
         if self.wanted.allow_missing or self.wanted.revision is not None:
             return
         if not window.leads(backup.index, self.target.index):
-            times = (each.time_ms for each in window.since(backup.index))
+            times = (file.time_ms for file in window.since(backup.index))
             missing = "; ".join(problems) or "a file of incremental changes is missing"
             raise IncompleteBackup(missing, max([backup.name.time_ms, *times]))
 
@@ -173,10 +178,11 @@ class RestorePlan:
                 return True
         return False
 
-    async def _replay(  # noqa: PLR0917
+    async def _replay(
         self,
         store: Store,
         window: Timeline,
+        *,
         cipher: Cipher | None,
         backup: FullBackup,
         problems: Sequence[str],
@@ -205,15 +211,24 @@ class RestorePlan:
             raise IncompleteBackup(missing, time_ms)
         predecessors = self._predecessors()
         return RebuiltStore(
-            backup, replayed, time_ms, store.revision, problems, missing, predecessors
+            backup=backup,
+            replayed=replayed,
+            time_ms=time_ms,
+            revision=store.revision,
+            problems=problems,
+            missing=missing,
+            predecessors=predecessors,
         )
 
     def _predecessors(self) -> list[Predecessor]:
-        """Forks share a founding id, and so one record: the one with the latest activity."""
+        """The records of the histories that the new cluster replaces.
+
+        Forks share a founding id, and so one record: the one with the latest activity.
+        """
         newest: dict[tuple[int, int], Predecessor] = {}
-        for each in (history.as_predecessor() for history in self.family):
-            key = (each.cluster_id, each.founding)
-            newest[key] = max(each, newest.get(key, each))
+        for predecessor in (history.as_predecessor() for history in self.family):
+            key = (predecessor.cluster_id, predecessor.founding)
+            newest[key] = max(predecessor, newest.get(key, predecessor))
         return list(newest.values())
 
 
@@ -221,8 +236,8 @@ async def plan_restore(
     destination: Destination, wanted: RestorePoint, keys: Keyring
 ) -> RestorePlan:
     """Plan a restore. Raises `KvshimError`."""
-    found = await read_histories(destination)
-    target = await _target(destination, found, wanted, keys)
+    histories = await read_histories(destination)
+    target = await _target(destination, histories, wanted, keys)
     if target.missing and not wanted.allow_missing:
         raise IncompleteBackup(target.missing, target.time_ms)
     starts = _starts(target)
@@ -233,30 +248,39 @@ async def plan_restore(
     check_format_version(manifest.cluster_version)
     await _check_changes_version(destination, timeline, timeline.cipher(keys), target.index)
     last_revision = manifest.revision + target.index - backup.index
-    if wanted.revision is not None and wanted.revision > last_revision and not wanted.allow_missing:
+    is_beyond_backups = wanted.revision is not None and wanted.revision > last_revision
+    if is_beyond_backups and not wanted.allow_missing:
         raise BackupNotFound(
             f"revision {wanted.revision} is not in the backups: the nearest earlier revision is at "
             f"most {last_revision}. To restore that instead, pass --allow-missing"
         )
-    family = relatives(target.history, found)
-    newest_revision = await highest_revision(destination, found)
+    family = relatives(target.history, histories)
+    newest_revision = await highest_revision(destination, histories)
     return RestorePlan(
-        destination, keys, wanted, target, starts, backup, manifest, family, newest_revision
+        destination=destination,
+        keys=keys,
+        wanted=wanted,
+        target=target,
+        starts=starts,
+        backup=backup,
+        manifest=manifest,
+        family=family,
+        newest_revision=newest_revision,
     )
 
 
 async def _target(
-    destination: Destination, found: Sequence[History], wanted: RestorePoint, keys: Keyring
+    destination: Destination, histories: Sequence[History], wanted: RestorePoint, keys: Keyring
 ) -> RestoreTarget:
     if wanted.pin:
-        return pinned_target(await _history_with_pin(destination, found, wanted), wanted.pin)
-    lineage = await choose_lineage(destination, found, wanted.cluster, wanted.time_ms)
+        return pinned_target(await _history_with_pin(destination, histories, wanted), wanted.pin)
+    lineage = await choose_lineage(destination, histories, wanted.cluster, wanted.time_ms)
     if wanted.revision is not None:
         return await target_of_revision(destination, lineage, wanted.revision)
     if wanted.time_ms is not None:
         return await target_at(destination, lineage, keys, wanted.time_ms, wanted.occurrence)
     target = newest_target(lineage[0])
-    successors = [each for each in found if lineage[0] in replaced_by(each, found)]
+    successors = [history for history in histories if lineage[0] in replaced_by(history, histories)]
     if successors and not wanted.cluster:
         missing = (
             f"the backed-up cluster was replaced by {successors[0].label}, which never completed "
@@ -267,32 +291,38 @@ async def _target(
 
 
 async def _history_with_pin(
-    destination: Destination, found: Sequence[History], wanted: RestorePoint
+    destination: Destination, histories: Sequence[History], wanted: RestorePoint
 ) -> History:
-    asked = named(found, wanted.cluster) if wanted.cluster else found
-    having = [each for each in asked if wanted.pin in each.pins]
+    asked = named(histories, wanted.cluster) if wanted.cluster else histories
+    having = [history for history in asked if wanted.pin in history.pins]
     if not having:
-        pins = ", ".join(pin for each in asked for pin in each.pins) or "none"
+        pins = ", ".join(pin for history in asked for pin in history.pins) or "none"
         raise BackupNotFound(f"no backup is pinned as {wanted.pin}; existing pins: {pins}")
     if len(having) > 1:
-        raise SeveralClusters([await describe(destination, each, found) for each in having])
+        raise SeveralClusters(
+            [await describe(destination, history, histories) for history in having]
+        )
     return having[0]
 
 
 def _starts(target: RestoreTarget) -> list[tuple[Timeline, FullBackup]]:
     """The full backups up to the target: its own timeline's first, then newest first."""
     last = target.index if target.backup is None else target.backup.index
-    fitting = [each for each in reversed(target.history.full_backups) if each[1].index <= last]
-    return sorted(
-        fitting, key=lambda each: (each[1] != target.backup, each[0].name != target.timeline.name)
-    )
+
+    def rank(start: tuple[Timeline, FullBackup]) -> tuple[bool, bool]:
+        timeline, backup = start
+        return backup != target.backup, timeline.name != target.timeline.name
+
+    newest_first = reversed(target.history.full_backups)
+    fitting = [(timeline, backup) for timeline, backup in newest_first if backup.index <= last]
+    return sorted(fitting, key=rank)
 
 
 async def _check_changes_version(
     destination: Destination, timeline: Timeline, cipher: Cipher | None, index: int
 ) -> None:
     """Raise `NewerFormat` before any download. The version never goes down."""
-    for name in [each for each in timeline.changes if each.first <= index][-1:]:
+    if needed := [file for file in timeline.changes if file.first <= index]:
         with suppress(DamagedChanges):
-            changes = await read_changes(destination, timeline, name, cipher)
+            changes = await read_changes(destination, timeline, needed[-1], cipher)
             check_format_version(changes.cluster_version)

@@ -28,14 +28,16 @@ class SeveralClusters(BackupNotFound):
         self.candidates = candidates
 
 
-def named(found: Sequence[History], label: str) -> list[History]:
+def named(histories: Sequence[History], label: str) -> list[History]:
     """The histories that `--cluster` names. Raises `BackupNotFound` if there are none."""
     cluster, _, tag = label.partition("-")
     chosen = [
-        each for each in found if each.cluster_id == int(cluster, 16) and tag in ("", each.tag)
+        history
+        for history in histories
+        if history.cluster_id == int(cluster, 16) and tag in ("", history.tag)
     ]
     if not chosen:
-        there = ", ".join(each.label for each in found) or "none"
+        there = ", ".join(history.label for history in histories) or "none"
         raise BackupNotFound(
             f"there is no backup of cluster {label}; clusters with backups: {there}"
         )
@@ -43,40 +45,35 @@ def named(found: Sequence[History], label: str) -> list[History]:
 
 
 async def choose(
-    destination: Destination, candidates: Sequence[History], found: Sequence[History]
+    destination: Destination, candidates: Sequence[History], histories: Sequence[History]
 ) -> History:
     """The candidate that replaced all others. Raises `SeveralClusters`."""
-    heads = not_replaced(candidates, found)
+    heads = not_replaced(candidates, histories)
     if len(heads) > 1:
-        raise SeveralClusters([await describe(destination, each, found) for each in candidates])
+        raise SeveralClusters(
+            [await describe(destination, history, histories) for history in candidates]
+        )
     return heads[0]
 
 
 async def choose_lineage(
-    destination: Destination, found: Sequence[History], label: str, time_ms: int | None
+    destination: Destination, histories: Sequence[History], label: str, time_ms: int | None
 ) -> list[History]:
     """The cluster to restore, and then the candidates that it replaced. Raises `BackupNotFound`.
 
     A cluster that began after `time_ms` is not a candidate.
     """
-    asked = named(found, label) if label else found
-    candidates = [each for each in asked if time_ms is None or each.begun_ms <= time_ms] or asked
-    if not any(each.restorable_timelines for each in candidates):
+    asked = named(histories, label) if label else histories
+    begun = [history for history in asked if time_ms is None or history.begun_ms <= time_ms]
+    candidates = [history for history in begun or asked if history.restorable_timelines]
+    if not candidates:
         raise BackupNotFound("there is no complete full backup to restore from")
-    head = await choose(
-        destination, [each for each in candidates if each.restorable_timelines], found
-    )
-    return [
-        head,
-        *(
-            each
-            for each in replaced_by(head, found)
-            if each in candidates and each.restorable_timelines
-        ),
-    ]
+    head = await choose(destination, candidates, histories)
+    replaced = [history for history in replaced_by(head, histories) if history in candidates]
+    return [head, *replaced]
 
 
-async def describe(destination: Destination, history: History, found: Sequence[History]) -> str:
+async def describe(destination: Destination, history: History, histories: Sequence[History]) -> str:
     """One line by which an operator can recognize a cluster."""
     if not history.restorable_timelines:
         return f"--cluster {history.label}: no complete full backup"
@@ -87,7 +84,7 @@ async def describe(destination: Destination, history: History, found: Sequence[H
     )
     if contents := await contents_of(destination, history):
         line += f", {contents}"
-    return line + origin(history, found)
+    return line + origin(history, histories)
 
 
 async def contents_of(destination: Destination, history: History) -> str:
@@ -101,16 +98,16 @@ async def contents_of(destination: Destination, history: History) -> str:
     )
 
 
-def origin(history: History, found: Sequence[History]) -> str:
+def origin(history: History, histories: Sequence[History]) -> str:
     """Which clusters a history was created from or meant to replace; empty if none."""
     labels = []
     for predecessor in history.predecessors:
-        linked = [each for each in found if predecessor in history.links_to(each)]
-        labels += [
-            each.label
-            + (" (which kept running)" if predecessor.was_outlived_by(each.newest) else "")
-            for each in linked
-        ] or [f"{predecessor.cluster_id:x}"]
+        linked = [other for other in histories if predecessor in history.links_to(other)]
+        for other in linked:
+            remark = " (which kept running)" if predecessor.was_outlived_by(other.newest) else ""
+            labels.append(other.label + remark)
+        if not linked:
+            labels.append(f"{predecessor.cluster_id:x}")
     return f", successor of {', '.join(dict.fromkeys(labels))}" if labels else ""
 
 
@@ -138,13 +135,13 @@ async def newest_manifest(destination: Destination, history: History) -> Readabl
     return await first_manifest(destination, history.full_backups[::-1])
 
 
-async def highest_revision(destination: Destination, found: Sequence[History]) -> int:
+async def highest_revision(destination: Destination, histories: Sequence[History]) -> int:
     """An upper bound on the revisions of all clusters in the destination.
 
     An entry increases the revision by at most one.
     """
     highest = 0
-    for history in found:
+    for history in histories:
         if (newest := await newest_manifest(destination, history)) is not None:
             _, backup, manifest = newest
             highest = max(highest, manifest.revision + history.newest.index - backup.index)

@@ -42,10 +42,10 @@ class TimeSeenTwice(BackupNotFound):
         )
         self.targets = targets
         self.candidates = [
-            f"--occurrence {number}: entry {each.index} of cluster {each.history.label}, while the"
-            f" clock ran from {format_start(each.timeline.begins_ms)} to"
-            f" {format_time(each.timeline.end.time_ms)}"
-            for number, each in enumerate(targets, 1)
+            f"--occurrence {number}: entry {target.index} of cluster {target.history.label},"
+            f" while the clock ran from {format_start(target.timeline.begins_ms)} to"
+            f" {format_time(target.timeline.end.time_ms)}"
+            for number, target in enumerate(targets, 1)
         ]
 
 
@@ -59,11 +59,11 @@ def newest_target(history: History) -> RestoreTarget:
             f"the changes from {format_time(time_ms)} to {format_time(history.newest.time_ms)} "
             "depend on a file that is missing or still being uploaded"
         )
-    return RestoreTarget(history, timeline, at.index, time_ms, missing)
+    return RestoreTarget(history, timeline, index=at.index, time_ms=time_ms, missing=missing)
 
 
 def pinned_target(history: History, pin: str) -> RestoreTarget:
-    """Raises `BackupNotFound`."""
+    """The state of a pinned backup. Raises `BackupNotFound`."""
     for timeline, backup in reversed(history.full_backups):
         if pin in backup.pins:
             return RestoreTarget(
@@ -118,21 +118,24 @@ async def _earlier_occurrence(
     A clock that goes back begins a timeline. Timelines also overlap while two members send, but
     then they agree on the state, except for the differences between good clocks.
     """
-    is_same_log, (last, end_ms) = history is later.history, timeline.end
+    is_same_log = history is later.history
+    last, end_ms = timeline.end
     if is_same_log and timeline.name >= later.timeline.name:
         return None
     begun_ms = min(later.timeline.name.begun_ms, later.timeline.begins_ms)
-    if end_ms <= begun_ms + STEP_BACK_MS_MAX or time_ms >= end_ms + PRECISION_MS:
+    overlaps_later = end_ms > begun_ms + STEP_BACK_MS_MAX
+    reaches_time = time_ms < end_ms + PRECISION_MS
+    if not overlaps_later or not reaches_time:
         return None
-    found = await _held(destination, history, timeline, keys, time_ms)
-    if found is None or not is_same_log:
-        return found
-    soon: RestoreTarget | None = found
+    earlier = await _held(destination, history, timeline, keys, time_ms)
+    if earlier is None or not is_same_log:
+        return earlier
+    soon: RestoreTarget | None = earlier
     if last.index > later.timeline.first_index:  # both were written at once
         soon = await _held(destination, history, timeline, keys, time_ms + STEP_BACK_MS_MAX)
         if soon is not None and soon.missing:
             return None
-    return found if soon is not None and soon.index < later.index else None
+    return earlier if soon is not None and soon.index < later.index else None
 
 
 async def _held(
@@ -148,7 +151,13 @@ async def _held(
             except KeyFileError as error:  # only a restore of this state needs its key
                 backup = _backup_at(window, time_ms)
                 assert backup is not None
-                return RestoreTarget(history, window, backup.index, backup.name.time_ms, str(error))
+                return RestoreTarget(
+                    history,
+                    window,
+                    index=backup.index,
+                    time_ms=backup.name.time_ms,
+                    missing=str(error),
+                )
     return None
 
 
@@ -159,27 +168,29 @@ async def _last_target_at(
     spans = await _spans_before(destination, head, time_ms)
     if not any(span.holds(time_ms) for span, *_ in spans):
         older = [
-            each
-            for each in replaced
-            if any(t.begins_ms <= time_ms for t in each.restorable_timelines)
+            history
+            for history in replaced
+            if any(timeline.begins_ms <= time_ms for timeline in history.restorable_timelines)
         ]
         covering = [
-            each
-            for each in older
-            if any(time_ms <= t.end.time_ms for t in each.restorable_timelines)
+            history
+            for history in older
+            if any(time_ms <= timeline.end.time_ms for timeline in history.restorable_timelines)
         ]
         if covering or (older and not spans):
             head = await choose(destination, covering or older, lineage)
             spans = await _spans_before(destination, head, time_ms)
     if not spans:
-        oldest = min(backup.name.time_ms for each in lineage for _, backup in each.full_backups)
+        oldest = min(
+            backup.name.time_ms for history in lineage for _, backup in history.full_backups
+        )
         raise BackupNotFound(
             f"{format_time(time_ms)} is earlier than the oldest backup, {format_start(oldest)}"
         )
     for span, window in spans:
         if span.holds(time_ms):
             return await _moment(destination, head, window, keys, time_ms)
-    span, window = max(spans, key=lambda each: each[0].to_ms)
+    span, window = max(spans, key=lambda pair: pair[0].to_ms)
     target = await _moment(destination, head, window, keys, span.to_ms)
     if time_ms > max(timeline.end.time_ms for timeline in head.restorable_timelines):
         missing = f"{format_time(time_ms)} is later than the newest backup of cluster {head.label}"
@@ -194,17 +205,20 @@ async def _spans_before(
     destination: Destination, history: History, time_ms: int
 ) -> list[tuple[Span, Timeline]]:
     """Each timeline's last span that starts by `time_ms`, with its changes; newest first."""
-    found = []
+    last_spans = []
     for timeline in reversed(history.restorable_timelines):
         if (backup := _backup_at(timeline, time_ms)) is not None:
             window = await _window(destination, timeline, backup, time_ms)
             spans = spans_of(window, runs_of(window.changes))
-            found.append((max(span for span in spans if span.from_ms <= time_ms), window))
-    return found
+            last_spans.append((max(span for span in spans if span.from_ms <= time_ms), window))
+    return last_spans
 
 
 def _backup_at(timeline: Timeline, time_ms: int) -> FullBackup | None:
-    """Backup times need not increase: a member with a wrong clock may have taken one."""
+    """The full backup from which a time is restored.
+
+    Backup times need not increase: a member with a wrong clock may have taken one.
+    """
     earlier = [
         backup for backup in reversed(timeline.full_backups) if backup.name.time_ms <= time_ms
     ]
@@ -219,10 +233,10 @@ async def _window(
 
     The changes up to the next full backup are enough, unless that backup's time is wrong.
     """
-    later = [each.index for each in timeline.full_backups if each.index > backup.index]
+    later = [other.index for other in timeline.full_backups if other.index > backup.index]
     for last in later:
         window = await catalog.with_changes(destination, timeline, backup.index, last)
-        reaches = any(each.time_ms >= time_ms for each in window.changes)
+        reaches = any(file.time_ms >= time_ms for file in window.changes)
         if reaches or not window.leads(backup.index, last):
             return window
     return await catalog.with_changes(destination, timeline, backup.index) if later else timeline
@@ -235,20 +249,20 @@ async def _moment(
     backup = _backup_at(window, time_ms)
     assert backup is not None
     chain = window.since(backup.index)
-    needed = next((i for i, each in enumerate(chain) if each.time_ms >= time_ms), len(chain))
-    found, damage = TimeMark(backup.name.time_ms, backup.index), ""
+    needed = next((i for i, file in enumerate(chain) if file.time_ms >= time_ms), len(chain))
+    point, damage = TimeMark(backup.name.time_ms, backup.index), ""
     for name in reversed(chain[: needed + 1]):
         try:
             changes = await read_changes(destination, window, name, window.cipher(keys))
         except DamagedChanges as error:
             damage = str(error)
             continue
-        if moments := [each for each in changes.moments if each.time_ms <= time_ms]:
+        if moments := [moment for moment in changes.moments if moment.time_ms <= time_ms]:
             if moments[-1].index >= backup.index and moments[-1].time_ms >= backup.name.time_ms:
-                found = moments[-1]
+                point = moments[-1]
             break
-    missing = damage if time_ms >= found.time_ms + PRECISION_MS else ""
-    return RestoreTarget(history, window, found.index, found.time_ms, missing)
+    missing = damage if time_ms >= point.time_ms + PRECISION_MS else ""
+    return RestoreTarget(history, window, index=point.index, time_ms=point.time_ms, missing=missing)
 
 
 # -- a revision
@@ -257,7 +271,10 @@ async def _moment(
 async def target_of_revision(
     destination: Destination, lineage: Sequence[History], revision: int
 ) -> RestoreTarget:
-    """Raises `KvshimError`. Only the replay shows whether the revision exists."""
+    """The backup and the entries in which a revision must be.
+
+    Raises `KvshimError`. Only the replay shows whether the revision exists.
+    """
     starts = []
     for history in lineage:
         if (oldest := await first_manifest(destination, history.full_backups)) is not None:
@@ -269,7 +286,7 @@ async def target_of_revision(
         raise BackupNotFound(
             f"the oldest backup is at revision {min((first for first, _ in starts))}"
         )
-    history = max(fitting, key=lambda each: each[0])[1]
+    history = max(fitting, key=lambda start: start[0])[1]
     backups = history.full_backups
     low, high = 0, len(backups)
     while high - low > 1:  # a damaged manifest counts as the next one that can be read
@@ -279,8 +296,9 @@ async def target_of_revision(
         low, high = (middle, high) if fits else (low, middle)
     timeline, backup = backups[low]
     # The next readable manifest is above the revision, and bounds the changes to look at.
-    above = await first_manifest(
-        destination, [each for each in backups[high:] if each[0] is timeline]
-    )
+    following = [
+        (its_timeline, later) for its_timeline, later in backups[high:] if its_timeline is timeline
+    ]
+    above = await first_manifest(destination, following)
     index = timeline.end.entry.index if above is None else above.backup.index
     return RestoreTarget(history, timeline, index, backup.name.time_ms, backup=backup)

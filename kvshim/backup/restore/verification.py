@@ -19,13 +19,11 @@ from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.manifest import manifest_of
 from kvshim.backup.layout.missing_files import missing_files, with_current_full_backups
 from kvshim.backup.layout.spans import changes_kept_from, read_runs
-from kvshim.backup.restore.rebuild import fetch_full_backup, replay_changes
+from kvshim.backup.restore.rebuild import opened_backup, replay_changes
 from kvshim.store.backend.disk_reserve import require_space
-from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import SCRATCH_REPLAY
 from kvshim.store.mvcc.hashing import hash_all
 from kvshim.store.mvcc.integrity_check import find_damage
-from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 
 
@@ -63,7 +61,8 @@ class Verification:
     async def missing(self) -> list[str]:
         """Messages about missing files and damaged manifests. Call this first."""
         runs = {
-            each.name: await read_runs(self._destination, each) for each in self._history.timelines
+            timeline.name: await read_runs(self._destination, timeline)
+            for timeline in self._history.timelines
         }
         present = await with_current_full_backups(self._destination, self._history)
         for timeline in present.timelines:
@@ -77,10 +76,8 @@ class Verification:
             try:
                 await manifest_of(self._destination, timeline, backup)
             except DestinationError as error:
-                if (
-                    backup
-                    in (await catalog.with_full_backups(self._destination, timeline)).full_backups
-                ):
+                present = await catalog.with_full_backups(self._destination, timeline)
+                if backup in present.full_backups:  # otherwise retention has just deleted it
                     problems.append(str(error))
         return problems
 
@@ -98,7 +95,7 @@ class Verification:
                 result = await self._verify(timeline, backup, following)
                 if result.problem:
                     present = await with_current_full_backups(self._destination, self._history)
-                    if not any(each.name == backup.name for _, each in present.full_backups):
+                    if not any(kept.name == backup.name for _, kept in present.full_backups):
                         continue
                     if present.pruned_index > self._history.pruned_index:
                         self._history = present
@@ -116,8 +113,15 @@ class Verification:
             size = manifest.size + backup.size
             require_space(path.parent, size, instead=", or set TMPDIR to a different directory")
             on_progress = self._start_progress("Fetching the full backup")
-            await fetch_full_backup(destination, timeline, backup, cipher, path, on_progress)
-            with opened_store(path, SCRATCH_REPLAY) as store:
+            async with opened_backup(
+                destination,
+                timeline,
+                backup,
+                cipher=cipher,
+                path=path,
+                options=SCRATCH_REPLAY,
+                on_progress=on_progress,
+            ) as store:
                 if damage := find_damage(store):
                     return VerificationResult(backup, problem=f"its store is damaged ({damage})")
                 if _hash(store) != manifest.content_hash:
@@ -129,8 +133,6 @@ class Verification:
             # This raises if the whole destination is failing, not just one file.
             await catalog.with_full_backups(destination, timeline)
             return VerificationResult(backup, problem=str(error))
-        finally:
-            remove_database(path)
 
     async def _changes(
         self, timeline: Timeline, backup: FullBackup, following: FullBackup | None, store: Store
@@ -159,7 +161,9 @@ class Verification:
                     "applying its changes does not reproduce the next full backup,"
                     f" {following.name.stem}: a restore to a time between the two may be wrong"
                 )
-        return VerificationResult(backup, revision, done.entries, compares, problem)
+        return VerificationResult(
+            backup, revision=revision, entries=done.entries, compared=compares, problem=problem
+        )
 
 
 def _hash(store: Store) -> int:

@@ -22,7 +22,8 @@ class AccessCheck:
     def problem(self) -> str:
         """Why the key file cannot be read, or why the last two requests failed."""
         before, last = self._failures
-        return self._progress.destination.key_error or (before and last)
+        repeated_failure = last if before else ""
+        return self._progress.destination.key_error or repeated_failure
 
     async def step(self) -> None:
         """Check if that is due."""

@@ -31,7 +31,10 @@ _EARLY_SECONDS: Final = 0.5
 
 
 class ChangeSender:
-    """Methods raise `KvshimError`, `LogError` and `OSError`."""
+    """Sends files of changes, and markers while the cluster is idle.
+
+    Methods raise `KvshimError`, `LogError` and `OSError`.
+    """
 
     def __init__(self, progress: SenderState) -> None:
         self._progress = progress
@@ -91,8 +94,10 @@ class ChangeSender:
         if self._clock.now() > self._recorded_at + LEADERLESS_SECONDS:
             return committed
         moments = self._progress.moments
-        recorded = [*moments.between(0, committed)[-1:], *filter(None, [moments.newest])]
-        return max((each.index for each in recorded if each.index <= committed), default=0)
+        recorded = list(moments.between(0, committed)[-1:])
+        if moments.newest is not None:
+            recorded.append(moments.newest)
+        return max((moment.index for moment in recorded if moment.index <= committed), default=0)
 
     async def _read(self, position: Position, last: int) -> LogPart | None:
         with suppress(Compacted):
@@ -139,18 +144,19 @@ class ChangeSender:
         data: bytes,
         reaches: TimeMark,
     ) -> None:
-        """Upload gaps first, or the file would claim points in time that were never recorded."""
+        """Upload a file, after its gaps: otherwise it would claim times that were not recorded."""
         folder = position.folder(self._host.cluster_id)
         for gap in self._progress.moments.gaps(position.time_ms, reaches.time_ms):
             await destination.put(folder + replace(gap, index=reaches.index).file, b"")
         await destination.put(folder + name, data)
 
     def _advance(self, before: Position, after: Position) -> None:
-        """A full backup or a survey may have changed the position during the upload."""
+        """Move the position after an upload, unless a full backup or a survey has moved it."""
         progress, position = self._progress, self._progress.position
-        if position is not None and (position.timeline, position.at) == (
-            before.timeline,
-            before.at,
+        if (
+            position is not None
+            and position.timeline == before.timeline
+            and position.at == before.at
         ):
             progress.move_to(replace(position, at=after.at, time_ms=after.time_ms))
             progress.moments.forget(after.at.index, after.time_ms)

@@ -54,7 +54,7 @@ class ConfiguredDestination:
         return self.ciphers[0].name if self.ciphers else ""
 
     async def open(self) -> Destination:
-        """Raises `KvshimError`."""
+        """The destination, checked again if its disk has changed. Raises `KvshimError`."""
         if self._destination is None:
             await self.read_keys()
             await self._on_disk(self.disk.check_mounted)

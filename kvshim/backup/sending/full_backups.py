@@ -177,13 +177,20 @@ class FullBackups:
         destination, key = await progress.destination.open(), progress.destination.key
         name = TimelineName(planned.number, local.time_ms)
         position = Position(
-            name, progress.history, local.entry, local.time_ms, key, host.cluster_version()
+            timeline=name,
+            history=progress.history,
+            at=local.entry,
+            time_ms=local.time_ms,
+            key=key,
+            cluster_version=host.cluster_version(),
         )
         owner = TimelineOwner(
             progress.history, planned.history_begun_ms or name.begun_ms, local.entry.index
         )
-        markers = [owner.file, *(each.file for each in host.predecessors())]
-        for marker in [*markers, KEYS + key] if key else markers:
+        markers = [owner.file, *(predecessor.file for predecessor in host.predecessors())]
+        if key:
+            markers.append(KEYS + key)
+        for marker in markers:
             await destination.put(position.folder(host.cluster_id) + marker, b"")
         marker = cluster_folder(host.cluster_id) + PREDECESSOR
         old = host.restored_from()
@@ -207,7 +214,7 @@ class FullBackups:
         )
 
     def _handle_report(self, job: UploadJob, report: JobReport) -> None:
-        """A large backup is restorable minutes before it is verified."""
+        """Record the job's progress. A large backup is restorable minutes before it is verified."""
         progress, name = self._progress, job.name
         position = progress.position
         if isinstance(report, Uploaded):

@@ -54,7 +54,10 @@ _NEVER: Final = float("-inf")
 
 
 class Housekeeping:
-    """`not_deleted`, `key_problem` and `other_clusters` are for `kvshim status`."""
+    """Finds where the backups end, notices lost files, and applies the retention.
+
+    `not_deleted`, `key_problem` and `other_clusters` are for `kvshim status`.
+    """
 
     def __init__(self, progress: SenderState) -> None:
         self._progress = progress
@@ -70,7 +73,7 @@ class Housekeeping:
         self.other_clusters: Sequence[str] = ()
         """Labels of other histories with this cluster's id."""
         self.left_behind: Sequence[Restorable] = ()
-        """See `kvshim.backup.sending.left_behind`."""
+        """The histories with writes that this cluster has lost."""
         self._reads_all_clusters = True
         self._recheck_seconds = RECHECK_SECONDS / 2
 
@@ -104,11 +107,9 @@ class Housekeeping:
         """Find the position, or prepare a new timeline. Raises `KvshimError`."""
         progress = self._progress
         async with self._locating:
-            if (
-                progress.position
-                or progress.next_timeline
-                or (not at_once and self._backoff.pause_left(self._progress.clock.now()))
-            ):
+            if progress.position or progress.next_timeline:
+                return
+            if not at_once and self._backoff.pause_left(progress.clock.now()):
                 return
             await self._probe()
             try:
@@ -177,19 +178,24 @@ class Housekeeping:
         applied = result.find(RetentionApplied)
         done = Pruned() if applied is None else applied.pruned
         return PruneReply(
-            done.full_backups, done.changes, done.size, retention.keep_ms, retention.keep_daily_ms
+            full_backups=done.full_backups,
+            changes=done.changes,
+            size=done.size,
+            keep_ms=retention.keep_ms,
+            keep_daily_ms=retention.keep_daily_ms,
         )
 
     async def dismiss(self) -> list[str]:
         """End the warnings about `left_behind`, and return its labels. Raises `KvshimError`."""
         await self._survey(dry_run=True)
         destination, dismissed = await self._progress.destination.open(), self.left_behind
-        for each in dismissed:
-            await destination.put(each.dismissal, b"")
+        for head in dismissed:
+            await destination.put(head.dismissal, b"")
         await self._survey(dry_run=True)
-        return [each.label for each in dismissed]
+        return [head.label for head in dismissed]
 
     async def _check(self) -> None:
+        """Ask for a survey if the newest full backup has disappeared."""
         progress = self._progress
         if (position := progress.position) is not None and position.manifest:
             destination = await progress.destination.open()
@@ -241,8 +247,8 @@ class Housekeeping:
 
     async def _resume(self, surveyed: Surveyed) -> Resumed:
         """Update the state from a survey's report. Raises `KvshimError`."""
-        progress, found = self._progress, surveyed.histories
-        resumed = await resume(self._host, found, progress.history)
+        progress, histories = self._progress, surveyed.histories
+        resumed = await resume(self._host, histories, progress.history)
         if resumed.lost_revision is not None:  # before any backup of the new history
             await self._host.rolled_back(resumed.lost_revision)
         own = resumed.found
@@ -251,12 +257,12 @@ class Housekeeping:
         self._keys_needed = () if own is None else own.keys
         known = () if own is None else (own.label, *own.replaced)
         self.other_clusters = [
-            each.label
-            for each in found
-            if each.position and each.label not in known and not each.is_dismissed
+            history.label
+            for history in histories
+            if history.position and history.label not in known and not history.is_dismissed
         ]
         lost = list(left_behind(surveyed.heads, self._host, resumed, self._clock.wall_ms()))
-        for label in {each.label for each in lost} - {each.label for each in self.left_behind}:
+        for label in {head.label for head in lost} - {head.label for head in self.left_behind}:
             self._host.logger.warn(
                 LogEvent.BACKUPS_LEFT_BEHIND,
                 cluster=label,
@@ -268,25 +274,17 @@ class Housekeeping:
     def _correct(self, before: Position, resumed: Resumed) -> None:
         """Compare the survey with what had been sent `before` it began."""
         progress = self._progress
-        found = None if resumed.found is None else resumed.found.position
+        stored = None if resumed.found is None else resumed.found.position
         position = progress.position
         if position is None or position.timeline != before.timeline:
             return
-        if found and found.timeline == before.timeline and found.at.index >= before.at.index:
-            if (
-                found.full_backup_index >= position.full_backup_index
-            ):  # another member may have made one
-                newer = replace(
-                    position,
-                    full_backup_index=found.full_backup_index,
-                    full_backup_ms=found.full_backup_ms,
-                )
-                verified_ms = max(found.verified_ms, position.verified_ms)
-                progress.move_to(replace(newer, verified_ms=verified_ms, manifest=found.manifest))
+        if stored and _has_changes_of(stored, before):
+            if stored.full_backup_index >= position.full_backup_index:
+                progress.move_to(_with_full_backup_of(stored, position))
                 return
-            if found.full_backup_index >= before.full_backup_index:
+            if stored.full_backup_index >= before.full_backup_index:
                 return
-        if found and found.timeline > before.timeline:
+        if stored and stored.timeline > before.timeline:
             progress.move_to(None)  # never continue an older one: 0.2.0 restores the newest
         elif before.full_backup_index:
             self._host.logger.warn(
@@ -295,7 +293,22 @@ class Housekeeping:
                 reason="files have disappeared from the backup destination; uploading them again",
             )
             progress.move_to(None)
-            progress.restorable = found
+            progress.restorable = stored
+
+
+def _has_changes_of(stored: Position, sent: Position) -> bool:
+    return stored.timeline == sent.timeline and stored.at.index >= sent.at.index
+
+
+def _with_full_backup_of(stored: Position, position: Position) -> Position:
+    """The position with the stored full backup, which another member may have made."""
+    return replace(
+        position,
+        full_backup_index=stored.full_backup_index,
+        full_backup_ms=stored.full_backup_ms,
+        verified_ms=max(stored.verified_ms, position.verified_ms),
+        manifest=stored.manifest,
+    )
 
 
 def _unpublished(retention: ClusterRetention) -> str:

@@ -30,21 +30,25 @@ def left_behind(
         begun_ms = now_ms - 10 * CLOCK_MS_MAX
     began_empty = not host.predecessors() and host.log_status().term < _IMPORTED_TERM_MIN
     own_ids = (own.history, own.history if own.found is None else own.found.history)
-    for each in heads:
-        if each.cluster_id == host.cluster_id and each.history in own_ids:
+    for head in heads:
+        if head.cluster_id == host.cluster_id and head.history in own_ids:
             continue
-        ran_since = begun_ms < each.time_ms <= now_ms + CLOCK_MS_MAX
-        if _is_fork(each, host) or (began_empty and not ran_since):
-            yield each
+        ran_since = begun_ms < head.time_ms <= now_ms + CLOCK_MS_MAX
+        if _is_fork(head, host) or (began_empty and not ran_since):
+            yield head
 
 
 def _is_fork(other: Restorable, host: BackupHost) -> bool:
-    founding = other.history.founding if other.history else None
-    return bool(founding) and (other.cluster_id, founding) == (host.cluster_id, host.founding())
+    if other.history is None or not other.history.founding:
+        return False
+    return (other.cluster_id, other.history.founding) == (host.cluster_id, host.founding())
 
 
 def warning(other: Restorable, host: BackupHost, machine: Machine, options: Sequence[str]) -> Cause:
-    """`options` are those of `NodeSetup.restore_options`."""
+    """The warning about a history that was left behind.
+
+    `options` are those of `NodeSetup.restore_options`.
+    """
     backups = other.candidate(machine, options, is_fork=True)
     if _is_fork(other, host):
         text = f"this cluster was rolled back, and lacks writes that are in {backups.title}"

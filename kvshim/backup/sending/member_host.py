@@ -91,7 +91,10 @@ class MemberHost:
         return BackupSender(config, self, copier, SystemClock(), self._run_job)
 
     async def _run_job(self, job: AnyJob, on_report: OnReport) -> JobResult:
-        """A full backup that cannot be verified may be the faithful copy of a damaged store."""
+        """Run a job in a child process, and check the store after an unverified upload.
+
+        A full backup that cannot be verified may be the faithful copy of a damaged store.
+        """
         result = await run_in_child(job, on_report)
         if isinstance(job, UploadJob) and result.find(Verified) is None:
             with suppress(StorageError):
@@ -124,7 +127,7 @@ class MemberHost:
             return restored_from(view)
 
     def retention(self) -> ClusterRetention:
-        """This member's own flags count even before they are published."""
+        """The cluster's retention. This member's flags count even before they are published."""
         with self._context.store.read_meta() as view:
             kept, own = retention_of(view), self._context.config.backup_retention
         return ClusterRetention(
@@ -143,11 +146,15 @@ class MemberHost:
             ) from None
 
     def can_send(self) -> bool:
-        """A spare's store may be stale. A joining member learns late that this is a rehearsal."""
+        """Is this member's data fit for a backup?
+
+        A spare's store may be stale. A joining member learns late that this is a rehearsal.
+        """
         context = self._context
         holds = any(member.id == context.registry.own_id for member in context.registry.holders)
         in_doubt = self._corruption_handler.is_replacing or context.alarms.own_corrupt
-        if not holds or not context.store.applied_index or in_doubt or self.log_status().refusal:
+        has_data = holds and context.store.applied_index != 0
+        if not has_data or in_doubt or self.log_status().refusal:
             return False
         with context.store.read_meta() as view:
             return not view.meta(REHEARSAL)
@@ -160,7 +167,8 @@ class MemberHost:
 
     async def rolled_back(self, lost_revision: int) -> None:
         context = self._context
-        if not (context.registry.is_sole_voter or self.log_status().membership.ballots):
+        may_commit_alone = context.registry.is_sole_voter or self.log_status().membership.ballots
+        if not may_commit_alone:
             return
         await self.caught_up()
         present = context.store.revision
@@ -178,7 +186,9 @@ class MemberHost:
         setup = NodeSetup.of(context.config)
         name = own_name(context) if len(members) > 1 else ""
         machine = replace(setup.machine(context.data_dir), name=name)
-        urls = [url for each in members if each.id == self.member_id for url in each.peer_urls]
+        urls = [
+            url for member in members if member.id == self.member_id for url in member.peer_urls
+        ]
         return warning(other, self, machine, setup.restore_options(context.data_dir, urls))
 
     async def record_full_backup(self, revision: int, destination: str) -> None:

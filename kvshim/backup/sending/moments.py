@@ -25,7 +25,10 @@ CLOCK_MS_MAX: Final = 60_000
 
 
 class Moments:
-    """Every member with --backup-to records moments, in case it must take over as the sender."""
+    """The commit times and the gaps that are not uploaded yet.
+
+    Every member with --backup-to records moments, in case it must take over as the sender.
+    """
 
     def __init__(self) -> None:
         self._moments: list[TimeMark] = []
@@ -73,7 +76,8 @@ class Moments:
         """
         del self._moments[: self._after(index)]
         later = [gap for gap in self._gaps if gap.to_ms > time_ms]
-        self._gaps = later if later and not later[0].from_ms else [Gap(index, 0, time_ms), *later]
+        is_covered = bool(later) and later[0].from_ms == 0
+        self._gaps = later if is_covered else [Gap(index, 0, time_ms), *later]
 
     def _add_gap(self, gap: Gap) -> None:
         if len(self._gaps) >= GAPS_MAX:

@@ -16,17 +16,24 @@ from kvshim.backup.layout.names import BALLOT_BOXES, ballot_box_folder
 
 
 async def delete_old_ballots(destination: Destination, replaced: Sequence[Predecessor]) -> None:
-    """Skips a cluster that has sent backups since it was replaced. Raises `DestinationError`."""
+    """Delete the ballots of the `replaced` clusters.
+
+    Skips a cluster that has sent backups since it was replaced. Raises `DestinationError`.
+    """
     try:
         boxes = await destination.folders(BALLOT_BOXES) if replaced else []
     except DestinationError:  # without a tie-breaker, the credentials need not allow this
         return
     for old in replaced:
         folder = ballot_box_folder(old.cluster_id, old.founding)
-        if folder.removeprefix(BALLOT_BOXES) in boxes and (
-            files := await destination.files(folder)
-        ):
-            found = group(await catalog.timelines(destination, old.cluster_id))
-            own = (each for each in found if each.id and each.id.founding == old.founding)
-            if not any(old.was_outlived_by(each.newest) for each in own):
-                await destination.delete(each.name for each in files)
+        if folder.removeprefix(BALLOT_BOXES) not in boxes:
+            continue
+        if files := await destination.files(folder):
+            histories = group(await catalog.timelines(destination, old.cluster_id))
+            own = (
+                history
+                for history in histories
+                if history.id and history.id.founding == old.founding
+            )
+            if not any(old.was_outlived_by(history.newest) for history in own):
+                await destination.delete(file.name for file in files)

@@ -52,7 +52,10 @@ class SenderState:
             self.restorable = position
 
     def can_continue(self, position: Position) -> bool:
-        """A timeline has one key, one cluster version, and increasing times."""
+        """May this member add to the position's timeline?
+
+        A timeline has one key, one cluster version, and increasing times.
+        """
         return (
             position.key == self.destination.key
             and position.cluster_version >= self.host.cluster_version()

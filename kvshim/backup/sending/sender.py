@@ -64,7 +64,9 @@ class BackupSender:
         self._clock = clock
         self._copier = copier
         self._destination = ConfiguredDestination(config, host)
-        self.progress = SenderState(config, host, clock, run, self._destination)
+        self.progress = SenderState(
+            config=config, host=host, clock=clock, run_job=run, destination=self._destination
+        )
         self.housekeeping = Housekeeping(self.progress)
         self.full_backups = FullBackups(self.progress, copier, self.housekeeping)
         self.changes = ChangeSender(self.progress)
@@ -95,6 +97,7 @@ class BackupSender:
         """This member's backup status, for the leader and `kvshim status`."""
         known, position = self.progress.restorable, self.progress.position
         housekeeping = self.housekeeping
+        has_full_backup = position is not None and position.full_backup_index != 0
         return BackupReport(
             member_id=self._host.member_id,
             url=self._destination.shown,
@@ -106,7 +109,7 @@ class BackupSender:
             sent_ms=0 if known is None else max(known.time_ms, known.full_backup_ms),
             full_backup_ms=0 if known is None else known.full_backup_ms,
             verified_ms=0 if known is None else known.verified_ms,
-            awaits_full_backup=known is not None and not (position and position.full_backup_index),
+            awaits_full_backup=known is not None and not has_full_backup,
             unverified=self.full_backups.unverified,
             error=self.failure,
             not_deleted=housekeeping.not_deleted if self.sends else "",
@@ -168,9 +171,7 @@ class BackupSender:
             await self._report_slow_opening()
             return  # assignment needs the destination's id, which the next send reads
         is_in_touch = progress.moments.reach(self._clock.wall_ms())
-        position = (
-            progress.position if is_in_touch else None
-        )  # see `SenderState.invalidate_position`
+        position = progress.position if is_in_touch else None  # others may have sent more
         request = AssignmentRequest(
             self.report(),
             first_index=host.log_status().first_index,
@@ -187,7 +188,8 @@ class BackupSender:
             return
         self._answered_at = self._clock.now()
         progress.observe_stamp(answer.stamp_ms)
-        if answer.position is not None and not (self.sends and answer.may_send):
+        keeps_sending = self.sends and answer.may_send
+        if answer.position is not None and not keeps_sending:
             self._follow(answer.position, answer.clock_ms)
         self._set_sending(sends=answer.may_send)
 
@@ -255,7 +257,7 @@ class BackupSender:
         return await self.housekeeping.prune(dry_run=dry_run)
 
     async def dismiss(self) -> list[str]:
-        """See `Housekeeping.dismiss`."""
+        """End the warnings about backups that were left behind, and return their labels."""
         self._require_data()
         labels = await self.housekeeping.dismiss()
         await self.ask_for_assignment()  # status shows the report that the leader has
@@ -268,7 +270,10 @@ class BackupSender:
             raise KvshimError("this member has no valid copy of the data: run this on a voter")
 
     async def _report_slow_opening(self) -> None:
-        """The leader takes a member that stays silent for one without --backup-to."""
+        """Tell the leader if the destination is slow to open.
+
+        The leader takes a member that stays silent for one without --backup-to.
+        """
         self._opening_since = min(self._opening_since, self._clock.now())
         if self._clock.now() >= self._opening_since + OPEN_SECONDS:
             error = f"{self._destination.shown} is still being opened: check its server"
@@ -297,7 +302,7 @@ class BackupSender:
         now_ms, moments = self._clock.wall_ms(), progress.moments
         times = [
             position.time_ms,
-            *(each.time_ms for each in moments.between(0, position.at.index)),
+            *(moment.time_ms for moment in moments.between(0, position.at.index)),
         ]
         is_far_ahead = now_ms > senders_now_ms + CLOCK_MS_MAX
         moments.forget(position.at.index, now_ms if is_far_ahead else min(now_ms, max(times)))
@@ -322,7 +327,10 @@ class BackupSender:
             self._send_failure = ""
 
     def _forget_failures(self) -> None:
-        """A leader has relieved this member, so a failure for lack of one is already over."""
+        """Drop the outdated failures of a member that does not send.
+
+        A leader has relieved this member, so a failure for lack of one is already over.
+        """
         is_old = self._clock.now() > self._tried_at + FAILURE_SECONDS
         if is_old or self._is_failure_transient:
             self._send_failure = ""
@@ -337,6 +345,7 @@ class BackupSender:
             self._host.logger.warn(LogEvent.BACKUP_FAILED, place=shown, reason=reason)
         elif self.sends:  # another member only stops reporting; it has not tried again
             self._host.logger.info(LogEvent.BACKUP_WELL, place=shown)
-        if not (reason and self.failure):
+        keeps_failing = bool(reason and self.failure)
+        if not keeps_failing:
             self.housekeeping.survey_soon()
         self.failure = reason

@@ -123,9 +123,9 @@ class SenderAssignment:
             self._destinations.clear()  # left from an earlier term
         candidate = self._candidates[member] = SenderCandidate(now, request)
         rivals = {
-            other: each
-            for other, each in self._candidates.items()
-            if each.destination == candidate.destination and each.asked_at > now - SILENT_SECONDS
+            other: rival
+            for other, rival in self._candidates.items()
+            if rival.destination == candidate.destination and rival.asked_at > now - SILENT_SECONDS
         }
         state = self._destinations.setdefault(candidate.destination, _DestinationState(now))
         if state.sender not in rivals:  # an earlier leader may have assigned this member
@@ -137,13 +137,13 @@ class SenderAssignment:
         is_gathered = now >= state.known_since + GATHER_SECONDS or request.position is not None
         if state.sender is None and member == best and is_gathered:
             state.sender = member
-        elif state.sender == member != best:
+        elif state.sender == member and member != best:
             state.sender = None
         return Assignment(
             may_send=state.sender == member,
             position=state.position,
             clock_ms=int(state.clock_offset_ms + now * 1000),
-            stamp_ms=max(each.request.stamp_ms for each in rivals.values()),
+            stamp_ms=max(rival.request.stamp_ms for rival in rivals.values()),
         )
 
     def candidates(self) -> Mapping[int, SenderCandidate]:
@@ -162,27 +162,29 @@ class SenderAssignment:
         A replaced sender's report is out of date. A member that cannot open its destination is
         assigned an unknown one, which does not count beside a known one with the same URL.
         """
-        by_age = sorted(self.candidates().values(), key=lambda each: each.asked_at)
-        reports = [each.request.report for each in by_age]
-        senders = {each.destination_id: each for each in reports if each.sends}
-        if "" in senders and any(r.destination_id and r.url == senders[""].url for r in reports):
+        by_age = sorted(self.candidates().values(), key=lambda candidate: candidate.asked_at)
+        reports = [candidate.request.report for candidate in by_age]
+        senders = {report.destination_id: report for report in reports if report.sends}
+        opened_urls = {report.url for report in reports if report.destination_id}
+        if "" in senders and senders[""].url in opened_urls:
             del senders[""]
-        shown = (replace(each, sends=each in senders.values()) for each in reports)
-        return sorted(shown, key=lambda each: each.member_id)
+        shown = (replace(report, sends=report in senders.values()) for report in reports)
+        return sorted(shown, key=lambda report: report.member_id)
 
     def _rank(self, member: int, state: _DestinationState) -> tuple[bool, bool, bool, bool, int]:
+        """What speaks against a member as the sender, the gravest first. The lowest rank wins."""
         request, is_sender = self._candidates[member].request, member == state.sender
-        return (
-            bool(request.report.error),
-            not (is_sender or _can_continue(request, state.position)),
-            member == self._own_id,
-            not is_sender,
-            member,
-        )
+        is_failing = bool(request.report.error)
+        needs_new_timeline = not is_sender and not _can_continue(request, state.position)
+        is_leader = member == self._own_id
+        return is_failing, needs_new_timeline, is_leader, not is_sender, member
 
 
 def _can_continue(request: AssignmentRequest, position: Position | None) -> bool:
-    """A member that has just joined lacks the entries before its snapshot."""
+    """Could the member continue the timeline?
+
+    A member that has just joined lacks the entries before its snapshot.
+    """
     return (
         position is not None
         and bool(position.full_backup_index)

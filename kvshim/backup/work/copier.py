@@ -43,7 +43,10 @@ class LocalCopy:
 
 
 class Copier:
-    """`hashes` ask members, this one first, for the hash of their content at a revision."""
+    """Makes the local copy for a full backup, and collects the hashes that check it.
+
+    `hashes` ask members, this one first, for the hash of their content at a revision.
+    """
 
     def __init__(
         self,
@@ -107,7 +110,8 @@ async def _answer(ask: HashSource, revision: int) -> tuple[int, int] | None:
     until = time.monotonic() + _HASH_SECONDS_MAX
     while time.monotonic() < until:
         asked = ask(revision)
-        if answer := await asked if isinstance(asked, Awaitable) else asked:
+        answer = await asked if isinstance(asked, Awaitable) else asked
+        if answer is not None:
             return answer.result
         await asyncio.sleep(_POLL_SECONDS)
     return None

@@ -20,7 +20,7 @@ from kvshim.backup.layout.encryption import Cipher, cipher_for
 from kvshim.backup.layout.histories import History, group
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.names import MANIFEST, PIN, UPTIME, VERIFIED, TimelineName
-from kvshim.backup.restore.rebuild import fetch_full_backup, replay_changes, unpacks_to
+from kvshim.backup.restore.rebuild import opened_backup, replay_changes, unpacks_to
 from kvshim.backup.work.copier import SPARE_BYTES
 from kvshim.backup.work.index_upload import IndexUpload, index_bytes_max
 from kvshim.backup.work.job_reports import OnReport, Uploaded, Verified
@@ -36,6 +36,7 @@ from kvshim.store.backend.options import SCRATCH, SCRATCH_REPLAY
 from kvshim.store.mvcc.hashing import HashRun, hash_all, hash_rest
 from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
+from kvshim.store.mvcc.store import Store
 from kvshim.store.mvcc.view import ReadView
 
 CHANGES_SECONDS_MAX: Final = 60.0
@@ -165,43 +166,46 @@ class FullBackupUpload:
         last = self._job.name.at.index
         waited, seconds = 0.0, _POLL_SECONDS
         while True:
-            found = await catalog.with_changes(self._destination, timeline, before.index, last)
-            sent = any(each.last.index >= last for each in found.changes)
+            window = await catalog.with_changes(self._destination, timeline, before.index, last)
+            sent = any(file.last.index >= last for file in window.changes)
             if sent or waited > CHANGES_SECONDS_MAX + self._job.send_seconds:
-                return found
+                return window
             await asyncio.sleep(seconds)
             waited += seconds
             seconds = max(seconds, waited / 10)
 
     async def _compare(self, timeline: Timeline, backup: FullBackup, sent: Manifest) -> None:
+        """Raise `BackupMismatch` unless a stored backup and its changes give what was `sent`."""
         path, last = self._path, self._job.name.at.index
         what = backup.name.stem
-        try:
-            await fetch_full_backup(self._destination, timeline, backup, self._cipher, path)
-            with opened_store(path, SCRATCH_REPLAY) as store:
-                if backup.index < last:
-                    what += f" with the changes up to entry {last}"
-                    at = self._job.name.at
-                    limit = await index_bytes_max(self._destination, timeline, backup, at)
-                    self._index = IndexUpload(store, backup, at, limit)
-                    replayed = await replay_changes(
-                        self._destination,
-                        timeline,
-                        self._cipher,
-                        store,
-                        index=last,
-                        observer=self._index,
-                    )
-                    self._index.finish()
-                    if replayed.problem:
-                        raise BackupMismatch(f"{what} cannot be restored: {replayed.problem}")
-                if damage := find_damage(store):
-                    raise BackupMismatch(f"{what} was damaged when read back: {damage}")
-                with store.read() as view:
-                    if hash_all(view) != sent.content_hash:
-                        raise BackupMismatch(f"{what} had different content when read back")
-        finally:
-            remove_database(path)
+        async with opened_backup(
+            self._destination,
+            timeline,
+            backup,
+            cipher=self._cipher,
+            path=path,
+            options=SCRATCH_REPLAY,
+        ) as store:
+            if backup.index < last:
+                what += f" with the changes up to entry {last}"
+                if problem := await self._replay(timeline, backup, store):
+                    raise BackupMismatch(f"{what} cannot be restored: {problem}")
+            if damage := find_damage(store):
+                raise BackupMismatch(f"{what} was damaged when read back: {damage}")
+            with store.read() as view:
+                if hash_all(view) != sent.content_hash:
+                    raise BackupMismatch(f"{what} had different content when read back")
+
+    async def _replay(self, timeline: Timeline, before: FullBackup, store: Store) -> str:
+        """Apply and index the changes up to the new backup. Returns the problem, if any."""
+        at = self._job.name.at
+        limit = await index_bytes_max(self._destination, timeline, before, at)
+        self._index = IndexUpload(store, before, at, limit)
+        replayed = await replay_changes(
+            self._destination, timeline, self._cipher, store, index=at.index, observer=self._index
+        )
+        self._index.finish()
+        return replayed.problem
 
 
 async def founding_in(
@@ -212,12 +216,11 @@ async def founding_in(
     manifest = await manifest_of(destination, timeline, backup)
     require_space(path.parent, manifest.size + backup.size, SPARE_BYTES)
     remove_database(path)
-    try:
-        await fetch_full_backup(destination, timeline, backup, cipher, path)
-        with opened_store(path, SCRATCH) as store, store.read() as view:
+    async with opened_backup(
+        destination, timeline, backup, cipher=cipher, path=path, options=SCRATCH
+    ) as store:
+        with store.read() as view:
             return founding_of(view)
-    finally:
-        remove_database(path)
 
 
 def _check_local_copy(path: Path, job: UploadJob) -> Manifest:

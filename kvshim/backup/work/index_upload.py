@@ -103,6 +103,6 @@ async def index_bytes_max(
 
 
 async def _is_marked(destination: Destination, timeline: Timeline) -> bool:
-    """Retention deletes nothing in a timeline whose owner is unknown."""
+    """Is the timeline's owner known? Otherwise retention deletes nothing in it."""
     files = await destination.files(timeline.folder + ABOUT)
     return any(TimelineOwner.parse(file.name.removeprefix(timeline.folder)) for file in files)

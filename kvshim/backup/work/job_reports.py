@@ -120,13 +120,13 @@ class JobResult:
 
     def find(self, kind: type[_R]) -> _R | None:
         """The first report of this kind, if there is one."""
-        return next((each for each in self.reports if isinstance(each, kind)), None)
+        return next((report for report in self.reports if isinstance(report, kind)), None)
 
     def require(self, kind: type[_R]) -> _R:
         """Like `find`, but raises `KvshimError` with the job's error if it did not get that far."""
-        if (found := self.find(kind)) is None:
+        if (report := self.find(kind)) is None:
             raise KvshimError(self.error)
-        return found
+        return report
 
     @property
     def error(self) -> str:

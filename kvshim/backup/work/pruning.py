@@ -61,7 +61,7 @@ class Pruned:
 
 
 class Pruner:
-    """Methods raise `DestinationError`. In a dry run they only count."""
+    """Deletes files, or in a dry run only counts them. Methods raise `DestinationError`."""
 
     def __init__(self, destination: Destination, *, dry_run: bool = False) -> None:
         self._destination = destination

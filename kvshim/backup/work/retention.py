@@ -54,38 +54,59 @@ def expiry(history: History, uptime_ms: int, keep: Retention) -> Deletable | Non
     base = _newest_verified(aged, keep.moments_ms)
     if base is None:
         return None
-    older = aged[: aged.index(base)]
-    daily = list(_daily([each for each in older if each.age_ms < keep.daily_ms]))
-    expired = [each for each in older if each not in daily and not each.backup.pins]
-    backups = [(each.timeline, each.backup) for each in expired if each.timeline.owner is not None]
-
     settled = _newest_verified(aged, max(keep.moments_ms, UNFINISHED_MS))
     abandoned_index = 0 if settled is None else settled.backup.index
     timelines = [
-        each
-        for each in history.timelines
-        if each.owner is not None and (each.full_backups or each.first_index < abandoned_index)
+        timeline for timeline in history.timelines if _may_prune(timeline, abandoned_index)
     ]
+    backups = [*_expired(aged[: aged.index(base)], keep), *_abandoned(timelines, abandoned_index)]
+    return Deletable(base, backups, timelines, emptied=list(_emptied(timelines, backups, base)))
+
+
+def _may_prune(timeline: Timeline, abandoned_index: int) -> bool:
+    """Is the timeline known to be of this history, and its first upload no longer in progress?"""
+    may_be_beginning = not timeline.full_backups and timeline.first_index >= abandoned_index
+    return timeline.owner is not None and not may_be_beginning
+
+
+def _expired(older: Sequence[AgedBackup], keep: Retention) -> Iterator[tuple[Timeline, FullBackup]]:
+    """Those of the full backups before the base that nothing keeps."""
+    daily = list(_daily([old for old in older if old.age_ms < keep.daily_ms]))
+    for old in older:
+        may_be_foreign = old.timeline.owner is None
+        is_kept = old in daily or bool(old.backup.pins) or may_be_foreign
+        if not is_kept:
+            yield old.timeline, old.backup
+
+
+def _abandoned(timelines: Sequence[Timeline], index: int) -> Iterator[tuple[Timeline, FullBackup]]:
+    """The unfinished full backups before an entry, except pinned ones."""
     for timeline in timelines:
-        abandoned = (backup for backup in timeline.unfinished if backup.index < abandoned_index)
-        backups += ((timeline, backup) for backup in abandoned if not backup.pins)
-    gone = {(timeline.name, backup.name) for timeline, backup in backups}
-    emptied = [
-        each
-        for each in timelines
-        if (each.newest.index, each.name) < (base.backup.index, base.timeline.name)
-        and all(
-            (each.name, backup.name) in gone for backup in (*each.full_backups, *each.unfinished)
+        for backup in timeline.unfinished:
+            if backup.index < index and not backup.pins:
+                yield timeline, backup
+
+
+def _emptied(
+    timelines: Sequence[Timeline], deleted: Sequence[tuple[Timeline, FullBackup]], base: AgedBackup
+) -> Iterator[Timeline]:
+    """The timelines that end before the base, and lose all their full backups."""
+    gone = {(timeline.name, backup.name) for timeline, backup in deleted}
+    for timeline in timelines:
+        ends_before_base = (timeline.newest.index, timeline.name) < (
+            base.backup.index,
+            base.timeline.name,
         )
-    ]
-    return Deletable(base, backups, timelines, emptied)
+        loses_all = all(
+            (timeline.name, backup.name) in gone for backup in timeline.all_full_backups
+        )
+        if ends_before_base and loses_all:
+            yield timeline
 
 
 def newest_uptime(history: History) -> int:
     """The highest running time stamped on any full backup."""
-    backups = (
-        backup for each in history.timelines for backup in (*each.full_backups, *each.unfinished)
-    )
+    backups = (backup for timeline in history.timelines for backup in timeline.all_full_backups)
     return max((backup.uptime_ms or 0 for backup in backups), default=0)
 
 
@@ -108,10 +129,17 @@ def _aged(history: History, uptime_ms: int) -> list[AgedBackup]:
 
 
 def _newest_verified(aged: Sequence[AgedBackup], age_ms: int) -> AgedBackup | None:
-    """Skips timelines without an owner marker: they may belong to another history."""
-    for each in reversed(aged):
-        if each.backup.verified and each.age_ms >= age_ms and each.timeline.owner is not None:
-            return each
+    """The newest verified backup that is at least this old.
+
+    Skips timelines without an owner marker: they may belong to another history.
+    """
+    for candidate in reversed(aged):
+        if (
+            candidate.backup.verified
+            and candidate.age_ms >= age_ms
+            and candidate.timeline.owner is not None
+        ):
+            return candidate
     return None
 
 
@@ -121,13 +149,16 @@ def _daily(aged: Sequence[AgedBackup]) -> Iterator[AgedBackup]:
     A day ends when the date changes, or after 24 hours of running if the date does not.
     """
     days: list[list[AgedBackup]] = []
-    for each in aged:
-        first = days[-1][0] if days else None
-        if first is None or _date(first) != _date(each) or first.age_ms - each.age_ms >= DAY_MS:
+    for candidate in aged:
+        if not days or not _is_same_day(days[-1][0], candidate):
             days.append([])
-        days[-1].append(each)
+        days[-1].append(candidate)
     for day in days:
-        yield next((each for each in day if each.backup.verified), day[0])
+        yield next((candidate for candidate in day if candidate.backup.verified), day[0])
+
+
+def _is_same_day(first: AgedBackup, later: AgedBackup) -> bool:
+    return _date(first) == _date(later) and first.age_ms - later.age_ms < DAY_MS
 
 
 def _date(aged: AgedBackup) -> int:

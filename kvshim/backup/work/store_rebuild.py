@@ -65,7 +65,7 @@ async def rebuild_store(job: RebuildJob) -> str:
 
 
 class _Rebuild:
-    """`histories` are those with this cluster's id in the destination."""
+    """The attempts of one job. `histories` are those with this cluster's id in the destination."""
 
     def __init__(
         self, job: RebuildJob, destination: Destination, keys: Keyring, histories: list[History]
@@ -85,7 +85,7 @@ class _Rebuild:
                 raise DestinationError(
                     f"{backup.name.stem} is not encrypted, but this member has a backup key"
                 )
-            window = replace(window, changes=[each for each in window.changes if each.encrypted])
+            window = replace(window, changes=[file for file in window.changes if file.encrypted])
         cipher = timeline.cipher(self._keys)
         shared = self._shared_entry(window, backup)
         self._refuse_newer(timeline)
@@ -108,7 +108,7 @@ class _Rebuild:
         no sign of another history. Raises `KvshimError`.
         """
         empty: EntryName | None = None
-        for named in (backup.name.at, *(each.last for each in window.since(backup.index))):
+        for named in (backup.name.at, *(file.last for file in window.since(backup.index))):
             own = self._own_entry(Index(named.index))
             if own is None or not own.crc or not named.crc:
                 continue
@@ -125,9 +125,9 @@ class _Rebuild:
         return empty
 
     def _refuse_newer(self, timeline: Timeline) -> None:
-        """A log that ends before its own backups was rolled back, so a restore would keep more."""
-        history = next(each for each in self._histories if timeline in each.timelines)
-        last = max(each.end.entry.index for each in history.timelines)
+        """Raise if the log ends before its backups: it was rolled back, so they hold more."""
+        history = next(history for history in self._histories if timeline in history.timelines)
+        last = max(sibling.end.entry.index for sibling in history.timelines)
         if self._own_entry(Index(last)) is None:
             raise DestinationError(f"they hold entry {last}, which is newer than the raft log")
 

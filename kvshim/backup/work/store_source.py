@@ -20,7 +20,14 @@ async def rebuild_from_backups(
     A child process does the work (`kvshim.backup.work.store_rebuild`). Raises `DestinationError`.
     """
     key_file = str(config.key_file or "")
-    job = RebuildJob(config.url, key_file, str(log_path), cluster_id, committed, str(path))
+    job = RebuildJob(
+        url=config.url,
+        key_file=key_file,
+        log_path=str(log_path),
+        cluster_id=cluster_id,
+        committed=committed,
+        target=str(path),
+    )
     try:
         (await run_in_child(job, lambda _: None)).require(Rebuilt)
     except (KvshimError, OSError) as error:

@@ -45,9 +45,9 @@ async def survey(
     expired = None
     if own is not None and keep is not None:
         expired = expiry(own, job.job.uptime.now_ms(newest_uptime(own), now()), keep)
-    next_number = max((each.name.number for each in timelines), default=0) + 1
-    found = [await _describe(destination, each, histories, expired) for each in histories]
-    report(Surveyed(next_number, found, await _heads(job, destination, histories)))
+    next_number = max((timeline.name.number for timeline in timelines), default=0) + 1
+    described = [await _describe(destination, history, histories, expired) for history in histories]
+    report(Surveyed(next_number, described, await _heads(job, destination, histories)))
     if own is None or keep is None:
         return
     pruner = Pruner(destination, dry_run=job.dry_run)
@@ -63,12 +63,12 @@ async def survey(
 async def _heads(
     job: SurveyJob, destination: Destination, histories: Sequence[History]
 ) -> list[Restorable]:
-    found = list(histories)
+    known = list(histories)
     if job.all_clusters:
         with suppress(DestinationError):  # the folders of other sites may be closed to this one
-            found += await read_histories(destination, without=job.job.cluster_id)
-    heads = not_replaced([each for each in found if each.restorable_timelines], found)
-    return [await _head(job, destination, each) for each in heads if not each.is_dismissed]
+            known += await read_histories(destination, without=job.job.cluster_id)
+    heads = not_replaced([history for history in known if history.restorable_timelines], known)
+    return [await _head(job, destination, head) for head in heads if not head.is_dismissed]
 
 
 async def _head(job: SurveyJob, destination: Destination, history: History) -> Restorable:
@@ -80,7 +80,9 @@ async def _head(job: SurveyJob, destination: Destination, history: History) -> R
 
 
 def _own(job: SurveyJob, histories: Sequence[History]) -> History | None:
-    return next((each for each in histories if each.id and each.id == job.job.history), None)
+    return next(
+        (history for history in histories if history.id and history.id == job.job.history), None
+    )
 
 
 async def _describe(
@@ -94,7 +96,9 @@ async def _describe(
     if history.restorable_timelines:
         position, recorded_ms = await _position(destination, history)
     retained = (
-        each for each in history.restorable_timelines if each.full_backups[-1].index >= oldest
+        timeline
+        for timeline in history.restorable_timelines
+        if timeline.full_backups[-1].index >= oldest
     )
     return FoundHistory(
         label=history.label,
@@ -102,8 +106,8 @@ async def _describe(
         number=history.timelines[-1].name.number,
         begun_ms=history.begun_ms,
         stamp_ms=newest_uptime(history),
-        keys=sorted({each.key for each in retained}),
-        replaced=[each.label for each in replaced_by(history, histories)],
+        keys=sorted({timeline.key for timeline in retained}),
+        replaced=[old.label for old in replaced_by(history, histories)],
         position=position,
         recorded_ms=recorded_ms,
         revision_max=await highest_revision(destination, [history]),
@@ -131,7 +135,7 @@ async def _position(destination: Destination, history: History) -> tuple[Positio
         full_backup_index=backup.index,
         full_backup_ms=backup.name.time_ms,
         verified_ms=next(
-            (each.name.time_ms for each in timeline.full_backups[::-1] if each.verified), 0
+            (older.name.time_ms for older in timeline.full_backups[::-1] if older.verified), 0
         ),
         manifest=backup.name.stem + MANIFEST,
     )
@@ -154,17 +158,18 @@ async def _up_to_last_change(
 
 
 def _recorded_ms(timeline: Timeline) -> int:
-    """Gaps are uploaded before changes and idle markers, but not before a full backup.
+    """The time up to which the timeline's gaps are uploaded.
 
-    A sender that resumed from a later backup's time would omit the gaps that precede it.
+    Gaps are uploaded before changes and idle markers, but not before a full backup. A sender that
+    resumed from a later backup's time would omit the gaps that precede it.
     """
     at, end_ms = timeline.end
-    times = [each.time_ms for each in timeline.changes if each.last.index <= at.index]
+    times = [file.time_ms for file in timeline.changes if file.last.index <= at.index]
     if timeline.idle is not None and timeline.idle.index == at.index:
         times.append(timeline.idle.time_ms)
     if times:
         return min(end_ms, max(times))
-    return min(each.name.time_ms for each in timeline.full_backups if each.index == at.index)
+    return min(backup.name.time_ms for backup in timeline.full_backups if backup.index == at.index)
 
 
 async def _mark_old_timelines(

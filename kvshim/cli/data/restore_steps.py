@@ -69,7 +69,8 @@ def member_lines(flags: NodeFlags, made: RestoredMember | None = None) -> Iterat
         return
     hours = TOKEN_SECONDS // 3600
     yield f"Run one of these commands on each, with an empty data directory, within {hours} hours:"
-    others = [data_dir, *["--install-service"] * flags.as_service, *flags_for_joiner(config)]
+    service_flags = ["--install-service"] if flags.as_service else []
+    others = [data_dir, *service_flags, *flags_for_joiner(config)]
     here = made.address.address
     for token in made.tokens:
         yield f"  kvshim join {shell(here)}#{token.text} {shell(*others)}"
