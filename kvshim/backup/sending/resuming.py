@@ -56,52 +56,58 @@ _BY_VERDICT: Final = {
 
 
 async def resume(
-    host: BackupHost, found: Sequence[FoundHistory], known: HistoryId | None
+    host: BackupHost, histories: Sequence[FoundHistory], known: HistoryId | None
 ) -> Resumed:
     """Find this cluster's history; `known` is the one that it last sent to.
 
     Raises `NotCaughtUp` if the log is too far behind to decide.
     """
     founding = host.founding()
-    newest_first = sorted(found, key=lambda each: -each.number)
-    own = [each for each in newest_first if each.history and each.history.founding == founding]
-    own = [each for each in own if each.history == known] if known else own
-    old = [each for each in newest_first if each.history is None]
+    newest_first = sorted(histories, key=lambda stored: -stored.number)
+    own = [
+        stored for stored in newest_first if stored.history and stored.history.founding == founding
+    ]
+    own = [stored for stored in own if stored.history == known] if known else own
+    old = [stored for stored in newest_first if stored.history is None]
     verdicts = []
     for each in (*own, *old):
         verdicts.append(verdict := await _compare(host, each.position))
         has_forked = _Log.DIFFERS in verdicts[: len(own)]
         if verdict is _Log.HOLDS or (verdict is _Log.MAY_HOLD and not has_forked):
             history = each.history or known or (_fork(founding) if own else HistoryId(founding))
-            return Resumed(history, each, each.position)
+            return Resumed(history, found=each, position=each.position)
     if not own:
-        return Resumed(known or HistoryId(founding), None, None)
-    if verdicts[0] is _Log.DIFFERS and founding:
-        return await _after_rollback(host, own, found)
+        return Resumed(known or HistoryId(founding), found=None, position=None)
+    newest = own[0]
+    log_differs = verdicts[0] is _Log.DIFFERS
+    if log_differs and founding:
+        return await _after_rollback(host, own, histories)
     # All clusters created by 0.1.0 have founding id 0, so only the log can identify them.
-    if verdicts[0] is _Log.DIFFERS or not (founding or known or own[0].position is None):
-        return Resumed(_fork(founding), None, None)
-    assert own[0].history is not None
-    return Resumed(own[0].history, own[0], None)
+    is_identified = founding != 0 or known is not None
+    may_hold_others_data = not is_identified and newest.position is not None
+    if log_differs or may_hold_others_data:
+        return Resumed(_fork(founding), found=None, position=None)
+    assert newest.history is not None
+    return Resumed(newest.history, found=newest, position=None)
 
 
 async def _after_rollback(
-    host: BackupHost, own: Sequence[FoundHistory], found: Sequence[FoundHistory]
+    host: BackupHost, own: Sequence[FoundHistory], histories: Sequence[FoundHistory]
 ) -> Resumed:
     """The history that follows `own`, which is sorted newest first.
 
     Several members may notice the rollback, so each derives the same id. A sole member draws one,
     because only a second copy of its disk could derive the same.
     """
-    founding, lost_revision = host.founding(), max(each.revision_max for each in own)
+    founding, lost_revision = host.founding(), max(stored.revision_max for stored in own)
     if len(host.log_status().membership.members) != 1:
         successor = _successor(own[0])
-        begun = next((each for each in found if each.history == successor), None)
+        begun = next((stored for stored in histories if stored.history == successor), None)
         if begun is None or begun.position is None:
-            return Resumed(successor, begun, None, lost_revision)
+            return Resumed(successor, found=begun, position=None, lost_revision=lost_revision)
         if await _compare(host, begun.position) is _Log.HOLDS:
-            return Resumed(successor, begun, begun.position)
-    return Resumed(_fork(founding), None, None, lost_revision)
+            return Resumed(successor, found=begun, position=begun.position)
+    return Resumed(_fork(founding), found=None, position=None, lost_revision=lost_revision)
 
 
 def _successor(lost: FoundHistory) -> HistoryId:
@@ -115,7 +121,10 @@ def _fork(founding: int) -> HistoryId:
 
 
 async def _compare(host: BackupHost, position: Position | None) -> _Log:
-    """Only committed entries count: a deposed leader may hold others."""
+    """Look up a position's entry in the log.
+
+    Only committed entries count: a deposed leader may hold others.
+    """
     if position is None:
         return _Log.TRUNCATED
     at = position.at
