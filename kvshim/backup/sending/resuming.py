@@ -70,12 +70,14 @@ async def resume(
     own = [stored for stored in own if stored.history == known] if known else own
     old = [stored for stored in newest_first if stored.history is None]
     verdicts = []
-    for each in (*own, *old):
-        verdicts.append(verdict := await _compare(host, each.position))
+    for stored in (*own, *old):
+        verdicts.append(verdict := await _compare(host, stored.position))
         has_forked = _Log.DIFFERS in verdicts[: len(own)]
         if verdict is _Log.HOLDS or (verdict is _Log.MAY_HOLD and not has_forked):
-            history = each.history or known or (_fork(founding) if own else HistoryId(founding))
-            return Resumed(history, found=each, position=each.position)
+            history = stored.history or known
+            if history is None:  # 0.2.0 wrote it, and the first id may be taken
+                history = _fork(founding) if own else HistoryId(founding)
+            return Resumed(history, found=stored, position=stored.position)
     if not own:
         return Resumed(known or HistoryId(founding), found=None, position=None)
     newest = own[0]

@@ -65,10 +65,10 @@ class Integrity:
         """Cancel a replacement in progress; the store is then either the old one or the new one."""
         await self.corruption_handler.stop()
 
-    async def _on_damage(self, found: list[Damage]) -> None:
-        self._report(found)
+    async def _on_damage(self, damages: list[Damage]) -> None:
+        self._report(damages)
         store_file = self._context.store.backend.path
-        self._context.damaged_key.record(store_file, (damage.row for damage in found))
+        self._context.damaged_key.record(store_file, (damage.row for damage in damages))
         await self.corruption_handler.on_scrub_damage(
-            f"the scrub found damage at {found[0].location}"
+            f"the scrub found damage at {damages[0].location}"
         )

@@ -25,10 +25,10 @@ async def check_store(context: MemberContext) -> str:
     scrub, store_file = Scrub(context.store), context.store.backend.path
     try:
         while not scrub.finished:
-            if found := await context.reader.on_thread(scrub.step):
-                place, reason = found[0].location, found[0].reason
+            if damages := await context.reader.on_thread(scrub.step):
+                place, reason = damages[0].location, damages[0].reason
                 context.logger.error(LogEvent.DAMAGE_FOUND, place=place, reason=reason)
-                context.damaged_key.record(store_file, (damage.row for damage in found))
+                context.damaged_key.record(store_file, (damage.row for damage in damages))
                 return ROWS_DAMAGED
     finally:
         scrub.cancel()
