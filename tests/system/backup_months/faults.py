@@ -67,6 +67,7 @@ def pins_expire(patch):
 def two_sites_are_one_history(patch):
     patch.setattr(MemberHost, "founding", lambda _member: 1)
     patch.setattr("kvshim.backup.sending.resuming._fork", HistoryId)
+    patch.setattr("kvshim.backup.sending.resuming._successor", lambda lost: lost.history)
 
 
 def a_trial_is_the_successor(patch):
@@ -107,7 +108,7 @@ FAULTS = [
     Fault(retention_by_the_senders_own_flags, "kept", 20),
     Fault(age_by_the_wall_clock, "kept", 46),
     Fault(no_daily_backups, "daily", 2),
-    Fault(pins_expire, "pinned", 8),
+    Fault(pins_expire, "pinned", 9),
     Fault(two_sites_are_one_history, "histories", 22),
     Fault(a_trial_is_the_successor, "guesses", 0),
     Fault(list_offers_pruned_days, "offered", 2),
