@@ -247,18 +247,20 @@ class Checkpointer:
     def _sync_wal(self) -> None:
         """Leaves the durable index, so that the log still has all that only the WAL holds."""
         with self._lock:
-            if self._frames == self._frames_synced:
-                return
-            self._frames_synced = self._frames
-            try:
-                sync_wal(self._session.db)
-            except apsw.Error as error:
-                raise storage_error(error) from error
+            if self._frames != self._frames_synced:
+                self._sync_all_frames()
+
+    def _sync_all_frames(self) -> None:
+        self._frames_synced = self._frames
+        try:
+            sync_wal(self._session.db)
+        except apsw.Error as error:
+            raise storage_error(error) from error
 
     def truncate(self) -> bool:
         """Copy everything and empty the WAL, at start and end.
 
-        False if another user blocks that.
+        False if another user blocks that. All commits are durable either way.
         """
         with self._lock, self._writer.without_sharing():
             self._writer.commit_pending()
@@ -266,6 +268,7 @@ class Checkpointer:
             try:
                 self._session.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
             except apsw.BusyError:
+                self._sync_all_frames()
                 return False
             except apsw.Error as error:
                 raise storage_error(error) from error

@@ -1,5 +1,8 @@
 """Under a light load the store is committed and checkpointed rarely, within its bounds."""
 
+from contextlib import closing
+
+import apsw
 import pytest
 
 from kvshim.base.types import KeyRange, LeaseID
@@ -188,3 +191,13 @@ def test_keys_are_counted_once(store):
         txn.finish()
     assert store.count_keys() == 2
     assert store.has_pending
+
+
+def test_truncation_that_a_reader_blocks_still_makes_the_store_durable(store, monkeypatch):
+    synced, sync_wal = [], checkpointer.sync_wal
+    monkeypatch.setattr(checkpointer, "sync_wal", lambda db: synced.append(sync_wal(db)))
+    with closing(apsw.Connection(str(store.backend.path))) as reader:
+        reader.execute("BEGIN; SELECT count(*) FROM kv").fetchall()
+        write(store)
+        assert not store.backend.checkpointer.truncate()
+    assert synced
