@@ -8,6 +8,7 @@ from tests.support.waiting import WaitTimeout, wait_until
 from tests.system.weeks import judge
 from tests.system.weeks.model import NOBODY, Effect
 from tests.system.weeks.network import run
+from tests.system.weeks.site import NOTIFY_SECONDS
 from tests.system.weeks.steps.step import DESTINATION, EXITS, step
 
 outage = step(Effect.WARNS, DESTINATION, hits=NOBODY, seconds=3, alarms=True)
@@ -32,11 +33,16 @@ def share_full(site, _):
     run("mount", "-o", "remount,size=2g", site.share.server)
 
 
-@outage
+@step(Effect.WARNS, DESTINATION, hits=NOBODY, alarms=True, seconds=2 * NOTIFY_SECONDS)
 def share_unmounted(site, _):
+    """A joiner uses the bare mount point. Here all machines have the same one, and would follow.
+
+    So the message is due before the next step, and the joiner's files vanish with this one.
+    """
     site.share.unmount()
+    run("mount", "-t", "tmpfs", "-o", "size=2g", "bare", site.share.path)
     yield
-    site.share.mount()
+    site.share.mount_afresh()
 
 
 @step(Effect.WARNS, DESTINATION, EXITS, hits=NOBODY, alarms=True, weight=3)
