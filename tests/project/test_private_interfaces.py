@@ -9,8 +9,8 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 
-DOCUMENTED = {"_asdict", "_exit", "_fields", "_make", "_replace"}
-"""Of named tuples and `os`."""
+DOCUMENTED = {"_asdict", "_exit", "_fields", "_make", "_replace", "_value_"}
+"""Of named tuples, enums and `os`."""
 
 GUARDED = {
     "raft/aio": {
