@@ -93,7 +93,7 @@ def _plan(inspector: Inspector, scope: Scope, since: When, until: When) -> Undo:
 
 
 def _refuse_gaps(window: Window, reach: Reach) -> None:
-    unknown = [f"up to {window.after}"] * window.is_clipped
+    unknown = [f"up to {window.after}"] if window.is_clipped else []
     unknown += (f"from {last} to {first}" for last, first in window.gaps)
     if unknown:
         start = window.gaps[-1][1] if window.gaps else window.after

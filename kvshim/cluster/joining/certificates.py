@@ -211,7 +211,7 @@ class CertificateRenewer:
                 try:
                     answer = await self._ask(url, call, request)
                 except (OSError, TimeoutError, CallRefused, LogError) as error:
-                    reason = f"{url}: {error or 'no answer in time'}"
+                    reason = f"{url}: {str(error) or 'no answer in time'}"
                     continue
                 refusal = getattr(answer, "refusal", "") or objection(answer)
                 if not refusal:

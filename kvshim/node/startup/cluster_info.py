@@ -57,7 +57,7 @@ class ClusterInfoClient:
             try:
                 return await ask_address(self._transport, url, CLUSTER_INFO, question, INFO_SECONDS)
             except (OSError, CallRefused) as error:
-                reasons.append(f"{url}: {error or 'no answer'}")
+                reasons.append(f"{url}: {str(error) or 'no answer'}")
             except LogError as error:
                 raise StartupError(str(error)) from error
         return "; ".join(reasons)
