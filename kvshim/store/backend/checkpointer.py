@@ -268,7 +268,8 @@ class Checkpointer:
             try:
                 self._session.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
             except apsw.BusyError:
-                self._sync_all_frames()
+                if self._options.is_durable:
+                    self._sync_all_frames()
                 return False
             except apsw.Error as error:
                 raise storage_error(error) from error
