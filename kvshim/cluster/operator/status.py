@@ -17,6 +17,7 @@ from typing import Final, TypeAlias
 from kvshim.admin.calls import StatusRequest
 from kvshim.admin.status import (
     NOT_COUNTED,
+    Alarm,
     BackupReport,
     Cause,
     CertificateStatus,
@@ -469,12 +470,21 @@ def _with_leaders_view(own: MemberView, leaders: MemberView) -> MemberView:
         leader_id=leaders.leader_id,
         leader_since=leaders.leader_since,
         term=leaders.term,
-        alarms=own.alarms if leaders.alarms is None else leaders.alarms,
+        alarms=_active_alarms(own, leaders),
         wanted=leaders.wanted,
         backups=own.backups if leaders.backups is None else leaders.backups,
         tie_breaker=leaders.tie_breaker if is_decided else own.tie_breaker or PairMode.NOT_READY,
         members=leaders.members,
     )
+
+
+def _active_alarms(own: MemberView, leaders: MemberView) -> Sequence[Alarm] | None:
+    """The leader's alarms, and those that it may not have applied yet."""
+    if leaders.alarms is None:
+        return own.alarms
+    if own.applied_index <= leaders.applied_index:
+        return leaders.alarms
+    return list(dict.fromkeys([*leaders.alarms, *(own.alarms or ())]))
 
 
 def _fails(answer: PeerReport) -> bool:

@@ -31,6 +31,7 @@ from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState
 from kvshim.cluster.upkeep.alarms import Alarms
 from kvshim.config import LoadedConfig, load
+from kvshim.pb.etcd.rpc_pb2 import CORRUPT
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.backend.backend import Sizes
 from raft.transport.link_probe import LinkFault
@@ -112,6 +113,7 @@ class FakeMember:
         self.links: list[Cause] = []
         self.disks: list[DiskFacts] = []
         self.reported: list[Cause] = []
+        self.alarms: list[tuple[int, int]] = []
         self.asked: list[int] = []
         self.reads, self.writes, self.forwards = True, True, False
         members = [Member(id=ME, name="a"), Member(id=OTHER, name="b"), Member(id=THIRD, name="c")]
@@ -126,7 +128,12 @@ class FakeMember:
         self.status = ClusterStatus(
             context,
             cast(Any, peers),
-            cast(Any, SimpleNamespace(held_numbers=lambda: None, dataless=self, alarms=tuple)),
+            cast(
+                Any,
+                SimpleNamespace(
+                    held_numbers=lambda: None, dataless=self, alarms=lambda: self.alarms
+                ),
+            ),
             reporters=[lambda: self.reported],
             backups=tuple,
             survey=FakeSurvey(context, peers, self),
@@ -223,6 +230,16 @@ async def test_status_without_a_majority_does_not_wait_for_an_election() -> None
     third = found.members[2]
     assert (third["reached"], third["failure"]) == (False, "http://c:2380: no answer in time")
     assert await node.status.obstacle(proposes=True) is not None
+
+
+@pytest.mark.parametrize(("leader_applied", "is_shown"), [(2, True), (4, False)])
+async def test_status_shows_an_alarm_that_the_leader_has_not_applied(leader_applied, is_shown):
+    leader, node = FakeMember(OTHER), FakeMember()
+    for member in (leader, node):
+        member.log.lead(OTHER)
+    node.views[OTHER] = await leader.view_for_others() | {"applied_index": leader_applied}
+    node.alarms.append((0, CORRUPT))
+    assert ("corrupt" in (await node.found()).codes) is is_shown
 
 
 async def test_status_takes_the_leaders_view_and_its_reports() -> None:
