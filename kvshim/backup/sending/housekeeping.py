@@ -66,6 +66,7 @@ class Housekeeping:
         self._backoff = Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX)
         self._surveyed_at = self._checked_at = self._opened_old_at = _NEVER
         self._keys_read_at = _NEVER
+        self._destination_id = ""
         self._retention: ClusterRetention | None = None
         self._unpublished_since: float | None = None
         self._keys_needed: Sequence[str] = ()
@@ -142,6 +143,9 @@ class Housekeeping:
         progress, now = self._progress, self._clock.now()
         if progress.history is None and progress.position is None:
             return
+        if progress.destination.id != self._destination_id:  # another disk lacks what was sent
+            self._destination_id = progress.destination.id
+            self.survey_soon()
         try:
             if now >= self._checked_at + CHECK_SECONDS:
                 self._checked_at = now

@@ -8,11 +8,12 @@ from unittest.mock import Mock
 import pytest
 
 from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.destination.folder import ID_NAME
 from kvshim.backup.layout import catalog
 from kvshim.backup.layout.encryption import AgeCipher, KeyFileError, Keyring, read_secrets
 from kvshim.backup.layout.names import TimelineName
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
-from kvshim.backup.sending import full_backups, sender
+from kvshim.backup.sending import full_backups, housekeeping, sender
 from kvshim.backup.sending.change_sender import PENDING_BYTES_MAX
 from kvshim.backup.sending.sender_assignment import Assignment, SenderAssignment
 from kvshim.backup.work import copier
@@ -119,6 +120,19 @@ async def test_sender_begins_a_timeline_if_the_place_was_emptied(pair):
     after = await pair.timelines()
     assert [each.name for each in after if each.full_backups] != [before.name]
     assert says(str(pair.member.logger.lines), wording("backup_sender.sent_again"))
+
+
+async def test_sender_surveys_another_disk_at_once(pair, monkeypatch):
+    await pair.write()
+    monkeypatch.setattr(housekeeping, "CHECK_SECONDS", 3600)
+    monkeypatch.setattr(housekeeping, "SURVEY_SECONDS", 3600)
+    await async_wait_until(lambda: pair.member.sender.report().verified_ms, 30)
+    await asyncio.sleep(0.5)  # for the survey that follows a full backup
+    place = pair.source.place
+    await place.delete([file.name for file in await place.files("") if "/" in file.name])
+    await place.put(ID_NAME, b"another disk\n")
+    await pair.write()
+    assert any(timeline.full_backups for timeline in await pair.timelines())
 
 
 async def test_sender_sends_the_entries_of_an_emptied_file_again(pair):
