@@ -254,6 +254,7 @@ def install_previous(lab):
     (container,) = deployment["spec"]["template"]["spec"]["containers"]
     container["image"] = f"localhost/kvshim:{lab.previous.version}"
     node.write("kubernetes/deployment.yaml", yaml.safe_dump(deployment))
+    node.follow("front-ends-first-start")
     node.follow("front-ends-apply")
     settle(lab, 3)
 
