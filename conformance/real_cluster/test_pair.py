@@ -78,6 +78,14 @@ def cut_power_of_both(lab):
     assert_either_may_fail(lab)
 
 
+def restart_first_member(lab):
+    """A clean stop clears its count of crashes. A third in a row would warn for ten minutes."""
+    member = lab[1].run("pgrep -ox etcd").strip()
+    lab[1].run(f"kill {member}")
+    lab[1].wait(f"test ! -e /proc/{member}")
+    assert_either_may_fail(lab)
+
+
 def replace_lost_node(lab):
     """The new node has the old name and address. Nobody turns the tie-breaker on again."""
     began = time.time()
@@ -117,7 +125,8 @@ def test_pair(story):
     story.run(
         *(install, join_second, turn_on_tie_breaker),
         *(cut_power_of_first, cut_power_of_second, break_the_link, cut_power_of_both),
-        *(replace_lost_node, rely_on_the_new_node, upgrade, reset_running_node),
+        *(restart_first_member, replace_lost_node, rely_on_the_new_node),
+        *(upgrade, reset_running_node),
     )
 
 
