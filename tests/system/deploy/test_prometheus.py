@@ -15,6 +15,7 @@ import pytest
 import yaml
 
 from kvshim.pb.etcd import rpc_pb2
+from kvshim.store.backend.options import BackendOptions
 from tests.support.certs import write_certs
 from tests.support.datastore import Datastore, Kind
 from tests.support.ports import free_ports
@@ -127,6 +128,10 @@ def test_dashboard_panels_have_data_and_alerts_fire_in_a_faulty_cluster(tmp_path
         reader = stack.enter_context(sqlite3.connect(store_of(two), isolation_level=None))
         reader.execute("BEGIN")
         reader.execute("SELECT count(*) FROM kv").fetchall()
+        # Only a checkpoint notices the reader, and small writes postpone it for minutes.
+        large = rpc_pb2.PutRequest(key=b"large", value=bytes(1 << 20))
+        for _ in range(BackendOptions().checkpoint_bytes // len(large.value) + 1):
+            one.ask("KV/Put", large, rpc_pb2.PutResponse)
 
         def write_and_look():
             one.ask("KV/Put", put, rpc_pb2.PutResponse)
