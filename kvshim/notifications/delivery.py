@@ -124,7 +124,7 @@ class Recipients:
                             case [int(position), str(failure)]:
                                 results[position] = failure
         except TimeoutError:
-            otherwise = "the server did not answer in time"
+            otherwise = "the server did not answer in time, or this machine is overloaded"
         except OSError as error:
             otherwise = python_replaced() or f"cannot start a process: {error.strerror}"
         return {url: results.get(position, otherwise) for position, url in enumerate(urls)}
