@@ -101,7 +101,8 @@ class MicroK8s(Distribution):
             stopped_backups=["`microk8s dbctl backup`", f"your own copies of {self._backend}"],
             notes=[
                 "Never `snap revert` to a revision from before the move: it has the old Dqlite.",
-                f"Keep a copy of {self._snap / 'certs'}: a restored cluster needs its keys.",
+                f"Keep a copy of certs, credentials and args in {self._snap}: a restored cluster "
+                "needs them.",
             ],
             afterwards=_HABITS,
         )
