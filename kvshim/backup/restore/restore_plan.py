@@ -21,6 +21,7 @@ from kvshim.backup.layout.manifest import Manifest
 from kvshim.backup.layout.markers import Predecessor
 from kvshim.backup.layout.times import format_moment
 from kvshim.backup.restore.rebuild import (
+    DamagedBackup,
     DamagedChanges,
     ReplayResult,
     check_format_version,
@@ -45,6 +46,9 @@ from kvshim.backup.restore.restore_target import (
     target_of_revision,
 )
 from kvshim.store.backend.backend import Backend
+from kvshim.store.backend.files import remove_database
+from kvshim.store.mvcc.integrity_check import find_damage
+from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
 
@@ -57,6 +61,32 @@ class IncompleteBackup(BackupNotFound):
             f"{missing}. Nothing was restored; to accept the state of {format_moment(time_ms)}"
             " instead, pass --allow-missing"
         )
+
+
+class _NoIntactBackup(DestinationError):
+    """Every full backup up to the target is damaged."""
+
+
+@dataclass(slots=True)
+class _ContentCheck:
+    """Finds backups of a store that was already damaged, which match their manifests.
+
+    Verified backups are checked too, since versions before 0.5.0 missed some damage.
+    """
+
+    first_problem: str = ""
+    first_damaged_index: int = 0
+
+    def problem_of(self, backup: FullBackup, path: Path) -> str:
+        """What is wrong with the store that was fetched to `path`; empty if it is intact."""
+        with opened_store(path) as store:
+            damage = find_damage(store)
+        if not damage:
+            return ""
+        problem = f"{backup.name.stem} holds damaged data ({damage})"
+        if not self.first_problem:
+            self.first_problem, self.first_damaged_index = problem, backup.index
+        return problem
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,14 +148,44 @@ class RestorePlan:
         """Build the store in the new file `path`. The caller closes it.
 
         `start_progress` is called with the title of each phase. If a full backup is damaged, the
-        previous one is used. Raises `KvshimError`; then `path` may exist.
+        previous one is used. The backup of a damaged store is the last resort, which needs
+        `allow_missing`. Raises `KvshimError`; then `path` may exist.
         """
+        check = _ContentCheck()
+        try:
+            store, rebuilt = await self._rebuild_from_first(path, start_progress, check.problem_of)
+        except (IncompleteBackup, _NoIntactBackup):
+            if not check.first_problem:
+                raise
+        else:
+            is_damage_bypassed = rebuilt.replayed.at.index >= check.first_damaged_index
+            if is_damage_bypassed:
+                return store, rebuilt
+            store.close()
+        if not self.wanted.allow_missing:
+            raise DamagedBackup(
+                f"{check.first_problem}. No intact backup reaches the requested state, so nothing "
+                "was restored: choose an earlier time with --at, or accept the damage with "
+                "--allow-missing"
+            )
+        store, rebuilt = await self._rebuild_from_first(path, start_progress, lambda *_: "")
+        missing = "; ".join(filter(None, (check.first_problem, rebuilt.missing)))
+        return store, replace(rebuilt, missing=missing)
+
+    async def _rebuild_from_first(
+        self,
+        path: Path,
+        start_progress: Callable[[str], ProgressCallback],
+        problem_of: Callable[[FullBackup, Path], str],
+    ) -> tuple[Store, RebuiltStore]:
+        """Build the store from the first full backup that can be fetched and has no problem."""
         problems: list[str] = []
         for timeline, backup in self.starts:
             window = await catalog.with_changes(
                 self.destination, timeline, backup.index, self.target.index
             )
             self._check_reaches_target(window, backup, problems)
+            remove_database(path)
             try:
                 cipher = timeline.cipher(self.keys)
                 fetching = start_progress("Fetching the full backup")
@@ -139,6 +199,9 @@ class RestorePlan:
                 if not problems and not await self._is_key_correct(window):
                     raise
                 problems.append(f"{backup.name.stem}: {error}")
+                continue
+            if problem := problem_of(backup, path):
+                problems.append(problem)
                 continue
             store = Store(Backend.open(path))
             try:
@@ -154,7 +217,7 @@ class RestorePlan:
             except BaseException:
                 store.close()
                 raise
-        raise DestinationError(f"no full backup is intact: {'; '.join(problems)}")
+        raise _NoIntactBackup(f"no full backup is intact: {'; '.join(problems)}")
 
     def _check_reaches_target(
         self, window: Timeline, backup: FullBackup, problems: Sequence[str]
