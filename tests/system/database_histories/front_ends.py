@@ -149,6 +149,13 @@ class FrontEnd:
         caches = [] if keys else self.node.data_dir.glob("kv-*.db")
         return keys.union(*map(_keys_in_file, [*caches, *self.copies()]))
 
+    def has_committed(self, keys: frozenset[bytes]) -> bool:
+        """Would its files have these keys after a crash?"""
+        files = [*self.node.data_dir.glob("kv-*.db"), *self.copies()]
+        with suppress(sqlite3.DatabaseError):  # copied during a checkpoint
+            return not keys.difference(*map(_keys_in_file, files))
+        return False
+
     def advised_flag(self) -> str | None:
         """The flag that its last refusal of a timeline names."""
         text = self.node.log.read_bytes()[self._advice_offset :].decode()

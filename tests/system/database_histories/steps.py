@@ -10,10 +10,10 @@ import itertools
 import signal
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
-from tests.support.waiting import wait_until
+from tests.support.waiting import WaitTimeout, wait_until
 from tests.system.database_histories.databases import STANDBY, query
 from tests.system.database_histories.model import (
     FIRST_LOG,
@@ -101,7 +101,11 @@ def stop(site: Site, name: str) -> None:
 
 
 def kill(site: Site, name: str) -> None:
+    """A crash costs the cache its last second, so the keys of earlier steps get time to commit."""
     site.effects.harmless = True
+    one, keys = site.front_ends[name], site.model.front_ends[name].keys
+    with suppress(WaitTimeout):  # the check of last copies judges what is missing
+        wait_until(lambda: one.has_committed(keys), 5, every=0.2)
     site.kill(name)
 
 
