@@ -26,8 +26,10 @@ class Site:
         self.old = voter.members()[1]
         self.files = contents(self.data)
 
-    async def line(self):
-        assert await run("add-node", "--replace=second", "--data-dir", self.folder / "first") == 0
+    async def line(self, member="second"):
+        assert (
+            await run("add-node", f"--replace={member}", "--data-dir", self.folder / "first") == 0
+        )
         return shlex.split(self.capsys.readouterr().out)[1:]
 
     async def join(self, line, name="second", code=0):
@@ -120,6 +122,22 @@ async def test_replacement_continues_after_a_leader_change(site, step):
     with patch.object(site.voter, step, AsyncMock(side_effect=RequestTimedOut)):
         await site.join(line, code=1)
     assert site.old in site.voter.members()
+    await site.join(line)
+    site.require_replaced()
+
+
+async def test_advice_finishes_a_replacement_whose_machine_was_erased_halfway(site):
+    with patch.object(site.voter, "remove", AsyncMock(side_effect=RequestTimedOut)):
+        await site.join(await site.line(), code=1)
+    shutil.rmtree(site.data)
+    site.files = {}
+    *_, successor = site.voter.members()
+
+    said = await site.join(await site.line(f"{site.old.id:x}"), code=1)
+    assert f"`kvshim add-node --replace {successor.id:x}`" in said
+    line = await site.line(f"{successor.id:x}")
+    assert f"`kvshim remove-node {site.old.id:x}`" in await site.join(line, code=1)
+    await site.voter.remove(site.old.id)
     await site.join(line)
     site.require_replaced()
 

@@ -494,7 +494,8 @@ def _public_reason(error: KvshimError | RequestError) -> str:
     """The reason as a node without a certificate may see it: without the members' state."""
     if isinstance(error, RequestError) and error.code is Code.UNAVAILABLE:
         return (
-            "the cluster cannot add members right now: run `kvshim status` on a member to see why"
+            "the cluster cannot add members right now: run `kvshim status` on a member to see why,"
+            " and then run the same command again"
         )
     return str(error)
 

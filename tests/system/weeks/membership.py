@@ -5,16 +5,18 @@ A function named `try_…` returns why it failed, or "", and may be called again
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterable
 
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.system.weeks.machine import EXISTING, Machine
-from tests.system.weeks.site import Site
+from tests.system.weeks.site import Site, say
 from tests.system.weeks.verdicts import Broken
 
 CHANGE_SECONDS = 60
 NO_VOTER = "no other voter runs"
+ON_A_VOTER = re.compile(r"`(kvshim (?:add-node --replace|remove-node) \w+)` on a voter")
 
 
 def peer_url(site: Site, machine: Machine) -> str:
@@ -108,7 +110,14 @@ def _try_join(site: Site, machine: Machine, voter: Machine, line: str) -> str:
     if printed.refusal:
         return printed.refusal
     flags = shlex.join(flag for flag in machine.flags if flag != EXISTING)
-    return machine.run(f"{printed.stdout.strip()} --no-start {flags}").refusal
+    refusal = machine.run(f"{printed.stdout.strip()} --no-start {flags}").refusal
+    advised = ON_A_VOTER.search(refusal)
+    if advised and advised[1] != line:  # an earlier attempt has left a member behind
+        say(f"  as advised, on {voter.name}: {advised[1]}")
+        if "add-node" in advised[1]:
+            return _try_join(site, machine, voter, advised[1])
+        voter.run(advised[1])
+    return refusal
 
 
 def _try_member_add(site: Site, machine: Machine, voter: Machine) -> str:
