@@ -116,6 +116,7 @@ class StoreReplacement(CorruptionHandler):
     def _advice(self, name: str) -> str:
         here = "--data-dir", self._context.data_dir.absolute()
         recover = f"run `kvshim recover {shell(*here)}` on {name} to see where the newest data is"
+        give_up = "To give up one damaged value instead, see docs/self-repair.md#a-damaged-value"
         if not self._resync.has_source and self._resync.is_held:
             discard = shell(
                 "kvshim", "recover", "--from-this-node", "--accept-data-loss", "--yes", *here
@@ -125,17 +126,15 @@ class StoreReplacement(CorruptionHandler):
                 f" discard that write, stop {name}, run `{discard}`, and start it"
             )
         if not self._resync.has_source:
-            return (
-                f"stop {name}, and {recover}. To give up one damaged value instead, see"
-                " docs/self-repair.md#a-damaged-value"
-            )
+            return f"stop {name}, and {recover}. {give_up}"
         if self._self_repair.is_blocked:
             return f"to replace it anyway, run `kvshim repair {shell(*here)}` on {name}"
         if self._self_repair.is_shared:
             return f"start any member that is down, and kvshim tries again. {SHARED_ADVICE}"
-        return (
+        retry = (
             f"fix that, and kvshim tries again. If that is not possible, stop {name}, and {recover}"
         )
+        return f"{retry}. {give_up}" if self._key_to_give_up() else retry
 
     def jobs(self) -> Sequence[Job]:
         return self._self_repair.run(), clear_removed_alarms(self._context)

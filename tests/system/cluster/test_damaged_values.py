@@ -66,6 +66,16 @@ def require_named(member: Member) -> None:
     message = wait_until(named, SECONDS_MAX, member.tail)
     assert "'victim'" in message
     assert "wrong" not in message
+    assert "#a-damaged-value" in message
+
+
+def test_sole_member_whose_backups_cannot_help_names_the_key(tmp_path: Path) -> None:
+    absent = f"--backup-to={tmp_path / 'unmounted'}"
+    with Cluster(1, tmp_path, "--scrub-interval=1s", absent) as cluster:
+        put(cluster.start().target, b"victim", b"right")
+        (member,) = cluster.members
+        change(member, CHANGE)
+        require_named(member)
 
 
 def test_sole_member_names_the_key_that_its_scrub_finds_also_after_a_restart(
