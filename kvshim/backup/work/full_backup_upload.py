@@ -10,6 +10,7 @@ import hashlib
 import json
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -49,6 +50,10 @@ _POLL_SECONDS: Final = 1.0
 
 class BackupMismatch(KvshimError):
     """The full backup has the wrong content. The message says what is wrong."""
+
+
+class _DamagedStart(Exception):
+    """The previous full backup holds a damaged store, which says nothing about the new one."""
 
 
 class FullBackupUpload:
@@ -115,7 +120,8 @@ class FullBackupUpload:
     async def verify(self, sent: Manifest) -> None:
         """Download the backup and compare it with the manifest `sent`.
 
-        The previous full backup plus all later changes must give the same content.
+        The previous full backup plus all later changes must give the same content, unless it
+        holds a store that was damaged.
         """
         if self._damage:
             raise BackupMismatch(f"{self._job.name.stem} is damaged: {self._damage}")
@@ -124,9 +130,12 @@ class FullBackupUpload:
         if not await self._is_stored_as_sent(timeline, backup, sent):
             await self._compare(timeline, backup, sent)
         before = timeline.full_backup_before(backup.index - 1)
+        since = ""
         if before is not None:
-            await self._compare(await self._wait_for_changes(timeline, before), before, sent)
-        since = "" if before is None else before.name.stem
+            window = await self._wait_for_changes(timeline, before)
+            with suppress(_DamagedStart):
+                await self._compare(window, before, sent)
+                since = before.name.stem
         record = json.dumps({"members_compared": sent.members_compared, "changes_since": since})
         await self._destination.put(self._stem + VERIFIED, record.encode() + b"\n")
 
@@ -187,6 +196,8 @@ class FullBackupUpload:
             options=SCRATCH_REPLAY,
         ) as store:
             if backup.index < last:
+                if not backup.verified and find_damage(store):
+                    raise _DamagedStart
                 what += f" with the changes up to entry {last}"
                 if problem := await self._replay(timeline, backup, store):
                     raise BackupMismatch(f"{what} cannot be restored: {problem}")

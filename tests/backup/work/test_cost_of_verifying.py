@@ -12,7 +12,7 @@ import apsw
 import pytest
 import zstandard
 
-from kvshim.backup.layout.names import VERIFIED
+from kvshim.backup.layout.names import MANIFEST, VERIFIED
 from kvshim.backup.restore.rebuild import DamagedBackup
 from kvshim.backup.work import full_backup_upload
 from kvshim.backup.work.full_backup_upload import BackupMismatch, FullBackupUpload
@@ -107,6 +107,8 @@ async def test_verification_writes_one_store_and_no_wal_in_few_commits(
 ) -> None:
     source.apply([Command(put=rpc_pb2.PutRequest(key=b"k", value=b"v"))] * 200)
     files = await source.send(entries_max=2)
+    (previous,) = (tmp_path / "place").rglob(f"*{MANIFEST}")
+    previous.with_suffix(VERIFIED).write_text("{}")  # otherwise its one store is checked twice
     upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)
     sent, _ = await upload.send()
     stores: list[tuple[int, int]] = []
