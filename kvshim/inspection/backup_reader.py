@@ -20,7 +20,12 @@ from kvshim.backup.layout.index_format import FORMAT, IndexReader, is_intact
 from kvshim.backup.layout.manifest import manifest_of
 from kvshim.backup.layout.times import format_time
 from kvshim.backup.restore.change_recorder import ChangeRecorder
-from kvshim.backup.restore.rebuild import ReplayResult, fetch_full_backup, replay_changes
+from kvshim.backup.restore.rebuild import (
+    DamagedBackup,
+    ReplayResult,
+    fetch_full_backup,
+    replay_changes,
+)
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.work.copier import SPARE_BYTES
 from kvshim.base.progress import Progress
@@ -29,6 +34,7 @@ from kvshim.inspection.source import NotKept
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import SCRATCH
+from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 
 _INSTEAD: Final = ", or set TMPDIR to a different directory"
@@ -74,9 +80,7 @@ class BackupReader:
         cipher = timeline.cipher(self._keys)
         with self._bars() as bars:
             try:
-                await self._require_space(timeline, backup)
-                fetching = bars.start("Fetching the full backup")
-                await fetch_full_backup(destination, timeline, backup, cipher, path, fetching)
+                await self._fetch_intact(timeline, backup, path, bars)
             except (DestinationError, KeyFileError) as error:
                 if isinstance(error, KeyFileError) and not timeline.key:
                     raise  # no marker shows that the key is the right one
@@ -111,6 +115,35 @@ class BackupReader:
 
     def close(self) -> None:
         self._indexes.close()
+
+    async def _fetch_intact(
+        self, timeline: Timeline, backup: FullBackup, path: Path, bars: _Bars
+    ) -> None:
+        """Write the state of a full backup, from an earlier one if its store was damaged.
+
+        An index has no checksums of rows, so it would show a damaged value as true. Raises as
+        `fetch_full_backup` does.
+        """
+        destination, cipher, last = self._destination, timeline.cipher(self._keys), backup.index
+        earlier = [each for each in timeline.full_backups if each.index < last]
+        findings = []
+        for start in (backup, *reversed(earlier)):
+            remove_database(path)
+            await self._require_space(timeline, start)
+            fetching = bars.start("Fetching the full backup")
+            await fetch_full_backup(destination, timeline, start, cipher, path, fetching)
+            with opened_store(path, SCRATCH) as store:
+                if damage := find_damage(store):
+                    findings.append(damage)
+                    continue
+                if start is backup:
+                    return
+                window = await catalog.with_changes(destination, timeline, start.index, last)
+                replayed = await replay_changes(destination, window, cipher, store, index=last)
+                if not replayed.problem:
+                    return
+                break  # an older one would need the same changes
+        raise DamagedBackup(f"{backup.name.stem} holds damaged data ({findings[0]})")
 
     def _append(self, data: bytes) -> None:
         require_space(self._scratch, len(data), SPARE_BYTES, _INSTEAD)
