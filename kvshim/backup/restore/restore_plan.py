@@ -54,9 +54,10 @@ from kvshim.store.mvcc.store import Store
 
 
 class IncompleteBackup(BackupNotFound):
-    """Only a state older than the requested one can be restored."""
+    """Only a state older than the requested one can be restored: that of the entry `index`."""
 
-    def __init__(self, missing: str, time_ms: int) -> None:
+    def __init__(self, missing: str, time_ms: int, index: int) -> None:
+        self.time_ms, self.index = time_ms, index
         super().__init__(
             f"{missing}. Nothing was restored; to accept the state of {format_moment(time_ms)}"
             " instead, pass --allow-missing"
@@ -87,6 +88,10 @@ class _ContentCheck:
         if not self.first_problem:
             self.first_problem, self.first_damaged_index = problem, backup.index
         return problem
+
+    def is_bypassed_at(self, index: int) -> bool:
+        """Does an intact store with this entry have all that the damaged backups have?"""
+        return index >= self.first_damaged_index
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,25 +156,31 @@ class RestorePlan:
         previous one is used. The backup of a damaged store is the last resort, which needs
         `allow_missing`. Raises `KvshimError`; then `path` may exist.
         """
-        check = _ContentCheck()
+        check, alternative = _ContentCheck(), ""
         try:
             store, rebuilt = await self._rebuild_from_first(path, start_progress, check.problem_of)
-        except (IncompleteBackup, _NoIntactBackup):
+        except IncompleteBackup as older:
+            if check.is_bypassed_at(older.index):
+                raise
+            alternative = f". The newest intact state, for --at, is {format_moment(older.time_ms)}"
+        except _NoIntactBackup:
             if not check.first_problem:
                 raise
         else:
-            is_damage_bypassed = rebuilt.replayed.at.index >= check.first_damaged_index
-            if is_damage_bypassed:
+            if check.is_bypassed_at(rebuilt.replayed.at.index):
                 return store, rebuilt
             store.close()
         if not self.wanted.allow_missing:
             raise DamagedBackup(
                 f"{check.first_problem}. No intact backup reaches the requested state, so nothing "
-                "was restored: choose an earlier time with --at, or accept the damage with "
-                "--allow-missing"
+                f"was restored: to accept the damage, pass --allow-missing{alternative}"
             )
         store, rebuilt = await self._rebuild_from_first(path, start_progress, lambda *_: "")
-        missing = "; ".join(filter(None, (check.first_problem, rebuilt.missing)))
+        damage = (
+            f"{check.first_problem}. If `kvshim status` then reports damage, see "
+            "docs/self-repair.md#a-damaged-value"
+        )
+        missing = f"{rebuilt.missing}; {damage}" if rebuilt.missing else damage
         return store, replace(rebuilt, missing=missing)
 
     async def _rebuild_from_first(
@@ -226,9 +237,12 @@ class RestorePlan:
         if self.wanted.allow_missing or self.wanted.revision is not None:
             return
         if not window.leads(backup.index, self.target.index):
-            times = (file.time_ms for file in window.since(backup.index))
+            chain = window.since(backup.index)
+            time_ms = max([backup.name.time_ms, *(file.time_ms for file in chain)])
             missing = "; ".join(problems) or "a file of incremental changes is missing"
-            raise IncompleteBackup(missing, max([backup.name.time_ms, *times]))
+            raise IncompleteBackup(
+                missing, time_ms, chain[-1].last.index if chain else backup.index
+            )
 
     async def _is_key_correct(self, window: Timeline) -> bool:
         """Is the key correct? If so, a backup that it cannot decrypt is damaged."""
@@ -271,7 +285,7 @@ class RestorePlan:
                 f"{store.revision}{reason}"
             )
         if missing and not self.wanted.allow_missing:
-            raise IncompleteBackup(missing, time_ms)
+            raise IncompleteBackup(missing, time_ms, replayed.at.index)
         predecessors = self._predecessors()
         return RebuiltStore(
             backup=backup,
@@ -302,7 +316,7 @@ async def plan_restore(
     histories = await read_histories(destination)
     target = await _target(destination, histories, wanted, keys)
     if target.missing and not wanted.allow_missing:
-        raise IncompleteBackup(target.missing, target.time_ms)
+        raise IncompleteBackup(target.missing, target.time_ms, target.index)
     starts = _starts(target)
     first = await first_manifest(destination, starts)
     if first is None:
