@@ -56,6 +56,7 @@ class _Visit:
         wait = READING_SECONDS if is_needed else SELF_REPAIR_SECONDS
         self._acts_at = site.patience.fair_seconds + wait
         self._retries_at = 0.0
+        self._chores = site.chores  # all again, since a restore may have undone them
         self.has_typed = False
         self.status: dict[str, Any] = {}
         self.complaints: dict[str, str] = {}
@@ -66,6 +67,7 @@ class _Visit:
             site.listed_index = 0
         site.observe()
         _check_last_copy(site)
+        self._chores = [chore for chore in self._chores if chore()]
         unfinished = _finish_changes(site)
         may_act = site.patience.fair_seconds > self._acts_at
         members = sorted(site.members, key=lambda machine: machine.name not in self.complaints)
@@ -105,7 +107,6 @@ class _Visit:
 
 
 def _finish_changes(site: Site) -> str:
-    site.chores = [chore for chore in site.chores if chore()]
     for machine in site.named(site.model.leaving):
         if refusal := membership.try_remove(site, machine):
             return refusal
