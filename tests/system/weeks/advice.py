@@ -16,6 +16,7 @@ COMMAND = re.compile(r"`((?:kvshim|etcdctl) [^`]*)`(?: on ([a-g])\b)?")
 REPLACE = re.compile(r"(?:add-node.* --replace|member remove) (\w+)")
 NEW_CLUSTER = re.compile(r"kvshim (restore .*--from|recover .*--from-this-node.* --yes)")
 HARMLESS = re.compile(r"kvshim (backup now|backup dismiss|repair --\S+ \S)")
+DECIDE = "kvshim repair --member"
 
 
 def follow(site: Site, complaints: Mapping[str, str]) -> bool:
@@ -39,6 +40,11 @@ def _follow_text(site: Site, speaker: Machine, text: str) -> bool:
         if replaced := REPLACE.search(line):
             if _replace(site, speaker, replaced[1], line, text):
                 return True
+        elif line == DECIDE and (stale := _stale_member(site)):
+            site.exceed(Limit.ALARM)
+            judge.require_message(site, "members that differ")
+            say(f"  as advised: {line} {stale}:", machine.run(f"{line} {stale}").refusal or "done")
+            return True
         elif HARMLESS.match(line):
             say(f"  as advised, on {machine.name}: {line}:", machine.run(line).refusal or "done")
             return True
@@ -53,6 +59,12 @@ def _follow_text(site: Site, speaker: Machine, text: str) -> bool:
             if is_followed:
                 return True
     return False
+
+
+def _stale_member(site: Site) -> str:
+    """The one of two members whose disk has lost a write. More members must decide that alone."""
+    stale = [name for name, member_id in site.ids.items() if member_id in site.distrusted]
+    return stale[0] if stale and len(site.members) == 2 else ""
 
 
 def _replace(site: Site, speaker: Machine, word: str, line: str, text: str) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -14,7 +15,7 @@ from tests.system.weeks.client import EXPIRING, PREFIX, RENEWED, Connection, lis
 from tests.system.weeks.ledger import Listing
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN, Machine
 from tests.system.weeks.model import BACKUPS, Harm
-from tests.system.weeks.site import SCRUB_SECONDS, Site, say
+from tests.system.weeks.site import COMPARE_SECONDS, SCRUB_SECONDS, Site, say
 from tests.system.weeks.verdicts import Broken, Violation
 
 HEAL_SECONDS = 180
@@ -27,19 +28,26 @@ ADVICE_MAX = 6
 AGREE_SECONDS = 45
 
 
+class _DamageNoticed(Exception):
+    """A member that lacks writes has stopped saying OK, within the time that it has for that."""
+
+
 def heal(site: Site) -> dict[str, Any]:
     """Wait or follow advice until every member says OK, and check that. Returns a status."""
     if site.distrusted:
         youngest = max(machine.started for machine in site.members)
-        time.sleep(max(0.0, youngest + 1.5 * SCRUB_SECONDS - time.monotonic()))
+        time.sleep(
+            max(0.0, youngest + 1.5 * max(SCRUB_SECONDS, COMPARE_SECONDS) - time.monotonic())
+        )
     for _ in range(ADVICE_MAX):
         visit = _Visit(site)
         site.patience.require(Broken.UNHEALED, HEAL_SECONDS, visit.objection, 2)
         if not visit.has_typed:
-            break
+            with suppress(_DamageNoticed):
+                _end_limits(site)
+                break
     else:
         raise Violation(Broken.ADVICE, f"it has not helped {ADVICE_MAX} times: {visit.complaints}")
-    _end_limits(site)
     site.model.harms.clear()
     for machine in site.members:
         _require(site, Broken.STATUS, partial(_serves, site, machine.name))
@@ -134,6 +142,9 @@ def _end_limits(site: Site) -> None:
         listing = listing_of(response)
         if not ledger.allows_loss:
             keys = ledger.outdated(PREFIX, listing, response.header.revision)
+            is_explained = keys and site.ids.get(name) in site.distrusted
+            if is_explained and site.machines[name].status().get("can_write") is False:
+                raise _DamageNoticed
             return f"{name} says OK, but lacks {len(keys)} writes: {keys[:3]}" if keys else ""
         if witness and witness.holders and witness.key not in listing:
             return f"{name} says OK, but lacks {witness}"

@@ -180,6 +180,9 @@ def _is_alarm_justified(site: Site) -> bool:
     }
     with suppress(grpc.RpcError):
         alarms = site.clients[min(model.healthy)].etcd.alarm(pb.AlarmRequest.GET).alarms
+        is_tie = any((alarm.memberID, alarm.alarm) == (0, pb.CORRUPT) for alarm in alarms)
+        if is_tie and site.distrusted and len(model.healthy) == 1:  # too few to outvote it
+            return True
         return any(alarm.memberID in map(site.ids.get, causes[alarm.alarm]) for alarm in alarms)
     return False
 

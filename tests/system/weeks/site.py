@@ -31,10 +31,11 @@ MEMORY = "memory"
 
 NOTIFY_SECONDS = 10
 SCRUB_SECONDS = 10
+COMPARE_SECONDS = 15
 INTERVALS = (
     "--backup-send-interval=2s",
     f"--scrub-interval={SCRUB_SECONDS}s",
-    "--corrupt-check-time=15s",
+    f"--corrupt-check-time={COMPARE_SECONDS}s",
     "--replace-after=15s",
 )
 
