@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from typing import Final
 
-from kvshim.base.errors import KvshimError, RequestError, StorageError
+from kvshim.base.errors import FutureRevision, KvshimError, RequestError, StorageError
 from kvshim.cluster.membership.integrity_messages import (
     HashReply,
     HashRequest,
@@ -18,6 +19,9 @@ from kvshim.store.mvcc.records import KeyValueHash
 from kvshim.store.mvcc.store import Store
 from kvshim.store.mvcc.store_hash import hash_content
 from raft.aio.futures import retrieve_error
+
+LACKS_REVISION: Final = -1
+"""Stands for the hash of a store that has diverged. No real hash is negative."""
 
 
 class ContentHash:
@@ -41,18 +45,21 @@ class ContentHash:
 
     async def handle(self, request: HashRequest) -> HashReply | None:
         """Answer another member with `at`."""
-        return self.at(request.revision)
+        return self.at(request.revision, request.index)
 
-    def at(self, revision: int) -> HashReply | None:
+    def at(self, revision: int, index: int | None = None) -> HashReply | None:
         """The hash or a refusal; None until the hash is ready.
 
-        The first call for a revision starts the computation.
+        The first call for a revision starts the computation. A store that lacks the revision at
+        the log entry `index` has diverged, and may never reach it, so it does not wait for that.
         """
         if self._is_unfit():
             return HashReply(refused="the store cannot be compared now")
         if self._task is None or self._revision != revision:
             is_busy = self._task is not None and not self._task.done()
-            if is_busy or revision > self._store.revision:
+            has_entry = index is not None and self._store.applied_index >= index
+            is_catching_up = revision > self._store.revision and not has_entry
+            if is_busy or is_catching_up:
                 return None
             self._revision, self._task = revision, asyncio.create_task(self._hash(revision))
             self._task.add_done_callback(retrieve_error)  # the caller may not ask again
@@ -62,12 +69,14 @@ class ContentHash:
         self._task = None
         try:
             hashed = task.result()
+        except FutureRevision:
+            return HashReply(LACKS_REVISION, self._store.compact_revision)
         except (RequestError, KvshimError) as error:
             return HashReply(refused=str(error))
         return HashReply(hashed.hash, hashed.compact_revision)
 
     async def _hash(self, revision: int) -> KeyValueHash:
-        """Hash the history up to a revision. Raises `RevisionCompacted`, `StorageError`."""
+        """Hash the history up to a revision. Raises `RequestError`, `StorageError`."""
         backend = self._store.backend
         hashed = await self._on_thread(lambda: hash_content(self._store, revision))
         if self._store.backend is not backend or self._is_unfit():

@@ -94,12 +94,11 @@ class StoreSurvey:
     async def contents(
         self, members: AbstractSet[int], revision: int
     ) -> dict[int, tuple[int, int]]:
-        """(hash, compact revision) of each whole history up to a revision."""
+        """(hash, compact revision) of each whole history up to a revision that this member has."""
+        request = HashRequest(revision, self._context.store.applied_index)
 
         async def ask(member: int) -> HashReply | None:
-            return await self._ask(
-                CONTENT_HASH, self._contents.handle, HashRequest(revision), member
-            )
+            return await self._ask(CONTENT_HASH, self._contents.handle, request, member)
 
         answers = await _from_each(members, lambda member: _poll(ask, member))
         return {member: reply.result for member, reply in answers.items() if reply.result}

@@ -27,6 +27,8 @@ class HashRequest:
     """Asks for the hash of all that a member holds at a revision."""
 
     revision: int
+    index: Annotated[int | None, OMIT_NONE] = None
+    """A log entry at which the caller has that revision, or a later one. Since 0.5.0."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,10 +9,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from kvshim.cluster.integrity.content_hash import LACKS_REVISION, ContentHash
 from kvshim.cluster.integrity.divergence import CHECK_SECONDS, Divergence
 from kvshim.cluster.integrity.small_tables import small_tables_at
 from kvshim.cluster.integrity.store_survey import HashPoint, StoreSurvey
-from kvshim.cluster.membership.integrity_messages import CheckReply
+from kvshim.cluster.membership.integrity_messages import CheckReply, HashRequest
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.records import LeaseRecord
@@ -151,3 +152,20 @@ async def test_small_tables_are_hashed_as_of_an_entry_until_they_change(
             batch.set_applied(3, 1)
         assert await small_tables_at(context, 2) is None
         assert await small_tables_at(context, 3) not in (None, first)
+
+
+async def test_store_that_lacks_a_revision_waits_only_for_its_entry(tmp_path: Path) -> None:
+    with opened_store(tmp_path / "kv.db") as store:
+        with store.write() as batch:
+            batch.set_applied(7, 1)
+        contents = ContentHash(store, AsyncMock(side_effect=lambda work: work()), lambda: False)
+
+        async def answer(request: HashRequest):
+            await contents.handle(request)
+            await asyncio.sleep(0)
+            return await contents.handle(request)
+
+        assert await answer(HashRequest(2)) is None
+        assert await answer(HashRequest(2, index=8)) is None
+        assert (await answer(HashRequest(2, index=7))).hash == LACKS_REVISION
+        assert (await answer(HashRequest(1, index=7))).hash >= 0

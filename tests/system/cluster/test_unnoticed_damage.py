@@ -145,6 +145,31 @@ def test_member_that_has_lost_a_lease_is_outvoted(form: FormCluster) -> None:
         assert db.execute("SELECT id FROM leases").get == 7
 
 
+def fall_behind_by_a_lost_lease(cluster: Cluster, damaged: Member) -> None:
+    """Its revision stays below the others' for as long as nobody writes."""
+    with client(cluster.wait_leader().target) as etcd:
+        lease = etcd.grant(3600).ID
+        wait_until(lambda: has_lease(damaged), SECONDS_MAX)
+        change(damaged, "DELETE FROM leases")
+        etcd.put(b"leased", b"value", lease=lease)
+
+
+def has_lease(member: Member) -> bool:
+    with closing(apsw.Connection(str(store_of(member)))) as db:
+        return bool(db.execute("SELECT count(*) FROM leases").get)
+
+
+@nightly
+def test_member_whose_revision_has_fallen_behind_is_outvoted(form: FormCluster) -> None:
+    cluster = form(3, "--corrupt-check-time=10s")
+    _, follower, _ = with_victim(cluster)
+    fall_behind_by_a_lost_lease(cluster, follower)
+    wait_repaired(follower)
+    wait_until(lambda: writable(cluster), SECONDS_MAX, cluster.log_tails)
+    with client(follower.target) as etcd:
+        assert etcd.range(b"leased").count == 1
+
+
 @nightly
 def test_damaged_majority_of_0_4_0_does_not_overwrite_an_intact_store(
     form: FormCluster, tmp_path: Path
