@@ -35,9 +35,11 @@ class _DamageNoticed(Exception):
 def heal(site: Site) -> dict[str, Any]:
     """Wait or follow advice until every member says OK, and check that. Returns a status."""
     if site.distrusted:
-        youngest = max(machine.started for machine in site.members)
-        time.sleep(
-            max(0.0, youngest + 1.5 * max(SCRUB_SECONDS, COMPARE_SECONDS) - time.monotonic())
+        checked_at = site.patience.fair_seconds + 2 * max(SCRUB_SECONDS, COMPARE_SECONDS)
+        site.patience.require(
+            Broken.HARNESS,
+            HEAL_SECONDS,
+            lambda: "" if site.patience.fair_seconds > checked_at else "no store was checked yet",
         )
     for _ in range(ADVICE_MAX):
         visit = _Visit(site)

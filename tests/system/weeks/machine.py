@@ -58,7 +58,6 @@ class Machine(Server):
         self.is_enabled = False
         self.last_exit: Output | None = None
         """The last that nobody asked for, since `start`."""
-        self.started = 0.0
         self._is_ending = False
         self._restart_at, self._log_start = 0.0, 0
         self._lock = threading.RLock()
@@ -147,7 +146,7 @@ class Machine(Server):
 
     def _launch(self) -> None:
         self._log_start = self.log.stat().st_size if self.log.exists() else 0
-        self._is_ending, self.started = False, time.monotonic()
+        self._is_ending = False
         command = [*self.link.enter, *self.program, *self.flags]
         self.spawn(command, self._environment, process_group=0, cwd=self.home)
 
