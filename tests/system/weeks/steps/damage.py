@@ -125,7 +125,6 @@ def _put_back_later(site, machine, image):
             site.model.harms[machine.name] = {Harm.ROLLBACK}
             machine.erase()
             shutil.copytree(image, machine.data)
-            run("sync", "--file-system", machine.data)  # or a power cut would empty every file
         time.sleep(6)
     shutil.rmtree(image)
 
@@ -144,6 +143,7 @@ def _harming(site, machine, harm, how=signal.SIGTERM):
     machine.stop(how)
     model.harms = model.harms | {machine.name: {harm, *model.harms.get(machine.name, ())}}
     yield
+    run("sync", "--file-system", machine.disk.root)  # or a power cut would change the harm
     machine.start()
 
 

@@ -84,6 +84,7 @@ def _hidden(site, machine, pattern):
     machine.crash()
     for path in hidden:
         path.replace(machine.data / path.name)
+    run("sync", aside)  # or a power cut would hide them again
     machine.start()
 
 
@@ -99,3 +100,4 @@ def _filled(root):
                 piece //= 2
     yield
     (root / "filler").unlink()
+    run("sync", root)  # or a power cut would bring it back
