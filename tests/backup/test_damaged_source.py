@@ -74,6 +74,16 @@ def test_previous_full_backup_is_used(source, place, tmp_path, capsys):
     assert says(printed, wording("restore.damaged"), wording("restore.nothing_missing"))
 
 
+def test_revision_of_a_damaged_backup_needs_none_of_its_later_entries(source, place, tmp_path):
+    put_victim(source, b"newest")
+    source.apply([Command(id=1, lease_grant=rpc_pb2.LeaseGrantRequest(ID=1000, TTL=60))])
+    asyncio.run(source.send())
+    edit_file(source, b"newest", b"broken")
+    asyncio.run(source.copy())
+    assert run(place, tmp_path / "new", "--revision", str(source.store.revision)) == 0
+    assert intact_content(tmp_path / "new") == source.contents[source.index]
+
+
 def test_damage_is_not_accepted_where_it_gains_nothing(source, place, tmp_path):
     max(place.glob("*/*/changes/*")).write_bytes(b"damaged")
     with pytest.raises(KvshimError, match=pattern(wording("restore.incomplete"))):

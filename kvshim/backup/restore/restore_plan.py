@@ -167,7 +167,7 @@ class RestorePlan:
             if not check.first_problem:
                 raise
         else:
-            if check.is_bypassed_at(rebuilt.replayed.at.index):
+            if not rebuilt.missing or check.is_bypassed_at(rebuilt.replayed.at.index):
                 return store, rebuilt
             store.close()
         if not self.wanted.allow_missing:
