@@ -33,6 +33,8 @@ SOON_SECONDS = 0.1
 """The pause while a member catches up, or after a step: the next one may be due at once."""
 RETIRE_SECONDS = 5.0
 """How long a second voter keeps its vote, so that the first one can be removed."""
+HAND_OVER_SECONDS = 30.0
+"""How long a leader is left with the first node before it hands over: longer than a retirement."""
 
 
 class Roles:
@@ -58,6 +60,7 @@ class Roles:
         self._peers = peers
         self._numbers = numbers
         self._now = now
+        self._hands_over_at: float | None = None
         self._retires_until = 0.0
 
     async def run(self) -> None:
@@ -66,6 +69,7 @@ class Roles:
         while True:
             if not self._leadership.leads:
                 self._absences.clear()
+                self._hands_over_at = None
             await self._leadership.wait_until_leading()
             await next_tick(pause)
             pause = CHECK_SECONDS
@@ -96,6 +100,7 @@ class Roles:
         is_retiring = self._is_retiring(members, now)
         reached = self._peers.reached()
         lost = self._absences.lost((member.id for member in members), reached, now)
+        await self._hand_over_to_first_node(members, now)
         if not any(m.managed and m.id != self._registry.own_id for m in members):
             return False  # before reading the store, which would commit a shared transaction
         ready = self._peers.caught_up()
@@ -115,6 +120,20 @@ class Roles:
             return True
         standbys = {m.id for m in members if m.managed and role_of(m) is MemberRole.STANDBY}
         return bool((standbys & reached) - ready)
+
+    async def _hand_over_to_first_node(self, members: Sequence[pb.Member], now: float) -> None:
+        """Two voters become one. The first node keeps its vote, and no leader demotes itself."""
+        own_id = self._registry.own_id
+        voters = {m.id for m in members if not m.learner}
+        managed = {m.id for m in members if m.managed}
+        is_left_with_it = len(voters) == 2 and managed == {own_id}
+        if not is_left_with_it or not voters <= self._peers.reached() or self._has_tie_breaker():
+            self._hands_over_at = None
+        elif self._hands_over_at is None:
+            self._hands_over_at = now + HAND_OVER_SECONDS
+        elif now >= self._hands_over_at:
+            self._hands_over_at = None
+            await self._context.log.resign()
 
     def _has_tie_breaker(self) -> bool:
         if self._version.current < TIE_BREAKER_VERSION:

@@ -76,6 +76,18 @@ async def test_two_voters_keep_their_votes_until_the_replacement_starts():
     assert await leader.changes_until(1002) == [("promote", 3)]
 
 
+@pytest.mark.parametrize("obstacle", ["", "it is down", "tie-breaker", "formed by flags"])
+async def test_leader_that_is_left_with_the_first_node_hands_over(obstacle):
+    leader = Leader("vv", lambda member, _: member == 2 and obstacle == "it is down")
+    leader.members[0].managed, leader.members[1].managed = obstacle != "formed by flags", False
+    leader._roles._has_tie_breaker = lambda: obstacle == "tie-breaker"
+    leader._roles._context.log = log = AsyncMock()
+    await leader.changes_until(20)  # the first node may be retiring
+    log.resign.assert_not_awaited()
+    assert await leader.changes_until(50) == []
+    assert log.resign.await_count == (0 if obstacle else 1)
+
+
 async def test_abandoned_retirement_ends_with_one_voter():
     leader = Leader("vs", lambda *_: False)
     await leader.changes_until(10)
