@@ -6,12 +6,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from collections.abc import Set as AbstractSet
 
-from kvshim.admin.calls import RolesRequest
+from kvshim.admin.calls import Empty, RolesRequest
 from kvshim.base.errors import KvshimError, RequestError
 from kvshim.base.periodic import next_tick
 from kvshim.cluster.membership.absences import Absences
 from kvshim.cluster.membership.context import MemberContext
+from kvshim.cluster.membership.member_calls import HASHES
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.membership.role_steps import (
     MemberRole,
@@ -27,6 +29,8 @@ from kvshim.pb.kvshim import member_pb2 as pb
 from kvshim.store.apply.commands import Command
 from kvshim.store.apply.members import tie_breaker_of
 from kvshim.store.apply.versions import FIRST_NODE_VERSION, TIE_BREAKER_VERSION
+from raft.interface import LogError
+from raft.transport import CallRefused
 
 CHECK_SECONDS = 1.0
 SOON_SECONDS = 0.1
@@ -100,40 +104,61 @@ class Roles:
         is_retiring = self._is_retiring(members, now)
         reached = self._peers.reached()
         lost = self._absences.lost((member.id for member in members), reached, now)
-        await self._hand_over_to_first_node(members, now)
+        await self._hand_over_to_first_node(lost, now)
         if not any(m.managed and m.id != self._registry.own_id for m in members):
             return False  # before reading the store, which would commit a shared transaction
-        ready = self._peers.caught_up()
-        if self._version.current >= FIRST_NODE_VERSION:
-            members = with_lost_voters_managed(members, lost)
-        step = next_step(
-            members,
-            self._registry.own_id,
-            wanted=self._numbers() or ROLE_NUMBERS_DEFAULT,
-            ready=(ready & reached) - lost,
-            lost=lost,
-            present=reached,
-            has_tie_breaker=self._has_tie_breaker(),
-        )
+        step = self._next_step(self._registry.own_id, lost)
         if step is not None and (step.role is MemberRole.VOTER or not is_retiring):
             await self._take(step, is_lost=step.member_id in lost)
             return True
         standbys = {m.id for m in members if m.managed and role_of(m) is MemberRole.STANDBY}
-        return bool((standbys & reached) - ready)
+        return bool((standbys & reached) - self._peers.caught_up())
 
-    async def _hand_over_to_first_node(self, members: Sequence[pb.Member], now: float) -> None:
+    def _next_step(self, leader_id: int, lost: AbstractSet[int]) -> Step | None:
+        """The step that is due if the member `leader_id` leads."""
+        members, reached = self._registry.members, self._peers.reached()
+        if self._version.current >= FIRST_NODE_VERSION:
+            members = with_lost_voters_managed(members, lost)
+        return next_step(
+            members,
+            leader_id,
+            wanted=self._numbers() or ROLE_NUMBERS_DEFAULT,
+            ready=(self._peers.caught_up() & reached) - lost,
+            lost=lost,
+            present=reached,
+            has_tie_breaker=self._has_tie_breaker(),
+        )
+
+    async def _hand_over_to_first_node(self, lost: AbstractSet[int], now: float) -> None:
         """Two voters become one. The first node keeps its vote, and no leader demotes itself."""
-        own_id = self._registry.own_id
-        voters = {m.id for m in members if not m.learner}
-        managed = {m.id for m in members if m.managed}
-        is_left_with_it = len(voters) == 2 and managed == {own_id}
-        if not is_left_with_it or not voters <= self._peers.reached() or self._has_tie_breaker():
+        first_node = self._first_node_that_would_demote_us(lost)
+        if first_node is None:
             self._hands_over_at = None
         elif self._hands_over_at is None:
             self._hands_over_at = now + HAND_OVER_SECONDS
         elif now >= self._hands_over_at:
             self._hands_over_at = None
-            await self._context.log.resign()
+            if await self._is_fit_as_sole_voter(first_node):
+                await self._context.log.resign()
+
+    def _first_node_that_would_demote_us(self, lost: AbstractSet[int]) -> int | None:
+        own_id = self._registry.own_id
+        voters = [m for m in self._registry.members if not m.learner]
+        is_left_with_it = len(voters) == 2 and [m.id for m in voters if m.managed] == [own_id]
+        if not is_left_with_it or self._context.log.status().membership.ballots:
+            return None
+        (first_node,) = (m.id for m in voters if m.id != own_id)
+        would_demote_us = self._next_step(first_node, lost) == Step(own_id, MemberRole.STANDBY)
+        return first_node if would_demote_us and first_node not in lost else None
+
+    async def _is_fit_as_sole_voter(self, member_id: int) -> bool:
+        if self._context.alarms.corrupt or member_id not in self._peers.caught_up():
+            return False
+        try:
+            hashes = await self._peers.calls.ask(member_id, HASHES, Empty())
+        except (OSError, CallRefused, LogError):
+            return False
+        return hashes is not None  # a damaged store gives none
 
     def _has_tie_breaker(self) -> bool:
         if self._version.current < TIE_BREAKER_VERSION:

@@ -76,12 +76,50 @@ async def test_two_voters_keep_their_votes_until_the_replacement_starts():
     assert await leader.changes_until(1002) == [("promote", 3)]
 
 
-@pytest.mark.parametrize("obstacle", ["", "it is down", "tie-breaker", "formed by flags"])
+def left_with_first_node(kinds: str, down: set[int]) -> tuple[Leader, Mock]:
+    """A leader that joined, and its log. Member 2 is the first node."""
+    leader = Leader(kinds, lambda member, _: member in down)
+    leader.members[1].managed = False
+    roles = leader._roles
+    roles._context.log = log = Mock(resign=AsyncMock())
+    log.status().membership.ballots = ()
+    roles._context.alarms.corrupt = set()
+    roles._peers.calls = AsyncMock()
+    return leader, log
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+async def test_leader_hands_over_to_the_first_node_once_their_standby_is_lost(is_awaited):
+    leader, log = left_with_first_node("vvs", down={3})
+    leader.members[2].replaces = 9 if is_awaited else 0
+    await leader.changes_until(REPLACE_AFTER)
+    log.resign.assert_not_awaited()
+    await leader.changes_until(REPLACE_AFTER + 40)
+    assert log.resign.await_count == (0 if is_awaited else 1)
+
+
+@pytest.mark.parametrize(
+    "obstacle",
+    ["", "down", "behind", "damaged", "silent", "alarm", "tie-breaker", "ballot", "by flags"],
+)
 async def test_leader_that_is_left_with_the_first_node_hands_over(obstacle):
-    leader = Leader("vv", lambda member, _: member == 2 and obstacle == "it is down")
-    leader.members[0].managed, leader.members[1].managed = obstacle != "formed by flags", False
-    leader._roles._has_tie_breaker = lambda: obstacle == "tie-breaker"
-    leader._roles._context.log = log = AsyncMock()
+    leader, log = left_with_first_node("vv", down={2} if obstacle == "down" else set())
+    roles = leader._roles
+    match obstacle:
+        case "behind":
+            roles._peers.caught_up = set
+        case "damaged":
+            roles._peers.calls.ask.return_value = None
+        case "silent":
+            roles._peers.calls.ask.side_effect = TimeoutError
+        case "alarm":
+            roles._context.alarms.corrupt = {0}
+        case "tie-breaker":
+            roles._has_tie_breaker = lambda: True
+        case "ballot":
+            log.status().membership.ballots = (1,)
+        case "by flags":
+            leader.members[0].managed = False
     await leader.changes_until(20)  # the first node may be retiring
     log.resign.assert_not_awaited()
     assert await leader.changes_until(50) == []
