@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final
 
-from kvshim.base.errors import FutureRevision, KvshimError, RequestError, StorageError
+from kvshim.base.errors import KvshimError, RequestError, StorageError
 from kvshim.cluster.membership.integrity_messages import (
     HashReply,
     HashRequest,
@@ -19,9 +18,6 @@ from kvshim.store.mvcc.records import KeyValueHash
 from kvshim.store.mvcc.store import Store
 from kvshim.store.mvcc.store_hash import hash_content
 from raft.aio.futures import retrieve_error
-
-LACKS_REVISION: Final = -1
-"""Stands for the hash of a store that has diverged. No real hash is negative."""
 
 
 class ContentHash:
@@ -39,7 +35,7 @@ class ContentHash:
         self._store = store
         self._on_thread = on_thread
         self._is_unfit = is_unfit
-        self._task: asyncio.Task[KeyValueHash] | None = None
+        self._task: asyncio.Task[HashReply] | None = None
         self._revision = 0
         """The revision that the task hashes."""
 
@@ -68,17 +64,17 @@ class ContentHash:
             return None
         self._task = None
         try:
-            hashed = task.result()
-        except FutureRevision:
-            return HashReply(LACKS_REVISION, self._store.compact_revision)
+            return task.result()
         except (RequestError, KvshimError) as error:
             return HashReply(refused=str(error))
-        return HashReply(hashed.hash, hashed.compact_revision)
 
-    async def _hash(self, revision: int) -> KeyValueHash:
+    async def _hash(self, revision: int) -> HashReply:
         """Hash the history up to a revision. Raises `RequestError`, `StorageError`."""
-        backend = self._store.backend
-        hashed = await self._on_thread(lambda: hash_content(self._store, revision))
+        backend, last = self._store.backend, min(revision, self._store.revision)
+        hashed = await self._on_thread(lambda: hash_content(self._store, last))
         if self._store.backend is not backend or self._is_unfit():
             raise StorageError("the store was replaced")
-        return hashed
+        if last < revision:
+            # No other hash is negative, so only an equal store that also lacks it agrees.
+            return HashReply(-1 - hashed.hash, hashed.compact_revision)
+        return HashReply(hashed.hash, hashed.compact_revision)

@@ -116,7 +116,7 @@ class Divergence:
         survey: StoreSurvey,
         corruption_handler: CorruptMembers,
     ) -> None:
-        self._store, self._registry, self._log = context.store, context.registry, context.log
+        self._registry, self._log = context.registry, context.log
         self._leadership, self._logger = context.leadership, context.logger
         self._every_seconds = context.config.corrupt_check_time_s
         self._store_doubted = context.store_doubted
@@ -273,7 +273,8 @@ class Divergence:
     ) -> tuple[int, Mapping[int, Hashable]]:
         """A revision, and the hashes up to it. There are none unless this member has one."""
         for _ in range(CONTENT_TRIES):
-            began, revision = time.monotonic(), int(self._store.revision)
+            revision = await self._survey.highest_revision(asked)
+            began = time.monotonic()
             if self._survey.is_unfit():
                 break
             contents = await self._survey.contents(asked, revision)
@@ -319,7 +320,7 @@ class Divergence:
         for point, values in (await self._survey.hashes(asked)).items():
             if is_outvoted(values, own, self._leadership.leader_id, voters):
                 return Outvote.by(self._leadership.leader_id, point.name, values)
-        revision = int(self._store.revision)
+        revision = await self._survey.highest_revision(asked)
         contents = await self._survey.contents(asked, revision)
         comparable = _compacted_like(own, contents)
         stored: dict[str, Mapping[int, Hashable]] = {

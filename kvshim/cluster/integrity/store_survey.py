@@ -91,10 +91,24 @@ class StoreSurvey:
                 points.setdefault(point, {})[member] = value
         return points
 
+    async def highest_revision(self, members: AbstractSet[int]) -> int:
+        """The highest revision that a member has made of the entries that this one has applied.
+
+        It is this member's own, unless the stores have diverged.
+        """
+        answers = await _from_each(members, partial(self._ask, HASHES, self._own_hashes, Empty()))
+        store = self._context.store
+        revisions = [
+            each.revision
+            for each in answers.values()
+            if each.revision and each.index and each.index <= store.applied_index
+        ]
+        return max([int(store.revision), *revisions])
+
     async def contents(
         self, members: AbstractSet[int], revision: int
     ) -> dict[int, tuple[int, int]]:
-        """(hash, compact revision) of each whole history up to a revision that this member has."""
+        """(hash, compact revision) of each whole history up to `highest_revision`."""
         request = HashRequest(revision, self._context.store.applied_index)
 
         async def ask(member: int) -> HashReply | None:
@@ -139,8 +153,8 @@ class StoreSurvey:
     async def _own_hashes(self, _request: Empty) -> StoreHashes | None:
         if self.is_unfit():
             return None
-        segments = list(self._rolling.segments().items())
-        return StoreHashes(segments, self._context.store.compaction_hashes())
+        segments, store = list(self._rolling.segments().items()), self._context.store
+        return StoreHashes(segments, store.compaction_hashes(), store.revision, store.applied_index)
 
     async def _own_tables(self, index: int) -> TablesHash | None:
         hashed = None if self.is_unfit() else await small_tables_at(self._context, index)

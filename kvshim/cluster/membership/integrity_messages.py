@@ -20,6 +20,9 @@ class StoreHashes:
     """(number, hash) of each segment of the log, as it was applied."""
     compactions: Sequence[Sequence[int]] = ()
     """(hash, previous compact revision, revision) of each compaction."""
+    revision: Annotated[int | None, OMIT_NONE] = None
+    index: Annotated[int | None, OMIT_NONE] = None
+    """A log entry at which the member has that revision, or a later one. Both since 0.5.0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +31,7 @@ class HashRequest:
 
     revision: int
     index: Annotated[int | None, OMIT_NONE] = None
-    """A log entry at which the caller has that revision, or a later one. Since 0.5.0."""
+    """A log entry at which some member has that revision, or a later one. Since 0.5.0."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,15 +9,19 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from kvshim.cluster.integrity.content_hash import LACKS_REVISION, ContentHash
+from kvshim.cluster.integrity.content_hash import ContentHash
 from kvshim.cluster.integrity.divergence import CHECK_SECONDS, Divergence
 from kvshim.cluster.integrity.small_tables import small_tables_at
 from kvshim.cluster.integrity.store_survey import HashPoint, StoreSurvey
 from kvshim.cluster.membership.integrity_messages import CheckReply, HashRequest
+from kvshim.pb.etcd.rpc_pb2 import PutRequest
+from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.apply.replay import Replay
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.records import LeaseRecord
 from kvshim.store.mvcc.store import WriteBatch
+from raft.interface import Entry
 from raft.transport import CallRefused
 
 
@@ -41,6 +45,9 @@ class Stores:
 
     async def hashes(self, asked):
         return {point: answers(letters, asked) for point, letters in self.points.items()}
+
+    async def highest_revision(self, _asked):
+        return 5
 
     async def contents(self, asked, _revision):
         return answers(self._contents, asked)
@@ -167,5 +174,20 @@ async def test_store_that_lacks_a_revision_waits_only_for_its_entry(tmp_path: Pa
 
         assert await answer(HashRequest(2)) is None
         assert await answer(HashRequest(2, index=8)) is None
-        assert (await answer(HashRequest(2, index=7))).hash == LACKS_REVISION
+        assert (await answer(HashRequest(2, index=7))).hash < 0
         assert (await answer(HashRequest(1, index=7))).hash >= 0
+
+
+async def test_stores_that_lack_a_revision_agree_only_if_they_are_equal(tmp_path: Path) -> None:
+    """Otherwise two with different damage would outvote the intact one."""
+
+    async def answer(name: str, key: bytes):
+        with opened_store(tmp_path / name) as store:
+            put = Command(id=1, put=PutRequest(key=key))
+            Replay(store).apply([Entry(1, 1, put.SerializeToString())])
+            contents = ContentHash(store, AsyncMock(side_effect=lambda work: work()), lambda: False)
+            contents.at(3, index=1)
+            await asyncio.sleep(0)
+            return contents.at(3, index=1).result
+
+    assert await answer("1.db", b"a") == await answer("2.db", b"a") != await answer("3.db", b"b")

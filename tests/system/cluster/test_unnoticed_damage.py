@@ -171,6 +171,25 @@ def test_member_whose_revision_has_fallen_behind_is_outvoted(form: FormCluster) 
 
 
 @nightly
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_member_that_lacks_only_the_last_revision_is_outvoted(form: FormCluster, role: str) -> None:
+    """Its small tables are equal to the others', and so is its history as far as it goes."""
+    cluster = form(3, "--corrupt-check-time=10s")
+    leader, follower, other = with_victim(cluster)
+    damaged = leader if role == "leader" else follower
+    with client(other.target) as etcd:
+        lease = etcd.grant(3600).ID
+        etcd.put(b"leased", b"value", lease=lease)
+        cluster.wait_same_revision()
+        change(damaged, "DELETE FROM leases")
+        etcd.revoke(lease)
+    wait_repaired(damaged)
+    wait_until(lambda: writable(cluster), SECONDS_MAX, cluster.log_tails)
+    with client(damaged.target) as etcd:
+        assert etcd.range(b"leased").count == 0
+
+
+@nightly
 def test_damaged_majority_of_0_4_0_does_not_overwrite_an_intact_store(
     form: FormCluster, tmp_path: Path
 ) -> None:
