@@ -110,6 +110,8 @@ class BackupReader:
         with self._bars() as bars:
             store, rebuilt = await plan.rebuild(path, bars.start)
         store.close()
+        if rebuilt.damage:  # it may hide keys
+            raise NotKept(f"revision {revision} cannot be read: {rebuilt.damage}")
         if rebuilt.revision != revision:
             raise NotKept(rebuilt.missing)
 

@@ -113,12 +113,16 @@ def test_advised_time_gives_an_intact_state(source, place, tmp_path):
     assert intact_content(tmp_path / "new") == source.contents[20]
 
 
-def test_next_full_backup_is_verified(source, place, tmp_path):
+@pytest.mark.parametrize("was_missed", [False, True], ids=["noticed", "verified by 0.4.0"])
+def test_next_full_backup_is_verified(source, place, tmp_path, was_missed):
+    if was_missed:
+        damaged = max(place.glob("*/*/copies/*.db.zst"))
+        damaged.with_name(damaged.name.replace(".db.zst", VERIFIED)).write_text("{}")
     put_victim(source, b"newest")
     asyncio.run(source.send())
     upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)
     asyncio.run(upload.run(ignore))
-    assert any(place.rglob(f"*{VERIFIED}"))
+    assert len(list(place.rglob(f"*{VERIFIED}"))) == 1 + was_missed
     assert old_values(place) == [b"newer", b"right", None]
 
 
@@ -135,3 +139,14 @@ def test_history_never_shows_the_damaged_value(place):
     for file in place.glob("*/*/copies/00000000000000000001-*"):
         file.unlink()
     assert old_values(place) == []
+
+
+def test_state_is_not_read_from_a_damaged_store(source, place):
+    """Damage can hide a key, which `undo` would then delete."""
+    for file in place.glob("*/*/copies/00000000000000000001-*"):
+        file.unlink()
+    with (
+        closing(BackupsSource(str(place), Keyring())) as backups,
+        pytest.raises(KvshimError, match="victim"),
+    ):
+        backups.state(source.store.revision)

@@ -122,6 +122,8 @@ class RebuiltStore:
     """Describes the part of the requested state that is missing; empty if none is."""
     predecessors: Sequence[Predecessor]
     """The restored cluster and then its relatives, as the plan found them."""
+    damage: str = ""
+    """What is wrong with the store itself, if a damaged one was the last resort."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +183,7 @@ class RestorePlan:
             "docs/self-repair.md#a-damaged-value"
         )
         missing = f"{rebuilt.missing}; {damage}" if rebuilt.missing else damage
-        return store, replace(rebuilt, missing=missing)
+        return store, replace(rebuilt, missing=missing, damage=check.first_problem)
 
     async def _rebuild_from_first(
         self,

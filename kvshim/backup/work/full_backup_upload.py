@@ -196,7 +196,7 @@ class FullBackupUpload:
             options=SCRATCH_REPLAY,
         ) as store:
             if backup.index < last:
-                if not backup.verified and find_damage(store):
+                if find_damage(store):  # versions before 0.5.0 verified some damaged stores
                     raise _DamagedStart
                 what += f" with the changes up to entry {last}"
                 if problem := await self._replay(timeline, backup, store):

@@ -89,8 +89,8 @@ def choice_options(command: Callable[..., int]) -> Callable[..., int]:
     @click.option(
         "--allow-missing",
         is_flag=True,
-        help="Accept an older state if the backups have a gap or are damaged, damaged data if no"
-        " intact backup has it, or a kv-*.db without the writes that are only in its log.",
+        help="Restore what is left if the backups are incomplete: an older state, or damaged data."
+        " Also accept a kv-*.db without the writes that are only in its log.",
     )
     @key_file_option
     @functools.wraps(command)
