@@ -160,6 +160,12 @@ class Model:
         ours = [name for name in self.wanted if not self.is_foreign(name)]
         return [name for name in ours if self.timeline.is_before(self.front_ends[name].reached)]
 
+    @property
+    def looks_new(self) -> bool:
+        """Is there no log on any server that front ends reach? Only then may one begin a log."""
+        has_stale_log = self.standby is Standby.LAGGING or (self.old and self.old.running)
+        return self.log is None and not (self.route is Route.HOSTS and has_stale_log)
+
     def is_foreign(self, name: str) -> bool:
         return self.front_ends[name].log not in (None, self.log)
 

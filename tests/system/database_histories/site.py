@@ -77,7 +77,7 @@ class Site:
         """Start a front end on its directory as it is. Does not wait."""
         model, front_end = self.model, self.front_ends[name]
         known = model.front_ends[name]
-        if model.log is None and known.log is None and EXISTING not in front_end.node.flags:
+        if model.looks_new and known.log is None and EXISTING not in front_end.node.flags:
             model.log = model.logs_begun = model.logs_begun + 1
         known.wanted = True
         front_end.may_exit = model.expect(name) is not Expect.SERVES

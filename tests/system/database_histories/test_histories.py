@@ -29,6 +29,6 @@ def test_short_history_breaks_no_promise(tmp_path: Path) -> None:
 
 @pytest.mark.nightly(part="databases")
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("seed", seeds(SEEDS))
+@pytest.mark.parametrize("seed", seeds(SEEDS, failed=[7967010]))
 def test_random_history_breaks_no_promise(seed: int, tmp_path: Path) -> None:
     play(*seeded(seed, STEPS), tmp_path)
