@@ -103,12 +103,19 @@ class Servers:
         for answer in answers:
             self._seen.see(answer.server.timeline)
         # A server that came back empty does not replace one that has the log.
-        answers = [answer for answer in answers if answer.has_tables] or answers
-        usable = list(filter(self._is_usable, answers))
+        candidates = [answer for answer in answers if answer.has_tables] or answers
+        usable = list(filter(self._is_usable, candidates))
         system = self._seen.in_use
         usable = [each for each in usable if each.server.timeline.system == system] or usable
         if not usable:
-            raise ConnectionLost(self._why_none(answers, errors))
+            if empty := next(filter(self._is_usable, answers), None):
+                raise ConnectionLost(
+                    f"{empty.session.name} has no log in schema {self._schema}, and"
+                    f" {candidates[0].session.name}, which has one, is a standby or a former"
+                    " primary. Restore the database on the empty server, or stop that server"
+                    " before you switch to the other"
+                )
+            raise ConnectionLost(self._why_none(candidates, errors))
         first = usable[0]
         if other := next((each for each in usable if each.server != first.server), None):
             names = " and ".join(sorted((first.session.name, other.session.name)))

@@ -80,6 +80,24 @@ async def test_timeline_that_was_given_up_is_refused_but_its_number_can_be_used_
     assert "given up" not in one.ledger.commands
 
 
+@pytest.mark.parametrize("role", ["standby", "former primary"])
+async def test_empty_primary_is_refused_while_another_server_has_a_log(
+    own_postgres: Postgres, keep: Keep, role: str
+):
+    await Database.open(own_postgres.url())
+    empty, other = own_postgres, keep(own_postgres.stale_replica())
+    if role == "former primary":
+        empty, other = other, empty
+        empty.promote()
+    empty.sql("drop schema kvshim cascade")
+
+    refusal = wording(
+        "pglog.empty_primary", server=f"127.0.0.1:{empty.port}", other=f"127.0.0.1:{other.port}"
+    )
+    with pytest.raises(LogError, match=pattern(refusal)):
+        await find(url_of(other, empty))
+
+
 async def test_two_primaries_on_one_timeline_are_refused(
     start: Start, own_postgres: Postgres, keep: Keep
 ):
