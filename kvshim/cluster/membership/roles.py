@@ -145,11 +145,14 @@ class Roles:
         own_id = self._registry.own_id
         voters = [m for m in self._registry.members if not m.learner]
         is_left_with_it = len(voters) == 2 and [m.id for m in voters if m.managed] == [own_id]
-        if not is_left_with_it or self._context.log.status().membership.ballots:
+        if not is_left_with_it:
             return None
         (first_node,) = (m.id for m in voters if m.id != own_id)
+        is_present = first_node in self._peers.reached() - lost
+        if not is_present or self._context.log.status().membership.ballots:
+            return None
         would_demote_us = self._next_step(first_node, lost) == Step(own_id, MemberRole.STANDBY)
-        return first_node if would_demote_us and first_node not in lost else None
+        return first_node if would_demote_us else None
 
     async def _is_fit_as_sole_voter(self, member_id: int) -> bool:
         if self._context.alarms.corrupt or member_id not in self._peers.caught_up():

@@ -353,15 +353,11 @@ async def test_roles_without_other_managed_members_read_no_store():
         ready=lambda: asked.append("ready") or set(),
         numbers=lambda: asked.append("numbers"),
     )
-    running = asyncio.create_task(roles.run())
-    leadership.observe(1, 1)
-    await asyncio.sleep(0.1)
+    await roles._take_step()
     assert asked == []
     members.append(Member(id=3, managed=True))
-    await async_wait_until(lambda: asked, 5)
-    assert asked[:2] == ["ready", "numbers"]
-    running.cancel()
-    leadership.stop()
+    await roles._take_step()
+    assert set(asked) == {"ready", "numbers"}
 
 
 async def test_leader_that_loses_its_office_in_a_step_counts_absences_anew():
