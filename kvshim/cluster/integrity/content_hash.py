@@ -57,7 +57,7 @@ class ContentHash:
             is_catching_up = revision > self._store.revision and not has_entry
             if is_busy or is_catching_up:
                 return None
-            self._revision, self._task = revision, asyncio.create_task(self._hash(revision))
+            self._revision, self._task = revision, asyncio.create_task(self._hash(revision, index))
             self._task.add_done_callback(retrieve_error)  # the caller may not ask again
         task = self._task
         if not task.done():
@@ -68,9 +68,11 @@ class ContentHash:
         except (RequestError, KvshimError) as error:
             return HashReply(refused=str(error))
 
-    async def _hash(self, revision: int) -> HashReply:
+    async def _hash(self, revision: int, index: int | None) -> HashReply:
         """Hash the history up to a revision. Raises `RequestError`, `StorageError`."""
         backend, last = self._store.backend, min(revision, self._store.revision)
+        if last < revision and self._store.applied_index != index:
+            return HashReply(refused="the store lacks that revision, and is past that entry")
         hashed = await self._on_thread(lambda: hash_content(self._store, last))
         if self._store.backend is not backend or self._is_unfit():
             raise StorageError("the store was replaced")

@@ -98,6 +98,8 @@ class StoreSurvey:
         """
         answers = await _from_each(members, partial(self._ask, HASHES, self._own_hashes, Empty()))
         store = self._context.store
+        if any(each.index is None for each in answers.values()):
+            return store.revision  # before 0.5.0, a member waits for a revision that it lacks
         revisions = [
             each.revision
             for each in answers.values()

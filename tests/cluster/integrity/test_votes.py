@@ -13,7 +13,7 @@ from kvshim.cluster.integrity.content_hash import ContentHash
 from kvshim.cluster.integrity.divergence import CHECK_SECONDS, Divergence
 from kvshim.cluster.integrity.small_tables import small_tables_at
 from kvshim.cluster.integrity.store_survey import HashPoint, StoreSurvey
-from kvshim.cluster.membership.integrity_messages import CheckReply, HashRequest
+from kvshim.cluster.membership.integrity_messages import CheckReply, HashRequest, StoreHashes
 from kvshim.pb.etcd.rpc_pb2 import PutRequest
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -175,6 +175,7 @@ async def test_store_that_lacks_a_revision_waits_only_for_its_entry(tmp_path: Pa
         assert await answer(HashRequest(2)) is None
         assert await answer(HashRequest(2, index=8)) is None
         assert (await answer(HashRequest(2, index=7))).hash < 0
+        assert (await answer(HashRequest(2, index=6))).refused  # its hash would be a later one
         assert (await answer(HashRequest(1, index=7))).hash >= 0
 
 
@@ -191,3 +192,19 @@ async def test_stores_that_lack_a_revision_agree_only_if_they_are_equal(tmp_path
             return contents.at(3, index=1).result
 
     assert await answer("1.db", b"a") == await answer("2.db", b"a") != await answer("3.db", b"b")
+
+
+@pytest.mark.parametrize(
+    ("others", "compared"),
+    [
+        ([(5, 9), (6, 9)], 6),
+        ([(5, 9), (6, 10)], 5),
+        ([(None, None), (6, 9)], 5),
+    ],
+    ids=["diverged", "further in the log", "beside 0.4.0"],
+)
+async def test_compared_revision_is_one_that_nobody_waits_for(others, compared) -> None:
+    context = Mock(store=Mock(revision=5, applied_index=9))
+    peers = Mock(reached=lambda: {2, 3})
+    peers.calls.ask = AsyncMock(side_effect=[StoreHashes((), (), *each) for each in others])
+    assert await StoreSurvey(context, peers, Mock(), Mock()).highest_revision({2, 3}) == compared
