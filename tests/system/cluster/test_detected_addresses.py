@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,7 +18,7 @@ from kvshim.logs import LogEvent
 from tests.support.previous_versions import RELEASES, Previous
 from tests.support.process import Server
 from tests.support.program import KVSHIM
-from tests.system.cluster.joined_nodes import command, wait_on_nodes
+from tests.system.cluster.joined_nodes import wait_on_nodes
 from tests.system.cluster.namespaces import ip, permitted
 from tests.system.cluster.versions import previous  # noqa: F401 - a fixture
 
@@ -54,10 +55,15 @@ class Machine(Server):
     def stop(self) -> None:
         self.stop_cleanly(SECONDS_MAX)
 
+    def command(self, *arguments: str) -> str:
+        """Run a command on this machine: some connect to the other members."""
+        line = ["ip", "netns", "exec", self.space, KVSHIM, *arguments, f"--data-dir={self.data}"]
+        return subprocess.check_output(line, text=True, timeout=SECONDS_MAX)
+
     def join(self, voter: Machine, *options: str) -> None:
         """Join, and from now on start with the flags that `kvshim join` prints."""
         voter.wait(lambda status: status["can_write"])
-        line = command("add-node", f"--data-dir={voter.data}", *options)
+        line = voter.command("add-node", *options)
         self.start(*shlex.split(line)[1:], "--no-start")
         assert self.wait_exit(SECONDS_MAX) == 0, self.tail()
         self.flags = shlex.split(self.log.read_text().splitlines()[-1])[1:]
@@ -211,7 +217,7 @@ def test_address_stays_a_detected_one_after_a_recovery(machine: MakeMachine) -> 
     standby.wait(lambda status: status["applied_index"] > 1)
     standby.stop()
     voter.kill()
-    command("recover", "--from-this-node", "--yes", f"--data-dir={standby.data}")
+    standby.command("recover", "--from-this-node", "--yes")
 
     standby.lease(12)
     standby.start()
@@ -246,7 +252,7 @@ def test_address_of_0_4_0_is_kept(machine: MakeMachine, previous: Previous, orig
     form(*members)
     if origin == "joined":
         retired = members.pop(0)
-        command("remove-node", retired.name, f"--data-dir={retired.data}")
+        retired.command("remove-node", retired.name)
     voter = members[0]
     wait_whole(*members)
     voter.stop()
