@@ -1,5 +1,8 @@
 """Fixed weeks are clean, planted faults are found, and a killed week leaves nothing behind."""
 
+import os
+import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -50,6 +53,32 @@ def test_week_reveals_the_planted_fault(name, tmp_path):
     kinds = [Broken.STATUS] if name.startswith("status") else [Broken.NOT_REFUSED, Broken.ADVICE]
     assert result.kind in kinds, log_tail(tmp_path / STORY)
     assert len(result.taken) == len(week.turns)
+
+
+@pytest.mark.nightly(part="weeks")
+def test_search_prints_a_shorter_week_that_fails_too(tmp_path):
+    def failing(*command):
+        inherited = {name: value for name, value in os.environ.items() if "MAKE" not in name}
+        done = subprocess.run(
+            [*command, f"INTO={tmp_path}"],
+            cwd=REPOSITORY,
+            env=inherited,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        assert done.returncode, done.stdout
+        assert f" {Verdict.FAILED} in " in done.stdout, done.stdout + done.stderr
+        return done.stdout
+
+    faulty = tmp_path / "kvshim"
+    faulty.write_text(f'#!/bin/sh\nexec {shlex.join(program("a-lost-log-is-made-anew"))} "$@"\n')
+    faulty.chmod(0o755)
+    search = "make bad-weeks SEED=7 MINUTES=0.05 JOBS=1 SHRINK=2 SHAPES=three"
+    found = failing(*search.split(), "STEPS=lost-log compaction", f"KVSHIM_PROGRAM={faulty}")
+    replay = shlex.split(re.search("replay: (.*)", found)[1])
+    assert "WEEK=three 7 lost-log:c" in replay
+    failing(*replay)
 
 
 @pytest.mark.nightly(part="weeks")
