@@ -129,7 +129,7 @@ class TlsNode(Node):
 
 
 def join_all(first: Node, others: Sequence[Node]) -> None:
-    """Let the others join by the first node, one by one. Returns once all have their roles."""
+    """Let the others join by the first node, one by one. Returns once all run in their roles."""
     for node in others:
         node.join(first.join_line())
         wait_on_nodes(lambda node=node: node.name in first.names(), f"{node.name} does not join")
@@ -138,7 +138,7 @@ def join_all(first: Node, others: Sequence[Node]) -> None:
     wanted = {"voter": voters, "standby": min(2, count - voters), "spare": max(0, count - 5)}
     wait_on_nodes(lambda: first.roles() == Counter(wanted), f"the roles are not {wanted}")
     for node in others:
-        node.require_running()
+        wait_on_nodes(node.status, node.tail)  # it is listed before it has the first node's answer
 
 
 def run(*arguments: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:
