@@ -14,7 +14,7 @@ import shutil
 import signal
 import struct
 import tempfile
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
@@ -171,6 +171,7 @@ class Site(Cluster):
         self.cuts = 0
         self.events: Counter[str] = Counter()
         """How often the members logged each message."""
+        self._last_logged: defaultdict[str, str] = defaultdict(str)
         self.writers = writers
         self._file_system = file_system
         self._chores = usual_chores(f"https://127.0.0.1:{free_ports(1)[0]}")
@@ -267,7 +268,17 @@ class Site(Cluster):
         self._check_logs()
 
     def check_backups(self) -> None:
-        """End the members. If they have reported a full backup, a restore must succeed."""
+        """End the members. If they have reported a full backup, a restore must succeed.
+
+        A log that overflowed leaves a gap, which only the next full backup ends (docs/backups.md).
+        """
+
+        def is_in_gap() -> bool:
+            self._check_logs()
+            copied = self._last_logged[LogEvent.BACKUP_COPIED]
+            return bool(copied) and copied < self._last_logged[LogEvent.BACKUP_TIMELINE]
+
+        wait_until(lambda: not is_in_gap(), START_SECONDS_MAX, self.log_tails)
         super().close()
         if self.events[LogEvent.BACKUP_COPIED]:
             target = self._backup_disk.root / "restored"
@@ -295,7 +306,9 @@ class Site(Cluster):
     def _check_logs(self) -> None:
         for machine in self.members:
             for line in machine.new_log_lines():
-                self.events[str(line["msg"])] += 1
+                event = str(line["msg"])
+                self.events[event] += 1
+                self._last_logged[event] = max(self._last_logged[event], str(line["ts"]))
                 if line["level"] not in ("info", "warn") or "damage" in str(line["msg"]):
                     raise Refused(f"{machine.name} took a power cut for a fault: {line}")
 
