@@ -29,6 +29,11 @@ from raft.types import LogError, MemberId, SnapshotMeta, Term
 CHUNK_DATA_BYTES_MAX: Final = 1 << 20
 """The part of the file in one chunk, however well it compresses."""
 
+SLOW_START_BYTES: Final = 128 << 10
+SLOW_START_CHUNK_BYTES: Final = 2 << 10
+SLOW_START_CHUNKS_MAX: Final = 256
+"""Ends the slow start of a file that compresses to almost nothing."""
+
 
 class SnapshotOutbox:
     """Sends snapshots as one member."""
@@ -107,14 +112,19 @@ class _Transfer:
         clock = asyncio.get_running_loop().time
         began_at, sent = clock(), 0
         chunks = _ChunkReader(file, options.snapshot_chunk_bytes, compress=self._takes_zstd)
+        slow_start = _SlowStart()
         await asyncio.to_thread(file.seek, offset)
         while offset < self._offer.size:
-            body, size = await asyncio.to_thread(chunks.next, offset)
+            while slow_start.must_wait(self.arrived):
+                await self._progress(connection)
+            size_max = self._offer.size if slow_start.is_over else SLOW_START_CHUNK_BYTES
+            body, size = await asyncio.to_thread(chunks.next, offset, size_max)
             if not size:
                 raise LogError(f"{self._path} was truncated while it was being sent")
             connection.write(frame(FrameKind.SNAPSHOT_CHUNK, body))
             offset += size
             sent += len(body)
+            slow_start.add(offset, len(body))
             while offset - self.arrived > options.snapshot_window_bytes:
                 await self._progress(connection)
             if options.snapshot_bytes_per_second:
@@ -136,6 +146,35 @@ class _Transfer:
         return progress.done
 
 
+class _SlowStart:
+    """Limits the first bytes in flight to one chunk and a quarter of those sent (ADR 0040).
+
+    On a thin link, TCP's first burst would hold up heartbeats for an election timeout, before the
+    followers have measured any delay.
+    """
+
+    def __init__(self) -> None:
+        self._chunks: list[tuple[int, int]] = []
+        self._sent = 0
+
+    @property
+    def is_over(self) -> bool:
+        return self._sent >= SLOW_START_BYTES or len(self._chunks) >= SLOW_START_CHUNKS_MAX
+
+    def add(self, end: int, wire_bytes: int) -> None:
+        """Record a chunk that reaches the offset `end` of the file."""
+        if not self.is_over:
+            self._chunks.append((end, wire_bytes))
+            self._sent += wire_bytes
+
+    def must_wait(self, arrived: int) -> bool:
+        """Is too much in flight beyond the offset `arrived`?"""
+        if self.is_over:
+            return False
+        in_flight = sum(wire_bytes for end, wire_bytes in self._chunks if end > arrived)
+        return in_flight > SLOW_START_CHUNK_BYTES + self._sent // 4
+
+
 def _measure(path: Path) -> tuple[int, bytes]:
     """Size and SHA-256."""
     with path.open("rb") as file:
@@ -151,9 +190,9 @@ class _ChunkReader:
         self._wire_bytes = self._size = wire_bytes
         self._compress = compress
 
-    def next(self, offset: int) -> tuple[bytes, int]:
+    def next(self, offset: int, size_max: int) -> tuple[bytes, int]:
         """The encoded chunk at `offset`, the file's current position, and its size in the file."""
-        data = self._file.read(self._size)
+        data = self._file.read(min(self._size, size_max))
         chunk = pb.SnapshotChunk(offset=offset, crc=crc32c(data), data=data)
         self._size = self._wire_bytes
         if self._compress and (smaller := packed(data)) is not None:
