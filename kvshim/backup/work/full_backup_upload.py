@@ -10,7 +10,7 @@ import hashlib
 import json
 import os
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Final
 
@@ -27,7 +27,7 @@ from kvshim.backup.work.index_upload import IndexUpload, index_bytes_max
 from kvshim.backup.work.job_reports import OnReport, Uploaded, Verified
 from kvshim.backup.work.jobs import UploadJob
 from kvshim.backup.work.retention import newest_uptime
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, StorageError
 from kvshim.base.text import shell
 from kvshim.base.types import KeyRange, Revision
 from kvshim.store.apply.members import founding_of
@@ -50,10 +50,6 @@ _POLL_SECONDS: Final = 1.0
 
 class BackupMismatch(KvshimError):
     """The full backup has the wrong content. The message says what is wrong."""
-
-
-class _DamagedStart(Exception):
-    """The previous full backup holds a damaged store, which says nothing about the new one."""
 
 
 class FullBackupUpload:
@@ -133,8 +129,7 @@ class FullBackupUpload:
         since = ""
         if before is not None:
             window = await self._wait_for_changes(timeline, before)
-            with suppress(_DamagedStart):
-                await self._compare(window, before, sent)
+            if await self._compare_unless_damaged(window, before, sent):
                 since = before.name.stem
         record = json.dumps({"members_compared": sent.members_compared, "changes_since": since})
         await self._destination.put(self._stem + VERIFIED, record.encode() + b"\n")
@@ -183,21 +178,42 @@ class FullBackupUpload:
             waited += seconds
             seconds = max(seconds, waited / 10)
 
-    async def _compare(self, timeline: Timeline, backup: FullBackup, sent: Manifest) -> None:
-        """Raise `BackupMismatch` unless a stored backup and its changes give what was `sent`."""
-        path, last = self._path, self._job.name.at.index
-        what = backup.name.stem
-        async with opened_backup(
+    async def _compare_unless_damaged(
+        self, timeline: Timeline, before: FullBackup, sent: Manifest
+    ) -> bool:
+        """Compare, or return False: a damaged store in `before` says nothing about the new one."""
+        if not before.verified and await self._holds_damaged_store(timeline, before):
+            return False
+        try:
+            await self._compare(timeline, before, sent)
+        except (BackupMismatch, StorageError):
+            # Versions before 0.5.0 verified some damaged stores.
+            if before.verified and await self._holds_damaged_store(timeline, before):
+                self._index = None
+                return False
+            raise
+        return True
+
+    async def _holds_damaged_store(self, timeline: Timeline, backup: FullBackup) -> bool:
+        async with self._opened(timeline, backup) as store:
+            return bool(find_damage(store))
+
+    def _opened(self, timeline: Timeline, backup: FullBackup) -> AbstractAsyncContextManager[Store]:
+        return opened_backup(
             self._destination,
             timeline,
             backup,
             cipher=self._cipher,
-            path=path,
+            path=self._path,
             options=SCRATCH_REPLAY,
-        ) as store:
+        )
+
+    async def _compare(self, timeline: Timeline, backup: FullBackup, sent: Manifest) -> None:
+        """Raise `BackupMismatch` unless a stored backup and its changes give what was `sent`."""
+        last = self._job.name.at.index
+        what = backup.name.stem
+        async with self._opened(timeline, backup) as store:
             if backup.index < last:
-                if find_damage(store):  # versions before 0.5.0 verified some damaged stores
-                    raise _DamagedStart
                 what += f" with the changes up to entry {last}"
                 if problem := await self._replay(timeline, backup, store):
                     raise BackupMismatch(f"{what} cannot be restored: {problem}")
