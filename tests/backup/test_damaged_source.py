@@ -126,6 +126,28 @@ def test_next_full_backup_is_verified(source, place, tmp_path, was_missed):
     assert old_values(place) == [b"newer", b"right", None]
 
 
+async def test_damage_that_breaks_the_replay_does_not_fail_the_next_backup(place, tmp_path):
+    """One flipped bit makes text of a key."""
+
+    def cast_keys(kind):
+        source.store.commit_pending()
+        with closing(apsw.Connection(str(source.directory / "kv-1.db"))) as outside:
+            outside.execute(f"UPDATE kv SET key = CAST(key AS {kind})").fetchall()
+
+    with closing(Source(tmp_path / "source", await Folder.open(place))) as source:
+        source.apply([Command(lease_grant=rpc_pb2.LeaseGrantRequest(ID=7, TTL=60))])
+        source.apply([Command(put=rpc_pb2.PutRequest(key=b"victim", lease=7))])
+        cast_keys("TEXT")
+        damaged = await source.copy()
+        await source.place.put(source.folder + damaged.stem + VERIFIED, b"{}")
+        cast_keys("BLOB")
+        source.apply([Command(lease_revoke=rpc_pb2.LeaseRevokeRequest(ID=7))])
+        await source.send()
+        job = job_for(source, tmp_path / "copy.db")
+        await FullBackupUpload(job, source.place, time.monotonic).run(ignore)
+    assert len(list(place.rglob(f"*{VERIFIED}"))) == 2
+
+
 def old_values(place):
     with closing(BackupsSource(str(place), Keyring())) as backups:
         backups.reach()

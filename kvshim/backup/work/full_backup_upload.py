@@ -14,7 +14,7 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Final
 
-from kvshim.backup.destination.destinations import Destination
+from kvshim.backup.destination.destinations import Destination, DestinationError
 from kvshim.backup.layout import catalog
 from kvshim.backup.layout.catalog import FullBackup, Timeline
 from kvshim.backup.layout.encryption import Cipher, cipher_for
@@ -27,7 +27,7 @@ from kvshim.backup.work.index_upload import IndexUpload, index_bytes_max
 from kvshim.backup.work.job_reports import OnReport, Uploaded, Verified
 from kvshim.backup.work.jobs import UploadJob
 from kvshim.backup.work.retention import newest_uptime
-from kvshim.base.errors import KvshimError, StorageError
+from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.base.types import KeyRange, Revision
 from kvshim.store.apply.members import founding_of
@@ -186,8 +186,10 @@ class FullBackupUpload:
             return False
         try:
             await self._compare(timeline, before, sent)
-        except (BackupMismatch, StorageError):
-            # Versions before 0.5.0 verified some damaged stores.
+        except DestinationError:
+            raise
+        except Exception:
+            # Versions before 0.5.0 verified some damaged stores. A replay on one fails in any way.
             if before.verified and await self._holds_damaged_store(timeline, before):
                 self._index = None
                 return False
