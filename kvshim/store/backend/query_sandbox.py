@@ -7,7 +7,6 @@ that of the whole process's SQLite: nothing else may use SQLite meanwhile, excep
 
 from __future__ import annotations
 
-import json
 import re
 import sys
 import threading
@@ -138,11 +137,9 @@ class _Query:
         if not isinstance(arguments[0], int):  # the query has its own column of that name
             return arguments[0]
         text = str(self._call_field(*arguments))
-        try:
-            json.loads(text)
-        except (ValueError, RecursionError):
-            return None
-        return text
+        # Newer Pythons accept deeper nesting than SQLite, whose refusal would fail the query.
+        is_valid = self._db.execute("SELECT json_valid(?)", (text,)).get
+        return text if is_valid else None
 
     def _run(self) -> None:
         try:

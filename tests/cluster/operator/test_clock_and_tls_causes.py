@@ -80,7 +80,8 @@ def test_handshake_that_just_ends_is_not_blamed_on_tls(received, is_tls):
     incoming = ssl.MemoryBIO()
     incoming.write(received)
     incoming.write_eof()
-    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(incoming, ssl.MemoryBIO())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client = context.wrap_bio(incoming, ssl.MemoryBIO(), server_hostname="peer")
     with pytest.raises(ssl.SSLError) as failed:
         client.do_handshake()
     assert bool(advice_for(describe(failed.value))) == is_tls
