@@ -139,7 +139,8 @@ def test_unreadable_archive_is_refused_and_leaves_no_files(tmp_path: Path) -> No
 def test_tar_header_is_refused_by_its_size_before_it_is_read(tmp_path: Path, kind: bytes):
     header = tarfile.TarInfo("a")
     header.type, header.size = kind, 600 << 20
-    (path := tmp_path / "a.tar.gz").write_bytes(gzip.compress(header.tobuf(tarfile.GNU_FORMAT)))
+    start = header.tobuf(tarfile.GNU_FORMAT) + bytes(5 << 20)  # newer Pythons read it in parts
+    (path := tmp_path / "a.tar.gz").write_bytes(gzip.compress(start))
     with pytest.raises(KvshimError) as raised:
         unpack(path, tmp_path / "unpacked")
     assert says(str(raised.value), wording("import.large_headers"))
