@@ -226,6 +226,8 @@ test-long/simulated: $(SETUP)
 	$(PYTEST) $(SIMULATED) -m 'long and not nightly' --cpu-timeouts -n $(JOBS) -q
 
 # pytest runs on that Python too, since many tests call a command in their own process.
+# Earlier releases do not, since they may predate it.
+other-python: export PREVIOUS_PYTHON = $(abspath $(BIN))/python
 other-python: build/other ## test the API, clusters and commands on another Python: make other-python OTHER_PYTHON=/usr/bin/python3.12
 	$</bin/python $(LOCKED)/dev.txt
 	$(call in_turn,KVSHIM_PROGRAM=$</bin/kvshim $</bin/python -m pytest $(PYTHON_TESTS),not nightly)
