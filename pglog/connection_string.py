@@ -16,6 +16,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from pglog import url_file
 from raft.interface import LogError
+from raft.paths import exists, is_file
 from raft.reread import Reread
 
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
@@ -88,7 +89,7 @@ def _credentials(file: Path) -> Reread[dict[str, str]]:
 def _current_credentials(file: Path) -> dict[str, str]:
     """Read the current user and password from the file; empty while it is being replaced."""
     try:
-        found = parse(url_file.read_url(file)) if file.is_file() else {}  # a pipe is read once
+        found = parse(url_file.read_url(file)) if is_file(file) else {}  # a pipe is read once
     except (OSError, ValueError, LogError):
         return {}
     if "password" not in found:
@@ -129,7 +130,7 @@ def _system_roots() -> str:
     libpq's own value "system" would refer to a directory of psycopg's wheel.
     """
     known = (ssl.get_default_verify_paths().cafile, *ROOT_FILES)
-    return next((file for file in known if file and Path(file).exists()), "")
+    return next((file for file in known if file and exists(Path(file))), "")
 
 
 def _has_own_roots() -> bool:

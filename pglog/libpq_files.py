@@ -15,6 +15,7 @@ from typing import Final
 
 from pglog.connection_string import setting, uses_service
 from raft.hung_work import HungWork, hung_work
+from raft.paths import is_file
 
 _TLS_FILES: Final = ("sslrootcert", "sslcert", "sslkey", "sslcrl")
 
@@ -55,5 +56,5 @@ def _responds(file: Path, seconds: float) -> bool:
 def _read(file: Path, hung: HungWork) -> None:
     with suppress(OSError):
         hung.follow_links()
-        if file.is_file():  # a pipe can be read only once
+        if is_file(file):  # a pipe can be read only once
             file.read_bytes()

@@ -18,6 +18,7 @@ from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, owner
 from kvshim.cluster.operator.local_nodes import main_process_data_dir, running_data_dirs
 from kvshim.config.normalize import expand_path, resolve_data_dir
 from kvshim.config.service_variables import SERVICE_DATA_DIR, service_data_dir
+from raft.paths import exists, is_dir
 
 _Command = TypeVar("_Command", bound=Callable[..., object])
 
@@ -43,7 +44,7 @@ def _check_data_dir(context: click.Context, parameter: click.Parameter, director
             f"only {owners_of(directory)} can access the data directory {directory}: run this"
             " command with sudo"
         )
-    if directory.exists() and not directory.is_dir():
+    if exists(directory) and not is_dir(directory):
         raise KvshimError(
             f"{directory} is not a directory: pass the node's data directory in --data-dir"
         )
@@ -53,8 +54,8 @@ def _check_data_dir(context: click.Context, parameter: click.Parameter, director
 def _may_read(path: Path) -> bool:
     """May this user read a file or directory? True for a missing one."""
     try:
-        needed = os.R_OK | os.X_OK if path.is_dir() else os.R_OK
-        return not path.exists() or os.access(path, needed)
+        needed = os.R_OK | os.X_OK if is_dir(path) else os.R_OK
+        return not exists(path) or os.access(path, needed)
     except PermissionError:  # on a parent directory
         return False
 
@@ -104,13 +105,13 @@ def _default_data_dir() -> Path:
         return in_container
     default = Path("default.kvshim")
     with suppress(PermissionError):  # as with `sudo -u kvshim` in /root
-        if default.exists():
+        if exists(default):
             return default
-        named = [path for path in Path().glob("*.kvshim") if path.is_dir()]
+        named = [path for path in Path().glob("*.kvshim") if is_dir(path)]
         if len(named) == 1:
             return named[0]
     of_service = service_data_dir()
-    return of_service if of_service.exists() else default
+    return of_service if exists(of_service) else default
 
 
 def data_dir_unless(other: str) -> Callable[[_Command], _Command]:
@@ -162,7 +163,7 @@ def data_dir_to_change(data_dir: Path) -> Path:
 def _running_instead_of(data_dir: Path) -> list[Path]:
     """The running nodes' directories, if --data-dir is not given and its default does not exist."""
     source = click.get_current_context().get_parameter_source("data_dir")
-    if source is not click.core.ParameterSource.DEFAULT or data_dir.exists():
+    if source is not click.core.ParameterSource.DEFAULT or exists(data_dir):
         return []
     return running_data_dirs()
 

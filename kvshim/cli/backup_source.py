@@ -30,6 +30,7 @@ from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.backup_url import check_backup_url
 from kvshim.config.service_variables import service_data_dir, service_variables
+from raft.paths import exists, is_dir
 
 _KEY_VARIABLE: Final = "KVSHIM_BACKUP_KEY_FILE"
 _CLOUD_PREFIXES: Final = ("AWS_", "AZURE_", "GOOGLE_")
@@ -88,7 +89,7 @@ class BackupSource:
             ) from None
         require_response(node.url)
         own_key = [Path(node.key_file)] if node.key_file else []
-        keys = [*key_files, *(file for file in own_key if not key_files or file.exists())]
+        keys = [*key_files, *(file for file in own_key if not key_files or exists(file))]
         return cls(node.url, keys, node.cluster_id, node.founding)
 
     def own(self, found: Sequence[History]) -> list[History]:
@@ -114,11 +115,9 @@ def folder_of(url: str) -> Path | None:
 def holds_backups(folder: Path) -> bool:
     """Was the folder ever used for backups? Raises `KvshimError` if this user may not read it."""
     refuse_unreadable(folder)
-    if (folder / ID_NAME).exists():
+    if exists(folder / ID_NAME):
         return True
-    return folder.is_dir() and any(
-        cluster_named(each.name) is not None for each in folder.iterdir()
-    )
+    return is_dir(folder) and any(cluster_named(each.name) is not None for each in folder.iterdir())
 
 
 def refuse_backup_file(path: Path) -> None:
@@ -139,7 +138,7 @@ async def open_backups(url: str) -> Destination:
         except ValueError as reason:
             raise CommandUsageError(f"{redacted_url(url)} cannot be used: {reason}") from None
     elif not holds_backups(folder):
-        found = "contains no kvshim backups" if folder.exists() else "does not exist"
+        found = "contains no kvshim backups" if exists(folder) else "does not exist"
         raise DestinationError(f"{folder} {found}{await nearby_backups(str(folder.absolute()))}")
     return await open_destination(url)
 

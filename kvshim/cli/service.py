@@ -48,6 +48,7 @@ from kvshim.config.service_variables import (
 from kvshim.config.values import parse_strings
 from kvshim.store.backend.datadir import DataDir, InUse, unrelated_files
 from kvshim.store.backend.member_file import REHEARSED, read_member
+from raft.paths import exists, is_dir
 
 SYNTAX: Final = Syntax(
     "[flags]",
@@ -130,12 +131,12 @@ def _with_url_as_variable(flags: Sequence[str]) -> tuple[list[str], dict[str, st
 
 def has_systemd() -> bool:
     """True if this machine was booted with systemd."""
-    return Path("/run/systemd/system").is_dir() and shutil.which("systemctl") is not None
+    return is_dir(Path("/run/systemd/system")) and shutil.which("systemctl") is not None
 
 
 def is_installed() -> bool:
     """Does the service have settings on this machine?"""
-    return VARIABLES.exists()
+    return exists(VARIABLES)
 
 
 def check(data_dir: Path) -> None:
@@ -309,7 +310,7 @@ def _needs_others(data_dir: Path) -> bool:
 def _belongs_to_cluster(data_dir: Path) -> bool:
     """False for a member that has files, but is still waiting for the other initial members."""
     note = read_member(data_dir)
-    return bool(note and note.member_id) or (data_dir / "joined.json").exists()
+    return bool(note and note.member_id) or exists(data_dir / "joined.json")
 
 
 def _advise_existing(file: str) -> None:
@@ -326,12 +327,12 @@ def _advise_existing(file: str) -> None:
 def _save_settings(texts: Mapping[str, str]) -> None:
     """Write settings, named like their flags, to the service's variables."""
     variables = {env_name(BY_NAME[name]): text for name, text in texts.items()}
-    before = VARIABLES.read_bytes() if VARIABLES.exists() else b""
+    before = VARIABLES.read_bytes() if exists(VARIABLES) else b""
     systemd.write(VARIABLES, with_variables(decoded(before), variables), mode=0o600)
 
 
 def _holds_data(directory: Path) -> bool:
-    return any((directory / name).exists() for name in ("raft.db", "joined.json"))
+    return any(exists(directory / name) for name in ("raft.db", "joined.json"))
 
 
 def absolute(name: str, text: str) -> str:

@@ -19,6 +19,7 @@ from kvshim.cli.systemd import URL_COPIES, ServiceError
 from kvshim.config.build_notify import url_file
 from kvshim.config.load import unchecked_settings
 from kvshim.notifications.delivery import Recipients
+from raft.paths import is_file
 
 
 def unusable_url_files(texts: Mapping[str, str]) -> list[str]:
@@ -37,7 +38,7 @@ def share_url_files(
     """
     changed = {}
     for name, path in _files(texts).items():
-        if not path.is_file() or may_read(path):
+        if not is_file(path) or may_read(path):
             continue
         if _share_in_place(path, group, may_read):
             say(f"The service's group may now read {path}.", file=sys.stderr)

@@ -19,6 +19,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_atomically
 from kvshim.config.service_variables import VARIABLES
 from kvshim.store.backend.own_files import chown_own
+from raft.paths import exists
 
 UNIT: Final = "kvshim.service"
 UNIT_FILE: Final = Path("/etc/systemd/system") / UNIT
@@ -68,7 +69,7 @@ class ServiceState:
             VARIABLES,
             DROP_IN,
             *URL_COPIES.values(),
-            *([UNIT_FILE] if UNIT_FILE.exists() else []),
+            *([UNIT_FILE] if exists(UNIT_FILE) else []),
         )
         texts = {path: _content(path) for path in kept}
         return cls(texts, _property("User") or "root", _property("ActiveState") == "active")
@@ -91,7 +92,7 @@ class ServiceState:
 
 
 def _content(path: Path) -> bytes | None:
-    return path.read_bytes() if path.exists() else None
+    return path.read_bytes() if exists(path) else None
 
 
 def is_known() -> bool:
@@ -107,7 +108,7 @@ def is_starting() -> bool:
 def write_unit() -> None:
     """Write a unit for the running program, unless a package or the operator has installed one."""
     unit = resources.files("kvshim.cli").joinpath(UNIT).read_text()
-    found = UNIT_FILE.read_text() if UNIT_FILE.exists() else ""
+    found = UNIT_FILE.read_text() if exists(UNIT_FILE) else ""
     if is_known() and _digest(found) not in (_digest(unit), *_RELEASED_UNITS):
         return
     program = quoted(Path(sys.argv[0]).absolute())

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.config.errors import ConfigError
+from raft.paths import exists
 
 _BYTE_ORDER_MARK: Final = "\ufeff"
 _QUOTES: Final = frozenset(
@@ -94,4 +95,4 @@ def resolve_data_dir(spelled: str, given: str, value: str = "") -> Path:
 
 
 def _holds_data(path: Path) -> bool:
-    return (path / "raft.db").exists()
+    return exists(path / "raft.db")

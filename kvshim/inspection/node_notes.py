@@ -11,6 +11,7 @@ from kvshim.base.errors import StartupError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MemberNote, read_member
+from raft.paths import exists
 
 _CALL_SECONDS_MAX: Final = 3.0
 _SILENT_SECONDS: Final = 30.0
@@ -52,7 +53,7 @@ class NodeNotes:
         except StartupError as error:
             return [f"{error}."]
         store = self._data_dir / f"kv-{note.generation}.db"
-        if note.running and store.exists() and not wal_of(store).exists():
+        if note.running and exists(store) and not exists(wal_of(store)):
             return [
                 f"{wal_of(store)} is missing, so the store may be old or inconsistent: put that"
                 " file back, or read another member or the backups."

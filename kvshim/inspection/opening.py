@@ -23,6 +23,7 @@ from kvshim.inspection.store_source import StoreSource
 from kvshim.store.apply.members import cluster_of, founding_of
 from kvshim.store.backend.member_file import CACHE, MemberNote, read_member
 from kvshim.store.backend.paged_reader import PagedReader, store_in
+from raft.paths import exists
 
 _CALL_SECONDS_MAX: Final = 5.0
 
@@ -76,7 +77,7 @@ def _open_own_backups(data_dir: Path, backups: BackupOptions) -> BackupsSource:
     if not url:
         node = _backup_settings(data_dir)
         url = node.url
-        if node.key_file and (not key_files or Path(node.key_file).exists()):
+        if node.key_file and (not key_files or exists(Path(node.key_file))):
             key_files.append(Path(node.key_file))
     cluster = backups.cluster or _cluster_in(data_dir)
     return BackupsSource(url, keys_in(key_files), cluster, backups.progress)

@@ -23,6 +23,7 @@ from kvshim.inspection.source import (
 )
 from kvshim.store.backend.paged_reader import PagedReader, store_in
 from kvshim.store.backend.version_ids import SUB_BITS, SUB_MAX
+from raft.paths import exists
 
 
 class _UnknownTimes:
@@ -178,7 +179,7 @@ class StoreState:
 
 
 def _require_store(data_dir: Path) -> Path:
-    if not data_dir.exists():
+    if not exists(data_dir):
         raise KvshimError(
             f"data directory {data_dir} does not exist: pass a node's directory in --data-dir, or a"
             " backup or a snapshot in --from"

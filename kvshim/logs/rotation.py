@@ -18,6 +18,7 @@ from pathlib import Path
 
 from kvshim.base.files import rename_unsynced
 from kvshim.config import LogRotation
+from raft.paths import is_file
 
 _DAY_S = 86_400
 
@@ -31,7 +32,7 @@ class RotatingFile:
         path.parent.mkdir(parents=True, exist_ok=True)
         self._file = path.open("ab")
         self._size = path.stat().st_size
-        self._rotates = path.is_file()
+        self._rotates = is_file(path)
         """A device, such as /dev/null, is never replaced by a file."""
         self._cleaner: threading.Thread | None = None
         self._lock = threading.Lock()

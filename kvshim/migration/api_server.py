@@ -13,6 +13,7 @@ from kvshim.migration.sources import StoreEndpoint
 from kvshim.pki.certificates import PkiError, inspect, is_issued_by_kvshim, load_key
 from kvshim.pki.client_files import ClientFiles, copy_over
 from kvshim.pki.files import Pki, certificate_in, certificates_in
+from raft.paths import is_file
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +33,7 @@ class ApiServerCertificate:
             raise MigrationError(f"{found.name} uses no client certificate: see {found.page}")
         files = ClientFiles(login.ca_file, login.cert_file, login.key_file)
         for path in files:
-            if not path.is_absolute() or not path.is_file():
+            if not path.is_absolute() or not is_file(path):
                 raise MigrationError(
                     f"cannot find {path}, which {found.name} reads: create it as {found.page} says"
                 )

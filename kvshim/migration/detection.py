@@ -11,6 +11,7 @@ from kvshim.migration.k0s import K0s
 from kvshim.migration.k3s import K3s
 from kvshim.migration.microk8s import SNAP_DATA, MicroK8s
 from kvshim.migration.units import unit_files
+from raft.paths import exists
 
 _READERS: Final[dict[str, Callable[[Path], Distribution]]] = {
     "k3s": K3s,
@@ -38,7 +39,7 @@ def find_distribution(root: Path, chosen: str | None = None) -> Distribution:
     installed = {
         "k3s": bool(unit_files(root, K3s.unit)),
         "k0s": bool(unit_files(root, K0s.unit)),
-        "microk8s": (root / SNAP_DATA / "args").exists(),
+        "microk8s": exists(root / SNAP_DATA / "args"),
     }
     found = [name for name in _READERS if installed[name] and chosen in (None, name)]
     if len(found) > 1:
@@ -46,7 +47,7 @@ def find_distribution(root: Path, chosen: str | None = None) -> Distribution:
     if found:
         return _READERS[found[0]](root)
     for path, what in _OTHERS.items():
-        if chosen is None and (root / path).exists():
+        if chosen is None and exists(root / path):
             raise MigrationError(f"found {what}")
     raise MigrationError(
         f"found no {chosen or 'K3s, k0s or MicroK8s'} on this machine: run this command on a"

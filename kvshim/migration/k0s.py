@@ -43,6 +43,7 @@ from kvshim.migration.settings import (
 )
 from kvshim.migration.sources import StoreDatabase, StoreEndpoint, StoreFiles, StoreLocation
 from kvshim.migration.units import read_unit, unit_files
+from raft.paths import exists
 
 _EMPTY_CONFIG: Final = ("apiVersion: k0s.k0sproject.io/v1beta1", "kind: ClusterConfig", "spec:")
 _TLS: Final = {"caFile": "ca.crt", "clientCertFile": "client.crt", "clientKeyFile": "client.key"}
@@ -69,7 +70,7 @@ class K0s(Distribution):
         self._kine_folders = (self._data / "db", root / "var/lib/k0s/db")
         self._has_scraper = is_true(flags.get("enable-metrics-scraper", ""))
         self._is_single = is_true(flags.get("single", ""))
-        has_file = self._file.exists()
+        has_file = exists(self._file)
         self._written = read_text(self._file) if has_file else "\n".join(_EMPTY_CONFIG)
         self._spec = section(parse_yaml(self._written, self._file), "spec")
         self.files = [*command.files, *([self._file] if has_file else [])]
@@ -100,21 +101,21 @@ class K0s(Distribution):
         return self._from("SQLite", StoreFiles(file), [], file.parent)
 
     def old_store(self) -> StoreLocation | None:
-        if (file := original(self._file)).exists():
+        if exists(file := original(self._file)):
             spec = section(parse_yaml(read_text(file), file), "spec")
             if (database := _database(spec, file)) is not None:
                 return database
         folders = (self._data / "etcd", *self._kine_folders)
         for folder in (*map(original, folders), *folders):
-            if (folder / "member").exists():
+            if exists(folder / "member"):
                 return StoreFiles(folder)
-            if (folder / "state.db").exists():
+            if exists(folder / "state.db"):
                 return StoreFiles(folder / "state.db")
         return None
 
     def leftover(self) -> Leftover | None:
         for path in (self._data / "etcd/member", self._data / "db/state.db"):
-            if path.exists():
+            if exists(path):
                 return Leftover(
                     f"k0s would serve the outdated {path.parent} if {self._file} lost its"
                     " externalCluster. Move it aside:",
@@ -181,7 +182,7 @@ class K0s(Distribution):
         certificates, file = self._pki / "kvshim", shell(self._file)
         # The API server has a user of its own, who owns this key.
         switch = [shell("chown", "-R", f"--reference={self._pki / 'server.key'}", certificates)]
-        if not self._file.exists():
+        if not exists(self._file):
             switch.append(f"mkdir -p {shell(self._file.parent)}")
             switch.append(f"test -e {file} || {write_lines(_EMPTY_CONFIG, f'> {file}')}")
         switch += [keep_copy(self._file), *self._replace_storage(certificates)]

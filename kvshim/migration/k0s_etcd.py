@@ -12,6 +12,7 @@ from kvshim.base.errors import os_errors_as
 from kvshim.base.text import shell
 from kvshim.migration.distribution import BY_HAND, ENDPOINT, MigrationError
 from kvshim.migration.units import UnitCommand
+from raft.paths import exists
 
 ETCD_UNIT: Final = "k0s-old-etcd"
 STOP_ETCD: Final = f"! systemctl -q is-active {ETCD_UNIT} || systemctl stop {ETCD_UNIT}"
@@ -34,7 +35,7 @@ _FILES: Final = {
 def etcd_command(k0s_dir: Path, controller: UnitCommand, settings: Mapping[str, str]) -> str:
     """`settings` are the user's own flags for etcd. Raises `MigrationError` if it could not run."""
     data, program = k0s_dir / "etcd", k0s_dir / "bin/etcd"
-    if not program.exists():  # a k0s without embedded programs
+    if not exists(program):  # a k0s without embedded programs
         program = Path(shutil.which("etcd", path=controller.variable("PATH") or None) or program)
     architecture = controller.variable(_ARCHITECTURE)
     variables = {_ARCHITECTURE: architecture} if architecture else {}

@@ -45,6 +45,7 @@ from kvshim.migration.settings import (
 )
 from kvshim.migration.sources import StoreDatabase, StoreEndpoint, StoreFiles, StoreLocation
 from kvshim.migration.units import read_unit, unit_files
+from raft.paths import exists, is_dir, is_file
 
 _DROP_IN: Final = "zz-kvshim.yaml"
 _TLS: Final = ("datastore-cafile", "datastore-certfile", "datastore-keyfile")
@@ -113,15 +114,15 @@ class K3s(Distribution):
         return self._from("SQLite", StoreFiles(self._db / "state.db"), [], self._db)
 
     def old_store(self) -> StoreLocation | None:
-        if (etcd := original(self._db / "etcd")).exists():
+        if exists(etcd := original(self._db / "etcd")):
             return StoreFiles(etcd)
         if (database := self._earlier_database()) is not None:
             return database
         files = (folder / "state.db" for folder in (self._db, original(self._db)))
-        return next((StoreFiles(file) for file in files if file.exists()), None)
+        return next((StoreFiles(file) for file in files if exists(file)), None)
 
     def leftover(self) -> Leftover | None:
-        if (self._db / "state.db").exists():
+        if exists(self._db / "state.db"):
             return Leftover(
                 f"K3s would serve the outdated {self._db / 'state.db'} if it lost its"
                 " datastore-endpoint, and backups of that file still succeed. Move it aside:",
@@ -144,7 +145,7 @@ class K3s(Distribution):
         self._drop_in = Path(f"{config}.d") / _DROP_IN
         drop_ins = sorted(self._drop_in.parent.glob("*"))
         files = [config, *(path for path in drop_ins if path.suffix.lower() in (".yaml", ".yml"))]
-        files = [path for path in files if path.is_file() and path.name != ignored]
+        files = [path for path in files if is_file(path) and path.name != ignored]
         self.files = [*command.files, *files]
         self._settings = {
             name: [command.environment[variable]]
@@ -169,7 +170,7 @@ class K3s(Distribution):
 
     def _has_etcd(self) -> bool:
         """K3s decides by this directory, before it looks at any setting."""
-        return (self._db / "etcd/member/wal").is_dir()
+        return is_dir(self._db / "etcd/member/wal")
 
     def _is_managed_by_rancher(self) -> bool:
         has_settings = any(path.name == "50-rancher.yaml" for path in self.files)
@@ -295,7 +296,7 @@ class K3s(Distribution):
     def _earlier_database(self) -> StoreDatabase | None:
         """The database that K3s would use after the way back."""
         earlier, units = K3s(self._root), unit_files(self._root, self.unit)
-        earlier._read([original(x) if original(x).exists() else x for x in units], _DROP_IN)
+        earlier._read([original(x) if exists(original(x)) else x for x in units], _DROP_IN)
         is_postgres = earlier._text("datastore-endpoint").startswith(SCHEMES)
         return earlier._database() if is_postgres else None
 

@@ -28,6 +28,7 @@ from kvshim.migration.distribution import (
 from kvshim.migration.settings import flags_in, parse_yaml, read_text, scalars, split_words
 from kvshim.migration.sources import StoreEndpoint, StoreFiles, StoreLocation
 from kvshim.store.exchange.dqlite.directory import is_dqlite_directory
+from raft.paths import exists
 
 SNAP_DATA: Final = "var/snap/microk8s/current"
 
@@ -57,17 +58,17 @@ class MicroK8s(Distribution):
 
     def __init__(self, root: Path) -> None:
         self._root, self._snap = root, root / SNAP_DATA
-        if (self._snap / "var/lock/clustered.lock").exists():
+        if exists(self._snap / "var/lock/clustered.lock"):
             raise MigrationError(
                 "this MicroK8s is a worker, which needs no change: run this command on a control"
                 " plane node"
             )
-        if not (self._snap / "var/lock/ha-cluster").exists():
+        if not exists(self._snap / "var/lock/ha-cluster"):
             raise unsupported("the addon ha-cluster disabled, where flanneld shares the etcd")
         self._args, dqlite_args = self._snap / "args/kube-apiserver", self._snap / "args/k8s-dqlite"
-        self.files = [path for path in (self._args, dqlite_args) if path.exists()]
+        self.files = [path for path in (self._args, dqlite_args) if exists(path)]
         self._flags = self._read(self._args)
-        dqlite = self._read(dqlite_args) if dqlite_args.exists() else {}
+        dqlite = self._read(dqlite_args) if exists(dqlite_args) else {}
         self._backend = Path(dqlite.get("storage-dir") or self._snap / "var/kubernetes/backend")
         self._lock = self._snap / "var/lock/no-k8s-dqlite"
         self.cluster_lock = self._snap / "var/lock/no-cert-reissue"
@@ -119,7 +120,7 @@ class MicroK8s(Distribution):
     def leftover(self) -> Leftover | None:
         if self._is_running():
             state = "is running"
-        elif not self._lock.exists():
+        elif not exists(self._lock):
             state = "will start with the next `microk8s start`"
         else:
             return None
@@ -131,8 +132,8 @@ class MicroK8s(Distribution):
 
     def lost_cluster_lock(self) -> bool:
         """`join` creates the lock and the token on both nodes. `leave` removes only the lock."""
-        was_clustered = (self._snap / "credentials/callback-token.txt").exists()
-        return was_clustered and not self.cluster_lock.exists()
+        was_clustered = exists(self._snap / "credentials/callback-token.txt")
+        return was_clustered and not exists(self.cluster_lock)
 
     def _is_running(self) -> bool:
         return bool(self._socket.url) and self._socket.serves_reads()

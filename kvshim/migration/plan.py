@@ -40,6 +40,7 @@ from kvshim.migration.sources import scratch_copy
 from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.node.startup.import_staging import StagingError, check_unoccupied
 from kvshim.store.backend.disk_reserve import require_space
+from raft.paths import exists, is_dir, is_file
 
 LOCAL_BACKUPS: Final = str(SERVICE_BACKUP_DIR)
 
@@ -82,7 +83,7 @@ def make_plan(found: Distribution, backup_to: str, progress: Progress) -> Migrat
     _refuse_unfit_folder(backup_to)
     procedure = found.procedure()
     for path in (*map(original, procedure.kept), procedure.certificates):
-        if path.exists():
+        if exists(path):
             raise MigrationError(
                 f"{path} is left from an earlier migration: finish its plan, take its way back, or"
                 " move this away"
@@ -154,7 +155,7 @@ def _refuse_read_only(procedure: Procedure, backup_to: str) -> None:
     if backup_to == LOCAL_BACKUPS:  # a share may refuse root, and still admit the service
         paths.append(SERVICE_BACKUP_DIR)
     for path in paths:
-        existing = next(filter(Path.exists, (path, *path.parents)))
+        existing = next(filter(exists, (path, *path.parents)))
         if not os.access(existing, os.W_OK):
             raise MigrationError(
                 f"the steps must write to {existing}, which is read-only: make it writable, unless"
@@ -245,9 +246,9 @@ def _refuse_unfit_folder(backup_to: str) -> None:
     folder = Path(backup_to.removeprefix("file://"))
     if backup_to == LOCAL_BACKUPS or not folder.is_absolute():
         return
-    if not folder.parent.is_dir():
+    if not is_dir(folder.parent):
         raise MigrationError(f"{folder.parent} does not exist: mount it, or change --backup-to")
-    if folder.is_file() or (any(folder.glob("*")) and not (folder / "kvshim-backups").exists()):
+    if is_file(folder) or (any(folder.glob("*")) and not exists(folder / "kvshim-backups")):
         raise MigrationError(f"{folder} has other data: pass a new folder in --backup-to")
 
 

@@ -17,6 +17,7 @@ from typing import Final
 from kvshim.config.service_variables import variables_in
 from kvshim.migration.distribution import MigrationError, unsupported
 from kvshim.migration.settings import SettingInFile, read_text
+from raft.paths import is_file
 
 _UNIT_FOLDERS: Final = ("etc", "run", "usr/local/lib", "usr/lib", "lib")
 """Each has systemd/system. The first has the highest priority."""
@@ -61,7 +62,7 @@ class UnitCommand:
 def unit_files(root: Path, name: str) -> list[Path]:
     """A service's unit and its drop-ins, in systemd's order; empty if it is not installed."""
     units = [root / folder / "systemd/system" / f"{name}.service" for folder in _UNIT_FOLDERS]
-    found = [unit for unit in units if unit.is_file()]
+    found = [unit for unit in units if is_file(unit)]
     drop_ins = {
         path.name: path for unit in reversed(units) for path in Path(f"{unit}.d").glob("*.conf")
     }
@@ -83,7 +84,7 @@ def read_unit(files: Sequence[Path]) -> UnitCommand:
     paths: list[Path] = []
     for text, _ in lines.get("EnvironmentFile", ()):
         matches = sorted(glob.glob(_with_specifiers(text.removeprefix("-"), unit)))
-        paths += filter(Path.is_file, map(Path, matches))
+        paths += filter(is_file, map(Path, matches))
     for path in paths:
         for name, value in variables_in(read_text(path)).items():
             environment[name] = SettingInFile(value, path)

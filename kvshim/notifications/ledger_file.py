@@ -20,6 +20,7 @@ from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.files import write_atomically
 from kvshim.base.json_values import from_json, to_json
 from kvshim.notifications.ledger import Ledger, merged
+from raft.paths import exists
 
 LEDGER_NAME: Final = "notified.json"
 
@@ -77,7 +78,7 @@ def _may_write(data_dir: Path) -> bool:
     """An empty directory must stay empty, and the service's user could not read root's file."""
     is_other_users = os.geteuid() == 0 and data_dir.stat().st_uid != 0
     return not is_other_users and any(
-        (data_dir / name).exists() for name in ("raft.db", "member.json")
+        exists(data_dir / name) for name in ("raft.db", "member.json")
     )
 
 

@@ -17,6 +17,7 @@ from kvshim.pki.certificates import PkiError, key_pem, new_key
 from kvshim.pki.client_ca import ClientAuthority
 from kvshim.pki.files import Pki, certificate_in
 from raft.fsync import sync_file
+from raft.paths import exists
 
 _CA: Final = "ca.crt"
 _CERTIFICATE: Final = "client.crt"
@@ -42,7 +43,7 @@ def issue_into(folder: Path, pki: Pki, authority: ClientAuthority, name: str, da
     certificate = authority.issue(
         key.public_key(), name, time.time(), validity=timedelta(days=days)
     )
-    if not (folder / _CA).exists():  # written first: a later run recognizes the folder by it
+    if not exists(folder / _CA):  # written first: a later run recognizes the folder by it
         _write(folder / _CA, ssl.DER_cert_to_PEM_cert(pki.ca_certificate()).encode())
     _write(folder / _KEY, key_pem(key), _KEY_MODE_MAX)
     _write(folder / _CERTIFICATE, ssl.DER_cert_to_PEM_cert(certificate).encode())
@@ -64,7 +65,7 @@ def copy_over(new: ClientFiles, old: ClientFiles) -> None:
 
 def _check_folder(folder: Path, pki: Pki) -> None:
     """Raise `PkiError` if the folder holds foreign files, such as Kubernetes' own ca.crt."""
-    taken = next((folder / name for name in FILE_NAMES if (folder / name).exists()), None)
+    taken = next((folder / name for name in FILE_NAMES if exists(folder / name)), None)
     if taken is None:
         return
     with suppress(PkiError):

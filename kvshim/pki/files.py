@@ -42,6 +42,7 @@ from kvshim.pki.client_ca import ClientAuthority
 from kvshim.pki.clock import is_set
 from kvshim.pki.decoding import DecodedCertificate, decode_file, is_ca
 from kvshim.pki.operations import KeyAndCertificate
+from raft.paths import exists, is_file
 
 _T = TypeVar("_T")
 
@@ -91,7 +92,7 @@ class Pki:
 
     def exists(self) -> bool:
         """Does this node have a certificate of its cluster?"""
-        return self.node_file.exists()
+        return exists(self.node_file)
 
     def is_foreign(self) -> bool:
         """Is the folder another program's, or the operator's own? Its file names are common."""
@@ -143,7 +144,7 @@ class Pki:
         A missing file is recreated, from the copy in `node.pem`.
         """
         own = certificates_in(self.node_file)[-1]
-        if not self.ca_file.exists():
+        if not exists(self.ca_file):
             self._write(self.ca_file, ssl.DER_cert_to_PEM_cert(own).encode())
         elif self.ca_certificate() != own:
             raise PkiError(
@@ -215,7 +216,7 @@ class Pki:
 
     def joining_key(self) -> PrivateKey:
         """The key to join with. It stays the same until the join is done, even after a crash."""
-        if not self.joining_key_file.exists():
+        if not exists(self.joining_key_file):
             self._refuse_foreign()
             self._write(self.joining_key_file, key_pem(new_key()))
         return load_key(_read(self.joining_key_file))
@@ -227,7 +228,7 @@ class Pki:
 
     def _write_node(self, key: bytes, certificate: bytes, ca_certificate: bytes) -> None:
         ca_pem = ssl.DER_cert_to_PEM_cert(ca_certificate)
-        if not self.ca_file.exists():
+        if not exists(self.ca_file):
             self._write(self.ca_file, ca_pem.encode())
         elif self.ca_certificate() != ca_certificate:
             raise PkiError("the certificate and this data directory belong to different clusters")
@@ -243,7 +244,7 @@ class Pki:
 
     def derive_client_ca(self) -> None:
         """Store the CA for clients, if this member holds the key of the cluster's CA."""
-        if not self.client_ca_file.exists() and (ca := self.ca()) is not None:
+        if not exists(self.client_ca_file) and (ca := self.ca()) is not None:
             self.keep_client_ca(in_child(operations.client_ca, ca))
 
     def keep_client_ca(self, certificate: bytes) -> None:
@@ -268,7 +269,7 @@ def _names_kvshim(file: Path) -> bool:
 
 def _is_blank(file: Path) -> bool:
     try:
-        return file.is_file() and not any(file.read_bytes())
+        return is_file(file) and not any(file.read_bytes())
     except OSError:
         return False
 

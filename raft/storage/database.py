@@ -18,6 +18,7 @@ import apsw
 
 from raft.fsync import sync_path
 from raft.interface import LogDamaged, LogError
+from raft.paths import exists
 from raft.storage import format as form
 from raft.storage.entry_file import EntryFile
 
@@ -43,7 +44,7 @@ class LogOptions:
 
 def has_content(path: Path) -> bool:
     """Is there a file that is not empty?"""
-    return path.exists() and path.stat().st_size > 0
+    return exists(path) and path.stat().st_size > 0
 
 
 def connect(
@@ -66,7 +67,7 @@ def connect_read_only(path: Path, options: LogOptions) -> apsw.Connection:
     One case needs a write: if a crash interrupted the file's first transaction, SQLite must roll it
     back from its journal. Later transactions leave only a WAL, never a journal.
     """
-    if path.with_name(path.name + "-journal").exists():
+    if exists(path.with_name(path.name + "-journal")):
         return connect(path, options, apsw.SQLITE_OPEN_READWRITE)
     if not has_content(path.with_name(path.name + "-wal")):
         return connect_without_wal(path, options)
@@ -181,7 +182,7 @@ def _describe(error: apsw.Error, path: Path) -> LogError:
         case apsw.BusyError() | apsw.LockedError():
             text = f"cannot lock {path}: it is in use by another process"
         case apsw.CantOpenError() | apsw.PermissionsError() | apsw.ReadOnlyError():
-            denied = path.exists() and not os.access(path, os.R_OK | os.W_OK)
+            denied = exists(path) and not os.access(path, os.R_OK | os.W_OK)
             denied = denied or not os.access(path.parent, os.R_OK | os.W_OK | os.X_OK)
             text = f"cannot open {path}: {'permission denied' if denied else error}"
         case _:

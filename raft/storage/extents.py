@@ -21,6 +21,7 @@ from typing import Any
 import apsw
 
 from raft.interface import Entry, Index, LogDamaged, LogError, Term
+from raft.paths import exists
 from raft.storage import format as form
 from raft.storage.database import LogOptions
 from raft.storage.entry_file import EntryFile, entries_path
@@ -117,7 +118,7 @@ class Extents:
         self._file: EntryFile | None = None
         if flags == os.O_RDWR and not self._extents:
             flags |= os.O_CREAT
-        elif not self._extents and not self._path.exists():
+        elif not self._extents and not exists(self._path):
             return
         try:
             self._file = options.open_entries(self._path, flags)

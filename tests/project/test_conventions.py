@@ -20,6 +20,9 @@ SET_LATER = {"MemberRegistry.connections", "Proposer.connected_since", "Reader.l
 # Many classes have a `replace`, so only that of a name like these counts as a path's.
 PATH_NAME = re.compile(r"(path|file|draft|part|partial|te?mp|temporary|source|target)$")
 
+# A `Pki`, and the entries of directories and archives.
+NOT_A_PATH = re.compile(r".*pki|Pki\.of\([^()]*\)|self|entry|info")
+
 Rule = Callable[[ast.AST], Iterator[str]]
 
 
@@ -100,6 +103,13 @@ def shields(node: ast.AST) -> Iterator[str]:
     return uses(node, {"asyncio.shield"})
 
 
+def lenient_file_tests(node: ast.AST) -> Iterator[str]:
+    match node:
+        case ast.Call(ast.Attribute(owner, "exists" | "is_dir" | "is_file"), [], []):
+            if not NOT_A_PATH.fullmatch(ast.unparse(owner)):
+                yield ast.unparse(node)
+
+
 def assert_none(rule: Rule, advice: str, *, except_in: str = "") -> None:
     offenders = [
         f"{name}:{node.lineno}: {what}"
@@ -127,6 +137,10 @@ def test_work_that_outlives_its_waiter_logs_no_traceback():
     assert_none(shields, "use raft.aio.futures.shielded:")
 
 
+def test_unreachable_file_does_not_look_missing():
+    assert_none(lenient_file_tests, "use raft.paths:")
+
+
 def test_free_space_is_measured_by_one_module():
     home = "kvshim.store.backend.disk_reserve"
     assert_none(space_checks, f"use {home}.disk_usage:", except_in=home)
@@ -142,6 +156,7 @@ def test_free_space_is_measured_by_one_module():
         (renames, "from os import rename"),
         (renames, "old.rename(new)"),
         (renames, "self._draft.replace(new)"),
+        (lenient_file_tests, "pki.ca_file.exists()"),
         (shields, "asyncio.shield(a)"),
         (space_checks, "shutil.disk_usage(a)"),
     ],

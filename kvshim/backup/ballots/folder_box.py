@@ -26,6 +26,7 @@ from kvshim.base.blocking_calls import BlockingCalls
 from kvshim.base.threads import start_thread
 from kvshim.cluster.tie_breaker.ballots import CLAIM, BallotBox, BallotFiles
 from raft.fsync import sync_file
+from raft.paths import is_dir
 
 _T = TypeVar("_T")
 
@@ -108,7 +109,7 @@ class FolderBallotBox(BallotBox):
 
     def _mounted(self, handles: ExitStack) -> int:
         """Open the destination, unless it is a bare mount point."""
-        if not self._path.is_dir():
+        if not is_dir(self._path):
             raise not_a_directory(self._path)
         top = _open(handles, None, self._path, os.O_DIRECTORY)
         try:

@@ -9,6 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from raft.paths import exists
+
 MOUNTS: Final = Path("/proc/self/mountinfo")
 
 _SHARED: Final = r"nfs4?|cifs|smb3|ceph|lustre|gfs2|ocfs2|9p|virtiofs|vboxsf|fuse(\..*)?"
@@ -20,7 +22,7 @@ def is_local_device(device: int) -> bool:
 
     Looks up the device, not a path: a bind mount in a container has that of its source.
     """
-    if not MOUNTS.exists():
+    if not exists(MOUNTS):
         return False  # only Linux tells
     for line in MOUNTS.read_text(errors="replace").splitlines():
         mount, _, source = line.partition(" - ")

@@ -14,6 +14,7 @@ from kvshim.base.blocking_calls import stop_if_abandoned
 from kvshim.base.files import write_text_durably
 from kvshim.config.backup_url import OBJECT_STORES
 from kvshim.store.backend.disk_reserve import disk_usage
+from raft.paths import exists, is_dir
 
 RECORD_NAME: Final = "backup-folder.json"
 
@@ -38,7 +39,7 @@ class DataDisk:
             return
         if self._was_used() or self._is_damaged():
             path = path_of(self._url)
-            if path.is_dir() and not (path / ID_NAME).exists():
+            if is_dir(path) and not exists(path / ID_NAME):
                 raise unmounted(path)
 
     def check(self) -> None:

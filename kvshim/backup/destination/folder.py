@@ -33,6 +33,7 @@ from kvshim.base.blocking_calls import BlockingCalls, CallTimeout, stop_if_aband
 from kvshim.base.files import rename_unsynced, sync
 from kvshim.base.text import shell
 from kvshim.store.backend.disk_reserve import disk_usage
+from raft.paths import exists, is_dir
 
 _T = TypeVar("_T")
 
@@ -235,7 +236,7 @@ class Folder:
         if not self._id:
             return
         file = self.path / ID_NAME
-        if not file.exists():
+        if not exists(file):
             raise unmounted(self.path)
         current_id = file.read_text(errors="replace").strip()
         stop_if_abandoned()
@@ -296,7 +297,7 @@ class Folder:
 
     def _make_folder(self, path: Path) -> None:
         """Create a folder and its parents durably, unless the volume was unmounted meanwhile."""
-        if not path.is_dir():
+        if not is_dir(path):
             self._check_mounted()
             self._make_folder(path.parent)
             with suppress(FileExistsError):
@@ -387,7 +388,7 @@ def unmounted(path: Path) -> DestinationError:
 
 def _read_or_create_id(path: Path) -> str:
     """The id of a folder; empty if it is read-only and has none, like some copies of backups."""
-    if not path.is_dir():
+    if not is_dir(path):
         raise not_a_directory(path)
     file = path / ID_NAME
     try:
@@ -400,7 +401,7 @@ def _read_or_create_id(path: Path) -> str:
     except OSError as error:
         if error.errno not in _READ_ONLY:
             raise
-        return _read_id(file) if file.exists() else ""
+        return _read_id(file) if exists(file) else ""
     return file.read_text().strip()
 
 

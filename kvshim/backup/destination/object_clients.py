@@ -21,6 +21,7 @@ from kvshim.backup.destination.object_settings import (
     tidy,
 )
 from kvshim.config.backup_url import CLOUD_FILES
+from raft.paths import is_dir
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig, RetryConfig
@@ -66,7 +67,7 @@ def _read_client_files(url: str) -> None:
         paths.append(Path(os.path.expanduser(_GCLOUD_LOGIN)))
     for path in paths:
         with suppress(OSError):
-            for file in filter(os.path.isfile, path.iterdir() if path.is_dir() else [path]):
+            for file in filter(os.path.isfile, path.iterdir() if is_dir(path) else [path]):
                 file.read_bytes()
 
 

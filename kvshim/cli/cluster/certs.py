@@ -21,6 +21,7 @@ from kvshim.cli.cluster.missing_certs import why_none
 from kvshim.cli.output import say, say_json, table
 from kvshim.pki.certificates import CertificateInfo, PkiError, inspect
 from kvshim.pki.files import Pki, certificate_in
+from raft.paths import exists
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +69,7 @@ def _certs(data_dir: Path, output: str) -> None:
         ("node", pki.node_file, pki.node()),
         ("CA", pki.ca_file, inspect(pki.ca_certificate())),
     ]
-    if pki.client_ca_file.exists():
+    if exists(pki.client_ca_file):
         clients = inspect(certificate_in(pki.client_ca_file))
         found.append(("CA for clients", pki.client_ca_file, clients))
     holds_key = pki.authority() is not None

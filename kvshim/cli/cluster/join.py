@@ -45,6 +45,7 @@ from kvshim.config.joiner_flags import advertised
 from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
+from raft.paths import exists
 
 SYNTAX = Syntax(
     "HOST:PORT[#TOKEN] [options] [flags]",
@@ -316,7 +317,7 @@ def _join(
                 )
             if place.member is not None:
                 newcomer = in_place_of(place.member, newcomer, config)
-        is_new = not (Pki.of(data_dir).exists() or data_dir.joinpath(RAFT_NAME).exists())
+        is_new = not (Pki.of(data_dir).exists() or exists(data_dir.joinpath(RAFT_NAME)))
         joined = run_cancellable(join(data_dir, address, token, newcomer, calls))
         if is_new and detected is not None and newcomer.peer_urls == (str(detected),):
             DetectedAddress(data_dir, config).record([detected])

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from raft.paths import exists
+
 
 def why_none(data_dir: Path) -> str:
-    if not data_dir.exists():
+    if not exists(data_dir):
         return (
             f"no certificates found, because {data_dir} does not exist: pass the node's --data-dir"
         )

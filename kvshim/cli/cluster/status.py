@@ -29,6 +29,7 @@ from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
 from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import STYLES, check_line, lines
 from kvshim.cluster.operator.admin_socket import AdminError, NoAnswer
+from raft.paths import exists
 
 CANNOT_WRITE: Final = 3
 NEEDS_ATTENTION: Final = 5
@@ -114,7 +115,7 @@ def run(
 
 def _if_stopped(data_dir: Path) -> str:
     """The comparison locks the directory, which would stop a node that is starting."""
-    if not (data_dir / "member.json").exists():
+    if not exists(data_dir / "member.json"):
         return ""
     command = f"kvshim recover --data-dir {shell(data_dir)}"
     return f"; if it cannot start, run `{command}` to find the newest data"

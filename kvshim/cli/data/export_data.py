@@ -15,6 +15,7 @@ from kvshim.cluster.operator.newest_data import PARTNER_MAY_BE_AHEAD
 from kvshim.node.startup.offline_export import ExportError, complete_store, write_snapshot
 from kvshim.store.backend.datadir import DataDir, InUse
 from kvshim.store.backend.member_file import read_member
+from raft.paths import exists, is_dir
 
 
 @click_command("export")
@@ -25,9 +26,9 @@ def run(file: Path, data_dir: Path) -> None:
 
     For a running node, use `etcdctl snapshot save`.
     """
-    if file.exists():
+    if exists(file):
         raise ExportError(f"{file} already exists")
-    if not data_dir_to_change(data_dir).is_dir():
+    if not is_dir(data_dir_to_change(data_dir)):
         raise ExportError(f"{data_dir} contains no kvshim data: check --data-dir")
     try:
         directory = DataDir.open(data_dir)

@@ -31,6 +31,7 @@ from kvshim.node.importing.own_store import newer_data_warnings
 from kvshim.node.importing.postgres import import_postgres
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.mvcc.store import Store
+from raft.paths import exists
 
 _file = FilePath()
 
@@ -187,7 +188,7 @@ def import_file(
 
 def _check_source(source: Path) -> None:
     refuse_unreadable(source)
-    if (source / RAFT_NAME).exists():
+    if exists(source / RAFT_NAME):
         raise CommandUsageError(
             f"{source} is already a kvshim data directory: start a node on it, or import its"
             " kv-N.db file"

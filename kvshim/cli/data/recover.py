@@ -55,6 +55,7 @@ from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir, InUse
 from kvshim.store.backend.member_file import MEMBER_NAME
+from raft.paths import exists
 
 
 @click_command("recover")
@@ -101,7 +102,7 @@ def run(
             " --from-this-node"
         )
     data_dir = data_dir_to_change(data_dir)
-    if not any((data_dir / name).exists() for name in (RAFT_NAME, MEMBER_NAME)):
+    if not any(exists(data_dir / name) for name in (RAFT_NAME, MEMBER_NAME)):
         raise RecoverError(
             f"{data_dir} contains no kvshim data: check --data-dir, and that its disk is mounted"
             f"{_if_service_lost(data_dir)}"

@@ -75,6 +75,7 @@ from kvshim.node.startup.restored_member import (
 from kvshim.node.startup.restored_peers import needs_own_ca, peer_urls_by_flags
 from kvshim.node.startup.second_writer import ALLOW_RUNNING
 from kvshim.store.backend.datadir import RAFT_NAME
+from raft.paths import exists, is_file
 
 
 @click_command("restore")
@@ -275,7 +276,7 @@ def _store_file(source: str) -> Path | None:
         return None
     refuse_backup_file(path)
     stores = (path / name for name in ("member", "snap", RAFT_NAME))
-    return path if path.is_file() or any(store.exists() for store in stores) else None
+    return path if is_file(path) or any(exists(store) for store in stores) else None
 
 
 async def _make_member(

@@ -43,6 +43,7 @@ from kvshim.inspection.source import Moment
 from kvshim.inspection.store_source import StoreSource
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import is_store
+from raft.paths import exists, is_dir
 
 _Command = TypeVar("_Command", bound=Callable[..., object])
 
@@ -97,7 +98,7 @@ class Where:
                 path = _stored_at(self.source)
                 if path is None:
                     further = functools.partial(open_backups, self.source, backups)
-                elif path.is_dir() and store_in(path) is not None:
+                elif is_dir(path) and store_in(path) is not None:
                     data_dir = path
                 else:
                     store = _open_file(path, stack)
@@ -335,10 +336,10 @@ def _stored_at(source: str) -> Path | None:
     path = folder_of(source)
     if path is None or holds_backups(path):
         return None
-    if not path.exists():
+    if not exists(path):
         raise KvshimError(f"{path} does not exist: check --from")
     refuse_backup_file(path)
-    if path.is_dir() and not store_in(path) and not _is_importable(path):
+    if is_dir(path) and not store_in(path) and not _is_importable(path):
         raise KvshimError(f"{path} contains neither backups nor the data of kvshim, etcd or Dqlite")
     return path
 
@@ -347,7 +348,7 @@ def _is_importable(folder: Path) -> bool:
     from kvshim.store.exchange.dqlite.dbctl import is_dbctl_backup
     from kvshim.store.exchange.dqlite.directory import is_dqlite_directory
 
-    is_etcd = any((folder / name).exists() for name in ("member", "snap"))
+    is_etcd = any(exists(folder / name) for name in ("member", "snap"))
     return is_etcd or is_dqlite_directory(folder) or is_dbctl_backup(folder)
 
 

@@ -31,6 +31,7 @@ from kvshim.pki.files import Pki
 from kvshim.store.apply.commands import Command
 from kvshim.store.apply.join_tokens import find_token
 from kvshim.store.apply.members import removed_of
+from raft.paths import exists
 from raft.transport.options import CallRefused
 from raft.types import ChangeKind, ConfChange, ConfChangeRefused, LogError, MemberId
 
@@ -125,7 +126,7 @@ class LoggedCluster:
     async def _can_sign(self, member_id: int) -> bool | None:
         """Only a member with the CA's key can derive the CA for clients."""
         if member_id == self.member_id:
-            return self._pki.ca_key_file.exists()
+            return exists(self._pki.ca_key_file)
         try:
             answer = await self._calls.ask(member_id, CLIENT_CA, ClientCaRequest())
         except (OSError, CallRefused, LogError):

@@ -37,6 +37,7 @@ from kvshim.pki.child import in_child
 from kvshim.pki.decoding import canonical, decode
 from kvshim.pki.files import Pki
 from kvshim.pki.tls_contexts import PeerContexts
+from raft.paths import exists
 from raft.transport.options import CallRefused
 from raft.types import LogError
 
@@ -116,7 +117,7 @@ class CertificateRenewer:
         return own is not None and not own.learner and not os.path.exists(self._pki.ca_key_file)
 
     def _lacks_client_ca(self) -> bool:
-        return self._serves_clients and not self._pki.client_ca_file.exists()
+        return self._serves_clients and not exists(self._pki.client_ca_file)
 
     async def step(self) -> None:
         """Renew and fetch what is due. Failures are logged, and a later step retries them."""
@@ -185,7 +186,7 @@ class CertificateRenewer:
 
     async def _fetch_client_ca(self) -> None:
         await asyncio.to_thread(self._pki.derive_client_ca)
-        if not self._pki.client_ca_file.exists():
+        if not exists(self._pki.client_ca_file):
             answer = await self._ask_voters(CLIENT_CA, ClientCaRequest())
             await asyncio.to_thread(self._pki.keep_client_ca, answer.certificate)
         self._log.info(LogEvent.CLIENT_CA_KNOWN)

@@ -20,6 +20,7 @@ from kvshim.config import Url
 from kvshim.config.own_host import is_gone, is_numeric
 from kvshim.logs import LogEvent
 from raft.interface import LogError
+from raft.paths import exists
 from raft.transport import PeerTransport
 
 CHECK_SECONDS: Final = 5.0
@@ -48,7 +49,7 @@ class PeerListener:
         self._own = own
         self._listed_urls = listed_urls
         # Up to version 0.4.0, `kvshim join` wrote the address that it detected into the flags.
-        has_joined = (context.data_dir / JOINED_NAME).exists()
+        has_joined = exists(context.data_dir / JOINED_NAME)
         may_be_detected = has_joined and not self._config.datastore_endpoint
         self._is_set_by_operator = self._config.peer_urls_given and not may_be_detected
         self.listening: set[Url] = set()

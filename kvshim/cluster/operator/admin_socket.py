@@ -31,6 +31,7 @@ from kvshim.base.json_values import JsonObject, from_json, to_json
 from kvshim.base.shortage import is_shortage
 from kvshim.cluster.operator.abstract_socket import ADDRESS_NAME, AbstractSocket
 from kvshim.logs import LogEvent, Logger
+from raft.paths import exists
 
 SOCKET_NAME: Final = "admin.sock"
 
@@ -261,7 +262,7 @@ class AdminClient:
 
 
 def _no_node_text(directory: Path) -> str:
-    if not directory.exists():
+    if not exists(directory):
         return f"data directory {directory} does not exist: pass the --data-dir of a running node"
     return (
         f"no node is running on data directory {directory}, or it is still starting: check its "

@@ -13,6 +13,7 @@ from typing import Final
 from kvshim.cluster.operator.abstract_socket import ADDRESS_NAME
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.store.backend.own_files import LOCK_NAME
+from raft.paths import exists
 
 PROCESSES: Final = Path("/proc")
 
@@ -31,7 +32,7 @@ def running_data_dirs() -> list[Path]:
     """The directories of all running nodes. Commands also take the lock, but have no socket."""
     found = set()
     for directory in filter(None, map(_locked_by, PROCESSES.glob("[0-9]*"))):
-        if any((directory / name).exists() for name in (SOCKET_NAME, ADDRESS_NAME)):
+        if any(exists(directory / name) for name in (SOCKET_NAME, ADDRESS_NAME)):
             found.add(directory)
     return sorted(found)
 

@@ -28,6 +28,7 @@ from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MEMBER_NAME, read_member
 from kvshim.store.backend.repairs import Part, recorded_repairs, repair_obstacle
 from pglog import url_file
+from raft.paths import exists
 from raft.reread import Reread
 from raft.storage.entry_file import entries_path
 
@@ -113,7 +114,7 @@ class SelfCheck:
     def _unusable_files(self) -> Iterator[str]:
         data_dir, pki = self._context.data_dir, self._pki
         for each in (data_dir, *self._log_files, self._context.store.backend.path):
-            if not os.access(each, os.R_OK | os.W_OK) and each.exists():
+            if not os.access(each, os.R_OK | os.W_OK) and exists(each):
                 yield f"{each} can no longer be opened for writing"
         for each, readability in self._credentials.items():
             state = readability.get()
@@ -130,7 +131,7 @@ class SelfCheck:
             return
         try:
             context = PeerContexts(pki).client
-            if pki.ca_key_file.exists():
+            if exists(pki.ca_key_file):
                 context.load_cert_chain(pki.ca_file, pki.ca_key_file, password="")
         except PkiError as error:
             yield str(error)

@@ -21,6 +21,7 @@ from kvshim.store.exchange.dqlite.directory import is_dqlite_directory
 from kvshim.store.exchange.etcd_dir import has_digest, open_etcd_file
 from kvshim.store.exchange.second_read import find_write
 from kvshim.store.mvcc.store import Store
+from raft.paths import is_dir
 
 _SAFE_BUMP: Final = 1_000_000_000
 """Three years of ten writes a second."""
@@ -62,7 +63,7 @@ def import_files(
             raise KvshimError(
                 f"{source} is a directory: to import kine's file, pass {source}/state.db"
             )
-        elif source.is_dir():
+        elif is_dir(source):
             load_etcd_members(sources, importer)
         elif is_store(source):
             load_own_store(source, importer)
@@ -87,7 +88,7 @@ def _require_members(sources: Sequence[Path]) -> None:
     if len(sources) == 1:
         return
     for source in sources:
-        if not source.is_dir() or is_dbctl_backup(source):
+        if not is_dir(source) or is_dbctl_backup(source):
             raise KvshimError(
                 f"{source} is not a member's directory: pass one file, or the directories of one"
                 " cluster's members"

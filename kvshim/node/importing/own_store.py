@@ -28,6 +28,7 @@ from kvshim.store.backend.own_files import STORE
 from kvshim.store.backend.saved_store import saved_revision
 from kvshim.store.exchange.load import summary
 from kvshim.store.exchange.saved_store import load_saved_store
+from raft.paths import exists
 
 _COMMIT_SECONDS_MAX: Final = 10.0
 
@@ -68,7 +69,7 @@ def load_own_store(source: Path, importer: Importer) -> None:
         store_predecessors(batch, predecessors)
         if retention is not None:
             batch.meta_put(backup_retention.META_NAME, retention)
-    if wal_of(source).exists():  # as long as a node has the store open
+    if exists(wal_of(source)):  # as long as a node has the store open
         importer.watch(source, later_write)
 
 

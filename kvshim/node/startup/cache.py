@@ -35,6 +35,7 @@ from kvshim.store.backend.member_file import (
 )
 from kvshim.store.backend.opening import read_existing
 from kvshim.store.mvcc.store import Store
+from raft.paths import exists
 
 _DOUBTFUL: Final = "doubtful-cache"
 """While this file exists, the next start rebuilds the cache."""
@@ -232,7 +233,7 @@ def _is_usable(
     path = data_dir.generation_path(note.generation)
     lost_wal = has_lost_wal(data_dir, note)
     is_of_other_cluster = note.cluster_id != cluster_id
-    if is_of_other_cluster or lost_wal or (data_dir.path / _DOUBTFUL).exists():
+    if is_of_other_cluster or lost_wal or exists(data_dir.path / _DOUBTFUL):
         return False
     try:
         read_existing(path, options, lambda _: None)

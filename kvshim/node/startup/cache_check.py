@@ -20,6 +20,7 @@ from kvshim.store.backend.opening import read_existing
 from kvshim.store.backend.own_files import PKI, own_files
 from kvshim.store.backend.session import Session
 from kvshim.store.mvcc.store import read_store_state
+from raft.paths import exists
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +41,7 @@ def read_cache_note(data_dir: DataDir) -> MemberNote | None:
     """Read member.json. Raises `StartupError` for a Raft member's data, which is not a cache."""
     note = read_member(data_dir.path)
     of_member = note is not None and note.began != CACHE
-    if of_member or data_dir.raft_path.exists() or own_files(data_dir.path, PKI):
+    if of_member or exists(data_dir.raft_path) or own_files(data_dir.path, PKI):
         raise StartupError(
             f"{data_dir.path} contains the data of a Raft member, so a front end "
             "(--datastore-endpoint) cannot use it: pass an empty --data-dir"
@@ -114,7 +115,7 @@ def _check_earlier_cache(
 def has_lost_wal(data_dir: DataDir, note: MemberNote) -> bool:
     """Is the store's WAL missing after a crash? Reading the store would create an empty one."""
     store = data_dir.generation_path(note.generation)
-    return note.running and store.exists() and not wal_of(store).exists()
+    return note.running and exists(store) and not exists(wal_of(store))
 
 
 def _other_log(store: Path, state: StoreEnd, cached_id: int, log_id: int) -> str:
@@ -135,4 +136,4 @@ def state_of(path: Path, options: BackendOptions) -> StoreEnd:
     def read(session: Session) -> StoreEnd:
         return StoreEnd(*read_store_state(session, lambda view: view.revision))
 
-    return (read_existing(path, options, read) if path.exists() else None) or StoreEnd()
+    return (read_existing(path, options, read) if exists(path) else None) or StoreEnd()

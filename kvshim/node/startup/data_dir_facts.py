@@ -30,6 +30,7 @@ from kvshim.store.backend.session import Session
 from kvshim.store.mvcc.store import read_store_state
 from kvshim.store.mvcc.view import ReadView
 from raft.interface import LogDamaged, LogError
+from raft.paths import exists
 from raft.storage.database import LogOptions, has_content
 from raft.storage.entry_file import entries_path
 from raft.storage.extents import EntriesDamaged
@@ -128,20 +129,20 @@ def gather(
     path, raft_path = data_dir.path, data_dir.raft_path
     pki = Pki.of(path)
     certificate = _certified_owner(pki, data_dir) if pki.exists() else None
-    joining = pki.joining_key_file.exists() or (path / JOINED_NAME).exists()
+    joining = exists(pki.joining_key_file) or exists(path / JOINED_NAME)
     joined = Joined.load(path) if certificate is not None else None
     facts = DataDirFacts(
         path,
         note=read_member(path) or MemberNote(),
-        log_exists=raft_path.exists(),
-        log_remains=not raft_path.exists()
+        log_exists=exists(raft_path),
+        log_remains=not exists(raft_path)
         and any(map(has_content, (wal_of(raft_path), entries_path(raft_path)))),
         import_unfinished=bool(own_files(path, IMPORT_DRAFT)),
         plan=RecoveryPlan.load(path),
         join_unfinished=certificate is None and joining,
         joined=Owner(joined.cluster_id, joined.member_id) if joined is not None else None,
         certificate=certificate,
-        holds_ca_key=pki.ca_key_file.exists(),
+        holds_ca_key=exists(pki.ca_key_file),
     )
     try:
         facts = _with_log(facts, data_dir, log_options)
@@ -150,7 +151,7 @@ def gather(
     except LogError as error:
         raise StartupError(str(error)) from error
     is_member = facts.log is not None and facts.log.member_id != 0
-    if is_member and not (path / JOINED_NAME).exists():
+    if is_member and not exists(path / JOINED_NAME):
         # A join that failed on a member's directory leaves only a key, which it never uses.
         facts = replace(facts, join_unfinished=False)
     return facts
@@ -176,7 +177,7 @@ def _with_log(
     raft_path, note = data_dir.raft_path, facts.note
     if note.lost_wal and not has_content(facts.path / note.lost_wal):
         facts = replace(facts, lost_wal=facts.path / note.lost_wal)
-    if facts.log_exists and note.running and not wal_of(raft_path).exists():
+    if facts.log_exists and note.running and not exists(wal_of(raft_path)):
         facts = replace(facts, lost_wal=wal_of(raft_path))
     elif facts.log_exists:
         try:
@@ -204,12 +205,12 @@ def _with_stores(
     stores: dict[int, StoreSummary | str] = {}
     for generation in sorted(data_dir.generations()):
         path = data_dir.generation_path(generation)
-        if not path.exists():
+        if not exists(path):
             continue
         # member.json does not name a generation that came into use just before a crash.
         was_left_open = note.running and note.generation == generation
         is_in_use = facts.log is None or facts.log.generation == generation
-        if was_left_open and is_in_use and not wal_of(path).exists():
+        if was_left_open and is_in_use and not exists(wal_of(path)):
             facts = replace(facts, lost_wal=facts.lost_wal or wal_of(path))
         else:
             try:

@@ -7,6 +7,7 @@ import os
 from kvshim.base.text import shell
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import side_files
+from raft.paths import exists
 
 
 def access_problem(data_dir: DataDir) -> str:
@@ -16,7 +17,7 @@ def access_problem(data_dir: DataDir) -> str:
         files += [store, *side_files(store)]
     denied = []
     for file in files:
-        if file.exists() and not os.access(file, os.R_OK | os.W_OK, effective_ids=True):
+        if exists(file) and not os.access(file, os.R_OK | os.W_OK, effective_ids=True):
             denied.append(str(file.absolute()))
     if not denied:
         return ""

@@ -48,6 +48,7 @@ from kvshim.store.backend.repairs import (
 )
 from kvshim.store.mvcc.store import read_store_state
 from raft.interface import LogError
+from raft.paths import exists, is_file
 from raft.storage.summary import summarize
 
 _Writes = Mapping[Path, Callable[[], object]]
@@ -75,8 +76,8 @@ class _Databases:
 def repair_files(data_dir: DataDir, config: Config, logger: Logger) -> None:
     """Repair what needs no decision. Raises `KvshimError`, `OSError`."""
     path, pki = data_dir.path, Pki.of(data_dir.path)
-    is_member = data_dir.raft_path.exists() and not config.datastore_endpoint
-    is_held = (path / PLAN_NAME).exists() or (path / KEEP_NAME).exists()
+    is_member = exists(data_dir.raft_path) and not config.datastore_endpoint
+    is_held = exists(path / PLAN_NAME) or exists(path / KEEP_NAME)
     if not config.self_repair or not is_member or is_held:
         return
     _repair(path, Part.NOTES, _notes(data_dir), "rebuilt it from the log and the store", logger)
@@ -94,7 +95,7 @@ def _repair(data_dir: Path, part: Part, writes: _Writes, action: str, logger: Lo
     if not writes:
         end_repair(data_dir, part, "replaced it")  # a power cut may have come just before this
         return
-    finding = "; ".join(f"{file} is {'damaged' if file.exists() else 'missing'}" for file in writes)
+    finding = "; ".join(f"{file} is {'damaged' if exists(file) else 'missing'}" for file in writes)
     if obstacle := repair_obstacle(data_dir, part, enabled=True):
         raise StartupError(f"{finding}, and {obstacle}")
     begin_repair(data_dir, part, finding)
@@ -135,17 +136,17 @@ def _is_damaged(file: Path, read: Callable[[Path], object]) -> bool:
     try:
         read(file.parent)
     except KvshimError:
-        return file.is_file() and os.access(file, os.R_OK)  # wrong permissions are not damage
+        return is_file(file) and os.access(file, os.R_OK)  # wrong permissions are not damage
     return False
 
 
 def _identity(data_dir: DataDir, pki: Pki) -> _Writes:
     """The writes that restore the member's certificate; none if that is not possible."""
-    has_source = (pki.exists() or pki.ca_key_file.exists()) and not pki.is_foreign()
+    has_source = (pki.exists() or exists(pki.ca_key_file)) and not pki.is_foreign()
     databases = _read_databases(data_dir) if has_source else None
     if databases is None:
         return {}
-    is_sole_founder = len(databases.members) == 1 and not (data_dir.path / JOINED_NAME).exists()
+    is_sole_founder = len(databases.members) == 1 and not exists(data_dir.path / JOINED_NAME)
     if is_sole_founder and not pki.exists():
         return {}  # as after an interrupted first start, which `MemberTls` completes
     hosts = hosts_of(databases.own) if databases.own is not None else []
@@ -177,13 +178,13 @@ def _read_databases(data_dir: DataDir) -> _Databases | None:
     Opens no database without its WAL, which would hide the loss.
     """
     try:
-        log = summarize(data_dir.raft_path, None) if wal_of(data_dir.raft_path).exists() else None
+        log = summarize(data_dir.raft_path, None) if exists(wal_of(data_dir.raft_path)) else None
     except LogError:
         return None
     if log is None or not log.member_id:
         return None
     store, members = data_dir.generation_path(log.generation), None
-    if store.exists() and wal_of(store).exists():
+    if exists(store) and exists(wal_of(store)):
         with suppress(KvshimError, DecodeError):
             members = read_existing(
                 store, BackendOptions(), lambda session: read_store_state(session, members_of)[2]

@@ -29,6 +29,7 @@ from kvshim.store.backend.own_files import (
 )
 from kvshim.store.backend.saved_store import copy_store
 from kvshim.store.mvcc.store import Store
+from raft.paths import exists
 
 _T = TypeVar("_T")
 
@@ -73,7 +74,7 @@ def drafting(path: Path) -> Iterator[DataDir]:
     Raises `StagingError`, `StartupError` and the block's errors; the draft is then removed.
     """
     check_unoccupied(path)
-    new = [folder for folder in (path, *path.parents) if not folder.exists()]
+    new = [folder for folder in (path, *path.parents) if not exists(folder)]
     directory = DataDir.open(path)
     try:
         _clear(path)
@@ -144,7 +145,7 @@ def _fill(draft: Path, fill: Callable[[Store], _T]) -> _T:
 
 def _clear(path: Path) -> None:
     """Remove an abandoned draft. Delete its store last: it marks the other files as a draft's."""
-    if (path / DRAFT_NAME).exists():
+    if exists(path / DRAFT_NAME):
         remove_own(path, *_OF_A_MEMBER)
     for file in own_files(path, IMPORT_DRAFT):
         if file.name != DRAFT_NAME:

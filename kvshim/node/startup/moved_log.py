@@ -28,6 +28,7 @@ from kvshim.store.backend.member_file import (
     write_member,
 )
 from kvshim.store.backend.own_files import LOG, MOVE_COPY, PKI, STORE, move_own
+from raft.paths import is_dir
 
 KEPT_FOLDER: Final = "before-move"
 """Holds the member's old files until the operator removes them."""
@@ -131,7 +132,7 @@ def _move_old_files(directory: Path) -> None:
     with os_errors_as(StartupError, f"cannot move the member's old data to {kept}"):
         kept.mkdir(mode=0o700, exist_ok=True)
         move_own(directory, kept, *_MOVED_FILES)
-        if (kept / "pki").is_dir():
+        if is_dir(kept / "pki"):
             sync(kept / "pki")
         sync(kept)
         sync(directory)

@@ -25,6 +25,7 @@ from kvshim.store.backend.member_file import MemberNote, read_member
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 from raft.interface import LogDamaged, LogError
+from raft.paths import exists
 from raft.storage.extents import EntriesDamaged
 from raft.storage.log_storage import LogStorage
 from raft.storage.summary import LogSummary, summarize, term_in
@@ -71,9 +72,9 @@ def read_offline_member(data_dir: DataDir) -> OfflineMember:
     log = summary_of(data_dir)
     path = data_dir.generation_path(log.generation)
     nothing = f"{data_dir.path} does not belong to a cluster yet: there is nothing to recover"
-    if log.member_id == 0 and not path.exists():
+    if log.member_id == 0 and not exists(path):
         raise RecoverError(nothing)
-    if not path.exists():
+    if not exists(path):
         raise DataLost(f"the store {path} is missing")
     with opened_store(path) as store:
         if log.member_id == 0 and store.applied_index <= 1:  # entry 1 represents the bootstrap
@@ -187,7 +188,7 @@ def check_complete(store: Store, log: LogSummary, note: MemberNote) -> None:
 def check_log_beside(path: Path, store: Store) -> None:
     """Like `check_complete`, for a copy of the kv.db at `path`, if its log is still next to it."""
     raft_path = path.with_name(RAFT_NAME)
-    if not raft_path.exists():
+    if not exists(raft_path):
         return
     note = read_member(path.parent) or MemberNote()
     try:

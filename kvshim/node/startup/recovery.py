@@ -63,6 +63,7 @@ from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
 from raft.interface import Entry, Index, LogError
+from raft.paths import exists
 from raft.storage.entry_file import entries_path
 from raft.storage.log_storage import LogStorage
 from raft.storage.unreadable import readable_content
@@ -159,7 +160,7 @@ def back_up(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
         remove_own(data_dir.path, UNFINISHED_RECOVERY)
         draft.mkdir(mode=0o700)
         for file in (*names, *(data_dir.path / name for name in _BACKED_UP)):
-            if file.exists() and not file.name.endswith("-shm"):
+            if exists(file) and not file.name.endswith("-shm"):
                 _copy(file, draft / file.relative_to(data_dir.path))
         publish(draft, target)
     except OSError as error:
@@ -229,10 +230,10 @@ def renew_certificate(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) ->
     The CA can be kept, because none of its old certificates names the new cluster.
     """
     pki = Pki.of(data_dir.path)
-    draft = Pki(pki.folder.with_name(pki.folder.name + ".new"))
+    new_pki = Pki(pki.folder.with_name(pki.folder.name + ".new"))
     if not pki.exists():
-        if draft.exists():  # interrupted between the two renames
-            _rename(draft.folder, pki.folder)
+        if new_pki.exists():  # interrupted between the two renames
+            _rename(new_pki.folder, pki.folder)
         return
     if pki.owner()[0] == plan.cluster_id:
         return
@@ -252,11 +253,11 @@ def renew_certificate(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) ->
         return
     with suppress(OSError):
         remove_own(data_dir.path, NEW_PKI)
-    draft.found(plan.cluster_id, plan.member_id, hosts, time.time())
+    new_pki.found(plan.cluster_id, plan.member_id, hosts, time.time())
     old = pki.folder.with_name(f"pki.{plan.old_cluster_id:x}")
     others = [name for name in list_files(data_dir.path).foreign if name.startswith("pki/")]
     _rename(pki.folder, old)
-    _rename(draft.folder, pki.folder)
+    _rename(new_pki.folder, pki.folder)
     for name in others:  # the operator's own files, which flags may name
         _rename(old / name.removeprefix("pki/"), data_dir.path / name)
     on_step(f"Created a new CA for the cluster, {reason}.")
@@ -378,7 +379,7 @@ def _check_free_space(data_dir: DataDir, generation: int, backups: Path) -> None
 
 
 def _size(files: Sequence[Path]) -> int:
-    return sum(file.stat().st_size for file in files if file.exists())
+    return sum(file.stat().st_size for file in files if exists(file))
 
 
 def backup_name(backups: Path) -> Path:
@@ -386,7 +387,7 @@ def backup_name(backups: Path) -> Path:
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     name = backups / f"recover-{stamp}"
     number = 1
-    while name.exists() or name.with_name(name.name + ".unfinished").exists():
+    while exists(name) or exists(name.with_name(name.name + ".unfinished")):
         number += 1
         name = backups / f"recover-{stamp}-{number}"
     return name

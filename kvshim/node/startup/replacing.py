@@ -21,6 +21,7 @@ from kvshim.store.backend.own_files import (
     move_member,
     remove_own,
 )
+from raft.paths import exists
 
 
 @contextmanager
@@ -59,7 +60,7 @@ def replacing(
 
 
 def _swap(path: Path, new: Path, old: Path) -> None:
-    if not (path / SOURCE_NAME).exists():
+    if not exists(path / SOURCE_NAME):
         create_private(path / SOURCE_NAME).close()
     old.mkdir(mode=0o700)
     sync(old.parent)

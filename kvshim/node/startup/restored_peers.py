@@ -19,6 +19,7 @@ from kvshim.pki.files import Pki
 from kvshim.store.apply.members import removed_of
 from kvshim.store.backend.member_file import REHEARSED, RESTORED, change_member, read_member
 from kvshim.store.backend.own_files import PKI, remove_own
+from raft.paths import exists
 
 
 def needs_own_ca(config: Config) -> bool:
@@ -49,7 +50,7 @@ def apply_peer_flags(storage: Storage, config: Config, directory: Path, logger: 
     if storage.log.last_index == FIRST_INDEX:
         _list_at_flags(storage, config, own)
     # Keep a CA that was used for --client-tls: clients may hold its certificates.
-    if pki.exists() and not needs_own_ca(config) and not pki.client_ca_file.exists():
+    if pki.exists() and not needs_own_ca(config) and not exists(pki.client_ca_file):
         # With this record, `OwnAddress` treats a different address in the flags as a move.
         change_member(directory, lambda note: replace(note, peer_urls=tuple(own.peer_urls)))
         remove_own(directory, PKI)

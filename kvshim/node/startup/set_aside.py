@@ -15,6 +15,7 @@ from typing import Final
 from kvshim.base.files import rename_unsynced, sync
 from kvshim.store.backend.files import remove_database, wal_of
 from kvshim.store.backend.own_files import SET_ASIDE, SET_ASIDE_FOLDER
+from raft.paths import exists
 
 COPIES_MAX: Final = 3
 
@@ -39,7 +40,7 @@ def keep_copy(directory: Path, revision: int, term: int, write: Callable[[Path],
     """
     path = _path(directory, revision, term)
     draft = path.with_name(_DRAFT)
-    if not path.exists():
+    if not exists(path):
         try:
             remove_database(draft)
             write(draft)
@@ -54,8 +55,8 @@ def keep_copy(directory: Path, revision: int, term: int, write: Callable[[Path],
 def keep_store(directory: Path, revision: int, term: int, store: Path) -> Path:
     """Like `keep_copy`, but move a closed store, even a damaged one. This needs no space."""
     path = _path(directory, revision, term)
-    if not path.exists():
-        if wal_of(store).exists():
+    if not exists(path):
+        if exists(wal_of(store)):
             rename_unsynced(wal_of(store), wal_of(path))
         rename_unsynced(store, path)
         with suppress(OSError):  # it may belong to another user

@@ -36,6 +36,7 @@ from kvshim.store.backend.repairs import Part, recorded_repairs
 from kvshim.store.mvcc.store import Store
 from kvshim.store.watch.stale_clients import RECONNECT_SECONDS
 from raft.interface import Index, LogDamaged, LogError, Term
+from raft.paths import exists
 from raft.storage.database import LogOptions
 from raft.storage.log_storage import LogStorage
 
@@ -169,7 +170,7 @@ class Storage:
     def record_stop(self) -> None:
         """Record a clean stop, if both databases are closed and their WALs are empty."""
         files = (self.data_dir.raft_path, self.data_dir.generation_path(self.log.generation))
-        if not all(wal_of(file).exists() and not wal_of(file).stat().st_size for file in files):
+        if not all(exists(wal_of(file)) and not wal_of(file).stat().st_size for file in files):
             return
         commit_index = int(self.log.hard_state.commit)
         with suppress(StartupError, StorageError):  # the next start finds both WALs anyway

@@ -25,6 +25,7 @@ from kvshim.store.mvcc.integrity_check import refuse_damage
 from kvshim.store.mvcc.store import read_store_state
 from kvshim.store.mvcc.view import ReadView
 from raft.interface import Index, LogError, Membership, SnapshotMeta
+from raft.paths import exists
 
 REJECTED: Final = "rejected a snapshot: "
 """Tells the sender that the content was at fault, not the transfer. Released versions send these
@@ -111,7 +112,7 @@ class Generations:
     def open(self, generation: int) -> Backend:
         """Open the generation that the log names. Raises `StorageError`."""
         path = self._data_dir.generation_path(generation)
-        if not path.exists():
+        if not exists(path):
             raise StorageError(f"the raft log refers to {path}, which is missing")
         with self._lock:
             opened = self._accepted.pop(generation, None)

@@ -23,6 +23,7 @@ from kvshim.store.backend.opening import examine
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.backend.schema import RESUME_AT_CURSOR
 from kvshim.store.backend.session import Session, open_writer, storage_error
+from raft.paths import exists
 
 _T = TypeVar("_T")
 
@@ -121,7 +122,7 @@ def check_copy(path: Path, options: BackendOptions, inside: Callable[[Session], 
             found = inside(session)
         finally:
             session.close()
-        if any(side.exists() for side in side_files(path)):
+        if any(exists(side) for side in side_files(path)):
             raise StorageError(f"{path} is in use by another program")
         sync(path)
     except (apsw.Error, UnicodeDecodeError) as error:

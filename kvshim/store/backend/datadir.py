@@ -27,6 +27,7 @@ from kvshim.base.errors import StartupError
 from kvshim.store.backend import disk_reserve
 from kvshim.store.backend.files import remove_database, side_files
 from kvshim.store.backend.own_files import LOCK_NAME, STORE, chown_own, inside, refuse_conflicts
+from raft.paths import exists
 from raft.storage.entry_file import entries_path
 
 RAFT_NAME: Final = "raft.db"
@@ -131,7 +132,7 @@ def _mount_problem(path: Path) -> str:
     """What a mount would fix about this path, and how; else empty."""
     with suppress(OSError):
         nearest = next(filter(os.path.lexists, (path.absolute(), *path.absolute().parents)))
-        if not nearest.exists():
+        if not exists(nearest):
             return (
                 f"{nearest} is a link to {nearest.readlink()}, which is missing: mount its disk. If"
                 " that is permanently lost, remove the link, and try again"
@@ -145,7 +146,7 @@ def _mount_problem(path: Path) -> str:
 
 
 def _make(path: Path) -> None:
-    if not path.exists():
+    if not exists(path):
         path.mkdir(mode=0o700, parents=True)
     if not stat.S_ISDIR(path.stat().st_mode):
         raise StartupError(f"data directory {path} is not a directory")

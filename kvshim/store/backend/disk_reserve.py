@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from kvshim.base.errors import StorageError
+from raft.paths import exists
 
 RESERVE_NAME: Final = "reserve"
 RESERVE_BYTES: Final = 32 << 20
@@ -42,7 +43,7 @@ def disk_usage(directory: Path) -> DiskUsage:
 
 def existing(path: Path) -> Path:
     """The folder itself, or the one above it in which it would be made."""
-    return next(each for each in (path, *path.absolute().parents) if each.exists())
+    return next(each for each in (path, *path.absolute().parents) if exists(each))
 
 
 def require_space(path: Path, size: int, spare: int = RESERVE_BYTES, instead: str = "") -> None:
@@ -73,7 +74,7 @@ def create_if_missing(directory: Path) -> bool:
     """Create the reserve if the disk has enough free space. Returns whether it is there."""
     reserve = directory / RESERVE_NAME
     with suppress(OSError):
-        if reserve.exists() and reserve.stat().st_size >= RESERVE_BYTES:  # a crash may leave less
+        if exists(reserve) and reserve.stat().st_size >= RESERVE_BYTES:  # a crash may leave less
             return True
         if disk_usage(directory).free < FREE_FACTOR_MIN * RESERVE_BYTES:
             return False

@@ -20,6 +20,7 @@ from kvshim.base.errors import StartupError
 from kvshim.base.files import write_text_durably
 from kvshim.base.text import shell
 from kvshim.store.backend.datadir import RAFT_NAME
+from raft.paths import exists
 
 MEMBER_NAME: Final = "member.json"
 KEEP_NAME: Final = "member.keep"
@@ -126,12 +127,12 @@ def read_member(data_dir: Path) -> MemberNote | None:
     except OSError as error:
         raise StartupError(f"cannot read {path}: {error.strerror or error}") from error
     except (ValueError, TypeError, AttributeError, OverflowError):
-        if (data_dir / KEEP_NAME).exists():
+        if exists(data_dir / KEEP_NAME):
             raise StartupError(
                 f"{path} is damaged, and had recorded why this data must not be used as it is:"
                 " restore that file, or replace this member with `kvshim add-node --replace NAME`"
             ) from None
-        if not (data_dir / RAFT_NAME).exists():  # deleting it would only lead to another refusal
+        if not exists(data_dir / RAFT_NAME):  # deleting it would only lead to another refusal
             raise StartupError(
                 f"{path} is damaged: put back an intact copy or, on a front end, move {data_dir}"
                 " elsewhere to start with an empty cache"
@@ -233,7 +234,7 @@ def _write(data_dir: Path, note: MemberNote) -> None:
     if not _is_irreplaceable(note):
         with suppress(OSError):  # a stale marker only prevents a repair
             marker.unlink()
-    elif not marker.exists():
+    elif not exists(marker):
         write_text_durably(marker, "")
 
 

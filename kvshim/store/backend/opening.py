@@ -27,6 +27,7 @@ from kvshim.store.backend.session import (
 )
 from kvshim.store.backend.untouched import UntouchedFile
 from kvshim.store.backend.wal_mark import check_wal_matches
+from raft.paths import exists
 from raft.storage.database import has_content
 
 _T = TypeVar("_T")
@@ -117,7 +118,7 @@ def _is_unfinished(path: Path, options: BackendOptions) -> bool:
     # A journal exists only if the creation was interrupted within its one transaction. SQLite must
     # be able to undo that, and until then the file may begin with anything. A finished file has
     # only a WAL.
-    was_interrupted = path.with_name(path.name + "-journal").exists()
+    was_interrupted = exists(path.with_name(path.name + "-journal"))
     with path.open("rb") as file:
         if file.read(len(_MAGIC)) != _MAGIC and not was_interrupted:
             raise UnusableStore(f"{path} is not a kvshim store; the file was not modified")

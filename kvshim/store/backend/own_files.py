@@ -24,6 +24,7 @@ from kvshim.base.text import shell
 from kvshim.pki.files import Pki
 from kvshim.store.backend import schema
 from kvshim.store.backend.files import wal_of
+from raft.paths import exists, is_dir, is_file
 from raft.snapshot_names import INCOMING, OUTGOING
 from raft.storage import format as log_format
 
@@ -99,7 +100,7 @@ class Listing:
 
 def list_files(directory: Path) -> Listing:
     """Classify the entries of a directory, which may be missing. Raises `OSError`."""
-    if not directory.exists():
+    if not exists(directory):
         return Listing()
     found = _list_folder(directory, "")
     if LOCK_NAME not in found.own and not any(_shows_use(directory, name) for name in found.own):
@@ -140,7 +141,7 @@ def own_files(directory: Path, *kinds: re.Pattern[str]) -> list[Path]:
 def remove_own(directory: Path, *kinds: re.Pattern[str]) -> None:
     """Delete `own_files`. A folder stays if it holds anything else. Raises `OSError`."""
     for path in own_files(directory, *kinds):
-        if path.is_symlink() or not path.is_dir():
+        if path.is_symlink() or not is_dir(path):
             path.unlink(missing_ok=True)
         elif not os.listdir(path):
             path.rmdir()
@@ -149,7 +150,7 @@ def remove_own(directory: Path, *kinds: re.Pattern[str]) -> None:
 def move_own(directory: Path, target: Path, *kinds: re.Pattern[str]) -> None:
     """Move `own_files` into another folder of the same file system. Raises `OSError`."""
     for path in own_files(directory, *kinds):
-        if path.is_symlink() or not path.is_dir():
+        if path.is_symlink() or not is_dir(path):
             moved = target / path.relative_to(directory)
             moved.parent.mkdir(mode=0o700, exist_ok=True)
             rename_unsynced(path, moved)
@@ -164,7 +165,7 @@ def move_member(directory: Path, target: Path) -> None:
     for kind in (re.compile(r"raft\.db"), *OF_A_MEMBER):
         move_own(directory, target, kind)
         for folder in (Pki.of(target).folder, target, directory):
-            if folder.exists():
+            if exists(folder):
                 sync(folder)
 
 
@@ -178,7 +179,7 @@ def chown_own(directory: Path, uid: int, gid: int, logs: Iterable[str] = ()) -> 
         with suppress(FileNotFoundError):
             found = path.lstat()
             # A second name could be that of a file outside.
-            if found.st_uid != uid and (found.st_nlink == 1 or path.is_dir()):
+            if found.st_uid != uid and (found.st_nlink == 1 or is_dir(path)):
                 os.chown(path, uid, gid, follow_symlinks=False)
 
 
@@ -239,7 +240,7 @@ def _is_own_type(path: Path) -> bool:
             return True
         # A file system without sockets may leave an empty file for one.
         is_always_empty = path.name in (LOCK_NAME, _SOCKET)
-        return path.is_file() and not (is_always_empty and path.stat().st_size)
+        return is_file(path) and not (is_always_empty and path.stat().st_size)
     except OSError:
         return False
 
@@ -259,7 +260,7 @@ def _shows_use(directory: Path, name: str) -> bool:
         # The id in SQLite's header, which may still be in the WAL only.
         application_id = int.from_bytes(head[68:72], "big")
         return head.startswith(b"SQLite format 3\0") and (
-            application_id in _APPLICATION_IDS or wal_of(path).exists()
+            application_id in _APPLICATION_IDS or exists(wal_of(path))
         )
     return False
 

@@ -28,6 +28,7 @@ from kvshim.store.backend.session import Row, storage_error
 from kvshim.store.backend.untouched import UntouchedFile
 from kvshim.store.backend.version_ids import SUB_BITS, SUB_MAX, last_id, revision_of
 from kvshim.store.backend.wal_mark import check_wal_matches
+from raft.paths import exists
 from raft.storage.format import load_state
 from raft.types import LogError
 
@@ -234,7 +235,7 @@ def store_in(data_dir: Path) -> Path | None:
 
 def _generation_in_use(data_dir: Path) -> int:
     log = data_dir / RAFT_NAME
-    if not log.exists():  # a front end's cache
+    if not exists(log):  # a front end's cache
         note = read_member(data_dir)
         return note.generation if note is not None else 0
     with _described(log), closing(UntouchedFile(log)) as file:

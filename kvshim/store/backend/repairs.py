@@ -28,6 +28,7 @@ from kvshim.base.json_values import from_json, to_json
 from kvshim.base.text import shell
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.own_files import DAMAGED_FOLDER, remove_own
+from raft.paths import exists
 from raft.storage.unreadable import readable_content
 
 RECORD_NAME: Final = "repairs.json"
@@ -125,7 +126,7 @@ def keep_damaged(data_dir: Path, part: Part, files: Iterable[Path]) -> Path | No
     """
     folder = data_dir / DAMAGED_FOLDER / part.value
     try:
-        new = [file for file in files if file.exists() and not (folder / file.name).exists()]
+        new = [file for file in files if exists(file) and not exists(folder / file.name)]
         require_space(data_dir, 3 * sum(file.stat().st_size for file in new))
         for file in new:
             folder.parent.mkdir(mode=0o700, exist_ok=True)

@@ -14,6 +14,7 @@ import apsw
 
 from kvshim.store.backend.files import side_files
 from kvshim.store.backend.session import BUSY_TIMEOUT_MS
+from raft.paths import exists
 from raft.storage.database import has_content
 
 _FLAGS: Final = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
@@ -26,7 +27,7 @@ class UntouchedFile:
         self.path = path
         self._wal, index, _ = side_files(path)
         self._inode: int | None = path.stat().st_ino
-        self.has_locks = self._wal.exists() and index.exists()
+        self.has_locks = exists(self._wal) and exists(index)
         # Without both files no process has the database open, and there is nothing to lock.
         self._unlocked_stamp = None if self.has_locks else self.stamp()
         if self.has_locks:
@@ -40,7 +41,7 @@ class UntouchedFile:
 
     def stamp(self) -> tuple[int, ...]:
         """Numbers that change with each write to the file or its WAL. Raises `OSError`."""
-        found = [self.path.stat(), *([self._wal.stat()] if self._wal.exists() else [])]
+        found = [self.path.stat(), *([self._wal.stat()] if exists(self._wal) else [])]
         return tuple(number for each in found for number in (each.st_mtime_ns, each.st_size))
 
     def is_current(self) -> bool:

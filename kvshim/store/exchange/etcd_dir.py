@@ -28,6 +28,7 @@ from kvshim.store.exchange.buckets import (
 )
 from kvshim.store.exchange.etcd_wal import EtcdWal
 from kvshim.store.exchange.replicas import MemberReplica, ReplicaPosition
+from raft.paths import exists
 
 _DIGEST_BYTES: Final = 32
 _SECTOR_BYTES: Final = 512
@@ -60,7 +61,7 @@ def open_etcd_member(path: Path) -> Iterator[tuple[MemberReplica, BboltFile]]:
     member = path if os.path.lexists(path / "snap") else path / "member"
     store = member / "snap" / "db"
     with os_errors_as(InvalidEtcdFile, f"cannot read {store}"):
-        if not store.exists():
+        if not exists(store):
             raise InvalidEtcdFile(
                 f"{path} is not a data directory of etcd or Dqlite: {store} does not exist, and"
                 " there are no Dqlite segments"

@@ -23,6 +23,7 @@ from kvshim.config.model import TlsFlags
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode_file
 from kvshim.pki.served import Served, ServedCertificates
+from raft.paths import exists
 from raft.reread import Reread
 
 _MISMATCHES = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
@@ -119,7 +120,7 @@ def _client_ca(options: TlsOptions) -> bytes | None:
     if not options.requires_client_certificate:
         return None
     if options.trusted_ca_file is not None:
-        if options.awaits_ca and not options.trusted_ca_file.exists():
+        if options.awaits_ca and not exists(options.trusted_ca_file):
             return b""
         data = _read(options.trusted_ca_file, "trusted CA file")
         _check_certificates(data, options.trusted_ca_file, "trusted CA file")

@@ -14,6 +14,7 @@ from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.base.files import rename_unsynced, write_draft
 from kvshim.pki import operations
 from kvshim.pki.child import in_child
+from raft.paths import exists
 
 
 def ensure_self_signed(
@@ -21,7 +22,7 @@ def ensure_self_signed(
 ) -> tuple[Path, Path]:
     """Paths of certificate and key, which are made if one is missing. Never replaces a pair."""
     cert_file, key_file = directory / "cert.pem", directory / "key.pem"
-    if cert_file.exists() and key_file.exists():
+    if exists(cert_file) and exists(key_file):
         return cert_file, key_file
     if validity_years < 1:
         raise StartupError("--self-signed-cert-validity must be at least 1 year")

@@ -21,6 +21,7 @@ from kvshim.base.text import printable
 from kvshim.store.backend.kine_scratch import KineWriter
 from kvshim.store.exchange.dqlite.directory import unreadable
 from kvshim.store.exchange.dqlite.encoding import CHUNK_BYTES, DqliteDamage
+from raft.paths import exists, is_dir, is_file
 
 NO_REVISIONS: Final = (
     "A dbctl backup has no revisions, history or leases. Keys have new revisions, and events and"
@@ -43,8 +44,8 @@ _Files = Generator[tuple[str, bytes], None, None]
 def is_dbctl_backup(path: Path) -> bool:
     """True for such an archive, or the folder in it. Never raises."""
     try:
-        if not path.is_file():
-            return (path / "0.key").exists() or (path / "0.data").exists()
+        if not is_file(path):
+            return exists(path / "0.key") or exists(path / "0.data")
         with closing(_in_archive(path, lambda *_: None)) as files:
             name, _ = next(files, ("", b""))
     except (OSError, *_DAMAGED):
@@ -57,7 +58,7 @@ def convert_backup(path: Path, target: Path, advance: _Advance = lambda *_: None
 
     Raises `KvshimError`, and `OSError` for the target.
     """
-    files = _in_folder(path, advance) if path.is_dir() else _in_archive(path, advance)
+    files = _in_folder(path, advance) if is_dir(path) else _in_archive(path, advance)
     with KineWriter.create(target) as kine, closing(files):
         try:
             _convert(files, kine)

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.store.exchange.dqlite.encoding import DqliteDamage
+from raft.paths import is_file
 
 _CLOSED: Final = r"(\d{16})-(\d{16})"
 _OPEN: Final = r"open-(\d+)"
@@ -50,7 +51,7 @@ class DqliteFiles:
         self._paths = sorted(directory.iterdir())
         self.closed = [ClosedSegment(int(n[1]), int(n[2]), p) for n, p in self._named(_CLOSED)]
         self.open = [p for _, p in sorted((int(n[1]), p) for n, p in self._named(_OPEN))]
-        self.emptied = [p for p in self.open[:-1] if p.is_file() and not p.stat().st_size]
+        self.emptied = [p for p in self.open[:-1] if is_file(p) and not p.stat().st_size]
         """Open segments are allocated in turn, so only the last one can be empty by a crash."""
         self.snapshots = sorted(
             {
@@ -131,7 +132,7 @@ def read_file(path: Path) -> bytes:
 def reading(path: Path) -> Iterator[None]:
     """Raise `DqliteDamage` for a lost file, and `KvshimError` for what the operator can fix."""
     try:
-        if not path.is_file():  # opening a pipe would block
+        if not is_file(path):  # opening a pipe would block
             raise DqliteDamage("no such file")
         yield
     except OSError as error:
