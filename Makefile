@@ -50,7 +50,8 @@ test-long/real test-long/alone: AS_TESTED := KVSHIM_PROGRAM=build/other/bin/kvsh
 endif
 # From conda-forge. `make test-all` runs PYTHON_TESTS on each, and `make test-long` a smoke test on the last.
 TESTED_PYTHONS := 3.12 3.13 3.14 3.15
-PYTHON_TESTS := $(addprefix tests/,backup cli cluster/operator config inspection logs node pki raft/aio serving/api store/exchange system/cluster)
+PYTHON_TESTS := $(addprefix tests/,backup cli cluster/operator config inspection logs node notifications pki)
+PYTHON_TESTS += $(addprefix tests/,raft/aio serving/api serving/transport store/exchange system/cluster)
 LOWEST_PYTHON ?= $(PYTHON)
 NEWEST_PYTHON ?= $(PYTHON)
 # The packages that use libraries, and the whole server.

@@ -33,6 +33,11 @@ _REASONS: Final = (
     ),
     (r"(?:error=|HTTP Error )([1-5]\d\d)\b", "the server answered with HTTP status"),
     (r"ntfy.*error=([45]\d\d)\d\d\b", "the server answered with HTTP status"),
+    (
+        r"key usage extension|Key Identifier|not marked critical",
+        "the TLS certificate or its CA lacks an extension that this Python requires: see "
+        "docs/notifications.md#a-private-ca",
+    ),
     (r"CERTIFICATE_VERIFY_FAILED", "the TLS certificate cannot be verified"),
     (r"\[SSL|STARTTLS", "the TLS handshake failed"),
     (r"Errno -\d", "the host name cannot be resolved"),

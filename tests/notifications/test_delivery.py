@@ -4,6 +4,7 @@ import asyncio
 import email
 import socket
 import ssl
+import sys
 import time
 from pathlib import Path
 from unittest.mock import patch
@@ -23,6 +24,7 @@ from kvshim.notifications.messages import Message, Occasion, compose
 from kvshim.notifications.not_serving import LoneSender
 from kvshim.notifications.url_files import UrlFileError, read_urls
 from kvshim.store.backend.datadir import InUse
+from tests.serving.transport.certs import Authority
 from tests.support.certs import write_self_signed
 from tests.support.messages import pattern, says, wording
 from tests.support.ports import free_ports
@@ -94,6 +96,21 @@ async def test_https_needs_a_trusted_certificate(tmp_path, monkeypatch):
         assert sum(wording("notify.untrusted") in each for each in failures) == 2
         monkeypatch.setenv("SSL_CERT_FILE", str(cert))
         assert not (await delivery.try_all(files, MESSAGE)).failures
+
+
+@pytest.mark.long
+async def test_ca_without_extensions_works_or_is_named(tmp_path, monkeypatch):
+    authority, server = Authority(tmp_path, has_key_usage=False), Receiver(tmp_path)
+    issued = authority.issue("server")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(issued.cert_file, issued.key_file)
+    server.socket = tls.wrap_socket(server.socket, server_side=True)
+    server.heartbeat_file.write_text(f"https://{server.address}/")
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca_file))
+    with server:
+        failures = (await Recipients(server.heartbeat_file, True).send(HEARTBEAT)).failures
+    assert len(failures) == (sys.version_info >= (3, 13))
+    assert all(wording("notify.lacks_extension") in each for each in failures)
 
 
 async def test_server_that_hangs_ends_the_attempt(tmp_path):

@@ -48,11 +48,11 @@ class Issued:
 class Authority:
     """Signs certificates into `directory`."""
 
-    def __init__(self, directory: Path, name: str = "ca") -> None:
+    def __init__(self, directory: Path, name: str = "ca", *, has_key_usage: bool = True) -> None:
         self._directory = directory
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = _name(name)
-        self.certificate = (
+        builder = (
             x509.CertificateBuilder()
             .subject_name(self._name)
             .issuer_name(self._name)
@@ -61,12 +61,13 @@ class Authority:
             .not_valid_before(datetime.now(UTC) - DAY)
             .not_valid_after(datetime.now(UTC) + DAY)
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-            .add_extension(_usage(sign_certificates=True), critical=True)
             .add_extension(
                 x509.SubjectKeyIdentifier.from_public_key(self._key.public_key()), critical=False
             )
-            .sign(self._key, hashes.SHA256())
         )
+        if has_key_usage:  # which `openssl req -x509` leaves out
+            builder = builder.add_extension(_usage(sign_certificates=True), critical=True)
+        self.certificate = builder.sign(self._key, hashes.SHA256())
         self.ca_file = directory / f"{name}.pem"
         self.ca_file.write_bytes(self.certificate.public_bytes(Encoding.PEM))
 

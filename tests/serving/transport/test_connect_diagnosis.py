@@ -32,7 +32,7 @@ class Secured(Datastore):
 
 @pytest.fixture
 def authority(tmp_path: Path) -> Authority:
-    return Authority(tmp_path)
+    return Authority(tmp_path, has_key_usage=False)
 
 
 @pytest.fixture

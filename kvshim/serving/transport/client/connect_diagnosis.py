@@ -31,6 +31,7 @@ def diagnose(
             if not tls:
                 return _diagnose_plain(connection, host)
             context = ssl.create_default_context(cafile=ca)
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # as in the connection that failed
             if cert is not None:
                 context.load_cert_chain(cert, key)
             return _diagnose_tls(connection, context, host)
