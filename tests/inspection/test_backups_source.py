@@ -64,9 +64,9 @@ def content_of(source, revision):
     return {each.key: each.value for each in source.state(revision).objects(Selection())}
 
 
-@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.parametrize("seed", seeds(2, failed=[4292122]))
 def test_history_equals_what_a_watcher_saw(tmp_path, monkeypatch, opened, reads, seed):
-    secrets = (KEY,) if seed == 2 else ()
+    secrets = (KEY,) if seed % 2 else ()
     monkeypatch.setattr(index_format, "BLOCK_BYTES", 4000)
     key_file = tmp_path / "key"
     key_file.touch(0o600)
@@ -96,8 +96,9 @@ def test_history_equals_what_a_watcher_saw(tmp_path, monkeypatch, opened, reads,
     backups = opened(secrets)
     assert history_of(backups) == seen
     assert 0 < sum("/changes/" in name for name in reads) <= 5
-    one = [each for each in seen if each.key == b"key-07" and 20 < each.revision <= 120]
-    assert history_of(backups, Selection.of_key(b"key-07"), 20, 120) == one != []
+    key = next(each.key for each in seen if each.revision > 20)
+    one = [each for each in seen if each.key == key and 20 < each.revision <= 120]
+    assert history_of(backups, Selection.of_key(key), 20, 120) == one != []
     for change in backups.changes(Selection(), 0, 1 << 38):
         assert 0 < change.time_ms - written.times[change.revision] <= 1010
 
