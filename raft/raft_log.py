@@ -27,6 +27,7 @@ from raft.core.messages import (
     ReadIndexRequest,
     ReadIndexResponse,
 )
+from raft.core.progress import Flow
 from raft.core.ready import Ready, SnapshotOrder
 from raft.engine import Adoption, RaftEngine
 from raft.former_names import either_name
@@ -160,23 +161,21 @@ class RaftLog:
         await self._engine.stop()
 
     async def resign(self) -> None:
-        """Transfer leadership to the most up-to-date voter, a fast one if several are level.
+        """Transfer leadership to the most up-to-date voter: if possible a connected and fast one.
 
         So a graceful stop costs writers a transfer and no election. Returns when another member
         leads and this one has refused the commands forwarded to it meanwhile, which are proposed
         there then; when the transfer has failed; or at once if this member does not lead.
         """
         status = self._status
-        voters = status.membership.voters
-        others = [
-            (index, self._is_fast(member), member)
-            for member, index in status.matches
-            if member in voters
-        ]
+        others = status.membership.voters - {status.member_id}
         if not status.leads or not others:
             return
+        fast = {member for member in others if self._is_fast(member)}
+        chosen: list[MemberId] = []
         try:
-            await self.transfer_leadership(max(others)[2])
+            await self._ask(lambda member: chosen.append(_transfer_to_best(member, fast)))
+            await self._wait_for_transfer(chosen[0])
         except (NoLeader, ProposalDropped, TimeoutError):
             return
         await asyncio.sleep(self._options.heartbeat_ticks * self._options.tick_seconds)
@@ -255,6 +254,9 @@ class RaftLog:
         It times out after one election timeout, or later if the transfer waits for slow disks.
         """
         await self._ask(lambda member: member.core.transfer_leadership(to))
+        await self._wait_for_transfer(to)
+
+    async def _wait_for_transfer(self, to: MemberId) -> None:
         limits, term = self._options, self._status.term
 
         async def transferred() -> None:
@@ -593,3 +595,22 @@ def _shows(membership: Membership, change: ConfChange) -> bool:
             return (change.member in membership.ballots) == (change.kind is ChangeKind.OPEN_BALLOT)
         case _:
             return change.member not in membership.members
+
+
+def _transfer_to_best(leader: Member, fast: set[MemberId]) -> MemberId:
+    """Begin a transfer of leadership, and return its target. Raises `NoLeader`. Raft thread.
+
+    A voter that has stopped is level with the others until the next write. But its connection has
+    broken, so it is being probed.
+    """
+    status = leader.core.status()
+    ranks = [
+        (follower.match, follower.flow is Flow.REPLICATE, member in fast, member)
+        for member, follower in status.followers.items()
+        if member in status.membership.voters and member != status.member_id
+    ]
+    if not ranks:
+        raise NoLeader("this member leads no other voter")
+    best = max(ranks)[3]
+    leader.core.transfer_leadership(best)
+    return best

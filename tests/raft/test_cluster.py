@@ -165,6 +165,27 @@ async def test_resign_needs_no_election_timeout(tmp_path: Path) -> None:
         await cluster.stop()
 
 
+@pytest.mark.parametrize("lost", [1, 2])
+async def test_resign_passes_over_a_voter_that_has_just_stopped(tmp_path: Path, lost: int) -> None:
+    """Its log is as long as any, until the next write."""
+    cluster = Cluster(tmp_path, (1, 2, 3), replace(QUICK, election_ticks=1_000_000))
+    try:
+        for number in cluster.ids:
+            await cluster.start(number)
+        cluster.net.send([TimeoutNow(MemberId(2), MemberId(3), Term(1))])
+        leader = await cluster.leader()
+        leader.propose(b"x")
+        await async_wait_until(lambda: all(m.commands for m in cluster.machines.values()))
+        await async_wait_until(lambda: len(set(dict(leader.status().matches).values())) == 1)
+        cluster.net.cut = {MemberId(lost)}
+        await asyncio.sleep(0.2)  # for its answers in flight
+        leader.unreachable(MemberId(lost))
+        await asyncio.wait_for(leader.resign(), 20)
+        assert leader.status().leader_id not in (0, 3, lost)
+    finally:
+        await cluster.stop()
+
+
 async def test_resign_returns_soon_if_the_leaders_own_log_fails_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
