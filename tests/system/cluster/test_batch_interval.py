@@ -54,7 +54,7 @@ def test_nothing_frequent_commits_and_a_crash_loses_nothing(form, tmp_path):
         member.kill()
     for member in cluster.members:
         cluster.restart(member)
-    cluster.wait_leader()
+    cluster.wait_leader(everyone=True)
     for member in cluster.members:
         with client(member.target) as etcd:
             assert [pair.key for pair in etcd.list_prefix(b"/key/").kvs] == keys
