@@ -87,7 +87,10 @@ class WatchService:
             self._leader_streams.discard(stream)
             stream.close()
         if failure is not None:
-            raise failure  # inside `except` it would refer to the group, which refers to it
+            try:
+                raise failure  # inside `except` it would refer to the group, which refers to it
+            finally:
+                del failure  # its traceback refers to this frame
 
     async def _serve(self, call: BidiCall, stream: WatchStream) -> None:
         async with asyncio.TaskGroup() as tasks:
