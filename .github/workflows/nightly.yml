@@ -38,6 +38,7 @@ jobs:
       command: >-
         .ci/install mmdebstrap runc patroni zsh fish
         ${{ endsWith(matrix.part, 'arm64') && 'gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static' || '' }}
+        ${{ matrix.part == 'wheels' && 'qemu-user-static' || '' }}
         ${{ matrix.part == 'browser' && 'chromium' || '' }}
         ${{ matrix.part == 'demos' && 'systemd-container' || '' }}
         && make test-all STRICT_SKIPS=1 PART=${{ matrix.part }}

@@ -132,10 +132,11 @@ def test_wheel_loads_on_the_glibc_that_its_tag_names(python, architecture, tmp_p
     platform = targets.CONDA_PLATFORMS[architecture]
     glibc = (f"--platform={platform}", f"sysroot_{platform}=2.17")
     program = interpreter(python, f"{python}.*", tmp_path / "python", *glibc)
-    (loader,) = tmp_path.glob("python/*-conda-linux-gnu/sysroot/lib64/ld-2.17.so")
-    emulator = [QEMU] if architecture == "arm64" else []
-    need(*emulator)
-    on_old_glibc = [*emulator, loader, "--library-path", loader.parent, program]
+    (root,) = tmp_path.glob("python/*-conda-linux-gnu/sysroot")
+    # Also for amd64, since some Pythons crash if this old loader is run as a command.
+    emulator = f"qemu-{Target(python, architecture).machine}-static"
+    need(emulator)
+    on_old_glibc = [emulator, "-L", root, "-E", f"LD_LIBRARY_PATH={root}/lib64", program]
     assert succeed(*on_old_glibc, "-Ic", LOAD_ALL, tmp_path / "wheel") == "glibc 2.17\n"
 
 
