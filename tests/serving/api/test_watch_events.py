@@ -86,12 +86,15 @@ def test_large_delete_is_one_watch_response(fresh, prev_kv):
         revision = fresh.delete(b"much/", b"much0").header.revision
         fresh.put(b"other")
         fresh.put(b"much/9")
-        response = concerned.next()
-        assert received(response.events) == [
+        # A watcher that has fallen behind may get the later put in the same response, as in etcd.
+        first, *others = concerned.responses_until(32)
+        deleted = first.events[:31]
+        later = [*first.events[31:], *(event for response in others for event in response.events)]
+        assert received(deleted) == [
             (DELETE, b"much/%02d" % number, revision) for number in range(5, 36)
         ]
-        assert all(event.prev_kv.value == (value if prev_kv else b"") for event in response.events)
-        assert received(concerned.events(1)) == [(PUT, b"much/9", revision + 2)]
+        assert all(event.prev_kv.value == (value if prev_kv else b"") for event in deleted)
+        assert received(later) == [(PUT, b"much/9", revision + 2)]
         assert received(other.events(1)) == [(PUT, b"other", revision + 1)]
 
 
