@@ -24,6 +24,8 @@ highlight_language = "text"
 suppress_warnings = ["misc.highlighting_failure", "toc.not_included"]
 html_theme = "furo"
 html_title = f"kvshim {release}"
+html_static_path = ["static"]
+html_js_files = ["ranking.js"]
 html_copy_source = False
 html_show_copyright = False
 
