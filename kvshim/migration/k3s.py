@@ -36,6 +36,7 @@ from kvshim.migration.distribution import (
 )
 from kvshim.migration.settings import (
     SettingInFile,
+    files_in,
     flags_in,
     is_true,
     parse_yaml,
@@ -143,7 +144,7 @@ class K3s(Distribution):
             raise unsupported(f"a --config that is not an absolute path in {command.origin}")
         config = Path(named or self._root / "etc/rancher/k3s/config.yaml")
         self._drop_in = Path(f"{config}.d") / _DROP_IN
-        drop_ins = sorted(self._drop_in.parent.glob("*"))
+        drop_ins = files_in(self._drop_in.parent)
         files = [config, *(path for path in drop_ins if path.suffix.lower() in (".yaml", ".yml"))]
         files = [path for path in files if is_file(path) and path.name != ignored]
         self.files = [*command.files, *files]

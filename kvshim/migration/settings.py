@@ -27,6 +27,16 @@ def read_text(path: Path) -> str:
         raise MigrationError(f"cannot read {path}: {error.strerror or error}") from None
 
 
+def files_in(folder: Path) -> list[Path]:
+    """A folder's entries, sorted; none if it is missing. `Path.glob` would hide a read error."""
+    try:
+        return sorted(folder.iterdir())
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+    except OSError as error:
+        raise MigrationError(f"cannot read {folder}: {error.strerror or error}") from None
+
+
 def split_words(text: str, origin: Path) -> list[str]:
     try:
         return shlex.split(text)

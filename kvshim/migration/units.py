@@ -16,7 +16,7 @@ from typing import Final
 
 from kvshim.config.service_variables import variables_in
 from kvshim.migration.distribution import MigrationError, unsupported
-from kvshim.migration.settings import SettingInFile, read_text
+from kvshim.migration.settings import SettingInFile, files_in, read_text
 from raft.paths import is_file
 
 _UNIT_FOLDERS: Final = ("etc", "run", "usr/local/lib", "usr/lib", "lib")
@@ -64,7 +64,10 @@ def unit_files(root: Path, name: str) -> list[Path]:
     units = [root / folder / "systemd/system" / f"{name}.service" for folder in _UNIT_FOLDERS]
     found = [unit for unit in units if is_file(unit)]
     drop_ins = {
-        path.name: path for unit in reversed(units) for path in Path(f"{unit}.d").glob("*.conf")
+        path.name: path
+        for unit in reversed(units)
+        for path in files_in(Path(f"{unit}.d"))
+        if path.suffix == ".conf"
     }
     return [found[0], *(drop_ins[each] for each in sorted(drop_ins))] if found else []
 

@@ -1,6 +1,8 @@
 """Effective settings, refusals and file edits. conformance/distributions runs whole plans."""
 
+import errno
 import json
+import os
 import socket
 import sqlite3
 import subprocess
@@ -238,3 +240,26 @@ def test_what_is_not_understood_is_refused_by_name(tmp_path, name):
         installed(tmp_path, REFUSED[name]).procedure()
     assert name in str(raised.value)
     assert SECRET not in str(raised.value)
+
+
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EIO])
+@pytest.mark.parametrize("name", [f"{K3S}.d/a.yaml", "etc/systemd/system/k3s.service.d/a.conf"])
+def test_unreadable_drop_ins_are_not_taken_for_none(tmp_path, monkeypatch, name, code):
+    installed(tmp_path, k3s_files() | {name: ""})
+    folder = (tmp_path / name).parent
+
+    def failing(real):
+        def listing(path):
+            if Path(path) == folder:
+                raise OSError(code, os.strerror(code))
+            return real(path)
+
+        return listing
+
+    monkeypatch.setattr(os, "listdir", failing(os.listdir))
+    monkeypatch.setattr(os, "scandir", failing(os.scandir))
+    with pytest.raises(KvshimError) as raised:
+        find_distribution(tmp_path)
+    monkeypatch.undo()
+    assert str(folder) in str(raised.value)
+    assert os.strerror(code) in str(raised.value)
