@@ -24,5 +24,6 @@ def _step(command: Command) -> str:
     if not isinstance(command, Once):
         return line(command)
     check = f"{{ {line(command.check)}; }} > /dev/null 2>&1"
+    skip = line(["echo", f"Skipped, since its result exists (not compared): {line(command)}"])
     # If a part was done before, the command does the rest, and still fails.
-    return f"if ! {check}; then\n  {line(command)} ||\n    {check} || false\nfi"
+    return f"if {check}; then\n  {skip}\nelse\n  {line(command)} ||\n    {check} || false\nfi"
