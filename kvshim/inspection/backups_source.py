@@ -286,7 +286,10 @@ def _own_lineage(found: list[History], cluster: OwnCluster) -> list[History]:
     """Of several forks, the one that began a timeline last is the one that still runs."""
     own = _forks(found, cluster)
     if not own:
-        raise BackupNotFound("the backup destination has no full backup of this cluster yet")
+        problem = "the backup destination has no full backup of this cluster yet"
+        if any(each.restorable_timelines for each in found):
+            problem += "; to read another cluster's, pass only the destination, in --from"
+        raise BackupNotFound(problem)
     head = max(own, key=lambda each: (each.id is not None, each.timelines[-1].name))
     return [head, *(each for each in replaced_by(head, found) if each.restorable_timelines)]
 

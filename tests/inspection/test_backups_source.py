@@ -294,7 +294,7 @@ def test_unrelated_clusters_are_never_mixed(written, opened, tmp_path):
     other = asyncio.run(successor_of(written, tmp_path, replaces=False))
     with pytest.raises(SeveralClusters):
         opened()
-    with pytest.raises(BackupNotFound):
+    with pytest.raises(BackupNotFound, match="--from"):
         opened(cluster=OwnCluster(0xC2, 8))
     assert history_of(opened(cluster="c2")) == other.seen
 
