@@ -47,6 +47,15 @@ def test_backup_causes_name_the_member_that_cannot_send():
     ]
 
 
+def test_advice_names_the_sender_since_only_it_clears_its_warning_at_once():
+    sender = state_of(TWO, sends=True, unproved="no room", not_deleted="403")
+    causes = causes_of([state_of(ONE), sender, state_of(THREE)], NAMES)
+    assert [cause.advice.split("`")[1:] for cause in causes] == [
+        ["kvshim backup now", " on two"],
+        ["kvshim backup prune", " on two"],
+    ]
+
+
 def test_backup_causes_report_each_trouble_once():
     rest = state_of(TWO), state_of(THREE)
     assert codes(state_of(ONE, sends=True, trouble="no such bucket", lag_seconds=99.0), *rest) == [

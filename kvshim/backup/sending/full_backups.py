@@ -60,10 +60,14 @@ class FullBackups:
         self.is_failure_transient = False
         self.unverified = ""
         """Why the newest one could not be verified."""
+        self._uploaded_index = 0
+        """The entry of this member's last full backup."""
 
     def start_if_due(self) -> None:
         if self._tasks:
             return
+        if self._is_later_backup_verified():
+            self.unverified = ""
         if not self._is_due():
             if self._progress.position is not None:
                 self.failure = ""  # another member has taken the backup
@@ -92,6 +96,13 @@ class FullBackups:
         if not position.full_backup_index or entries >= REPLAY_ENTRIES_MAX:
             return True
         return entries > 0 and age_ms >= progress.config.copy_interval_s * 1000
+
+    def _is_later_backup_verified(self) -> bool:
+        """Has another member taken and verified a full backup since this member's last?"""
+        position = self._progress.position
+        if position is None or position.full_backup_index <= self._uploaded_index:
+            return False
+        return position.verified_ms == position.full_backup_ms
 
     def _start(self, pin: str) -> asyncio.Task[UploadResult]:
         task = asyncio.create_task(self._make(pin))
@@ -125,6 +136,7 @@ class FullBackups:
         reason = "" if is_verified else result.error  # a later error costs only the index
         done = UploadResult(job.name.stem, local.revision, is_verified, reason)
         self.unverified = done.reason
+        self._uploaded_index = local.entry.index
         self._housekeeping.survey_soon()
         shown, logger = progress.destination.shown, progress.host.logger
         await progress.host.record_full_backup(done.revision, shown)

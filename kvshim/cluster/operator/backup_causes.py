@@ -60,13 +60,14 @@ def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> It
                 "fast enough",
                 each.member_id,
             )
+        name = holders.get(each.member_id) or f"{each.member_id:x}"
         if each.unverified:
             yield StatusCode.BACKUP_UNPROVED.cause(
                 f"the newest full backup is not verified: {each.unverified}",
-                "fix the cause, then run `kvshim backup now`",
+                f"fix the cause, then run `kvshim backup now` on {name}",
                 each.member_id,
             )
-        yield from _housekeeping_causes(each, holders.get(each.member_id, f"{each.member_id:x}"))
+        yield from _housekeeping_causes(each, name)
 
 
 def cannot_take_over(member: str, member_id: int, reason: str) -> Cause:
@@ -113,7 +114,8 @@ def _housekeeping_causes(report: BackupReport, name: str) -> Iterator[Cause]:
     if report.not_deleted:
         yield StatusCode.BACKUP_NOT_DELETED.cause(
             f"expired backups are not being deleted: {report.not_deleted}",
-            "backups will use more and more space; fix the cause, then run `kvshim backup prune`",
+            "backups will use more and more space; fix the cause, then run `kvshim backup prune`"
+            f" on {name}",
             member,
         )
     if report.key_problem:

@@ -109,6 +109,24 @@ async def test_sender_asked_for_a_copy_at_once_begins_the_only_timeline(pair):
     assert timeline.full_backups[-1].verified
 
 
+async def test_verified_backup_of_another_member_ends_the_senders_warning(pair, tmp_path):
+    await pair.restart(copy_seconds=1e6)
+    member = pair.member
+    await pair.write()
+    await member.sender.back_up_now()
+    await pair.write()
+    max(tmp_path.glob("**/changes/*")).write_bytes(b"damaged")
+    assert not (await member.sender.back_up_now()).verified
+    await member.sender.prune(dry_run=True)  # surveys the destination
+    await pair.write()
+    assert member.sender.report().unverified
+
+    other = Member(member.number + 1, pair.source, member.place, member.assignment)
+    assert (await other.make_sender().back_up_now()).verified
+
+    await async_wait_until(lambda: not member.sender.report().unverified, 30)
+
+
 async def test_sender_begins_a_timeline_if_the_place_was_emptied(pair):
     """Somebody deleted the bucket's content; only the id of the place is left."""
     await pair.write()
