@@ -7,8 +7,8 @@ from kvshim.inspection.kubernetes.script import script_of
 
 
 def run(folder, *commands):
-    script = script_of(commands)
-    return subprocess.run(["bash", "-c", script], cwd=folder, text=True, capture_output=True)
+    bash = ["bash", "-c", script_of(commands)]
+    return subprocess.run(bash, cwd=folder, text=True, capture_output=True, check=False)
 
 
 def test_skipped_command_is_named_as_plain_text(tmp_path):
