@@ -143,8 +143,9 @@ def join_all(first: Node, others: Sequence[Node]) -> None:
 
 def run(*arguments: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:
     """Run a command that must end with this exit code; None accepts any."""
+    # `sql` and `history` lower their priority, so beside other clusters they get little CPU.
     done = subprocess.run(
-        [str(KVSHIM), *arguments], capture_output=True, text=True, timeout=30, check=False
+        [str(KVSHIM), *arguments], capture_output=True, text=True, timeout=90, check=False
     )
     assert "Traceback" not in done.stderr
     assert code in (None, done.returncode), done.stderr
