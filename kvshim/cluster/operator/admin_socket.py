@@ -314,7 +314,8 @@ def _reachable(path: Path) -> Iterator[str]:
         return
     if sys.platform != "linux":
         raise OSError(errno.ENAMETOOLONG, "the path is too long for a socket")
-    directory = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
+    # O_PATH needs no read permission, but a Python that was built for an old glibc lacks it.
+    directory = os.open(path.parent, getattr(os, "O_PATH", os.O_RDONLY) | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{directory}/{path.name}"
     finally:

@@ -182,7 +182,10 @@ async def test_admin_socket_of_a_crashed_node_is_replaced(tmp_path):
         await call(path, "echo")
 
 
-async def test_admin_socket_works_on_a_long_path(tmp_path):
+@pytest.mark.parametrize("has_o_path", [True, False])
+async def test_admin_socket_works_on_a_long_path(tmp_path, monkeypatch, has_o_path):
+    if not has_o_path:
+        monkeypatch.delattr(os, "O_PATH", raising=False)
     directory = tmp_path / ("d" * 120)
     directory.mkdir()
     server = AdminServer(directory / "admin.sock", HANDLERS, make_logger(Lines(), [], 50))
