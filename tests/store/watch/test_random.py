@@ -147,7 +147,8 @@ class Chaos:
 
     def compact(self) -> None:
         store = self.node.store
-        store.compact(self.rng.randrange(store.compact_revision, store.revision) + 1)
+        if store.compact_revision < store.revision:
+            store.compact(self.rng.randrange(store.compact_revision, store.revision) + 1)
 
     def forget(self) -> None:
         self.node.forget_recent()
@@ -238,7 +239,7 @@ class Chaos:
                     return
 
 
-@pytest.mark.parametrize("seed", seeds(60))
+@pytest.mark.parametrize("seed", seeds(60, failed=[12328117]))
 async def test_watchers_get_each_event_exactly_once_in_order(
     node: Node, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
