@@ -158,6 +158,9 @@ def _create(path: Path, options: BackendOptions) -> Session:
     session = open_connection(path, flags, options.vfs, options.page_cache_bytes)
     try:
         db = session.db
+        # A power cut can undo the switch to WAL mode, yet leave a WAL. SQLite would then skip the
+        # switch below, and leave WAL mode once the WAL is empty.
+        db.pragma("journal_mode", "DELETE")
         # Both only take effect before the first table, hence before WAL writes page 1.
         db.pragma("page_size", options.page_size)
         db.pragma("auto_vacuum", "INCREMENTAL")

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 from pathlib import Path
 
+import apsw
 import pytest
 
 from kvshim.base.errors import StartupError
@@ -99,3 +101,15 @@ def test_wal_mark_refuses_newer_database_file(tmp_path: Path) -> None:
     store.close()
     shutil.copy(tmp_path / "kv-1.db", killed)
     assert not fits(killed)
+
+
+def test_store_stays_in_wal_mode_if_a_power_cut_undid_the_switch_to_it(tmp_path: Path) -> None:
+    """Otherwise it would be written without a WAL, and an old WAL could return beside it."""
+    path = tmp_path / "kv-1.db"
+    with closing(apsw.Connection(str(path))) as unfinished:
+        unfinished.pragma("auto_vacuum", "INCREMENTAL")
+    Path(f"{path}-wal").write_bytes(bytes(32))
+    open_store(path).close()
+
+    with closing(apsw.Connection(str(path))) as db:
+        assert db.pragma("journal_mode") == "wal"
