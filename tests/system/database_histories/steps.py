@@ -101,8 +101,12 @@ def stop(site: Site, name: str) -> None:
 
 
 def kill(site: Site, name: str) -> None:
-    """A crash costs the cache its last second, so the keys of earlier steps get time to commit."""
     site.effects.harmless = True
+    _kill_after_commit(site, name)
+
+
+def _kill_after_commit(site: Site, name: str) -> None:
+    """A crash costs the cache its last second, so the keys of earlier steps get time to commit."""
     one, keys = site.front_ends[name], site.model.front_ends[name].keys
     with suppress(WaitTimeout):  # the check of last copies judges what is missing
         wait_until(lambda: one.has_committed(keys), 5, every=0.2)
@@ -160,7 +164,10 @@ def _meanwhile(site: Site, how: str) -> Iterator[Callable[[], None]]:
     elif how in ("running", "restart"):
         names = []
     for name in names:
-        (site.stop if how == "cold" else site.kill)(name)
+        if how == "cold":
+            site.stop(name)
+        else:
+            _kill_after_commit(site, name)
 
     def in_the_middle() -> None:
         known = site.model.front_ends
