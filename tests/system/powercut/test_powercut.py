@@ -7,6 +7,7 @@ prove that the harness would notice one.
 
 from __future__ import annotations
 
+import time
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from unittest.mock import patch
@@ -27,6 +28,13 @@ CUTS = 200
 CUTS_A_LIFE = 4
 LOSSES_ENOUGH = 3
 SYNCHRONOUS_OFF, SYNCHRONOUS_NORMAL = 0, 1
+
+
+@pytest.fixture(autouse=True)
+def stopped_clocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Clocks end transactions and compaction slices, so a busy machine would move the cuts."""
+    for clock in ("monotonic", "perf_counter"):
+        monkeypatch.setattr(time, clock, lambda: 1000.0)
 
 
 @pytest.mark.seeded
