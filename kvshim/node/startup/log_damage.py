@@ -15,6 +15,7 @@ from kvshim.base.errors import DataLost, StorageError
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
 from kvshim.node.startup.start_check import check_start, refuse_damaged_log
+from kvshim.node.startup.unused_stores import keep_unused_stores
 from kvshim.store.backend.backend import BackendOptions
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir
 from kvshim.store.backend.files import wal_of
@@ -108,7 +109,9 @@ def restart_old_log(
         return ""
     finding = f"{data_dir.raft_path} is older than {newer}"
     damaged = replace(log, generation=generation, damage=finding, format_version=FORMAT_VERSION)
-    check_start(replace(facts, log=damaged, log_term=None))
+    rolled_back = replace(facts, log=damaged, log_term=None)
+    check_start(rolled_back)
+    keep_unused_stores(data_dir, rolled_back)
     begin_log_repair(facts, finding)
     with _durable_store(data_dir.generation_path(generation), store_options) as opened:
         applied = Index(opened.applied_index), Term(opened.applied_term)

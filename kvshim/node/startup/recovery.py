@@ -33,7 +33,7 @@ from kvshim.base.errors import (
 from kvshim.base.files import create_private, publish, rename_durably, sync
 from kvshim.cluster.joining.admission import hosts_of
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
-from kvshim.node.startup.data_dir_facts import DataDirFacts
+from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.identity import new_cluster_id
 from kvshim.node.startup.log_damage import drop_damaged_entries
 from kvshim.node.startup.offline_member import (
@@ -45,6 +45,7 @@ from kvshim.node.startup.offline_member import (
     store_in_use,
 )
 from kvshim.node.startup.recovery_plan import RecoveryPlan, forget_plan
+from kvshim.node.startup.unused_stores import keep_unused_stores
 from kvshim.pki.certificates import key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
 from kvshim.store.apply.join_tokens import forget_tokens
@@ -125,6 +126,7 @@ def recover(
     if earlier is not None and earlier.generation != offline.generation:
         remove_database(data_dir.generation_path(earlier.generation))
     _check_free_space(data_dir, offline.generation, backups)
+    keep_unused_stores(data_dir, gather(data_dir))
     plan = RecoveryPlan(
         old_cluster_id=offline.cluster_id,
         cluster_id=new_cluster_id(),

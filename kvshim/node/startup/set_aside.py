@@ -1,4 +1,4 @@
-"""Copies of a front end's cache that hold writes which the database has lost. Any thread.
+"""Stores with writes that the log lacks: a front end's cache, or an unused snapshot. Any thread.
 
 They may be the last copies of those writes, and `kvshim import` reads them.
 """

@@ -47,8 +47,9 @@ class DataDirContents(Enum):
 def check_start(facts: DataDirFacts) -> DataDirContents:
     """Decide on a start. Raises `StartupError`, with a message that says how to proceed.
 
-    If the log belongs to a member, all stores but the one that it names are superseded. If its
-    entries are damaged and the start is allowed, they may be dropped: a leader will refill it.
+    If the log belongs to a member, the stores that it does not name are superseded, except for
+    `stores_to_keep`. If its entries are damaged and the start is allowed, they may be dropped: a
+    leader will refill it.
     """
     path, log = facts.path, facts.log
     if facts.note.began == CACHE:
@@ -79,8 +80,7 @@ def check_start(facts: DataDirFacts) -> DataDirContents:
     if isinstance(store, str):
         raise DataLost(store)
     _refuse_damage_without_refill(facts, log, store)
-    if log.damage:  # it restarts after the store's last entry
-        log = replace(log, last_index=Index(store.applied_index), awaits_refill=True)
+    log = _without_damage(log, store)
     _refuse_old_log(facts, log, store)
     if store.is_empty:
         contents = _check_without_store(facts, log)
@@ -89,6 +89,13 @@ def check_start(facts: DataDirFacts) -> DataDirContents:
         contents = DataDirContents.MEMBER
     _refuse_other_data(facts, log)
     return DataDirContents.NOTHING if _never_ran(facts, log, store) else contents
+
+
+def _without_damage(log: LogSummary, store: StoreSummary) -> LogSummary:
+    """The log as a start leaves it. A damaged one restarts after the store's last entry."""
+    if not log.damage:
+        return log
+    return replace(log, last_index=Index(store.applied_index), awaits_refill=True)
 
 
 def _never_ran(facts: DataDirFacts, log: LogSummary, store: StoreSummary) -> bool:
@@ -315,12 +322,41 @@ def _refuse_other_data(facts: DataDirFacts, log: LogSummary) -> None:
     A crash can leave harmless extra stores: between the arrival of a snapshot and its use, or
     between its use and the removal of the old store.
     """
-    for generation, store in sorted(facts.stores.items()):
-        if generation != log.generation and not _is_superseded(facts, log, generation, store):
+    for generation in stores_to_keep(facts):
+        if not _may_be_from_deposed_leader(log, facts.stores[generation]):
             raise StartupError(
                 f"{facts.path / f'kv-{generation}.db'} is not part of this member's data, which is "
                 f"in kv-{log.generation}.db: move it out of the data directory"
             )
+
+
+def stores_to_keep(facts: DataDirFacts) -> list[int]:
+    """The generations that a member's log does not name, and that a start may not delete."""
+    log = facts.log
+    if log is None or log.member_id == 0:
+        return []
+    in_use = facts.stores.get(log.generation)
+    if isinstance(in_use, StoreSummary):
+        log = _without_damage(log, in_use)
+    return [
+        generation
+        for generation, store in sorted(facts.stores.items())
+        if generation != log.generation and not _is_superseded(facts, log, generation, store)
+    ]
+
+
+def _may_be_from_deposed_leader(log: LogSummary, store: StoreSummary | str) -> bool:
+    """Can this store, which is ahead of the log, be a snapshot that the member has ignored?
+
+    A new leader's snapshot can arrive later and end earlier. Its log has the rest, unless the
+    voters were rolled back. The files cannot rule that out, so the store is kept.
+    """
+    if isinstance(store, str) or store.is_imported or log.fork is not None:
+        return False
+    is_own = store.cluster_id == log.cluster_id and log.member_id in store.members
+    has_sender = len(store.members) > 1
+    had_later_election = store.applied_term < log.term
+    return is_own and has_sender and had_later_election
 
 
 def _is_superseded(

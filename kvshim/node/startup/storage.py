@@ -15,6 +15,7 @@ from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.log_damage import begin_log_repair, drop_damaged_entries, restart_old_log
 from kvshim.node.startup.recovery_plan import forget_plan
 from kvshim.node.startup.start_check import DataDirContents, check_start, refuse_damaged_log
+from kvshim.node.startup.unused_stores import keep_unused_stores
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.generations import Generations
 from kvshim.store.apply.members import (
@@ -270,12 +271,14 @@ def _open_log(
 ) -> tuple[DataDirFacts, DataDirContents, LogStorage]:
     """Open the log if a start is allowed, without its damaged entries if it has any."""
     contents = check_start(facts)
+    keep_unused_stores(data_dir, facts)
     if facts.log is None or not facts.log.damage:
         try:
             return facts, contents, LogStorage.open(data_dir.raft_path, log_options)
         except LogDamaged as damage:  # only opening reads all entries
             facts = facts.with_damage(damage)
             contents = check_start(facts)
+            keep_unused_stores(data_dir, facts)
     assert facts.log is not None
     store_path = data_dir.generation_path(facts.log.generation)
     begin_log_repair(facts, facts.log.damage)

@@ -12,9 +12,10 @@ from pathlib import Path
 
 from kvshim.base.errors import StartupError, StorageError
 from kvshim.base.files import rename_durably, sync
-from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
+from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary, gather
 from kvshim.node.startup.initial_members import founding_id
 from kvshim.node.startup.start_check import check_start
+from kvshim.node.startup.unused_stores import keep_unused_stores
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.members import cluster_of, founding_of, members_of, membership_of
 from kvshim.store.backend.copying import check_copy
@@ -134,6 +135,7 @@ class LostStore:
         Raises `KvshimError`, `LogError`, `OSError`.
         """
         data_dir, old = self.data_dir, self.data_dir.generation_path(self.log.generation)
+        keep_unused_stores(data_dir, gather(data_dir, self.log_options, self.store_options))
         is_resumed = has_unfinished_repair(data_dir.path, Part.STORE)
         if copy is not None and not copy.meets_log:
             # If the other voters were rolled back, this log may be the last copy of some writes.

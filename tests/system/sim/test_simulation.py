@@ -18,7 +18,7 @@ from tests.support.seeds import seeds
 from tests.system.sim.simulation import Simulation, simulate
 
 SEEDS = int(os.environ.get("SIM_SEEDS", "500"))
-FAILED = (347,)
+FAILED = (347, 12328103)
 """Seeds that once failed. Every run has them."""
 CHUNK = 20
 QUICK = 20

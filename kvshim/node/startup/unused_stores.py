@@ -1,0 +1,27 @@
+"""Keeps the stores that a member does not use, but that its log does not supersede. Blocks."""
+
+from __future__ import annotations
+
+from kvshim.base.errors import StorageError
+from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
+from kvshim.node.startup.set_aside import keep_store
+from kvshim.node.startup.start_check import stores_to_keep
+from kvshim.store.backend.datadir import DataDir
+
+
+def keep_unused_stores(data_dir: DataDir, facts: DataDirFacts) -> None:
+    """Set the readable ones aside. It can be repeated with the same facts. Raises `StorageError`.
+
+    Call this before the log is changed, and before other generations are removed.
+    """
+    for generation in stores_to_keep(facts):
+        store, path = facts.stores[generation], data_dir.generation_path(generation)
+        if not isinstance(store, StoreSummary):
+            continue
+        try:
+            keep_store(data_dir.path, store.revision, store.applied_term, path)
+        except OSError as error:
+            raise StorageError(
+                f"cannot set the unused store {path} aside ({error.strerror or error}): move it "
+                "out of the data directory"
+            ) from error
