@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 from kvshim.base.child_process import python_replaced
-from kvshim.base.errors import CorruptStore, os_errors_as
+from kvshim.base.errors import StorageError, os_errors_as
 from kvshim.base.shortage import is_shortage
 from kvshim.base.text import go_duration as go_duration
 from kvshim.base.text import printable, printable_json
@@ -337,7 +337,7 @@ def _format_exception(_: str, fields: MutableMapping[str, Any]) -> MutableMappin
     error = info[1] if isinstance(info, tuple) else info
     if isinstance(error, BaseException) and is_shortage(error):
         fields["exception"] = str(error)  # not a bug, and formatting a traceback opens files
-    elif isinstance(error, CorruptStore):
+    elif isinstance(error, StorageError):  # the disk is at fault, not the code that noticed
         fields["exception"] = str(error)
     elif isinstance(error, ImportError) and (reason := python_replaced()):
         fields["exception"] = reason

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from kvshim.base.errors import StorageError
 from kvshim.base.text import go_duration
 from kvshim.config import ConfigError, LogConfig, LogFormat, LogLevel, LogRotation, Scheme, Url
 from kvshim.logs import LogEvent, NodeLog, open_logger
@@ -133,6 +134,17 @@ def test_log_line_of_an_exception_has_its_traceback(log_file):
         log.error(LogEvent.HANDLER_FAILED, exc_info=True)
     [line] = lines_of(log_file)
     assert "broken invariant" in str(line["exception"])
+
+
+def test_failure_of_the_store_is_logged_without_a_traceback(log_file):
+    """Until the node has stopped, any task may still read a store that has failed."""
+    log = open_to(log_file)
+    try:
+        raise StorageError("the disk is read-only")
+    except StorageError:
+        log.error(LogEvent.FAULT, where="a handshake", exc_info=True)
+    [line] = lines_of(log_file)
+    assert line["exception"] == "the disk is read-only"
 
 
 def test_console_format_is_readable(log_file):
