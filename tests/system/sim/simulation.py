@@ -13,6 +13,7 @@ from random import Random
 from typing import Any
 
 from raft.core import CoreOptions, HardState, MemberId, Membership, Role
+from raft.core.election import GIVE_WAY_TIMEOUTS
 from raft.core.messages import Message
 from raft.interface import Index, Term
 from tests.raft.core.memory_log import MemoryLog
@@ -38,6 +39,10 @@ FAILURES_US = {
     Profile.CALM: 20_000_000,
 }
 PEACE_US = 6_000_000
+ELECTION_TIMEOUT_US_MAX = 1_125_000
+"""Nine ticks of the slowest clock."""
+GIVE_WAY_US = (GIVE_WAY_TIMEOUTS - 1) * ELECTION_TIMEOUT_US_MAX
+"""How much longer than other members a leader that gave way may wait."""
 REST_US = 500_000
 CLIENTS = 5
 FILES_EVERY = 4
@@ -158,6 +163,9 @@ class Simulation:
             self.full_stack.keep_leader()
         # Elections and operations that were under way when the failures ended need some time.
         self.world.run_until(failures_us + PEACE_US - 3_500_000)
+        if self._awaits_leader_that_gave_way():
+            failures_us += GIVE_WAY_US
+            self.world.run_until(self.world.now_us + GIVE_WAY_US)
         self._ask_members_only()
         self.world.run_until(failures_us + PEACE_US - 1_500_000)
         self.clients.stopped = True
@@ -188,6 +196,11 @@ class Simulation:
 
     def _end_failures(self) -> None:
         self.failures.mend()
+
+    def _awaits_leader_that_gave_way(self) -> bool:
+        """It campaigns late by design (ADR 0040), even if no other member can win."""
+        running = [member for member in self.members.values() if member.up]
+        return self.failures.leader() is None and any(m.replica.gave_way for m in running)
 
     def _ask_members_only(self) -> None:
         """Let clients call only the cluster's members, so that they get answers."""
