@@ -5,8 +5,8 @@ from __future__ import annotations
 import itertools
 import random
 import shutil
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,9 +19,7 @@ from kvshim.node.startup import store_repair
 from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.raft_log import bootstrap_member
 from kvshim.node.startup.start_check import DataDirContents, check_start
-from kvshim.node.startup.store_install import LostStore, store_damage
-from kvshim.store.apply.members import membership_of, store_cluster, store_founding, store_members
-from kvshim.store.backend.backend import Backend
+from kvshim.store.apply.members import store_cluster, store_founding, store_members
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.member_file import change_member
@@ -33,21 +31,17 @@ from kvshim.store.backend.repairs import (
     end_repair,
     recorded_repairs,
 )
-from kvshim.store.mvcc.store import Store, WriteBatch
+from kvshim.store.mvcc.store import WriteBatch
 from raft.core.types import HardState
-from raft.history import Fork
 from raft.interface import MemberId, Term
-from raft.storage.format import save_fork
 from raft.storage.log_storage import LogStorage
-from raft.storage.summary import summarize
 from tests.node.startup.data_dirs import KEYS, Life, Made, age, config_of, flags_of, formed
+from tests.node.startup.lost_stores import STORE, copy_of, lost_store, record_fork, repair
 from tests.support.messages import pattern, wording
 from tests.support.ports import free_ports
 from tests.support.seeds import seeds
 from tests.system.powercut import file_operations
 from tests.system.powercut.vfs import Disk
-
-STORE = "kv-1.db"
 
 
 def zero_header(directory: Path) -> None:
@@ -61,43 +55,9 @@ def lose_wal(directory: Path) -> None:
     change_member(directory, lambda note: replace(note, lost_wal=f"{STORE}-wal"))
 
 
-def record_fork(directory: Path) -> None:
-    log = summarize(directory / "raft.db")
-    with closing(apsw.Connection(str(directory / "raft.db"))) as db:
-        save_fork(db, log.cluster_id, Fork(7, log.commit_index, log.last_index, "a reason"))
-
-
 def raise_version(directory: Path) -> None:
     with closing(apsw.Connection(str(directory / STORE))) as db:
         db.pragma("user_version", 1000)
-
-
-@contextmanager
-def lost_store(path: Path) -> Iterator[LostStore]:
-    with closing(DataDir.open(path)) as directory:
-        facts = gather(directory)
-        assert facts.log is not None
-        yield LostStore(directory, facts.log, facts.note, store_damage(facts))
-
-
-def copy_of(directory: Path, change: Callable[[WriteBatch], object] = lambda _: None) -> bytes:
-    path = directory.parent / "copy.db"
-    path.unlink(missing_ok=True)
-    with closing(Store(Backend.open(directory / STORE, BackendOptions()))) as store:
-        with store.write() as batch:
-            change(batch)
-        store.copy(path, membership_of)
-    return path.read_bytes()
-
-
-def repair(lost: LostStore, copy: bytes, *, from_leader: bool = True) -> None:
-    path = lost.data_dir.path / "backup-copy.tmp"
-    remove_database(path)
-    if lost.store_options.vfs:
-        file_operations.write_file(path, copy)
-    else:
-        path.write_bytes(copy)
-    lost.install(lost.verify(path, "member b", from_leader=from_leader))
 
 
 HARMS: dict[str, tuple[bool, Callable[[Made], object]]] = {

@@ -14,8 +14,8 @@ from kvshim.store.backend.repairs import recorded_repairs
 from raft.core.types import HardState
 from raft.storage.log_storage import LogStorage
 from tests.node.startup.data_dirs import KEYS, KINDS, recover
+from tests.node.startup.lost_stores import copy_of, lost_store, record_fork, repair
 from tests.node.startup.starting import others_are_down, refusal, served
-from tests.node.startup.test_store_install import copy_of, lost_store, record_fork, repair
 from tests.raft.logs import ready
 from tests.support.messages import says, wording
 
