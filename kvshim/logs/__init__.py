@@ -158,6 +158,7 @@ class LogEvent(StrEnum):
     MEMBERS_DIFFER = "members hold different data"
     STORE_UNUSABLE = "the store is unusable; looking for a copy"
     STORE_REPAIRED = "replaced the unusable store"
+    SNAPSHOT_SET_ASIDE = "keeping an unused snapshot"
     STORE_NOT_SHARED = "cannot send the store to a damaged member"
     RESYNC_STARTED = "replacing the store by the leader's"
     RESYNC_DONE = "replaced the store by the leader's"

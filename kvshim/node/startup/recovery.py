@@ -33,7 +33,7 @@ from kvshim.base.errors import (
 from kvshim.base.files import create_private, publish, rename_durably, sync
 from kvshim.cluster.joining.admission import hosts_of
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
-from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
+from kvshim.node.startup.data_dir_facts import DataDirFacts
 from kvshim.node.startup.identity import new_cluster_id
 from kvshim.node.startup.log_damage import drop_damaged_entries
 from kvshim.node.startup.offline_member import (
@@ -45,7 +45,6 @@ from kvshim.node.startup.offline_member import (
     store_in_use,
 )
 from kvshim.node.startup.recovery_plan import RecoveryPlan, forget_plan
-from kvshim.node.startup.unused_stores import keep_unused_stores
 from kvshim.pki.certificates import key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
 from kvshim.store.apply.join_tokens import forget_tokens
@@ -54,7 +53,7 @@ from kvshim.store.apply.members import keep_only, members_of, store_cluster
 from kvshim.store.apply.replay import Replay
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir
 from kvshim.store.backend.disk_reserve import existing, require_space
-from kvshim.store.backend.files import remove_database, side_files
+from kvshim.store.backend.files import remove_database, side_files, wal_of
 from kvshim.store.backend.last_backup import BackupRecord, record_backup
 from kvshim.store.backend.member_file import MEMBER_NAME, RECOVERED, MemberNote, change_member
 from kvshim.store.backend.own_files import NEW_PKI, UNFINISHED_RECOVERY, list_files, remove_own
@@ -126,7 +125,6 @@ def recover(
     if earlier is not None and earlier.generation != offline.generation:
         remove_database(data_dir.generation_path(earlier.generation))
     _check_free_space(data_dir, offline.generation, backups)
-    keep_unused_stores(data_dir, gather(data_dir))
     plan = RecoveryPlan(
         old_cluster_id=offline.cluster_id,
         cluster_id=new_cluster_id(),
@@ -164,13 +162,15 @@ def back_up(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
         for file in (*names, *(data_dir.path / name for name in _BACKED_UP)):
             if exists(file) and not file.name.endswith("-shm"):
                 _copy(file, draft / file.relative_to(data_dir.path))
+        for unused in _unused_stores(data_dir):
+            _copy_unused_store(unused, draft)
         publish(draft, target)
     except OSError as error:
-        with suppress(OSError):
-            shutil.rmtree(draft)
         raise RecoverError(
             f"cannot save a backup in {target.parent}: {error.strerror or error}"
         ) from error
+    finally:
+        shutil.rmtree(draft, ignore_errors=True)
     record = BackupRecord(time.time(), "recover", str(target.absolute()), revision)
     record_backup(data_dir.path, record)
     on_step(f"Saved a copy of the original data in {target}.")
@@ -375,7 +375,8 @@ def _check_free_space(data_dir: DataDir, generation: int, backups: Path) -> None
     folder = existing(backups)
     same = folder.stat().st_dev == data_dir.path.stat().st_dev
     there = data_dir.path if same else folder
-    wanted[there] = wanted.get(there, 0) + store_bytes + log_bytes
+    unused_bytes = sum(_size([path, wal_of(path)]) for path in _unused_stores(data_dir))
+    wanted[there] = wanted.get(there, 0) + store_bytes + log_bytes + unused_bytes
     for path, wanted_bytes in wanted.items():
         require_space(path, wanted_bytes, instead=", or pass --backup-dir")
 
@@ -393,6 +394,23 @@ def backup_name(backups: Path) -> Path:
         number += 1
         name = backups / f"recover-{stamp}-{number}"
     return name
+
+
+def _unused_stores(data_dir: DataDir) -> list[Path]:
+    """The stores that the log does not name. A lost leader's snapshot may have no other copy."""
+    stores = {data_dir.generation_path(generation) for generation in data_dir.generations()}
+    return sorted(stores - {store_in_use(data_dir)})
+
+
+def _copy_unused_store(store: Path, folder: Path) -> None:
+    for file in filter(exists, (store, wal_of(store))):
+        try:
+            _copy(file, folder / file.name)
+        except OSError as error:
+            raise RecoverError(
+                f"cannot back up {file} ({error.strerror or error}), which this member does not "
+                "use: move it out of the data directory, and try again"
+            ) from error
 
 
 def _copy(source: Path, target: Path) -> None:

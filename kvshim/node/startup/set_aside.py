@@ -16,6 +16,7 @@ from kvshim.base.files import rename_unsynced, sync
 from kvshim.store.backend.files import remove_database, wal_of
 from kvshim.store.backend.own_files import SET_ASIDE, SET_ASIDE_FOLDER
 from raft.paths import exists
+from raft.storage.database import has_content
 
 COPIES_MAX: Final = 3
 
@@ -56,7 +57,7 @@ def keep_store(directory: Path, revision: int, term: int, store: Path) -> Path:
     """Like `keep_copy`, but move a closed store, even a damaged one. This needs no space."""
     path = _path(directory, revision, term)
     if not exists(path):
-        if exists(wal_of(store)):
+        if has_content(wal_of(store)):  # an empty one must not replace an earlier attempt's
             rename_unsynced(wal_of(store), wal_of(path))
         rename_unsynced(store, path)
         with suppress(OSError):  # it may belong to another user

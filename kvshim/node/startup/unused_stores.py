@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from pathlib import Path
+
 from kvshim.base.errors import StorageError
+from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
-from kvshim.node.startup.set_aside import keep_store
+from kvshim.node.startup.set_aside import copies_in, keep_store
 from kvshim.node.startup.start_check import stores_to_keep
 from kvshim.store.backend.datadir import DataDir
 
@@ -25,3 +29,10 @@ def keep_unused_stores(data_dir: DataDir, facts: DataDirFacts) -> None:
                 f"cannot set the unused store {path} aside ({error.strerror or error}): move it "
                 "out of the data directory"
             ) from error
+
+
+def log_kept_stores(directory: Path, logger: Logger) -> None:
+    """Log each store that is set aside, since it takes space until the operator deletes it."""
+    with suppress(OSError):  # the member does not need them
+        for path in copies_in(directory):
+            logger.info(LogEvent.SNAPSHOT_SET_ASIDE, path=str(path))

@@ -3,14 +3,21 @@
 import errno
 import shutil
 from contextlib import closing
+from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
 from kvshim.base.errors import StartupError
+from kvshim.logs import LogEvent
 from kvshim.node.startup import set_aside
+from kvshim.node.startup.offline_member import RecoverError
 from kvshim.node.startup.set_aside import copies_in
+from kvshim.node.startup.unused_stores import log_kept_stores
 from kvshim.store.apply.members import store_cluster
-from kvshim.store.backend.repairs import recorded_repairs
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import change_member
+from kvshim.store.backend.repairs import Part, recorded_repairs
 from raft.core.types import HardState
 from raft.storage.log_storage import LogStorage
 from tests.node.startup.data_dirs import KEYS, KINDS, recover
@@ -64,13 +71,79 @@ async def test_repair_of_the_store_moves_the_snapshot_aside(tmp_path):
     assert await served(made.early, *made.flags) == KEYS
 
 
-async def test_recovery_moves_the_snapshot_aside(tmp_path):
+async def test_repair_of_a_rolled_back_log_moves_the_snapshot_aside(tmp_path):
     made = await member_with_a_snapshot(tmp_path)
+    change_member(made.early, lambda note: replace(note, commit_index=1000))
+
+    assert await served(made.early, *made.flags) == EARLY_KEYS
+
+    assert_moved_aside(made)
+    assert [each.part for each in recorded_repairs(made.early)] == [Part.LOG]
+
+
+async def test_log_names_the_snapshot_until_it_is_deleted(tmp_path):
+    made = await member_with_a_snapshot(tmp_path)
+    await served(made.early, *made.flags)
+    (kept,) = copies_in(made.early)
+    logger = Mock()
+
+    log_kept_stores(made.early, logger)
+    kept.unlink()
+    log_kept_stores(made.early, logger)
+
+    logger.info.assert_called_once_with(LogEvent.SNAPSHOT_SET_ASIDE, path=str(kept))
+    assert await served(made.early, *made.flags) == EARLY_KEYS
+
+
+@pytest.mark.parametrize("name", ["kv-1.db", "kv-3.db"])
+@pytest.mark.parametrize("is_damaged", [False, True])
+async def test_recovery_backs_up_the_snapshot(tmp_path, name, is_damaged):
+    made = await member_with_a_snapshot(tmp_path)
+    snapshot = (made.early / "kv-1.db").rename(made.early / name)
+    if is_damaged:
+        snapshot.write_bytes(b"damaged" + snapshot.read_bytes())
+    content = snapshot.read_bytes()
 
     recover(["--from-this-node", "--yes", "--data-dir", str(made.early)])
 
-    assert_moved_aside(made)
+    assert [kept.read_bytes() for kept in made.early.glob(f"backups/*/{name}")] == [content]
     assert await served(made.early) == EARLY_KEYS
+    if not is_damaged:
+        (backup,) = made.early.glob("backups/*")
+        assert await served(shutil.copytree(backup, tmp_path / "old"), *made.flags) == EARLY_KEYS
+
+
+async def test_recovery_names_a_snapshot_that_it_cannot_read(tmp_path, monkeypatch):
+    made = await member_with_a_snapshot(tmp_path)
+    snapshot, copy = made.early / "kv-1.db", shutil.copyfile
+    command = ["--from-this-node", "--yes", "--data-dir", str(made.early)]
+
+    def copy_other_files(source, target):
+        if source == snapshot:
+            raise OSError(errno.EIO, "Input/output error")
+        copy(source, target)
+
+    monkeypatch.setattr(shutil, "copyfile", copy_other_files)
+    with pytest.raises(RecoverError, match="Input/output error") as refused:
+        recover(command)
+    assert str(snapshot) in str(refused.value)
+    assert not list(made.early.glob("backups/*"))
+
+    snapshot.rename(tmp_path / "elsewhere.db")
+    recover(command)
+    assert await served(made.early) == EARLY_KEYS
+
+
+def test_repeated_move_keeps_the_wal_of_the_first(tmp_path):
+    store = tmp_path / "kv-1.db"
+    store.write_bytes(b"pages")
+    wal_of(store).write_bytes(b"frames")
+    set_aside.keep_store(tmp_path, 7, 2, store).rename(store)  # as if only the WAL had moved
+    wal_of(store).touch()  # as reading the store does
+
+    kept = set_aside.keep_store(tmp_path, 7, 2, store)
+
+    assert (kept.read_bytes(), wal_of(kept).read_bytes()) == (b"pages", b"frames")
 
 
 @pytest.mark.parametrize("follows_advice", [False, True])
