@@ -5,7 +5,9 @@ import time
 
 import pytest
 
+from kvshim.logs import LogEvent
 from tests.support.datastore import REPOSITORY
+from tests.support.logs import require_no_unexpected_error
 from tests.support.waiting import repeating
 from tests.system.weeks import results
 from tests.system.weeks.__main__ import main
@@ -149,3 +151,14 @@ def test_search_refuses_a_mistake_before_its_first_week(mistake, tmp_path):
     with pytest.raises(SystemExit, match="2"):
         main(["--minutes=0.001", f"--into={tmp_path}", mistake])
     assert not list(tmp_path.iterdir())
+
+
+def test_failed_storage_excuses_errors_only_until_the_next_start(tmp_path):
+    def check(*events):
+        log = tmp_path / "a.log"
+        log.write_text("".join(f'{{"msg":"{event}"}}\n' for event in events))
+        require_no_unexpected_error(log)
+
+    check(LogEvent.STARTING, LogEvent.STORAGE_FAILED, LogEvent.FAULT)
+    with pytest.raises(AssertionError, match=LogEvent.FAULT):
+        check(LogEvent.STORAGE_FAILED, LogEvent.STARTING, LogEvent.FAULT)

@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from random import Random
 
-from tests.support.logs import require_no_traceback
+from tests.support.logs import require_no_unexpected_error
 from tests.support.waiting import repeating
 from tests.system.weeks import healing, judge, membership
 from tests.system.weeks.machine import NAMES, Machine
@@ -63,7 +63,7 @@ class Run:
         judge.check_prediction(site, site.members[0].status() or status, self._touched)
         for log in site.logs.glob("*.log"):
             try:
-                require_no_traceback(log)
+                require_no_unexpected_error(log)
             except AssertionError as error:
                 raise Violation(Broken.TRACEBACK, str(error)) from None
 
