@@ -155,6 +155,7 @@ def back_up(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
     with opened_store(store_path) as store:
         revision = store.revision
     names = [*data_dir.log_files(), store_path, *side_files(store_path)]
+    unused_stores = _unused_stores(data_dir)
     try:
         target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         remove_own(data_dir.path, UNFINISHED_RECOVERY)
@@ -162,7 +163,7 @@ def back_up(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
         for file in (*names, *(data_dir.path / name for name in _BACKED_UP)):
             if exists(file) and not file.name.endswith("-shm"):
                 _copy(file, draft / file.relative_to(data_dir.path))
-        for unused in _unused_stores(data_dir):
+        for unused in unused_stores:
             _copy_unused_store(unused, draft)
         publish(draft, target)
     except OSError as error:
@@ -174,6 +175,8 @@ def back_up(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
     record = BackupRecord(time.time(), "recover", str(target.absolute()), revision)
     record_backup(data_dir.path, record)
     on_step(f"Saved a copy of the original data in {target}.")
+    for unused in unused_stores:
+        on_step(f"That copy includes {unused.name}, which the new cluster does not use.")
 
 
 def write_plan(data_dir: DataDir, plan: RecoveryPlan, _on_step: OnStep) -> None:
@@ -270,7 +273,7 @@ def why_new_ca(pki: Pki, *, requested: bool) -> str:
     if requested:
         return "as requested"
     if (authority := pki.authority()) is None:
-        return "because only voters have the key of the old CA"
+        return "because the old CA's key is missing (only voters have it, and no backup does)"
     return "because the old CA has expired" if authority.has_expired(time.time()) else ""
 
 
@@ -399,7 +402,7 @@ def backup_name(backups: Path) -> Path:
 def _unused_stores(data_dir: DataDir) -> list[Path]:
     """The stores that the log does not name. A lost leader's snapshot may have no other copy."""
     stores = {data_dir.generation_path(generation) for generation in data_dir.generations()}
-    return sorted(stores - {store_in_use(data_dir)})
+    return sorted(filter(exists, stores - {store_in_use(data_dir)}))
 
 
 def _copy_unused_store(store: Path, folder: Path) -> None:

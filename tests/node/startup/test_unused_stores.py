@@ -97,7 +97,7 @@ async def test_log_names_the_snapshot_until_it_is_deleted(tmp_path):
 
 @pytest.mark.parametrize("name", ["kv-1.db", "kv-3.db"])
 @pytest.mark.parametrize("is_damaged", [False, True])
-async def test_recovery_backs_up_the_snapshot(tmp_path, name, is_damaged):
+async def test_recovery_backs_up_the_snapshot(tmp_path, capsys, name, is_damaged):
     made = await member_with_a_snapshot(tmp_path)
     snapshot = (made.early / "kv-1.db").rename(made.early / name)
     if is_damaged:
@@ -106,6 +106,7 @@ async def test_recovery_backs_up_the_snapshot(tmp_path, name, is_damaged):
 
     recover(["--from-this-node", "--yes", "--data-dir", str(made.early)])
 
+    assert name in capsys.readouterr().out
     assert [kept.read_bytes() for kept in made.early.glob(f"backups/*/{name}")] == [content]
     assert await served(made.early) == EARLY_KEYS
     if not is_damaged:
