@@ -155,7 +155,7 @@ def back_up(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
     with opened_store(store_path) as store:
         revision = store.revision
     names = [*data_dir.log_files(), store_path, *side_files(store_path)]
-    unused_stores = _unused_stores(data_dir)
+    unused_stores = _unused_stores(data_dir, store_path)
     try:
         target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         remove_own(data_dir.path, UNFINISHED_RECOVERY)
@@ -378,7 +378,7 @@ def _check_free_space(data_dir: DataDir, generation: int, backups: Path) -> None
     folder = existing(backups)
     same = folder.stat().st_dev == data_dir.path.stat().st_dev
     there = data_dir.path if same else folder
-    unused_bytes = sum(_size([path, wal_of(path)]) for path in _unused_stores(data_dir))
+    unused_bytes = sum(_size([path, wal_of(path)]) for path in _unused_stores(data_dir, store))
     wanted[there] = wanted.get(there, 0) + store_bytes + log_bytes + unused_bytes
     for path, wanted_bytes in wanted.items():
         require_space(path, wanted_bytes, instead=", or pass --backup-dir")
@@ -399,10 +399,10 @@ def backup_name(backups: Path) -> Path:
     return name
 
 
-def _unused_stores(data_dir: DataDir) -> list[Path]:
+def _unused_stores(data_dir: DataDir, in_use: Path) -> list[Path]:
     """The stores that the log does not name. A lost leader's snapshot may have no other copy."""
     stores = {data_dir.generation_path(generation) for generation in data_dir.generations()}
-    return sorted(filter(exists, stores - {store_in_use(data_dir)}))
+    return sorted(filter(exists, stores - {in_use}))
 
 
 def _copy_unused_store(store: Path, folder: Path) -> None:
