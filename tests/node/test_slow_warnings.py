@@ -26,7 +26,7 @@ def test_slow_requests_are_logged_as_warnings(
         client = EtcdClient(store.target)
         client.put(b"key", b"secret value")
         client.close()
-        log = store.log.read_text(encoding="utf-8")
+    log = store.log.read_text(encoding="utf-8")  # complete only once the node has stopped
     lines = [json.loads(line) for line in log.splitlines() if line.startswith("{")]
     told = [line for line in lines if line["msg"] == event]
     assert bool(told) is warned
