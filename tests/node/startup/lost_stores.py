@@ -11,11 +11,10 @@ import apsw
 from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.store_install import LostStore, store_damage
 from kvshim.store.apply.members import membership_of
-from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import remove_database
-from kvshim.store.backend.options import BackendOptions
-from kvshim.store.mvcc.store import Store, WriteBatch
+from kvshim.store.mvcc.offline import opened_store
+from kvshim.store.mvcc.store import WriteBatch
 from raft.history import Fork
 from raft.storage.format import save_fork
 from raft.storage.summary import summarize
@@ -41,7 +40,7 @@ def lost_store(path: Path) -> Iterator[LostStore]:
 def copy_of(directory: Path, change: Callable[[WriteBatch], object] = lambda _: None) -> bytes:
     path = directory.parent / "copy.db"
     path.unlink(missing_ok=True)
-    with closing(Store(Backend.open(directory / STORE, BackendOptions()))) as store:
+    with opened_store(directory / STORE) as store:
         with store.write() as batch:
             change(batch)
         store.copy(path, membership_of)

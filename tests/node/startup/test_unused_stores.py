@@ -10,7 +10,7 @@ import pytest
 
 from kvshim.base.errors import StartupError
 from kvshim.logs import LogEvent
-from kvshim.node.startup import set_aside
+from kvshim.node.startup import log_damage, set_aside
 from kvshim.node.startup.offline_member import RecoverError
 from kvshim.node.startup.set_aside import copies_in
 from kvshim.node.startup.unused_stores import log_kept_stores
@@ -71,10 +71,16 @@ async def test_repair_of_the_store_moves_the_snapshot_aside(tmp_path):
     assert await served(made.early, *made.flags) == KEYS
 
 
-async def test_repair_of_a_rolled_back_log_moves_the_snapshot_aside(tmp_path):
+async def test_repair_of_a_rolled_back_log_moves_the_snapshot_aside(tmp_path, monkeypatch):
     made = await member_with_a_snapshot(tmp_path)
     change_member(made.early, lambda note: replace(note, commit_index=1000))
+    restart = log_damage.restart_with
 
+    def restart_after_the_move(*arguments):
+        assert_moved_aside(made)
+        restart(*arguments)
+
+    monkeypatch.setattr(log_damage, "restart_with", restart_after_the_move)
     assert await served(made.early, *made.flags) == EARLY_KEYS
 
     assert_moved_aside(made)
