@@ -8,12 +8,13 @@ format of RFC 3339, unless their name ends in `_ms`: those are Unix times, and 0
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Annotated, Final, TypeAlias
 
 from kvshim.admin.space import SpaceReport
-from kvshim.base.json_values import HEX, INLINE, OMIT_NONE, Key
+from kvshim.base.advice import Advice, Step, lines, numbered, one_line, steps_of
+from kvshim.base.json_values import HEX, INLINE, LOCAL, OMIT_NONE, Key
 from kvshim.config.role_numbers import RoleNumbers
 
 FRONT_END: Final = "front end"
@@ -55,9 +56,22 @@ class Cause:
     advice: str = ""
     member_id: Annotated[int, HEX] = 0
     steps: Annotated[Sequence[str] | None, OMIT_NONE] = None
-    """The same advice as a list, if it is too long to read as one line."""
+    """The same advice as a list, if it has several steps."""
     stops_backups: Annotated[bool | None, OMIT_NONE] = None
     """For `backup-failing`: False if the member only could not take over from the sender."""
+    own_steps: Annotated[tuple[Step, ...], LOCAL] = field(default=(), compare=False, repr=False)
+    """What `advice` and `steps` were rendered from. Change all three with `with_advice`."""
+
+    def with_advice(self, advice: Advice) -> Cause:
+        """This cause with other advice."""
+        plan = steps_of(advice)
+        steps = tuple(lines(plan)) if len(plan) > 1 else None
+        return replace(self, advice=one_line(plan), steps=steps, own_steps=plan)
+
+    @property
+    def plan(self) -> tuple[Step, ...]:
+        """The steps. Those from another process are already rendered, and have only a text."""
+        return self.own_steps or tuple(map(Step, self.steps or ())) or steps_of(self.advice)
 
     @property
     def text_with_code(self) -> str:
@@ -68,7 +82,7 @@ class Cause:
     def advice_lines(self) -> list[str]:
         """The advice: one line, numbered steps, or nothing."""
         if self.steps:
-            return [f"{number}. {step}" for number, step in enumerate(self.steps, 1)]
+            return numbered(self.steps)
         return [self.advice] if self.advice else []
 
     @property

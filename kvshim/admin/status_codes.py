@@ -13,6 +13,7 @@ from enum import Enum, StrEnum, auto, unique
 from typing import Final, Self
 
 from kvshim.admin.status import Cause, Severity
+from kvshim.base.advice import Advice
 
 
 class Trait(Enum):
@@ -79,10 +80,16 @@ class StatusCode(StrEnum):
         return member
 
     def cause(
-        self, text: str, advice: str = "", member_id: int = 0, *, severity: Severity | None = None
+        self,
+        text: str,
+        advice: Advice = "",
+        member_id: int = 0,
+        *,
+        severity: Severity | None = None,
     ) -> Cause:
         """A cause with this code. Pass `severity` only for a code that has two."""
-        return Cause(self.value, severity or self.rule.severity, text, advice, member_id)
+        cause = Cause(self.value, severity or self.rule.severity, text, member_id=member_id)
+        return cause.with_advice(advice)
 
     # Quorum and leader
     NO_QUORUM = (

@@ -9,6 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import IntEnum
+from typing import Self
+
+from kvshim.base.advice import Advice, Step, one_line, steps_of
 
 
 class Code(IntEnum):
@@ -449,6 +452,22 @@ class VerifyOnly(RequestError):
 class KvshimError(Exception):
     """An error of the node itself, whose message is shown to the operator."""
 
+    steps: tuple[Step, ...] = ()
+
+    def with_advice(self, advice: Advice) -> Self:
+        """This error, with what to do. A terminal shows a step on each line."""
+        self.steps = steps_of(advice)
+        return self
+
+    @property
+    def finding(self) -> str:
+        """The message without its steps."""
+        return super().__str__() if self.steps else str(self)
+
+    def __str__(self) -> str:
+        text = super().__str__()
+        return f"{text}; {one_line(self.steps)}" if self.steps else text
+
 
 class RevisionTooLarge(KvshimError):
     """One command changed more than one response can hold."""
@@ -474,7 +493,7 @@ class AdvisedDataLost(DataLost):
 
     def __init__(self, finding: str, advice: str) -> None:
         super().__init__(f"{finding}. If that cannot be fixed, {advice}")
-        self.finding = finding
+        self.found = finding
         self.advice = advice
 
 

@@ -44,6 +44,9 @@ HEX: Final = object()
 INLINE: Final = object()
 """`name: Annotated[X, INLINE]` puts the keys of the dataclass `X` into the outer object."""
 
+LOCAL: Final = object()
+"""`name: Annotated[X, LOCAL] = default` has no key: its value stays in this process."""
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Key:
@@ -91,6 +94,8 @@ def _fields(kind: type) -> Sequence[_Field]:
     for field in dataclasses.fields(kind):
         hint = hints[field.name]
         hint, *marks = get_args(hint) if get_origin(hint) is Annotated else (hint,)
+        if LOCAL in marks:
+            continue
         key = next((mark.name for mark in marks if isinstance(mark, Key)), field.name)
         required = field.default is field.default_factory is dataclasses.MISSING
         fields.append(_Field(field.name, key, hint, required, marks))

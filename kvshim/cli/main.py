@@ -16,6 +16,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final, cast
 
+from kvshim.base.advice import printed
 from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import collector_paused
 from kvshim.cli.output import say
@@ -87,7 +88,7 @@ def _run_command(arguments: Sequence[str], *, is_program: bool) -> int:
         sys.stdout.flush()
         return code
     except KvshimError as error:
-        say(f"kvshim: {error}", file=sys.stderr)
+        say(f"kvshim: {error.finding}", *printed(error.steps), file=sys.stderr)
         return cast(int, getattr(error, "exit_code", 1))
     except BrokenPipeError:  # the reader closed the pipe, as in `kvshim --help | head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

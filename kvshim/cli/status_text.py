@@ -22,6 +22,7 @@ from kvshim.admin.status import (
     View,
 )
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.text import utc
 from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.cli.output import LABELS, Style, table
@@ -114,7 +115,7 @@ def _causes(causes: Sequence[Cause]) -> Iterator[str]:
     for cause in causes:
         yield f"{_LABELS[cause.severity]}: {cause.text_with_code}"
         for line in cause.advice_lines:
-            yield f"  -> {line}"
+            yield STEP_PREFIX + line
 
 
 def _table(members: Sequence[MemberSummary]) -> list[str]:

@@ -83,13 +83,13 @@ class LoneSender:
         else:
             text, action = f"{self.name} refuses to start", "it exited without serving clients"
         if isinstance(error, AdvisedDataLost):
-            reason, advice = error.finding, f"if that cannot be fixed, {error.advice}"
+            reason, advice = error.found, f"if that cannot be fixed, {error.advice}"
         else:
-            reason = str(error)
+            reason = error.finding
             advice = "do what the error says, then start the node; its log has the details"
         if _is_container():
             advice += "; to run commands, see docs/containers.md or docs/kubeadm-recovery.md"
-        problem = StatusCode.NOT_SERVING.cause(f"{text}: {reason}", advice)
+        problem = StatusCode.NOT_SERVING.cause(f"{text}: {reason}", error.steps or advice)
         try:
             return asyncio.run(self._send(_key_of_exit(reason), problem, action))
         except (OSError, RuntimeError) as shortage:  # of descriptors or threads

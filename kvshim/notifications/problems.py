@@ -86,7 +86,7 @@ def _incidents(problems: Mapping[str, Cause], observer: int) -> Iterator[tuple[s
         incident = replace(cause, text="; ".join(part.text for part in (cause, *told)))
         if reason := next((part for part in parts if part.code in _REASONS), None):
             # With a key of its own, a reason that is found later is sent too.
-            yield f"{key}/{reason.code}", replace(incident, advice=reason.advice)
+            yield f"{key}/{reason.code}", incident.with_advice(reason.plan)
         else:
             yield key, incident
 
@@ -104,7 +104,7 @@ def _causes(status: NodeStatus) -> Iterator[Cause]:
             # It lasts for a whole rolling reboot, although each member is only away briefly.
             for member in missing:
                 text = f"{member.name or f'{member.id:x}'} is unreachable, and {cause.text}"
-                yield StatusCode.NOT_REACHED.cause(text, cause.advice, member.id)
+                yield StatusCode.NOT_REACHED.cause(text, cause.plan, member.id)
         elif has_trait(cause, Trait.SENT_AS_CRITICAL):
             yield replace(cause, severity=Severity.CRITICAL)
         elif cause.severity is not Severity.INFO or has_trait(cause, Trait.SENT_AS_INFO):

@@ -10,7 +10,8 @@ from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.markers import HistoryId
 from kvshim.backup.layout.names import EntryName
 from kvshim.backup.layout.times import format_time
-from kvshim.cluster.operator.newest_data import Candidate, End, Machine, Origin
+from kvshim.base.advice import Machine
+from kvshim.cluster.operator.newest_data import Candidate, End, Origin
 
 
 @dataclass(frozen=True, slots=True)

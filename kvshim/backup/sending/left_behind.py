@@ -14,7 +14,7 @@ from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.sending.host import BackupHost
 from kvshim.backup.sending.moments import CLOCK_MS_MAX
 from kvshim.backup.sending.resuming import Resumed
-from kvshim.cluster.operator.newest_data import Machine
+from kvshim.base.advice import Machine
 from kvshim.store.mvcc.revision_jump import CLOCK_MS_MIN
 
 _IMPORTED_TERM_MIN: Final = 10**9

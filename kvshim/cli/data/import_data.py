@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from kvshim.base.advice import Machine
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli import kubeadm
@@ -23,7 +24,6 @@ from kvshim.cli.data.import_url import is_url, url_argument, url_from_file, url_
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
 from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
-from kvshim.cluster.operator.newest_data import Machine
 from kvshim.config.datastore_url import SCHEMES
 from kvshim.node.importing.files import import_files
 from kvshim.node.importing.options import ImportChecks, ImportOptions, ImportReport

@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError, Message
 
 from kvshim.admin.calls import Empty, RepairReply
 from kvshim.admin.status import PeerReport
+from kvshim.base.advice import Machine, Runner
 from kvshim.base.errors import ClusterHasNoLeader, RequestError, StorageError
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cluster.membership.integrity_messages import (
@@ -196,6 +197,14 @@ class LogEndReply:
     """It leads with a tie-breaker. If its partner is stopped, it has won that."""
     has_fork: bool = False
     """It has recorded a fork, and follows no leader."""
+    runner: str = ""
+    """A `Runner`. Versions before 0.6.0 send only `is_service`."""
+
+    def machine(self, name: str) -> Machine:
+        """The member's machine, for advice."""
+        otherwise = Runner.SERVICE if self.is_service else Runner.SHELL
+        runner = next((known for known in Runner if known == self.runner), otherwise)
+        return Machine(self.data_dir, runner, name)
 
 
 LOG_END: Final = MemberCall(

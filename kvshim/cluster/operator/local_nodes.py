@@ -10,14 +10,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.runner import PROGRAM_NAMES
 from kvshim.cluster.operator.abstract_socket import ADDRESS_NAME
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.store.backend.own_files import LOCK_NAME
 from raft.paths import exists
 
 PROCESSES: Final = Path("/proc")
-
-_PROGRAM_NAMES: Final = (b"kvshim\n", b"etcd\n")
 
 
 def main_process_data_dir() -> Path | None:
@@ -39,7 +38,7 @@ def running_data_dirs() -> list[Path]:
 
 def _locked_by(process: Path) -> Path | None:
     with suppress(OSError):
-        if (process / "comm").read_bytes() not in _PROGRAM_NAMES:
+        if (process / "comm").read_bytes() not in PROGRAM_NAMES:
             return None
         for descriptor in (process / "fd").iterdir():
             with suppress(OSError):  # closed meanwhile

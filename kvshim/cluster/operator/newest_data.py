@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from kvshim.base.advice import Machine, Runner
 from kvshim.base.text import shell
 from kvshim.cluster.membership.reconfiguration import HEALTH_SECONDS
 from raft.history import Evidence, compare_histories
@@ -42,23 +43,6 @@ class Origin(IntEnum):
     BACKUPS = 2
     MEMBER = 3
     THIS_NODE = 4
-
-
-@dataclass(frozen=True, slots=True)
-class Machine:
-    """Where a command runs. `name` is empty for this machine."""
-
-    data_dir: str
-    is_service: bool = False
-    name: str = ""
-
-    def run(self, command: str) -> str:
-        """The clause that tells the operator to run a command here."""
-        return f"run `{command}`" + (f" on {self.name}" if self.name else "")
-
-    def kvshim(self, *words: str) -> str:
-        """A command for this machine's node."""
-        return shell("kvshim", *words, *(("--data-dir", self.data_dir) if self.data_dir else ()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +78,7 @@ class Candidate:
         else:
             command = f"{self.machine.kvshim('recover', '--from-this-node')} --yes"
             command += f" {ACCEPT_LOSS}" if accepts_loss else ""
-        if self.machine.is_service:
+        if self.machine.runner is Runner.SERVICE:
             start = "" if self.needs_new_flags else " && systemctl start kvshim"
             command = f"systemctl stop kvshim && {command}{start}"
         then = ", and start the node as it says" if self.needs_new_flags else ""

@@ -9,17 +9,15 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Final, Self
+from typing import Self
 
+from kvshim.base.advice import Machine, Runner
 from kvshim.base.errors import StartupError
-from kvshim.cluster.operator.newest_data import Machine
+from kvshim.base.runner import own_runner
 from kvshim.config import Config
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import last_backup
 from kvshim.store.backend.member_file import change_member, read_member
-
-UNIT: Final = "kvshim.service"
-_CGROUP: Final = Path("/proc/self/cgroup")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +42,7 @@ class NodeSetup:
             _absolute(tls.client_cert_file or tls.cert_file),
             _absolute(tls.client_key_file or tls.key_file),
             _absolute(tls.trusted_ca_file),
-            str(config.data_dir.resolve()) if _runs_as_service() else "",
+            str(config.data_dir.resolve()) if own_runner() is Runner.SERVICE else "",
         )
 
     @classmethod
@@ -65,7 +63,8 @@ class NodeSetup:
 
     def machine(self, data_dir: Path) -> Machine:
         """This machine, for commands on `data_dir`."""
-        return Machine(_absolute(data_dir), self.service_dir == str(data_dir.resolve()))
+        is_service = self.service_dir == str(data_dir.resolve())
+        return Machine(_absolute(data_dir), Runner.SERVICE if is_service else own_runner())
 
     def restore_options(self, data_dir: Path, peer_urls: Sequence[str]) -> list[str]:
         """The options of `kvshim restore` that keep the node's backups, key and peer address."""
@@ -79,12 +78,3 @@ class NodeSetup:
 
 def _absolute(path: Path | None) -> str:
     return "" if path is None else str(path.absolute())
-
-
-def _runs_as_service() -> bool:
-    """In any slice, but not under a user's own systemd."""
-    try:
-        groups = _CGROUP.read_bytes()
-    except OSError:
-        return False
-    return f"/{UNIT}\n".encode() in groups and b"/user.slice/" not in groups

@@ -15,6 +15,7 @@ from typing import Final
 
 from kvshim.backup.destination.destinations import redacted_url
 from kvshim.backup.restore.candidates import find_backups
+from kvshim.base.advice import Machine
 from kvshim.base.errors import AdvisedDataLost, DataLost, KvshimError
 from kvshim.base.threads import start_thread
 from kvshim.cluster.membership.joined import Peer
@@ -23,7 +24,6 @@ from kvshim.cluster.operator.newest_data import (
     Candidate,
     DataComparison,
     End,
-    Machine,
     Origin,
     have_forked,
     readd_command,
@@ -202,7 +202,7 @@ def _is_other_history(log: LogEndReply, local: LocalData) -> bool:
 def _machine(answer: MemberAnswer) -> Machine:
     if answer.log is None:
         return Machine("", name=answer.name)
-    return Machine(answer.log.data_dir, answer.log.is_service, answer.name)
+    return answer.log.machine(answer.name)
 
 
 def _not_compared(local: LocalData, answers: Sequence[MemberAnswer]) -> Iterator[str]:

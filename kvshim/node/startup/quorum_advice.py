@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.status import Cause
+from kvshim.base.advice import Runner
 from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import MemberContext, own_name
@@ -147,7 +148,8 @@ class QuorumAdvice:
             committed=min(status.commit_index, end.entry),
             awaits_refill=self._awaits_refill(),
             data_dir=self._machine.data_dir,
-            is_service=self._machine.is_service,
+            is_service=self._machine.runner is Runner.SERVICE,
+            runner=self._machine.runner,
             contradicts=histories.is_forked,
             leads_pair=context.leadership.leads and bool(status.membership.ballots),
             has_fork=status.fork is not None,

@@ -5,12 +5,12 @@ from itertools import permutations
 
 import pytest
 
+from kvshim.base.advice import Machine, Runner
 from kvshim.cluster.operator import node_setup
 from kvshim.cluster.operator.newest_data import (
     Candidate,
     DataComparison,
     End,
-    Machine,
     Origin,
     have_forked,
 )
@@ -64,12 +64,12 @@ def test_start_is_advised_only_if_it_gets_the_newest_data():
 @pytest.mark.parametrize("parent", ["", "/system.slice"])
 def test_command_stops_and_starts_the_service_only_for_its_directory(parent, tmp_path, monkeypatch):
     (tmp_path / "cgroup").write_text(f"0::{parent}/kvshim.service\n")
-    monkeypatch.setattr(node_setup, "_CGROUP", tmp_path / "cgroup")
+    monkeypatch.setattr("kvshim.base.runner._CGROUP", tmp_path / "cgroup")
     node_setup.NodeSetup.of(config_of(tmp_path)).record(tmp_path)
     setup = node_setup.NodeSetup.recorded(tmp_path)
     (command,) = advised(replace(OWN, machine=setup.machine(tmp_path)))
     assert command.split(" && ")[::2] == ["systemctl stop kvshim", "systemctl start kvshim"]
-    assert not setup.machine(tmp_path / "copy").is_service
+    assert setup.machine(tmp_path / "copy").runner is Runner.SHELL
 
 
 def test_pair_is_recovered_only_with_consent_and_after_its_chance_to_win():

@@ -8,7 +8,8 @@ from unittest.mock import patch
 
 import pytest
 
-from kvshim.cluster.operator.newest_data import Candidate, DataComparison, End, Machine, Origin
+from kvshim.base.advice import Machine
+from kvshim.cluster.operator.newest_data import Candidate, DataComparison, End, Origin
 from kvshim.node.startup import second_writer
 from kvshim.node.startup.offline_member import RecoverError
 from kvshim.store.backend.datadir import DataDir

@@ -1,0 +1,193 @@
+"""Advice for the operator, which is data until it is printed (docs/adr/0059). Pure.
+
+Only this module knows how a command is run for a shell, the service, a container or kubeadm.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, StrEnum, auto
+from typing import Final, TypeAlias
+
+from kvshim.base.text import shell
+
+STEP_PREFIX: Final = "  -> "
+"""On a terminal, each line of advice begins with this."""
+
+# The same folders as in docs/kubeadm-recovery.md. A node of an external etcd has no API server.
+_STOP_STATIC_PODS: Final = (
+    "(cd /etc/kubernetes && mkdir -p stopped patches &&"
+    " for pod in kube-apiserver kube-controller-manager kube-scheduler etcd;"
+    " do [ ! -e manifests/$pod.yaml ] || mv manifests/$pod.yaml stopped/; done) &&"
+    " timeout 300 sh -c 'while pgrep -x etcd || pgrep -x kube-apiserver; do sleep 1; done'"
+    " > /dev/null"
+)
+_START_STATIC_PODS: Final = "mv /etc/kubernetes/stopped/*.yaml /etc/kubernetes/manifests/"
+_IN_STATIC_POD: Final = 'kubectl -n kube-system exec -it "etcd-$(hostname)" -- '
+_ETCDCTL_OF_KUBEADM: Final = (
+    "--cacert=/etc/kubernetes/pki/etcd/ca.crt",
+    "--cert=/etc/kubernetes/pki/etcd/server.crt",
+    "--key=/etc/kubernetes/pki/etcd/server.key",
+)
+
+
+class Runner(StrEnum):
+    """What starts and stops a node. `SHELL` also stands for whatever kvshim does not know."""
+
+    SHELL = "shell"
+    SERVICE = "service"
+    CONTAINER = "container"
+    KUBEADM = "kubeadm"
+
+
+class Needs(Enum):
+    """What a command needs of its machine's node. In a container, that decides where it runs."""
+
+    NOTHING = auto()
+    """It runs in the operator's own shell, as `kubectl` and `systemctl` do."""
+    RUNNING_NODE = auto()
+    STOPPED_NODE = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """Where a step is taken. `name` is empty for the machine on which the advice is read."""
+
+    data_dir: str = ""
+    runner: Runner = Runner.SHELL
+    name: str = ""
+
+    def kvshim(self, *words: str) -> str:
+        """A command for this machine's node."""
+        return shell("kvshim", *words, *(("--data-dir", self.data_dir) if self.data_dir else ()))
+
+    def etcdctl(self, *words: str) -> str:
+        """A command of etcdctl, with the certificates if it is known where they are."""
+        options = _ETCDCTL_OF_KUBEADM if self.runner is Runner.KUBEADM else ()
+        return shell("etcdctl", *options, *words)
+
+    def stop(self) -> Step:
+        """The step that stops the node, and keeps it from being restarted."""
+        text, command = {
+            Runner.SHELL: ("stop the node", ""),
+            Runner.SERVICE: ("stop the node", "systemctl stop kvshim"),
+            Runner.CONTAINER: ("stop the node's container", ""),
+            Runner.KUBEADM: ("stop the control plane's static pods", _STOP_STATIC_PODS),
+        }[self.runner]
+        return Step(text, command, self)
+
+    def start(self) -> Step:
+        """The step that starts the node again, with its usual settings."""
+        text, command = {
+            Runner.SHELL: ("start the node", ""),
+            Runner.SERVICE: ("start the node", "systemctl start kvshim"),
+            Runner.CONTAINER: ("start the node's container", ""),
+            Runner.KUBEADM: ("start the control plane's static pods", _START_STATIC_PODS),
+        }[self.runner]
+        return Step(text, command, self)
+
+    def run(self, command: str) -> str:
+        """The clause that tells the operator to run a command here."""
+        return f"run `{command}`" + (f" on {self.name}" if self.name else "")
+
+
+_HERE: Final = Machine()
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One thing to do. Its texts begin in lower case, and have no full stop."""
+
+    text: str
+    """An imperative, such as "compare the data"."""
+    command: str = ""
+    """Quoted for a shell. Unless it needs nothing, it is one program with its arguments."""
+    machine: Machine = _HERE
+    condition: str = ""
+    """Such as "if b is permanently lost". Adjacent steps with one condition are a procedure."""
+    loses: str = ""
+    """What the step loses, such as "the last 3 log entries"; empty if it is harmless."""
+    needs: Needs = Needs.NOTHING
+
+
+Advice: TypeAlias = str | Sequence[Step]
+"""A string is one harmless step."""
+
+
+def steps_of(advice: Advice) -> tuple[Step, ...]:
+    """The steps of any advice."""
+    if isinstance(advice, str):
+        return (Step(advice),) if advice else ()
+    return tuple(advice)
+
+
+def under(condition: str, steps: Iterable[Step]) -> list[Step]:
+    """The steps, to be taken only if `condition` holds as well as their own."""
+    return [
+        replace(step, condition=", and ".join(filter(None, (condition, step.condition))))
+        for step in steps
+    ]
+
+
+def lines(steps: Sequence[Step]) -> list[str]:
+    """A line for each step. Only the first step of a procedure states its condition."""
+    result, previous = [], ""
+    for step in steps:
+        if not step.condition:
+            opening = ""
+        elif step.condition == previous:
+            opening = "then "
+        else:
+            opening = f"{step.condition}, "
+        result.append(opening + _instruction(step))
+        previous = step.condition
+    return result
+
+
+def one_line(steps: Sequence[Step]) -> str:
+    """All steps, for a log or a monitoring check."""
+    return "; ".join(lines(steps))
+
+
+def numbered(texts: Sequence[str]) -> list[str]:
+    """The lines with numbers, unless there is only one."""
+    if len(texts) == 1:
+        return list(texts)
+    return [f"{number}. {text}" for number, text in enumerate(texts, 1)]
+
+
+def printed(steps: Sequence[Step]) -> list[str]:
+    """The lines that follow a finding on a terminal."""
+    return [STEP_PREFIX + line for line in numbered(lines(steps))]
+
+
+def _instruction(step: Step) -> str:
+    text = f"on {step.machine.name}, {step.text}" if step.machine.name else step.text
+    if step.loses:
+        text += f" (this loses {step.loses})"
+    if not step.command:
+        return text
+    where, wrapper = _way_to_run(step)
+    return f"{text}{where}: `{wrapper}{step.command}`"
+
+
+def _way_to_run(step: Step) -> tuple[str, str]:
+    """A clause that says where the command runs, and what stands in front of the command.
+
+    A process cannot see its container's name, image or engine, so those are described in words.
+    """
+    match step.machine.runner, step.needs:
+        case Runner.CONTAINER, Needs.RUNNING_NODE:
+            return ", in the node's container (exec -it)", ""
+        case Runner.CONTAINER, Needs.STOPPED_NODE:
+            return (
+                ", in a new container with the node's image, volumes, network and variables"
+                " (run --rm -it --entrypoint='')"
+            ), ""
+        case Runner.KUBEADM, Needs.RUNNING_NODE:
+            return "", _IN_STATIC_POD
+        case Runner.KUBEADM, Needs.STOPPED_NODE:
+            return ", with etcd-run from docs/kubeadm-recovery.md", "etcd-run "
+        case _:
+            return "", ""
