@@ -24,6 +24,17 @@ _STOP_STATIC_PODS: Final = (
     " > /dev/null"
 )
 _START_STATIC_PODS: Final = "mv /etc/kubernetes/stopped/*.yaml /etc/kubernetes/manifests/"
+_LIST_ONLY_THIS_MEMBER: Final = (
+    r'sed -i -E "s/(--initial-cluster=)(.*,)?($(hostname)=[^,]*).*/\1\3/"'
+    " /etc/kubernetes/stopped/etcd.yaml"
+)
+_REJOIN_BY_KUBEADM: Final = (
+    "kubeadm join phase etcd-join --control-plane --patches /etc/kubernetes/patches"
+    " --apiserver-advertise-address"
+    " \"$(sed -n 's/.*--advertise-address=//p' /etc/kubernetes/stopped/kube-apiserver.yaml)\" &&"
+    " ls /etc/kubernetes/manifests/etcd.yaml &&"
+    " mv /etc/kubernetes/stopped/kube-*.yaml /etc/kubernetes/manifests/"
+)
 _IN_STATIC_POD: Final = 'kubectl -n kube-system exec -it "etcd-$(hostname)" -- '
 _ETCDCTL_OF_KUBEADM: Final = (
     "--cacert=/etc/kubernetes/pki/etcd/ca.crt",
@@ -86,6 +97,28 @@ class Machine:
             Runner.KUBEADM: ("start the control plane's static pods", _START_STATIC_PODS),
         }[self.runner]
         return Step(text, command, self)
+
+    def start_alone(self) -> Step:
+        """The step that starts the node on restored data, which lists no other member."""
+        start = self.start()
+        if self.runner is Runner.KUBEADM:
+            return replace(start, command=f"{_LIST_ONLY_THIS_MEMBER} && {start.command}")
+        text = f"remove any other members from --initial-cluster, and {start.text}"
+        return replace(start, text=text)
+
+    def move_data_aside(self) -> Step:
+        """The step that gives a stopped node an empty directory, and keeps the old files."""
+        if self.runner is Runner.CONTAINER:
+            return Step("keep the node's volume, and give its container an empty one", machine=self)
+        command = ""
+        if self.data_dir:  # it may be a mount point, so only its files move
+            folder = shell(f"{self.data_dir}.old-XXXX")
+            command = f'old=$(mktemp -d {folder}) && mv {shell(self.data_dir)}/* "$old"'
+        return Step("move the files of the data directory aside", command, self)
+
+    def rejoin_by_kubeadm(self) -> Step:
+        """The step that adds a stopped control plane node, whose data was moved aside."""
+        return Step("add the member, and start the control plane", _REJOIN_BY_KUBEADM, self)
 
     def run(self, command: str) -> str:
         """The clause that tells the operator to run a command here."""

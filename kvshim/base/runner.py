@@ -23,14 +23,19 @@ def own_machine(data_dir: Path, name: str = "") -> Machine:
     return Machine(str(data_dir.absolute()), own_runner(), name)
 
 
+def container_or_shell() -> Runner:
+    """Where this process runs. A container counts only if kvshim is its main process."""
+    if _read(_FIRST_PROCESS) not in PROGRAM_NAMES:
+        return Runner.SHELL
+    return Runner.KUBEADM if os.path.exists(KUBEADM_CA) else Runner.CONTAINER
+
+
 def own_runner() -> Runner:
-    """What runs this process. A container counts only if kvshim is its main process."""
-    if _read(_FIRST_PROCESS) in PROGRAM_NAMES:
-        return Runner.KUBEADM if os.path.exists(KUBEADM_CA) else Runner.CONTAINER
+    """What starts and stops this process."""
     groups = _read(_CGROUP)
     # In any slice, but not under a user's own systemd.
     is_service = f"/{UNIT}\n".encode() in groups and b"/user.slice/" not in groups
-    return Runner.SERVICE if is_service else Runner.SHELL
+    return Runner.SERVICE if is_service else container_or_shell()
 
 
 def _read(path: Path) -> bytes:

@@ -13,7 +13,7 @@ from typing import Self
 
 from kvshim.base.advice import Machine, Runner
 from kvshim.base.errors import StartupError
-from kvshim.base.runner import own_runner
+from kvshim.base.runner import container_or_shell, own_runner
 from kvshim.config import Config
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import last_backup
@@ -64,7 +64,7 @@ class NodeSetup:
     def machine(self, data_dir: Path) -> Machine:
         """This machine, for commands on `data_dir`."""
         is_service = self.service_dir == str(data_dir.resolve())
-        return Machine(_absolute(data_dir), Runner.SERVICE if is_service else own_runner())
+        return Machine(_absolute(data_dir), Runner.SERVICE if is_service else container_or_shell())
 
     def restore_options(self, data_dir: Path, peer_urls: Sequence[str]) -> list[str]:
         """The options of `kvshim restore` that keep the node's backups, key and peer address."""
