@@ -43,6 +43,7 @@ from kvshim.cli.data.restore_flags import (
     with_old_settings,
     with_rehearsal_ports,
 )
+from kvshim.cli.data.restore_preview import preview_backups, preview_file
 from kvshim.cli.data.restore_steps import (
     client_lines,
     is_under_kubeadm,
@@ -108,7 +109,11 @@ from raft.paths import exists, is_file
     help="Address at which other nodes will reach this one. Default: the address of the default"
     " route, port 2380.",
 )
-@click.option("--dry-run", is_flag=True, help="Only show what would be restored.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Only show what would be restored and, with --replace, what the node would lose.",
+)
 @click.option(
     "--rehearse",
     is_flag=True,
@@ -159,7 +164,8 @@ def run(
             )
     own_address = peer_url(address) if address else None
     file = _store_file(source)
-    if file is not None and (dry_run or address or choice.selects):
+    previews = dry_run and replaces and data_dir is not None
+    if file is not None and ((dry_run and not previews) or address or choice.selects):
         raise CommandUsageError(
             f"{file} is a snapshot of a single point in time: only --data-dir, --rehearse, --start"
             " and node flags apply to it"
@@ -167,7 +173,7 @@ def run(
     if file is not None and choice.key_file is not None:
         say(f"The key file is not used, because {file} is not an encrypted backup.")
     if dry_run or data_dir is None:
-        run_cancellable(describe(source, choice))
+        _dry_run(source, file, choice, data_dir if replaces else None)
         return 0
     if rehearse:
         node = _rehearse(source, file, choice, own_address, rehearsal_flags(flags, data_dir))
@@ -186,6 +192,15 @@ def run(
     else:
         node = _restore_backup(source, choice, own_address, node, target, starts=start)
     return _start(node) if start else 0
+
+
+def _dry_run(source: str, file: Path | None, choice: Choice, replaced: Path | None) -> None:
+    if replaced is None:
+        run_cancellable(describe(source, choice))
+    elif file is None:
+        preview_backups(source, choice, replaced)
+    else:
+        preview_file(file, choice, replaced)
 
 
 def _say_snapshot_steps(node: NodeFlags, *, starts: bool) -> None:
@@ -215,7 +230,8 @@ def _restore_backup(
     )
     node = node.completed(_backup_settings(source, choice.key_file))
     with target as path:
-        made = run_cancellable(_make_member(source, path, choice, new))
+        replaces = path != node.config.data_dir
+        made = run_cancellable(_make_member(source, path, choice, new, replaces=replaces))
     if is_under_kubeadm(node, made.old, starts=starts):
         say(*kubeadm_lines(node))
         return node
@@ -280,12 +296,12 @@ def _store_file(source: str) -> Path | None:
 
 
 async def _make_member(
-    source: str, data_dir: Path, choice: Choice, new: NewMember
+    source: str, data_dir: Path, choice: Choice, new: NewMember, *, replaces: bool = False
 ) -> RestoredMember:
     plan = await choice.plan(source)
     with SuccessiveBars() as bars:
         made = await restore(plan, data_dir, new, bars.begin)
-    say_restored(plan, choice, made.rebuilt)
+    say_restored(plan, choice, made.rebuilt, replaces=replaces)
     if not new.rehearsal:
         warn_if_alive(plan)
         if made.old.had_tie_breaker:

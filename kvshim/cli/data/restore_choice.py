@@ -29,6 +29,8 @@ from kvshim.cli.backup_source import (
 from kvshim.cli.output import say
 from kvshim.cli.time_option import format_age, parse_time
 
+WOULD_RESTORE: Final = "This would be restored; nothing was changed:"
+
 _MS: Final = 1000
 _ALIVE_MS: Final = 15_000
 """A cluster that sent changes this recently may still be running."""
@@ -118,20 +120,32 @@ def choice_options(command: Callable[..., int]) -> Callable[..., int]:
 
 async def describe(source: str, choice: Choice) -> None:
     """Print the plan, for --dry-run."""
-    plan = await choice.plan(source)
-    say("This would be restored; nothing was changed:")
-    say(*_plan_lines(plan))
+    say_plan(await choice.plan(source))
+    say("The files were not downloaded: check them with `kvshim backup verify` or --rehearse.")
 
 
-def say_restored(plan: RestorePlan, choice: Choice, rebuilt: RebuiltStore) -> None:
-    """Print what was restored, and what is missing."""
+def say_plan(plan: RestorePlan) -> None:
+    """Print what would be restored."""
+    say(WOULD_RESTORE, *_plan_lines(plan))
+
+
+def say_damage(rebuilt: RebuiltStore) -> None:
+    """Print the full backups that were passed over."""
+    for problem in rebuilt.problems:
+        say(f"Damaged, and not used: {problem}.")
+
+
+def say_restored(
+    plan: RestorePlan, choice: Choice, rebuilt: RebuiltStore, *, replaces: bool
+) -> None:
+    """Print what was restored, and what is missing. Replaced data may have held more."""
     say(
         f"Restored: the cluster {plan.target.history.label} as of {_when(rebuilt.time_ms)}, entry"
         f" {rebuilt.replayed.at.index}, revision {rebuilt.revision}."
     )
-    for problem in rebuilt.problems:
-        say(f"Damaged, and not used: {problem}.")
-    say(_missing_line(choice.point, rebuilt.missing))
+    say_damage(rebuilt)
+    if rebuilt.missing or not replaces:
+        say(_missing_line(choice.point, rebuilt.missing))
     if choice.key_files and not rebuilt.backup.encrypted:
         say("Warning: this backup is not encrypted, so --key-file cannot prove where it came from.")
 
@@ -161,7 +175,6 @@ def _plan_lines(plan: RestorePlan) -> Iterator[str]:
     yield f"  and {most}{target.index - backup.index} entries after it"
     if target.missing:
         yield _missing_line(plan.wanted, target.missing)
-    yield "The files were not downloaded: check them with `kvshim backup verify` or --rehearse."
 
 
 def _missing_line(wanted: RestorePoint, missing: str) -> str:

@@ -20,7 +20,9 @@ from kvshim.base.errors import DamagedRow, KvshimError, Outdated, StartupError, 
 from kvshim.base.types import KeyRange
 from kvshim.store.backend import schema
 from kvshim.store.backend import statements as sql
+from kvshim.store.backend.copying import copy_database
 from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.member_file import read_member
 from kvshim.store.backend.opening import examine
 from kvshim.store.backend.own_files import STORE
@@ -108,6 +110,18 @@ class PagedReader:
         with self._errors():
             revision, compact_revision = self._rows(schema.READ_STATE)[0][:2]
         return max(compact_revision, 1), revision
+
+    def applied(self) -> tuple[int, int]:
+        """The index and the term of the last applied entry."""
+        with self._errors():
+            index, term = self._rows(schema.READ_STATE)[0][2:4]
+        return index, term
+
+    def copy_to(self, path: Path) -> None:
+        """Write the store to a new file. This alone pins the node's WAL, until it is done."""
+        with self._errors(), self._db:
+            require_space(path.parent, self._db.pragma("page_count") * self._db.pragma("page_size"))
+            copy_database(self._db, path, None)
 
     def is_unused(self) -> bool:
         """True for a store that has neither applied an entry nor imported a key."""

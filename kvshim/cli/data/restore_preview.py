@@ -1,0 +1,112 @@
+"""`kvshim restore --replace --dry-run`: shows what the node would lose, and changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+from kvshim.backup.restore.restore_plan import RestorePlan
+from kvshim.base.errors import KvshimError
+from kvshim.cli.admin_options import refuse_unreadable
+from kvshim.cli.cancellation import run_cancellable
+from kvshim.cli.data.restore_choice import WOULD_RESTORE, Choice, say_damage, say_plan
+from kvshim.cli.output import say
+from kvshim.cli.progress import SuccessiveBars, progress_bar
+from kvshim.inspection.replacement_loss import Effect, ReplacementLoss, replacement_loss
+from kvshim.inspection.scratch import remove_leftovers, scratch_dir
+from kvshim.node.importing.files import import_files
+from kvshim.node.importing.options import ImportChecks, ImportOptions
+from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.saved_store import is_store
+
+_TITLES: Final = {
+    Effect.REMOVED: "Keys that only this node has, which would be lost",
+    Effect.CHANGED: "Keys whose value on this node would be replaced",
+    Effect.ADDED: "Keys that this node has deleted or never had, which would be added",
+}
+
+
+def preview_backups(source: str, choice: Choice, data_dir: Path) -> None:
+    """Raises `KvshimError` if the backups cannot be restored."""
+    plan = run_cancellable(choice.plan(source))
+    say_plan(plan)
+    with ExitStack() as stack:
+        if scratch := _scratch_for(plan.manifest.size + plan.backup.size, stack):
+            run_cancellable(_rebuild(plan, scratch / "kv-1.db"))
+            _say_loss(data_dir, scratch / "kv-1.db")
+
+
+def preview_file(file: Path, choice: Choice, data_dir: Path) -> None:
+    """Raises `KvshimError` if a snapshot cannot be restored."""
+    refuse_unreadable(file)
+    say(WOULD_RESTORE, f"  {file}")
+    if is_store(file):
+        _say_loss(data_dir, file.resolve())
+        return
+    options = ImportOptions(
+        ImportChecks.NONE,
+        bump_revision=0,
+        accept_lost_entries=choice.point.allow_missing,
+        progress=progress_bar,
+    )
+    with ExitStack() as stack:
+        if scratch := _scratch_for(file.stat().st_size, stack):
+            report = import_files([file], scratch / "data", options)
+            say(*(f"Warning: {warning}." for warning in report.warnings))
+            _say_loss(data_dir, scratch / "data" / "kv-1.db")
+
+
+def _scratch_for(size: int, stack: ExitStack) -> Path | None:
+    """A temporary folder. The restore itself needs none, so the lack of one is not an error."""
+    remove_leftovers()
+    try:
+        scratch = stack.enter_context(scratch_dir())
+        require_space(scratch, size, instead=", or set TMPDIR")
+    except KvshimError as error:
+        _say_unknown(error)
+        return None
+    return scratch
+
+
+async def _rebuild(plan: RestorePlan, path: Path) -> None:
+    with SuccessiveBars() as bars:
+        store, rebuilt = await plan.rebuild(path, bars.begin)
+    store.close()
+    say_damage(rebuilt)
+    if rebuilt.missing and rebuilt.missing != plan.target.missing:
+        say(f"Missing: {rebuilt.missing}.")
+
+
+def _say_loss(data_dir: Path, new_store: Path) -> None:
+    try:
+        loss = replacement_loss(data_dir, new_store)
+    except KvshimError as error:
+        _say_unknown(error)
+    else:
+        say(*_loss_lines(loss))
+
+
+def _say_unknown(reason: KvshimError) -> None:
+    say(f"Cannot tell what this node would lose: {reason}.")
+
+
+def _loss_lines(loss: ReplacementLoss) -> Iterator[str]:
+    yield (
+        f"This node is at revision {loss.own_revision}, and the data to restore at revision"
+        f" {loss.new_revision}."
+    )
+    for effect, title in _TITLES.items():
+        if keys := loss.effects.get(effect):
+            yield f"{title}: {keys.count}"
+            yield from (f"  {key.decode(errors='backslashreplace')}" for key in keys.examples)
+            if more := keys.count - len(keys.examples):
+                yield f"  and {more} more"
+    if loss.effects and loss.new_revision > loss.own_revision:
+        yield "A higher revision does not prove that the data to restore has this node's writes."
+    if loss.doubt:
+        yield f"This node may lose writes that could not be compared: {loss.doubt}."
+    elif not loss.effects:
+        yield "This node would lose no key: the data to restore equals its own, or continues it."
+    yield "Not compared: other members, leases, users and roles, and any writes from now on."

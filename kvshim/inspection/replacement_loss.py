@@ -1,0 +1,156 @@
+"""What a node loses if another store replaces its data, key by key.
+
+The node may be running, stopped or damaged. Its directory is neither locked nor changed: the end
+of its log is applied to a copy. Blocks.
+"""
+
+from __future__ import annotations
+
+import heapq
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from itertools import groupby
+from pathlib import Path
+from typing import Final
+
+from kvshim.admin.calls import COMMIT, Empty
+from kvshim.base.errors import KvshimError
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from kvshim.inspection.scratch import scratch_dir
+from kvshim.inspection.source import Selection, consistently
+from kvshim.inspection.store_source import StoreState
+from kvshim.store.apply.replay import Replay
+from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.files import wal_of
+from kvshim.store.backend.member_file import MemberNote, read_member
+from kvshim.store.backend.paged_reader import PagedReader, store_in
+from kvshim.store.mvcc.offline import opened_store
+from raft.interface import Index, LogError
+from raft.paths import exists
+from raft.storage.entry_file import entries_path
+from raft.storage.log_reader import read_after
+from raft.storage.summary import summarize, term_in
+
+EXAMPLES_MAX: Final = 10
+_CALL_SECONDS_MAX: Final = 5.0
+_CHUNK_BYTES: Final = 4 << 20
+
+
+class Effect(Enum):
+    """What the replacement does to a key."""
+
+    REMOVED = auto()
+    CHANGED = auto()
+    ADDED = auto()
+
+
+@dataclass(slots=True)
+class AffectedKeys:
+    count: int = 0
+    examples: list[bytes] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class ReplacementLoss:
+    """How a node's keys differ from those that would replace them."""
+
+    own_revision: int
+    new_revision: int
+    effects: dict[Effect, AffectedKeys]
+    """Empty if the new store has this node's keys, or had them before its later writes."""
+    doubt: str
+    """Why the node may have writes that were not compared; empty if it has none."""
+
+
+def replacement_loss(data_dir: Path, new_store: Path) -> ReplacementLoss:
+    """Raises `KvshimError` if either store cannot be read."""
+    return consistently(lambda: _compare(data_dir, new_store))
+
+
+def _compare(data_dir: Path, new_store: Path) -> ReplacementLoss:
+    is_up_to_date = _commit_if_following(data_dir)
+    if not exists(data_dir) or (path := store_in(data_dir)) is None:
+        raise KvshimError(f"{data_dir} contains no store")
+    with ExitStack() as stack:
+        new = stack.enter_context(closing(PagedReader(new_store)))
+        own, doubt = stack.enter_context(closing(PagedReader(path))), ""
+        if not is_up_to_date:
+            scratch = stack.enter_context(scratch_dir())
+            try:
+                own = stack.enter_context(closing(PagedReader(_with_log_applied(own, scratch))))
+            except (KvshimError, LogError, OSError) as error:
+                doubt = str(error).replace(f"{scratch}/", f"{data_dir}/")
+        (_, revision), (oldest, newest) = own.revisions(), new.revisions()
+        state = StoreState(own, revision)
+        if oldest <= revision < newest and not any(_differences(state, StoreState(new, revision))):
+            return ReplacementLoss(revision, newest, {}, doubt)
+        effects: dict[Effect, AffectedKeys] = {}
+        for key, effect in _differences(state, StoreState(new, newest)):
+            affected = effects.setdefault(effect, AffectedKeys())
+            affected.count += 1
+            if affected.count <= EXAMPLES_MAX:
+                affected.examples.append(key)
+        return ReplacementLoss(revision, newest, effects, doubt)
+
+
+def _commit_if_following(data_dir: Path) -> bool:
+    """Have a running node commit its store. True if it has a leader, and so applies its log."""
+    with suppress(AdminError):
+        node = AdminClient(data_dir / SOCKET_NAME, _CALL_SECONDS_MAX)
+        return node.call(COMMIT, Empty()).has_leader
+    return False
+
+
+def _with_log_applied(store: PagedReader, scratch: Path) -> Path:
+    """The file of a store that has all entries of the log, which may all be acknowledged."""
+    log_path = _copy_log(store.path, scratch)
+    log, (index, term) = summarize(log_path), store.applied()
+    if log is not None and log.damage:
+        raise KvshimError(log.damage)
+    if log is None or term_in(log_path, index) != term:
+        raise KvshimError(f"{log_path} does not continue the store")
+    if index == log.last_index:
+        return store.path
+    path = scratch / store.path.name
+    store.copy_to(path)
+    with opened_store(path) as copy:
+        replay = Replay(copy)
+        while copy.applied_index < log.last_index:
+            part = read_after(log_path, Index(copy.applied_index), log.last_index, _CHUNK_BYTES)
+            if part is None or not part.entries:
+                raise KvshimError(f"{log_path} lacks entry {copy.applied_index + 1}")
+            replay.apply(part.entries)
+    return path
+
+
+def _copy_log(store: Path, scratch: Path) -> Path:
+    """Even a reader would create a lost WAL, and hide that loss from the next start."""
+    log, note = store.with_name(RAFT_NAME), read_member(store.parent) or MemberNote()
+    if note.lost_wal:
+        raise KvshimError(f"{store.with_name(note.lost_wal)} was lost")
+    for needed in (log, wal_of(log), wal_of(store)) if note.running else (log,):
+        if not exists(needed):
+            raise KvshimError(f"{needed} is missing")
+    for file in filter(exists, (log, wal_of(log), entries_path(log))):
+        require_space(scratch, file.stat().st_size)
+        shutil.copyfile(file, scratch / file.name)
+    return scratch / RAFT_NAME
+
+
+def _differences(own: StoreState, new: StoreState) -> Iterator[tuple[bytes, Effect]]:
+    """Compares values, since two histories use the same revisions for different writes."""
+    rows = heapq.merge(
+        ((pair.key, pair.value, Effect.REMOVED) for pair in own.objects(Selection())),
+        ((pair.key, pair.value, Effect.ADDED) for pair in new.objects(Selection())),
+        key=lambda row: row[0],
+    )
+    for key, sides in groupby(rows, key=lambda row: row[0]):
+        (_, value, if_alone), *other = sides
+        if not other:
+            yield key, if_alone
+        elif other[0][1] != value:
+            yield key, Effect.CHANGED

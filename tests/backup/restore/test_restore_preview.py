@@ -1,0 +1,124 @@
+"""`restore --replace --dry-run` shows what the node would lose, and changes no file."""
+
+import asyncio
+import shutil
+from contextlib import closing
+
+import pytest
+
+from kvshim.backup.destination.folder import Folder
+from kvshim.base.errors import KvshimError
+from kvshim.cli.data import export_data, restore
+from kvshim.pb.etcd import rpc_pb2
+from kvshim.pb.kvshim.command_pb2 import Command
+from tests.node.startup.data_dirs import plain
+from tests.support.backups import Source
+from tests.support.messages import says, wording
+
+NO_LOSS = wording("restore.no_loss")
+
+
+def put(key, value=b"old"):
+    return Command(put=rpc_pb2.PutRequest(key=key, value=value))
+
+
+def delete(key):
+    return Command(delete_range=rpc_pb2.DeleteRangeRequest(key=key))
+
+
+def site(path, backed_up, on_node):
+    """Backups and a node, which each have their own commands after the keys a and b."""
+
+    async def make():
+        nas = await Folder.open(path / "nas")
+        with closing(Source(path / "source", nas)) as source:
+            await source.copy()
+            source.apply([put(b"a"), put(b"b"), *backed_up])
+            await source.send()
+        with closing(Source(path / "data", nas)) as node:
+            node.apply([put(b"a"), put(b"b"), *on_node])
+
+    (path / "nas").mkdir()
+    asyncio.run(make())
+    return path / "nas", path / "data"
+
+
+@pytest.fixture
+def preview(capsys):
+    def run(source, data):
+        def files():
+            return {file: file.is_file() and file.read_bytes() for file in data.rglob("*")}
+
+        before = files()
+        capsys.readouterr()
+        assert not restore.run([f"--from={source}", f"--data-dir={data}", "--replace", "--dry-run"])
+        assert files() == before
+        return capsys.readouterr().out
+
+    return run
+
+
+@pytest.fixture
+def made(tmp_path):
+    return asyncio.run(plain(tmp_path / "data"))
+
+
+def lists(said, title, count, key):
+    return f"{wording(f'restore.{title}')}: {count}\n  {key}\n" in said
+
+
+def test_dry_run_names_each_kind_of_lost_write(tmp_path, preview):
+    new = [put(b"new\n\xff%02d" % number) for number in range(12)]
+    said = preview(*site(tmp_path, [], [*new, put(b"a", b"new"), delete(b"b")]))
+    assert lists(said, "keys_lost", 12, r"new\n\xff00")
+    assert lists(said, "keys_replaced", 1, "a")
+    assert lists(said, "keys_added", 1, "b")
+    assert not says(said, NO_LOSS)
+
+
+@pytest.mark.parametrize("later", [[], [put(b"a", b"new"), delete(b"b")]])
+def test_backups_that_equal_or_continue_the_node_lose_nothing(tmp_path, preview, later):
+    assert says(preview(*site(tmp_path, later, [])), NO_LOSS)
+
+
+def test_longer_history_with_the_same_revisions_is_not_a_continuation(tmp_path, preview):
+    said = preview(*site(tmp_path, [put(b"a", b"one"), put(b"c")], [put(b"a", b"two")]))
+    assert lists(said, "keys_replaced", 1, "a")
+
+
+def test_dry_run_fails_on_a_damaged_backup(tmp_path, preview):
+    nas, data = site(tmp_path, [], [])
+    next(nas.rglob("*.db.zst")).write_bytes(b"damaged")
+    with pytest.raises(KvshimError):
+        preview(nas, data)
+
+
+def test_replacement_does_not_claim_that_nothing_is_missing(tmp_path, capsys):
+    nas, data = site(tmp_path, [], [put(b"c")])
+    restore.run([f"--from={nas}", f"--data-dir={data}", "--replace", "--address=127.0.0.1"])
+    assert not says(capsys.readouterr().out, wording("restore.nothing_missing"))
+
+
+def test_dry_run_compares_a_crashed_node_with_a_snapshot(made, tmp_path, preview):
+    export_data.run([f"--data-dir={made.early}", f"{tmp_path}/snapshot"])
+    assert lists(preview(tmp_path / "snapshot", made.killed), "keys_lost", 10, "key-10")
+
+
+def test_dry_run_counts_writes_that_are_only_in_the_log(made, preview):
+    store = shutil.copy(made.early / "kv-1.db", made.clean)
+    assert lists(preview(store, made.clean), "keys_lost", 10, "key-10")
+
+
+@pytest.mark.parametrize("lost", ["raft.db", "raft.db-wal", "raft.db-entries", "kv-1.db-wal"])
+def test_dry_run_promises_nothing_without_the_whole_log(made, preview, lost):
+    (made.killed / lost).unlink()
+    said = preview(made.killed / "kv-1.db", made.killed)
+    assert says(said, wording("restore.not_compared"))
+    assert not says(said, NO_LOSS)
+
+
+def test_dry_run_says_that_it_cannot_read_the_node(made, tmp_path, preview):
+    (made.clean / "kv-1.db").write_bytes(b"garbage" * 1000)
+    for data in (made.clean, tmp_path / "absent"):
+        assert says(preview(made.early / "kv-1.db", data), wording("restore.loss_unknown"))
+    assert not (tmp_path / "absent").exists()
