@@ -120,10 +120,6 @@ class Machine:
         """The step that adds a stopped control plane node, whose data was moved aside."""
         return Step("add the member, and start the control plane", _REJOIN_BY_KUBEADM, self)
 
-    def run(self, command: str) -> str:
-        """The clause that tells the operator to run a command here."""
-        return f"run `{command}`" + (f" on {self.name}" if self.name else "")
-
 
 _HERE: Final = Machine()
 

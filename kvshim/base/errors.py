@@ -488,15 +488,6 @@ class DataLost(StartupError):
     """
 
 
-class AdvisedDataLost(DataLost):
-    """A `DataLost`, with what to do if it cannot be undone."""
-
-    def __init__(self, finding: str, advice: str) -> None:
-        super().__init__(f"{finding}. If that cannot be fixed, {advice}")
-        self.found = finding
-        self.advice = advice
-
-
 class UnusableStore(StartupError):
     """A store cannot be opened because its file is damaged."""
 

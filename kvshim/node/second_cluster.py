@@ -17,16 +17,24 @@ from typing import Final
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import Machine, Step
 from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.base.periodic import next_tick
+from kvshim.base.runner import own_machine
 from kvshim.base.shortage import outlast_shortage
 from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.peers import Peers
-from kvshim.cluster.operator.cluster_facts import member_argument
-from kvshim.cluster.operator.member_causes import other_cluster, started_empty, stopped_empty
-from kvshim.cluster.operator.newest_data import Candidate, Origin, readd_command
-from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.cluster.operator.member_causes import (
+    OLD_CLUSTERS_DATA,
+    other_cluster,
+    started_empty,
+    stopped_empty,
+)
+from kvshim.cluster.operator.member_steps import (
+    MemberReplacement,
+)
+from kvshim.cluster.operator.newest_data import Candidate, Origin
 from kvshim.cluster.operator.status import FIRST_INDEX
 from kvshim.logs import LogEvent
 from kvshim.node.missing_member import PATH, YES, MemberQuestion, ask
@@ -69,6 +77,7 @@ class SecondCluster:
         if note.other_cluster_writes:
             self._others_write_until = self._now() + SHOWN_SECONDS
             self._listed.set()
+        self._machine = own_machine(context.data_dir)
         self._resolver = Resolver()
         peers.founding_listeners.append(self._on_other_founding)
 
@@ -83,7 +92,7 @@ class SecondCluster:
             if member.id == self._registry.own_id:
                 yield from self._own_causes(member)
             elif self._is_shown(member.id) and member.id not in self._peers.reached():
-                replacement = self._replacement(member) if context.leadership.has_leader else ""
+                replacement = self._replacement(member) if context.leadership.has_leader else []
                 yield other_cluster(member.name or f"{member.id:x}", member.id, replacement)
 
     def is_sent_by_others(self, cause: Cause) -> bool:
@@ -174,9 +183,9 @@ class SecondCluster:
         if (has_stopped or self._is_shown(own.id)) and self._is_lone_founder():
             cause = started_empty(own_name(context), own.id, self._replacement(own))
             if has_stopped:
-                here = NodeSetup.of(context.config).machine(context.data_dir)
-                recovery = Candidate(Origin.THIS_NODE, "", None, here).step(accepts_loss=True)
-                cause = stopped_empty(cause, recovery)
+                here = replace(self._machine, name=own_name(context))
+                data = Candidate(Origin.THIS_NODE, f"member {here.name}", None, here)
+                cause = stopped_empty(cause, data.steps(OLD_CLUSTERS_DATA, accepts_loss=True))
             yield cause
 
     def _is_lone_founder(self) -> bool:
@@ -216,12 +225,12 @@ class SecondCluster:
     def _is_shown(self, member_id: int) -> bool:
         return self._now() < self._shown_until.get(member_id, -inf)
 
-    def _replacement(self, member: Member) -> str:
-        name = member.name or f"{member.id:x}"
+    def _replacement(self, member: Member) -> list[Step]:
+        is_own = member.id == self._registry.own_id
+        machine = self._machine if is_own else Machine(runner=self._machine.runner)
+        machine = replace(machine, name=member.name or f"{member.id:x}")
+        voter = Machine(runner=machine.runner, name="another voter")
+        new = MemberReplacement(member.id, member.name, machine, voter)
         if Pki.of(self._context.data_dir).exists():
-            command = f"kvshim add-node --replace {member_argument(member.name, member.id)}"
-            then = f"run the printed command on {name}"
-        else:
-            command = readd_command(member.id, name, member.peer_urls)
-            then = f"start {name} with the printed settings"
-        return f"move its new data directory aside, run `{command}` on another voter, and {then}"
+            return [machine.stop(), new.move_aside(), new.by_token()]
+        return [machine.stop(), *new.by_etcdctl(member.peer_urls)]

@@ -18,7 +18,6 @@ from typing import Final
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import (
-    AdvisedDataLost,
     KvshimError,
     MemberRemoved,
     MemberRetired,
@@ -82,11 +81,8 @@ class LoneSender:
             text, action = f"{self.name} has stopped", "it exited to protect the data"
         else:
             text, action = f"{self.name} refuses to start", "it exited without serving clients"
-        if isinstance(error, AdvisedDataLost):
-            reason, advice = error.found, f"if that cannot be fixed, {error.advice}"
-        else:
-            reason = error.finding
-            advice = "do what the error says, then start the node; its log has the details"
+        reason = error.finding
+        advice = "do what the error says, then start the node; its log has the details"
         if _is_container():
             advice += "; to run commands, see docs/containers.md or docs/kubeadm-recovery.md"
         problem = StatusCode.NOT_SERVING.cause(f"{text}: {reason}", error.steps or advice)

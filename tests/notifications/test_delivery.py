@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
-from kvshim.base.errors import AdvisedDataLost, MemberRemoved, StartupError, StorageError
+from kvshim.base.errors import DataLost, MemberRemoved, StartupError, StorageError
 from kvshim.cli.main import main
 from kvshim.config import load
 from kvshim.config.joiner_flags import flags_for_joiner, shared_flags
@@ -183,7 +183,7 @@ def test_service_does_not_report_a_failed_start_just_after_a_boot(receiver, tmp_
 
 
 def test_command_of_a_refusal_is_its_advice_and_is_not_repeated_at_its_end(receiver, tmp_path):
-    error = AdvisedDataLost("bad", "run `it`")
+    error = DataLost("bad").with_advice("run `it`")
     sender(receiver, tmp_path).report_exit(error)
     assert "`it`" in receiver.messages[0].body.partition("What to do:")[2]
     ledger = asyncio.run(load_ledger(tmp_path))

@@ -1,28 +1,18 @@
 """Runs the commands in kvshim's advice as an operator would: pasted into a shell."""
 
-import os
 import re
-import subprocess
 
-from tests.support.program import KVSHIM
+from tests.support import terminal
 
 
 def commands_in(advice: str) -> list[str]:
-    return re.findall(r"run `([^`]+)`", advice)
+    """The commands of steps, and those in a sentence. None may skip its question."""
+    commands = re.findall(r"(?:run|:) `([^`]+)`", advice)
+    assert not any("--yes" in command.split() for command in commands), advice
+    return commands
 
 
-def paste(command: str) -> str:
-    """The output of a command that must succeed, in another working directory."""
-    done = subprocess.run(
-        command,
-        shell=True,
-        cwd="/",
-        env={**os.environ, "PATH": f"{KVSHIM.parent}:{os.environ['PATH']}"},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-    )
-    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
-    return done.stdout
+def paste(*commands: str) -> str:
+    """The output of commands that must succeed, on a terminal and in another working directory."""
+    assert commands, "the advice has no command"
+    return "".join(terminal.paste(command, cwd="/").stdout for command in commands)

@@ -14,7 +14,7 @@ from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.sending.host import BackupHost
 from kvshim.backup.sending.moments import CLOCK_MS_MAX
 from kvshim.backup.sending.resuming import Resumed
-from kvshim.base.advice import Machine
+from kvshim.base.advice import Machine, Needs, Step, under
 from kvshim.store.mvcc.revision_jump import CLOCK_MS_MIN
 
 _IMPORTED_TERM_MIN: Final = 10**9
@@ -55,11 +55,18 @@ def warning(other: Restorable, host: BackupHost, machine: Machine, options: Sequ
     else:
         text = f"this cluster started empty, but its backup destination holds {backups.title}"
         text += f" ({other.contents})" if other.contents else ""
-    advice = (
-        "to get that data back and lose what was written here since, stop all members and "
-        f"{backups.step()}; to keep the present data, "
-        f"{machine.run(machine.kvshim('backup', 'dismiss'))}"
-    )
+    dismiss = machine.kvshim("backup", "dismiss")
+    restore = backups.steps("what was written here since", running=["all other members"])
+    advice = [
+        Step(
+            "dismiss this warning",
+            dismiss,
+            machine,
+            "to keep the present data",
+            needs=Needs.RUNNING_NODE,
+        ),
+        *under("to get that data back", restore),
+    ]
     if other.cluster_id == host.cluster_id:
         return StatusCode.BACKUP_SHARED.cause(text, advice, host.member_id)
     return StatusCode.STARTED_EMPTY.cause(text, advice, host.member_id)

@@ -201,7 +201,7 @@ def _refuse_backups(source: Path, data_dir: Path) -> None:
     root = Path(above) if above and holds_backups(Path(above)) else source
     if holds_backups(root):
         here = Machine(str(data_dir))
-        step = here.run(here.kvshim("restore", "--from", str(root)))
+        step = f"run `{here.kvshim('restore', '--from', str(root))}`"
         raise KvshimError(
             f"{source} belongs to kvshim's backups, whose latest writes only a restore reads: "
             f"{step}"

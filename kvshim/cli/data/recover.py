@@ -14,7 +14,8 @@ from pathlib import Path
 
 import click
 
-from kvshim.base.errors import AdvisedDataLost, DataLost
+from kvshim.base.advice import printed
+from kvshim.base.errors import DataLost
 from kvshim.base.text import printable, shell
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
@@ -119,7 +120,7 @@ def run(
             _show(facts, found, compared)
             return
         if isinstance(found, DataLost):
-            raise RecoverError(str(AdvisedDataLost(str(found), compared.advice())))
+            raise RecoverError(found.finding).with_advice(compared.refusal_advice(found))
         if not accept_data_loss:
             refuse_if_behind(compared)
             refuse_beside_quorum(compared, ACCEPT_LOSS, compared.advice())
@@ -157,7 +158,7 @@ def _if_service_lost(data_dir: Path) -> str:
     setup = NodeSetup(url, variables.get("KVSHIM_BACKUP_KEY_FILE", ""))
     here = setup.machine(data_dir)
     restore = here.kvshim("restore", *setup.restore_options(data_dir, ()))
-    return f"{advice}. If no other member is left, {here.run(restore)}"
+    return f"{advice}. If no other member is left, run `{restore}`"
 
 
 def _resume(directory: DataDir, plan: RecoveryPlan, *, finishes: bool) -> None:
@@ -181,7 +182,9 @@ def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: DataCo
         say("Candidates:", *compared.lines())
     if compared.silent:
         say("Nothing was changed. Compare this output with that of the other surviving members.")
-    say(f"Advice: {compared.advice()}")
+    say("Advice:", *printed(compared.advice()))
+    if alternatives := compared.alternatives():
+        say("Only if the advised data is unusable:", *printed(alternatives))
     if isinstance(found, DataLost):
         raise RecoverError("this node's own data cannot be recovered; nothing was changed")
 

@@ -8,6 +8,7 @@ from typing import Final, Self
 
 from kvshim.admin.space import SpaceReport
 from kvshim.admin.status import PairMode, TlsVerdict
+from kvshim.base.advice import Machine
 from kvshim.base.text import printable, shell
 from kvshim.cluster.tie_breaker.reports import PairState
 from kvshim.pb.kvshim.member_pb2 import SlowLeaderReplaced
@@ -54,6 +55,9 @@ class MemberFacts:
     """What `failure` means; None if an older member gave only that text."""
     is_first_node: bool = False
     """True if the others joined it by tokens, so that its flags may begin another cluster."""
+    new_peer_url: str = ""
+    """An address that the cluster does not list yet. A member knows only its own."""
+    peer_url: str = ""
 
     @property
     def in_sync(self) -> bool:
@@ -133,6 +137,8 @@ class ClusterFacts:
     pair: PairState = field(default_factory=lambda: PairState(()))
     is_remote: bool = False
     """True if the facts come from etcd's API, which does not show a tie-breaker."""
+    machine: Machine = field(default_factory=Machine)
+    """That of the observer."""
 
     @property
     def quorum(self) -> Quorum:

@@ -12,21 +12,28 @@ from typing import Final
 
 from kvshim.admin.status import Cause, PairMode, Severity
 from kvshim.admin.status_codes import StatusCode, Trait, has_trait, hides
+from kvshim.base.advice import Machine, Step, under
 from kvshim.cluster.operator.alarm_causes import alarm_causes
 from kvshim.cluster.operator.cluster_facts import (
     LAG_ENTRIES_MAX,
     ClusterFacts,
     MemberFacts,
     Quorum,
-    member_argument,
 )
 from kvshim.cluster.operator.leader_causes import (
+    choice_of_cluster,
     if_started_empty,
     missing_voters,
+    recovery_steps,
     was_recovered,
-    with_last_resort,
 )
-from kvshim.cluster.operator.link_causes import HELD_UP, with_link_advice
+from kvshim.cluster.operator.link_causes import held_up, with_link_advice
+from kvshim.cluster.operator.member_steps import (
+    MemberReplacement,
+    any_voter,
+    only_on,
+    remove_step,
+)
 from kvshim.cluster.operator.pair_causes import one_copy, tie_breaker_causes, why_no_leader
 from kvshim.cluster.operator.space_causes import store_causes
 from kvshim.cluster.operator.tls_causes import tls_causes
@@ -61,13 +68,16 @@ def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
         # Damage comes first, since it explains the others.
         *(cause for cause in reported if cause.code == StatusCode.STORE_DAMAGED),
         *tls_causes(facts.members),
-        *(_with_advice(cause, reported) for cause in quorum_causes(facts) if not explained),
+        *(
+            _with_advice(cause, reported)
+            for cause in quorum_causes(facts, reported)
+            if not explained
+        ),
         *(_with_advice(cause, reported) for cause in alarm_causes(facts)),
         *store_causes(facts),
         *_not_hidden(_member_causes(facts), by=reported),
-        *reported,
+        *(cause for cause in reported if cause.code != StatusCode.LAST_RESORT),
     ]
-    causes = with_last_resort(causes)
     once: dict[tuple[str, int, str], Cause] = {}
     for cause in sorted(causes, key=lambda cause: list(Severity).index(cause.severity)):
         once.setdefault((cause.code, cause.member_id, cause.text), cause)
@@ -89,10 +99,10 @@ def _with_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
     may_be_damage = cause.code in (StatusCode.CORRUPT, StatusCode.LEADER_SILENT)
     for reason in reported:
         if cause.code == StatusCode.NO_LEADER and reason.code == StatusCode.REFUSES_LEADER:
-            return replace(cause, advice=reason.sentence)
+            return cause.with_advice([Step(f"note that {reason.text}"), *reason.plan])
         is_same_member = reason.member_id == cause.member_id
         if may_be_damage and is_same_member and reason.code == StatusCode.STORE_DAMAGED:
-            return replace(cause, advice=reason.advice)
+            return cause.with_advice(reason.plan)
     return with_link_advice(cause, reported)
 
 
@@ -101,16 +111,16 @@ def explains_failures(cause: Cause) -> bool:
     return has_trait(cause, Trait.EXPLAINS_FAILURES) and cause.severity is Severity.CRITICAL
 
 
-def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
+def quorum_causes(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> Iterator[Cause]:
     """The causes about voters and the leader."""
     if facts.on_front_ends:
         yield from _writer_causes(facts)
         return
     quorum = facts.quorum
     if not facts.writes and facts.needs_bad_links:
-        yield HELD_UP
+        yield held_up(reported)
     elif not facts.reads:
-        yield _reads_fail(facts)
+        yield _reads_fail(facts, reported)
     elif not facts.writes:
         yield StatusCode.WRITES_STUCK.cause(
             "reads succeed, but writes time out before a quorum has synced them to disk",
@@ -133,12 +143,12 @@ def quorum_causes(facts: ClusterFacts) -> Iterator[Cause]:
     yield from _voter_count_causes(facts, quorum)
 
 
-def _reads_fail(facts: ClusterFacts) -> Cause:
+def _reads_fail(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> Cause:
     """Why a linearizable read is not answered."""
     quorum = facts.quorum
     leader = next((m for m in facts.members if m.id == facts.leader_id), None)
     if leader is None or quorum.reached + quorum.not_asked < quorum.majority:
-        return why_no_leader(facts.members, facts.pair)
+        return why_no_leader(facts.members, facts.pair, recovery_steps(facts, reported))
     text = f"the leader, {leader.display_name}, is not responding"
     advice = (
         f"check whether {leader.display_name} is overloaded, stopped or partitioned from the "
@@ -200,15 +210,11 @@ def _member_causes(facts: ClusterFacts) -> Iterator[Cause]:
                 f"split brain: {was_recovered(member)}, but this cluster is still serving "
                 "clients too"
             )
-            advice = (
-                "keep one cluster: stop the nodes of the other, empty their data directories and "
-                "join them again"
-            )
-            yield StatusCode.RECOVERED.cause(text, advice, member.id)
+            yield StatusCode.RECOVERED.cause(text, choice_of_cluster(member), member.id)
         elif not member.reached and not (member.votes and covers_voters):
             text = f"{name} is unreachable"
-            advice = _CHECK_MEMBER + _if_data_lost(facts, [member])
-            yield StatusCode.NOT_REACHED.cause(text, advice, member.id)
+            steps = [Step(_CHECK_MEMBER), *_if_lost(facts, [member])]
+            yield StatusCode.NOT_REACHED.cause(text, steps, member.id)
         elif member.reached and member.votes and (member.lag_entries or 0) > LAG_ENTRIES_MAX:
             text = f"{name} is {member.lag_entries} entries behind the leader"
             advice = "it should catch up automatically; if not, check its disk and network"
@@ -236,18 +242,22 @@ def one_way(member: str, member_id: int, observer: str, failure: str | None) -> 
 
 def rehearsal() -> Cause:
     """The note for a cluster that `kvshim restore --rehearse` made."""
-    return StatusCode.REHEARSAL.cause(
-        "this cluster is a restore rehearsal and does not send backups",
-        "when you are done, stop it and delete its data directory",
+    text = "this cluster is a restore rehearsal and does not send backups"
+    delete = Step(
+        "stop it and delete its data directory",
+        condition="when you are done",
+        loses=only_on("the rehearsal"),
     )
+    return StatusCode.REHEARSAL.cause(text, [delete])
 
 
 def runs_twice(member: str, member_id: int, first: str, second: str) -> Cause:
-    """A second process was started on a copy of a member's data."""
+    """Two processes have the data of one member. Their order does not show which is the copy."""
     return StatusCode.RUNS_TWICE.cause(
-        f"{member} was started a second time, at {second}, from a copy of its data directory; the "
-        f"instance at {first} keeps running",
-        "make sure that the copy is not started again",
+        f"{member} was started on two machines: the process at {first} connected first and keeps "
+        f"running, and the one at {second} was refused",
+        "keep both data directories, since either may have writes that the other lacks; the "
+        "refused process has printed a comparison and the choices in its log",
         member_id,
     )
 
@@ -296,12 +306,12 @@ def _may_be_lost(member: MemberFacts) -> bool:
     return member.reached is False and not member.recovered_into and not member.is_apart
 
 
-def _missing_advice(facts: ClusterFacts) -> str:
-    if_lost = _if_data_lost(facts, filter(_is_missing, facts.members))
-    return _bring_back(facts.members) + _replace_lost(facts.members) + if_lost
+def _missing_advice(facts: ClusterFacts) -> list[Step]:
+    if_lost = _if_lost(facts, filter(_is_missing, facts.members))
+    return [*map(Step, _bring_back(facts.members)), *if_lost, *_promote_standby(facts)]
 
 
-def _bring_back(members: Sequence[MemberFacts]) -> str:
+def _bring_back(members: Sequence[MemberFacts]) -> list[str]:
     """Advice about missing voters. A voter that was recovered elsewhere does not come back."""
     missing = [m for m in members if _is_missing(m) and not m.recovered_into]
     steps = []
@@ -309,31 +319,31 @@ def _bring_back(members: Sequence[MemberFacts]) -> str:
         steps.append(f"bring back {names}: {_CHECK_MEMBER}")
     if names := missing_voters(m for m in missing if m.reached or m.is_apart):
         steps.append(f"follow the advice in the warning about {names}")
-    if steps:
-        return "; ".join(steps)
-    return "first decide which cluster to keep: this one, or the one that was recovered from it"
+    decide = "first decide which cluster to keep: this one, or the one that was recovered from it"
+    return steps or [decide]
 
 
-def _if_data_lost(facts: ClusterFacts, members: Iterable[MemberFacts]) -> str:
+def _if_lost(facts: ClusterFacts, members: Iterable[MemberFacts]) -> list[Step]:
     """Advice on replacing those of the members that are unreachable."""
     if not (facts.has_own_ca and facts.reads):
-        return ""
+        return []
     lost = list(filter(_may_be_lost, members))
-    replacements = (
-        f"if the data of {m.display_name} is lost, run `kvshim add-node --replace "
-        f"{member_argument(m.name, m.id)}`"
-        for m in lost
-    )
-    return "".join(f"; {clause}" for clause in (*if_started_empty(lost), *replacements))
+    steps = if_started_empty(lost)
+    for member in lost:
+        name = member.display_name
+        new = MemberReplacement(
+            member.id, member.name, Machine(name=name), any_voter(facts.machine)
+        )
+        # `kvshim join` refuses the data of the cluster that a first node may have begun.
+        aside = [new.move_aside()] if member.is_first_node else []
+        steps += under(f"if the data of {name} is lost", [*aside, new.by_token()])
+    return steps
 
 
-def _replace_lost(members: Sequence[MemberFacts]) -> str:
+def _promote_standby(facts: ClusterFacts) -> list[Step]:
     """Advice on getting a standby promoted, if the leader has not replaced a lost voter."""
-    lost = [m for m in members if m.votes and _may_be_lost(m)]
-    if not lost or not any(m.in_sync and not m.votes and not m.is_spare for m in members):
-        return ""
-    name = lost[0].display_name
-    return (
-        f"; if {name} is permanently lost and no standby takes over, run `kvshim remove-node "
-        f"{member_argument(name, lost[0].id)}`"
-    )
+    lost = [m for m in facts.members if m.votes and _may_be_lost(m)]
+    if not lost or not any(m.in_sync and not m.votes and not m.is_spare for m in facts.members):
+        return []
+    condition = f"if {lost[0].display_name} is permanently lost and no standby takes over"
+    return [remove_step(lost[0], facts.machine, condition)]

@@ -6,13 +6,16 @@ Such a member may have the only copy of some writes, and must not pass for a los
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from kvshim.admin.status import Cause
+from kvshim.base.advice import Step, lines
 from kvshim.base.errors import KvshimError
 from kvshim.base.periodic import next_tick
+from kvshim.base.text import printable
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import HAS_FORK, LOG_END, LogEndRequest
 from kvshim.cluster.membership.peers import Peers
@@ -22,7 +25,10 @@ from raft.interface import LogError
 from raft.transport import CallPeer, CallRefused
 
 CHECK_SECONDS: Final = 5.0
-ADVICE_CHARACTERS_MAX: Final = 4_000
+ADVICE_CHARACTERS_MAX: Final = 16_000
+
+_SEPARATOR: Final = "; \n"
+"""Between steps, in the call and in `member.json`. 0.5.0 sends and shows a single line."""
 
 
 class ForkedMembers:
@@ -39,13 +45,17 @@ class ForkedMembers:
     def causes(self) -> list[Cause]:
         """A member that is reachable reports its fork itself."""
         return [
-            refused_leader(member.name or f"{member.id:x}", member.id, self._advice[member.id])
+            refused_leader(member.name or f"{member.id:x}", member.id, self._steps(member.id))
             for member in self._context.registry.members
             if member.id in self._advice and member.id not in self._peers.reached()
         ]
 
-    async def report_own(self, advice: str) -> None:
+    def _steps(self, member_id: int) -> list[Step]:
+        return [Step(line) for line in self._advice[member_id].split(_SEPARATOR) if line]
+
+    async def report_own(self, steps: Sequence[Step]) -> None:
         """Tell the reachable members that this one has recorded a fork."""
+        advice = _SEPARATOR.join(map(printable, lines(steps)))
         for member in self._peers.reached() - {self._context.registry.own_id}:
             with suppress(OSError, CallRefused, LogError):
                 await self._peers.calls.ask(member, HAS_FORK, advice)

@@ -8,34 +8,47 @@ from typing import Final
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import Machine, Step, under
+from kvshim.base.text import shell
 from kvshim.cluster.operator.cluster_facts import (
+    ClusterFacts,
     MemberFacts,
     Quorum,
 )
+from kvshim.cluster.operator.member_steps import (
+    compare_steps,
+    only_on,
+)
 from kvshim.cluster.operator.tls_causes import tls_causes
+from kvshim.config.url import parse_url
 
-_COMPARE: Final = "stop this node and run `kvshim recover` to find the newest data"
-IF_MAJORITY_LOST: Final = "if a majority of voters is permanently lost"
-_RECOVER: Final = f"{IF_MAJORITY_LOST}, {_COMPARE}"
-
-
-def last_resort(advice: str, member_id: int) -> Cause:
-    """A member's result of `kvshim.cluster.operator.newest_data`, for `with_last_resort`."""
-    return StatusCode.LAST_RESORT.cause("quorum may be permanently lost", advice, member_id)
+_IF_MAJORITY_LOST: Final = "if a majority of voters is permanently lost"
 
 
-def with_last_resort(causes: Sequence[Cause]) -> list[Cause]:
-    """Put the result of a comparison in the place of the advice to make one."""
-    found = next((each.advice for each in causes if each.code == StatusCode.LAST_RESORT), _COMPARE)
-    return [
-        replace(each, advice=each.advice.replace(_COMPARE, found))
-        for each in causes
-        if each.code != StatusCode.LAST_RESORT
-    ]
+def last_resort(steps: Sequence[Step], member_id: int) -> Cause:
+    """A member's result of `kvshim.cluster.operator.newest_data`, for `recovery_steps`."""
+    return StatusCode.LAST_RESORT.cause("quorum may be permanently lost", steps, member_id)
 
 
-def no_leader(members: Sequence[MemberFacts]) -> Cause:
-    """Why the cluster has no leader."""
+def recovery_steps(facts: ClusterFacts, reported: Iterable[Cause]) -> Sequence[Step]:
+    """How to continue without the quorum: the result of a comparison, or how to get one.
+
+    Another member's result is already text, and up to 0.5.0 its commands ask nothing.
+    """
+    results = {c.member_id: c for c in reported if c.code == StatusCode.LAST_RESORT}
+    if own := results.get(facts.observer_id):
+        return own.plan
+    for member in facts.members:
+        if member.id in results:
+            text = "follow the advice of kvshim status, which has found the newest data"
+            return [Step(text, machine=Machine(name=member.display_name))]
+    return compare_steps(facts.machine)
+
+
+def no_leader(
+    members: Sequence[MemberFacts], recovery: Sequence[Step], if_lost: str = _IF_MAJORITY_LOST
+) -> Cause:
+    """Why the cluster has no leader. `if_lost` is the condition for the steps of `recovery`."""
     if any(member.is_front_end for member in members):
         advice = (
             "another front end normally takes over within seconds; if not, check that PostgreSQL "
@@ -47,19 +60,19 @@ def no_leader(members: Sequence[MemberFacts]) -> Cause:
     if quorum.reached + quorum.not_asked < quorum.majority:
         text = f"no leader: {reached}, but quorum requires {quorum.majority}"
         if recovered := next((member for member in members if member.recovered_into), None):
-            advice = (
-                "that cluster replaces this one: empty this node's data directory and join it to "
-                "the new cluster"
-            )
-            return StatusCode.NO_QUORUM.cause(f"{text}; {was_recovered(recovered)}", advice)
+            text += f"; {was_recovered(recovered)}"
+            return StatusCode.NO_QUORUM.cause(text, choice_of_cluster(recovered))
         if tls := next(tls_causes(member for member in members if member.votes), None):
-            return StatusCode.NO_QUORUM.cause(f"{text}; {tls.text}", tls.advice)
-        otherwise = "; ".join([*if_started_empty(members), _RECOVER])
-        advice = f"start {missing_voters(members)}, or restore network connectivity; {otherwise}"
-        return StatusCode.NO_QUORUM.cause(text, advice)
+            return StatusCode.NO_QUORUM.cause(f"{text}; {tls.text}", tls.plan)
+        steps = [Step(f"start {missing_voters(members)}, or restore network connectivity")]
+        if moved := next((member for member in members if member.new_peer_url), None):
+            text += f"; {moved.display_name} has the new address {moved.new_peer_url}"
+            steps.append(_if_all_moved(members))
+        steps += [*if_started_empty(members), *under(if_lost, recovery)]
+        return StatusCode.NO_QUORUM.cause(text, steps)
     damaged = [member for member in members if member.votes and member.awaits_refill]
     if quorum.reached + quorum.not_asked - len(damaged) < quorum.majority:
-        return _too_few_can_vote(members, damaged)
+        return _too_few_can_vote(members, damaged, recovery)
     advice = (
         "an election normally takes a second or two; if it takes longer, check the voters' logs"
     )
@@ -67,27 +80,71 @@ def no_leader(members: Sequence[MemberFacts]) -> Cause:
     return StatusCode.NO_LEADER.cause(text, advice)
 
 
-def if_started_empty(members: Iterable[MemberFacts]) -> list[str]:
-    """A clause for an unreachable first node. On an empty disk it runs, but has no peer port."""
+def _if_all_moved(members: Iterable[MemberFacts]) -> Step:
+    """Members that have all moved look for each other at the old addresses."""
+    entries = ",".join(
+        f"{member.name}={member.new_peer_url or _without_host(member.peer_url)}"
+        for member in members
+        if member.name
+    )
+    return Step(
+        f"restart every node with the flag `--initial-cluster={shell(entries)}`, in which each "
+        "ADDRESS stands for the present address of that member",
+        condition="if the other machines have new addresses too",
+    )
+
+
+def _without_host(peer_url: str) -> str:
+    try:
+        return str(replace(parse_url(peer_url), host="ADDRESS"))
+    except ValueError:  # `etcdctl member update` accepts more than a flag does
+        return "https://ADDRESS:2380"
+
+
+def choice_of_cluster(recovered: MemberFacts) -> list[Step]:
+    """For the old cluster of a recovered member. Nothing here shows which one is in use."""
+    name = recovered.display_name
     return [
-        f"if {member.display_name} was restarted on an empty disk, it may now serve an empty "
-        "cluster: stop it, and mount its disk or move its new data directory aside"
+        Step("keep all data directories, and check which cluster has the writes that you need"),
+        Step(
+            "stop the nodes of this cluster, move their data directories aside, and join them to "
+            "the new cluster",
+            condition=f"if you keep the new cluster of {name}",
+            loses=only_on("this cluster"),
+        ),
+        Step(
+            "stop the nodes of the new cluster, restart this node, and follow the advice that "
+            "kvshim status then gives",
+            condition="if you keep this cluster",
+            loses=only_on("the new cluster"),
+        ),
+    ]
+
+
+def if_started_empty(members: Iterable[MemberFacts]) -> list[Step]:
+    """A step for an unreachable first node. On an empty disk it runs, but has no peer port."""
+    return [
+        Step(
+            "stop it, since it may now serve an empty cluster, and mount its disk",
+            condition=f"if {member.display_name} was restarted on an empty disk",
+        )
         for member in members
         if member.is_first_node and member.reached is False and not member.is_apart
     ]
 
 
-def _too_few_can_vote(members: Sequence[MemberFacts], damaged: Sequence[MemberFacts]) -> Cause:
+def _too_few_can_vote(
+    members: Sequence[MemberFacts], damaged: Sequence[MemberFacts], recovery: Sequence[Step]
+) -> Cause:
     quorum = Quorum.of(members)
     text = (
         f"no leader: quorum requires {quorum.majority} votes, and {missing_voters(damaged)} "
         "cannot vote because of a damaged Raft log"
     )
-    advice = _COMPARE
     if quorum.voters - len(damaged) >= quorum.majority:
         unreachable = missing_voters(member for member in members if not member.reached)
-        advice = f"start {unreachable}; if that is not possible, {advice}"
-    return StatusCode.NO_QUORUM.cause(text, advice)
+        recovery = [Step(f"start {unreachable}"), *under("if that is not possible", recovery)]
+    return StatusCode.NO_QUORUM.cause(text, recovery)
 
 
 def was_recovered(member: MemberFacts) -> str:

@@ -4,17 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
 from typing import Final
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import LINK_CODES, StatusCode
 from raft.transport.link_probe import LinkFault
-
-HELD_UP: Final = StatusCode.WRITES_STUCK.cause(
-    "requests time out, because the network holds up the data between members",
-    "check the links between the members",
-)
 
 _GUESS_THAT_IT_IS_DOWN: Final = (
     StatusCode.NO_QUORUM,
@@ -53,10 +47,21 @@ def link_causes(
                 yield StatusCode.LINK_LOSES_LARGE_PACKETS.cause(text, advice, follower)
 
 
+def held_up(reported: Sequence[Cause]) -> Cause:
+    """Requests fail because of the links. It has the advice for the worst of them."""
+    plans = (each.plan for code in LINK_CODES for each in reported if each.code == code)
+    return StatusCode.WRITES_STUCK.cause(
+        "requests time out, because the network holds up the data between members",
+        next(plans, None) or "check the links between the members",
+    )
+
+
 def with_link_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
-    """A cause about the quorum, with the advice for the faulty link that explains it."""
-    for link in (each for code in LINK_CODES for each in reported if each.code == code):
-        seems_down = link.code == StatusCode.LINK_LOSES_LARGE_PACKETS
-        if cause == HELD_UP or (seems_down and cause.code in _GUESS_THAT_IT_IS_DOWN):
-            return replace(cause, advice=link.advice)
+    """A cause about the quorum, with the advice for a link that makes a member seem down."""
+    for link in reported:
+        if (
+            link.code == StatusCode.LINK_LOSES_LARGE_PACKETS
+            and cause.code in _GUESS_THAT_IT_IS_DOWN
+        ):
+            return cause.with_advice(link.plan)
     return cause

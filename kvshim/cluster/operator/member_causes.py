@@ -8,6 +8,14 @@ from typing import Final
 
 from kvshim.admin.status import Cause, Severity
 from kvshim.admin.status_codes import StatusCode, Trait, codes_with
+from kvshim.base.advice import Machine, Step, under
+from kvshim.cluster.operator.member_steps import (
+    IF_COPY,
+    compare_steps,
+)
+
+OLD_CLUSTERS_DATA: Final = "the data of the old cluster"
+_IF_NEW_IS_KEPT: Final = "if you keep the new cluster instead"
 
 NOT_PROVED: Final = StatusCode.NOT_PROVED.cause(
     "it is unknown how many voters may fail, because the leader did not answer this member",
@@ -44,63 +52,65 @@ def not_storing(member: str, member_id: int) -> Cause:
     return StatusCode.NOT_STORING.cause(text, advice, member_id)
 
 
-def refuses_leader(member: str, member_id: int, reason: str, choice: str = "") -> Cause:
+def refuses_leader(
+    member: Machine, member_id: int, reason: str, choice: Sequence[Step] = ()
+) -> Cause:
     """A member's history differs from its leader's. `choice` comes from a comparison.
 
     Its own entries may all be empty, as on an old disk image. The others show it as a warning.
     """
-    text = f"{member} refuses the leader, and may have writes that the other members lack: {reason}"
-    advice = choice or (
-        f"keep all data directories; stop {member} and run `kvshim recover` on {member} to compare "
-        "the two histories, then choose one"
-    )
+    name = member.name
+    text = f"{name} refuses the leader, and may have writes that the other members lack: {reason}"
+    advice = choice or [
+        Step("keep all data directories"),
+        IF_COPY,
+        *under("otherwise", compare_steps(member)),
+    ]
     return StatusCode.REFUSES_LEADER.cause(text, advice, member_id)
 
 
-def refused_leader(member: str, member_id: int, choice: str) -> Cause:
+def refused_leader(member: str, member_id: int, choice: Sequence[Step]) -> Cause:
     """The same of a member that has since become unreachable."""
     cause = refuses_leader(
-        member, member_id, "it reported that before it became unreachable", choice
+        Machine(name=member), member_id, "it reported that before it became unreachable", choice
     )
     return replace(cause, severity=Severity.WARNING)
 
 
-def other_cluster(member: str, member_id: int, replacement: str) -> Cause:
+def other_cluster(member: str, member_id: int, replacement: Sequence[Step]) -> Cause:
     """The node at a member's address has another cluster's data. Only a quorum can replace it."""
     text = (
         f"{member} runs in another cluster, probably because one of the two sides was started on "
         "an empty data directory"
     )
-    advice = (
-        f"check which side has your data; if it is this one, stop {member}, mount its disk and "
-        "start it again"
-    )
-    if replacement:
-        advice += f"; if its data is lost, {replacement}"
+    if_ours = under("if it is this side", _disk_or_replacement(member, replacement))
+    advice = [Step("check which side has your data"), *if_ours]
     return StatusCode.OTHER_CLUSTER.cause(text, advice, member_id)
 
 
-def started_empty(member: str, member_id: int, replacement: str) -> Cause:
+def started_empty(member: str, member_id: int, replacement: Sequence[Step]) -> Cause:
     """The same from the other side."""
     text = (
         f"{member} is a cluster of its own, but another cluster lists it as a member: it was "
         "probably started on an empty data directory"
     )
-    advice = (
-        f"stop {member}, mount its disk and start it again; if its data is lost, {replacement}; to "
-        "keep the new cluster instead, stop the members of the old one"
+    keep = Step(
+        "stop the members of the old cluster", condition=_IF_NEW_IS_KEPT, loses=OLD_CLUSTERS_DATA
     )
+    advice = [*_disk_or_replacement(member, replacement), keep]
     return StatusCode.STARTED_EMPTY.cause(text, advice, member_id)
 
 
-def stopped_empty(started: Cause, recovery: str) -> Cause:
+def _disk_or_replacement(member: str, replacement: Sequence[Step]) -> list[Step]:
+    mount = Step(f"stop {member}, mount its disk and start it again")
+    return [mount, *under(f"if the data of {member} is lost", replacement)]
+
+
+def stopped_empty(started: Cause, recovery: Sequence[Step]) -> Cause:
     """`started_empty`, once the node has proof."""
-    return replace(
-        started,
-        severity=Severity.CRITICAL,
-        text=f"{started.text} or an old disk, and has stopped serving",
-        advice=f"{started.advice} and this node, and {recovery}",
-    )
+    text = f"{started.text} or an old disk, and has stopped serving"
+    stopped = replace(started, severity=Severity.CRITICAL, text=text)
+    return stopped.with_advice([*started.plan, *under(_IF_NEW_IS_KEPT, recovery)])
 
 
 def not_reported(member: str, member_id: int, severity: Severity) -> Cause:

@@ -7,13 +7,16 @@ Refusals at start, `status`, `recover` and `import` all take their advice from h
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from kvshim.base.advice import Machine, Runner
-from kvshim.base.text import shell
-from kvshim.cluster.membership.reconfiguration import HEALTH_SECONDS
+from kvshim.base.advice import Machine, Needs, Runner, Step, under
+from kvshim.base.errors import DataLost
+from kvshim.cluster.operator.member_steps import (
+    IF_COPY,
+    only_on,
+)
 from raft.history import Evidence, compare_histories
 
 ACCEPT_LOSS: Final = "--accept-data-loss"
@@ -27,6 +30,8 @@ AFTER_A_PAIR: Final = (
     "If it replaces the old cluster, stop the old members and keep them stopped: even one of them"
     " could continue alone (split brain).",
 )
+
+_CHOOSE: Final = Step("choose one of the following histories, which differ")
 
 
 class End(NamedTuple):
@@ -71,18 +76,27 @@ class Candidate:
         end = f", up to entry {self.end.entry} of term {self.end.term}" if self.end else ""
         return self.title + end
 
-    def step(self, *, accepts_loss: bool = False) -> str:
-        """The clause with the complete command."""
-        if self.source:
-            command = f"{self.machine.kvshim('restore', *self.source)} --replace"
+    def steps(
+        self, loses: str, *, accepts_loss: bool = False, running: Sequence[str] = ()
+    ) -> list[Step]:
+        """Make a new cluster from this data, once the `running` members are stopped."""
+        machine, needs = self.machine, Needs.STOPPED_NODE
+        steps = [machine.stop()]
+        if others := [name for name in running if name != machine.name]:
+            steps.append(Step(f"stop {', '.join(others)}"))
+        if self.source:  # unlike `recover`, this command does not ask
+            command = f"{machine.kvshim('restore', *self.source)} --replace"
+            text = "check what a restore would lose"
+            steps.append(Step(text, f"{command} --dry-run", machine, needs=needs))
         else:
-            command = f"{self.machine.kvshim('recover', '--from-this-node')} --yes"
+            command = machine.kvshim("recover", "--from-this-node")
             command += f" {ACCEPT_LOSS}" if accepts_loss else ""
-        if self.machine.runner is Runner.SERVICE:
-            start = "" if self.needs_new_flags else " && systemctl start kvshim"
-            command = f"systemctl stop kvshim && {command}{start}"
-        then = ", and start the node as it says" if self.needs_new_flags else ""
-        return self.machine.run(command) + then
+        steps.append(
+            Step(f"continue from {self.title}", command, machine, loses=loses, needs=needs)
+        )
+        if machine.runner is Runner.SERVICE and not self.needs_new_flags:
+            return [*steps, machine.start()]
+        return [*steps, Step("start the node as that command says", machine=machine)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +112,7 @@ class DataComparison:
     """The members that do."""
     unchecked: Sequence[str] = ()
     """A clause for each other source that could not be compared."""
-    rejoin: str = ""
+    rejoin: Sequence[Step] = ()
     """How to replace this member; empty unless the others have a quorum without it."""
     can_start: bool = False
     """This node's data is intact, and with it the cluster has a quorum."""
@@ -132,87 +146,115 @@ class DataComparison:
     def loss(self, one: Candidate) -> str:
         """What continuing from a candidate would lose."""
         if one.is_fork:
-            return "loses what only the other histories have"
-        if one.end is None:
-            return "may lose the latest writes"
-        newest, parts = self.choices[0].end or one.end, []
-        if (count := max(self.reached, newest.entry) - one.end.entry) > 0:
-            parts.append(f"the last {count} log entries" if count > 1 else "the last log entry")
-        elif newest > one.end:
-            parts.append(f"the entries after term {one.end.term}")
+            return "what only the other histories have"
+        parts = []
+        if one.end is not None:
+            newest = self.choices[0].end or one.end
+            if (count := max(self.reached, newest.entry) - one.end.entry) > 0:
+                parts.append(f"the last {count} log entries" if count > 1 else "the last log entry")
+            elif newest > one.end:
+                parts.append(f"the entries after term {one.end.term}")
+        if one.origin is Origin.THIS_NODE and (surplus := self.choices[0].surplus):
+            parts = [*(f"{part} ({surplus})" for part in parts), "any later writes"]
+        if not parts and (one.end is None or one.may_lack_more):
+            parts.append("any recent writes that this data lacks")
         if len(self.choices) > 1 or self.has_fork:
             parts.append("what only the other histories have")
-        if not parts and one.may_lack_more:
-            return "may lose the latest writes"
-        text = f"loses {' and '.join(parts) or 'no write that is known here'}"
-        if one.origin is Origin.THIS_NODE and (surplus := self.choices[0].surplus):
-            return f"{text} ({surplus}), and any later writes"
-        return text
+        if unknown := [*self.silent, *self.unverified]:
+            parts.append(only_on(" or ".join(unknown)))
+        return ", and ".join(parts) or "no write that is known here"
 
     def lines(self) -> Iterator[str]:
-        """Each candidate, with its loss and its command."""
+        """Each candidate, with its loss."""
         for each in self.candidates:
             fork = ", another history" if each.is_fork else ""
-            yield f"  {each.extent}{fork}: {self.loss(each)}"
-            yield f"    {self._step(each)}"
+            yield f"  {each.extent}{fork}: loses {self.loss(each)}"
 
-    def advice(self) -> str:
-        """What to do, as one line that begins in lower case and has no full stop."""
-        if any(each.is_fork and each.origin is Origin.MEMBER for each in self.candidates):
-            if not self.rejoin:
-                return self.last_resort()
-            return f"to keep the running cluster, {self.rejoin}; otherwise {self.last_resort()}"
+    def advice(self) -> list[Step]:
+        """What to do on a stopped node."""
+        if rivals := self._rivals():
+            return self._end_fork([each for each in self.choices if each not in rivals])
         if self.can_start and (self.rejoin or self._start_loses_nothing()):
-            return self._with_unchecked("there is nothing to recover: start this node")
+            return [*self._doubts(), self._start("start this node, which needs no recovery")]
         if self.rejoin:
-            return f"replace this member, since the others have a quorum: {self.rejoin}"
-        text = self.last_resort()
+            return list(self.rejoin)
+        attempts, procedure = self._doubts(), self._new_cluster()
         if self.silent:
-            text = (
-                f"start {', '.join(self.silent)}, which may have newer data, and try again; if "
-                f"they are permanently lost, {text}"
-            )
+            names = ", ".join(self.silent)
+            attempts.append(Step(f"start {names}, which may have newer data, and try again"))
+            verb = "is" if len(self.silent) == 1 else "are"
+            procedure = under(f"if {names} {verb} permanently lost", procedure)
         elif self.has_fork and not self.running:
-            text = (
-                "follow the advice of kvshim status on the members of the other history; if they "
-                f"are permanently lost, {text}"
-            )
+            text = "follow the advice of kvshim status on the members of the other history"
+            attempts.append(Step(text))
+            procedure = under("if those members are permanently lost", procedure)
         intact = Origin.MEMBER if self.running else Origin.THIS_NODE
         is_newest = any(one.origin is intact and not self.ahead_of(one) for one in self.candidates)
         if self.may_win and is_newest:
-            first = "try again in a minute" if self.running else "start this node"
-            return f"{first}, since a voter that has every write continues alone; otherwise {text}"
-        return text
+            first = (
+                Step("try again in a minute") if self.running else self._start("start this node")
+            )
+            text = f"{first.text}, since a voter that has every write continues alone"
+            attempts.insert(0, replace(first, text=text))
+            procedure = under("if no voter continues alone", procedure)
+        return [*attempts, *procedure]
 
-    def last_resort(self) -> str:
+    def refusal_advice(self, finding: DataLost) -> list[Step]:
+        """What to do about missing or damaged data. The finding says how to undo the loss."""
+        return [*finding.steps, *under("if that cannot be fixed", self.advice())]
+
+    def alternatives(self) -> list[Step]:
+        """How to continue from older data, for an operator who does not trust the newest."""
+        older = [each for each in self.candidates if each not in self.choices]
+        return [] if self.rejoin else self._one_of(older)
+
+    def last_resort(self) -> list[Step]:
         """How to make a new cluster from the data that is left."""
-        steps = [f"{each.title} ({self.loss(each)}): {self._step(each)}" for each in self.choices]
-        stop = f"stop {', '.join(self.running)}, and " if self.running else ""
-        if not steps:
-            text = "find a backup or a snapshot for kvshim restore: no usable data was found"
-        elif len(steps) == 1:
-            text = f"{stop}continue from {steps[0]}"
-        else:
-            text = f"{stop}choose one of these histories, which differ: {'; or '.join(steps)}"
-        for each in self.candidates:
-            if self.is_pair and each.origin is Origin.THIS_NODE and each not in self.choices:
-                text += f"; recovering {each.title} instead {self.loss(each)}"
-        return self._with_unchecked(text)
+        return [*self._doubts(), *self._new_cluster()]
 
-    def choice_of_history(self) -> str:
+    def choice_of_history(self) -> list[Step]:
         """How to keep either side of a running member's fork; empty unless both are known."""
         own = [each for each in self.candidates if each.origin is Origin.THIS_NODE]
-        others = [each for each in self.choices if each.origin is Origin.MEMBER and each.is_fork]
-        if not own or not others:
-            return ""
+        return self._end_fork(own) if own and self._rivals() else []
+
+    def _rivals(self) -> list[Candidate]:
+        return [each for each in self.candidates if each.is_fork and each.origin is Origin.MEMBER]
+
+    def _end_fork(self, ours: Sequence[Candidate]) -> list[Step]:
+        """Rivals that have a quorum need no recovery to keep their history."""
         if not self.rejoin:
-            return self.last_resort()
-        ours, theirs = own[0], max(others, key=lambda each: each.end or End(0, 0))
-        return (
-            "choose a history, which discards the writes that only the other has: to keep that of "
-            f"{theirs.extent}, stop {ours.machine.name}, {self.rejoin}; to keep that of "
-            f"{ours.extent}, stop all members, {ours.step(accepts_loss=True)}, and do what it says"
-        )
+            return [IF_COPY, *self.last_resort()]
+        theirs = max(self._rivals(), key=lambda each: each.end or End(0, 0))
+        rejoin = under(_if_kept(theirs), self.rejoin)
+        return [IF_COPY, *self._doubts(), _CHOOSE, *rejoin, *self._one_of(ours)]
+
+    def _new_cluster(self) -> list[Step]:
+        match self.choices:
+            case []:
+                text = "find a backup or a snapshot for kvshim restore: no usable data was found"
+                steps = [Step(text)]
+            case [newest]:
+                steps = [*self._what_this_node_lacks(), *self._steps(newest)]
+            case several:
+                steps = [_CHOOSE, *self._one_of(several)]
+        if self.unverified:
+            return under(f"if you give up the data of {', '.join(self.unverified)}", steps)
+        return steps
+
+    def _what_this_node_lacks(self) -> list[Step]:
+        """The voter of a pair looks intact, so it is tempting to recover it."""
+        return [
+            Step(f"do not recover from {each.title}, which lacks {self.loss(each)}")
+            for each in self.candidates
+            if self.is_pair and each.origin is Origin.THIS_NODE and each not in self.choices
+        ]
+
+    def _one_of(self, candidates: Sequence[Candidate]) -> list[Step]:
+        return [step for each in candidates for step in under(_if_kept(each), self._steps(each))]
+
+    def _start(self, text: str) -> Step:
+        own = (each.machine for each in self.candidates if each.origin is Origin.THIS_NODE)
+        return replace(next(own, Machine()).start(), text=text)
 
     def _start_loses_nothing(self) -> bool:
         """A sole voter elects itself, and never takes entries from a standby."""
@@ -221,23 +263,24 @@ class DataComparison:
             origins == [Origin.MEMBER] and not self.is_sole_voter
         )
 
-    def _step(self, one: Candidate) -> str:
-        return one.step(accepts_loss=self.is_pair or self.has_fork or bool(self.ahead_of(one)))
+    def _steps(self, one: Candidate) -> list[Step]:
+        is_refused = self.is_pair or self.has_fork or bool(self.unverified or self.ahead_of(one))
+        running = [*self.running, *self.unverified]
+        return one.steps(self.loss(one), accepts_loss=is_refused, running=running)
 
-    def _with_unchecked(self, text: str) -> str:
-        unverified = (
-            f"{name} is running, may have newer data, and cannot be compared: "
-            "first check its log, the clocks and the certificates, or stop it"
+    def _doubts(self) -> list[Step]:
+        """What the operator must check or know before any choice."""
+        texts = [
+            f"check the log, the clock and the certificates of {name}, which may be running with "
+            "newer data, and try again; or stop it, and compare what kvshim recover shows there"
             for name in self.unverified
-        )
-        return "; but ".join([text, *unverified, *self.unchecked])
+        ]
+        texts += [f"note that {clause}" for clause in self.unchecked]
+        return [Step(text) for text in texts]
 
 
-def readd_command(member_id: int, name: str, peer_urls: Sequence[str]) -> str:
-    """Replaces a member by etcd's calls. An addition is refused while connections are new."""
-    add = shell("etcdctl", "member", "add", name, f"--peer-urls={','.join(peer_urls)}")
-    wait = f"sleep {HEALTH_SECONDS + 1:.0f}"
-    return " && ".join([f"etcdctl member remove {member_id:x}", wait, add])
+def _if_kept(candidate: Candidate) -> str:
+    return f"if you keep the data of {candidate.extent}"
 
 
 def have_forked(one: End, one_committed: int, other: End, other_committed: int) -> bool:

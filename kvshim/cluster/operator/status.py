@@ -30,7 +30,9 @@ from kvshim.admin.status import (
     Severity,
 )
 from kvshim.admin.status_codes import LINK_CODES, StatusCode
+from kvshim.base.advice import Machine
 from kvshim.base.errors import KvshimError, RequestError
+from kvshim.base.runner import own_machine
 from kvshim.base.text import utc
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.cluster.joining.certificate_expiry import Expiry, expiries, warnings
@@ -159,6 +161,7 @@ class ClusterStatus:
         self._space = space
         self._on_front_ends = bool(context.config.datastore_endpoint)
         self._has_own_ca = Pki.of(context.data_dir).exists()
+        self._machine = own_machine(context.data_dir)
         self._now = asyncio.get_running_loop().time
 
     async def admin(self, request: StatusRequest) -> NodeStatus:
@@ -209,7 +212,16 @@ class ClusterStatus:
             has_own_ca=self._has_own_ca,
             first_nodes=self._first_nodes(),
             pair=pair,
+            machine=self._here(),
+            new_peer_url=self._new_peer_url(),
         )
+
+    def _here(self) -> Machine:
+        return replace(self._machine, name=own_name(self._context))
+
+    def _new_peer_url(self) -> str:
+        announced = self._peers.own_address.announcement()
+        return announced.urls[0] if announced.moved else ""
 
     def _first_nodes(self) -> set[int]:
         """See `MemberFacts.is_first_node`. Once it was a standby, only its id tells."""
@@ -236,8 +248,8 @@ class ClusterStatus:
     def why_leaderless(self) -> Cause:
         """Why the cluster has no leader; only valid while it has none."""
         if refusal := self._context.log.status().refusal:
-            return refuses_leader(self._name, self._context.registry.own_id, refusal)
-        return why_leaderless(self._members(), self._pair.last)
+            return refuses_leader(self._here(), self._context.registry.own_id, refusal)
+        return why_leaderless(self._members(), self._pair.last, self._here())
 
     async def obstacle(self, *, proposes: bool) -> Cause | None:
         """Why no change can be committed, or with `proposes` why this member cannot propose one;

@@ -26,6 +26,7 @@ from kvshim.admin.status import (
     View,
 )
 from kvshim.admin.status_codes import FAULTY_LINK_CODES, LINK_CODES
+from kvshim.base.advice import Machine
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts, Quorum, StoreFacts
 from kvshim.cluster.operator.diagnosis import (
     diagnose,
@@ -34,6 +35,9 @@ from kvshim.cluster.operator.diagnosis import (
 )
 from kvshim.cluster.operator.disk_causes import with_disk_state
 from kvshim.cluster.operator.member_causes import impairments
+from kvshim.cluster.operator.member_steps import (
+    compare_steps,
+)
 from kvshim.cluster.operator.pair_causes import why_no_leader
 from kvshim.cluster.tie_breaker.reports import PairState
 from kvshim.cluster.upkeep.alarms import alarm_name
@@ -55,13 +59,15 @@ def with_diagnosis(
     has_own_ca: bool = False,
     first_nodes: Collection[int] = (),
     pair: PairState | None = None,
+    machine: Machine | None = None,
+    new_peer_url: str = "",
 ) -> _Status:
     """`status` with its health and the state of its quorum.
 
     `reads` and `writes` are True if they have just succeeded. `stores` are the answers of members
     that describe their own store. `reported` are the causes that other modules report.
     Members whose own requests are `failing` do not count as voters that may fail, and none does
-    unless it `is_proved` who has stored the write.
+    unless it `is_proved` who has stored the write. `machine` and `new_peer_url` are the observer's.
     """
     reported = tuple(reported)
     facts = _facts(status.view, reads=reads, writes=writes)
@@ -73,10 +79,12 @@ def with_diagnosis(
                 with_disk_state(member, reported),
                 is_impaired=member.id in impaired,
                 is_first_node=member.id in first_nodes,
+                new_peer_url=new_peer_url if member.id == facts.observer_id else "",
             )
             for member in facts.members
         ],
         has_own_ca=has_own_ca,
+        machine=machine or facts.machine,
         pair=pair or facts.pair,
         tolerated_max=None if is_proved else 0,
         stores=[store for store in map(_store, stores) if store is not None],
@@ -113,9 +121,9 @@ def reaches_majority(members: Iterable[MemberSummary]) -> bool:
     return quorum.reached >= quorum.majority
 
 
-def why_leaderless(members: Iterable[MemberSummary], pair: PairState) -> Cause:
+def why_leaderless(members: Iterable[MemberSummary], pair: PairState, here: Machine) -> Cause:
     """Why these members have no leader."""
-    return why_no_leader([_member(member) for member in members], pair)
+    return why_no_leader([_member(member) for member in members], pair, compare_steps(here))
 
 
 def _quorum(facts: ClusterFacts, explanations: Sequence[Cause] = ()) -> QuorumStatus:
@@ -160,6 +168,7 @@ def _member(member: MemberSummary) -> MemberFacts:
         recovered_into=member.recovered_into if isinstance(member, MemberStatus) else 0,
         is_front_end=member.role == FRONT_END,
         is_spare=member.role == "spare",
+        peer_url=next(iter(member.peer_urls), ""),
     )
 
 

@@ -83,8 +83,10 @@ def newer_data_warnings(source: Path) -> list[str]:
         with closing(DataDir.open(source.parent)) as directory:
             found = compare_now(read_local(gather(directory)), NodeSetup.recorded(source.parent))
         own = [each for each in found.candidates if each.origin in (Origin.THIS_NODE, Origin.STORE)]
-        if any(map(found.ahead_of, own)):
-            advice = found.advice()
-            return [f"{source} is not the newest data. Instead of using this import, {advice}"]
+        if newer := [other.title for each in own for other in found.ahead_of(each)]:
+            return [
+                f"{source} lacks data of {' and '.join(newer)}: to continue from the newest data"
+                f" instead, run `{own[0].machine.kvshim('recover')}`, and follow its advice"
+            ]
         return [*found.unchecked, *[PARTNER_MAY_BE_AHEAD] * found.is_pair]
     return []

@@ -15,18 +15,21 @@ from typing import Final
 
 from kvshim.backup.destination.destinations import redacted_url
 from kvshim.backup.restore.candidates import find_backups
-from kvshim.base.advice import Machine
-from kvshim.base.errors import AdvisedDataLost, DataLost, KvshimError
+from kvshim.base.advice import Machine, Step
+from kvshim.base.errors import DataLost, KvshimError
 from kvshim.base.threads import start_thread
 from kvshim.cluster.membership.joined import Peer
 from kvshim.cluster.membership.member_calls import AddressCalls, LogEndReply, LogEndRequest
+from kvshim.cluster.operator.member_steps import (
+    MemberReplacement,
+    only_on,
+)
 from kvshim.cluster.operator.newest_data import (
     Candidate,
     DataComparison,
     End,
     Origin,
     have_forked,
-    readd_command,
 )
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config import Config
@@ -51,7 +54,7 @@ def advised(finding: DataLost, data_dir: DataDir, config: Config) -> DataLost:
         compared = compare_now(read_local(gather(data_dir)), NodeSetup.of(config))
     except (KvshimError, OSError):  # the finding matters more
         return finding
-    return AdvisedDataLost(str(finding), compared.advice())
+    return DataLost(finding.finding).with_advice(compared.refusal_advice(finding))
 
 
 def compare_now(local: LocalData, setup: NodeSetup) -> DataComparison:
@@ -105,7 +108,7 @@ async def compare(
         unverified=[answer.name for answer in answers if answer.is_unverified],
         running=[answer.name for answer in ours],
         unchecked=[*_not_compared(local, answered), *backups.unchecked],
-        rejoin=_rejoin(local, members, of_voting, name) if has_quorum else "",
+        rejoin=_rejoin(local, members, _machine(of_voting[0]), here) if has_quorum else (),
         can_start=local.can_start and _is_majority({*voting, local.member_id}, voters),
         is_sole_voter=voters == {local.member_id},
         is_pair=local.is_pair or has_winner,
@@ -216,20 +219,17 @@ def _not_compared(local: LocalData, answers: Sequence[MemberAnswer]) -> Iterator
             )
 
 
-def _rejoin(
-    local: LocalData, members: Sequence[Peer], voters: Sequence[MemberAnswer], own_name: str
-) -> str:
-    voter = _machine(voters[0])
+def _rejoin(local: LocalData, members: Sequence[Peer], voter: Machine, here: Machine) -> list[Step]:
+    stop = here.stop()
+    stop = replace(stop, text=f"{stop.text}, since the others have a quorum without this member")
     own = next((member for member in members if member.id == local.member_id), None)
     if own is None:
-        return "move this data directory aside, and add this machine as a new node"
-    name = own.name or f"{own.id:x}"
+        text = "move the data directory aside, and add the machine as a new node"
+        return [stop, Step(text, machine=here, loses=only_on("that directory"))]
+    replacement = MemberReplacement(own.id, own.name, here, voter)
     if Pki.of(local.path).exists():
-        step = voter.run(voter.kvshim("add-node", "--replace", name))
-        return f"{step}, and then the command that it prints on {own_name or 'this machine'}"
-    step = voter.run(readd_command(own.id, name, own.peer_urls))
-    directory = f"the data directory of {own_name}" if own_name else "this data directory"
-    return f"{step}, move {directory} aside, and start the node with the printed settings"
+        return [stop, replacement.by_token()]
+    return [stop, *replacement.by_etcdctl(own.peer_urls)]
 
 
 # -- backups

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.status import Cause
-from kvshim.base.advice import Runner
+from kvshim.base.advice import Runner, Step
 from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import MemberContext, own_name
@@ -25,6 +25,9 @@ from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.forked_members import ForkedMembers
 from kvshim.cluster.operator.leader_causes import last_resort
 from kvshim.cluster.operator.member_causes import refuses_leader
+from kvshim.cluster.operator.member_steps import (
+    only_on,
+)
 from kvshim.cluster.operator.newest_data import End
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.logs import LogEvent
@@ -63,7 +66,7 @@ class QuorumAdvice:
         self._machine = self._setup.machine(context.data_dir)
         self._forked = ForkedMembers(context, peers)
         self._changed = asyncio.Event()
-        self._advice = ""
+        self._advice: list[Step] = []
         self._compared: object = None
         if not context.config.datastore_endpoint:
             peers.calls.answer(LOG_END, self._log_end)
@@ -72,25 +75,31 @@ class QuorumAdvice:
     def causes(self) -> Iterator[Cause]:
         """The advice, unless the members or the log have changed since the comparison."""
         context, own_id = self._context, self._context.registry.own_id
-        advice = self._advice if self._advice and self._compared == self._state() else ""
+        advice = self._advice if self._advice and self._compared == self._state() else []
         yield from self._forked.causes()
         if refusal := context.log.status().refusal:
-            yield refuses_leader(own_name(context), own_id, refusal, advice or self._restart())
+            here = replace(self._machine, name=own_name(context))
+            yield refuses_leader(here, own_id, refusal, advice or self._restart())
         elif advice:
             yield last_resort(advice, own_id)
 
-    def _restart(self) -> str:
+    def _restart(self) -> list[Step]:
         """The advice for a member that would continue alone, now that its rival is gone."""
         log, name = self._context.log.status(), own_name(self._context)
         may_be_alone = self._context.registry.is_sole_voter or bool(log.membership.ballots)
         if log.fork is None or log.fork.conceded or not may_be_alone:
-            return ""
+            return []
         if log.fork.leader in self._peers.reached():
-            return ""
-        return (
-            f"if member {log.fork.leader:x} ran on an old disk, keep it stopped and restart {name};"
-            " otherwise start it, so that `kvshim status` can compare the two histories"
-        )
+            return []
+        rival = f"member {log.fork.leader:x}"
+        return [
+            Step(f"start {rival}, so that kvshim status can compare the two histories"),
+            Step(
+                f"keep it stopped instead, and restart {name}",
+                condition=f"if you know that {rival} ran on an old disk",
+                loses=only_on(rival),
+            ),
+        ]
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -155,14 +164,14 @@ class QuorumAdvice:
             has_fork=status.fork is not None,
         )
 
-    async def _compare(self) -> str:
+    async def _compare(self) -> list[Step]:
         """The advice; empty if it cannot be found now, so that the general advice remains."""
         context = self._context
         try:
             log = await self._log_end(LogEndRequest())
             committed = context.log.status().commit_index if self._is_damaged() else log.committed
             if committed <= 1:  # the cluster has not formed, or this member has no data
-                return ""
+                return []
             await asyncio.to_thread(import_module, "kvshim.node.startup.data_survey")
             from kvshim.backup.restore.candidates import OwnHistory
             from kvshim.node.startup.data_survey import compare
@@ -189,14 +198,14 @@ class QuorumAdvice:
             )
             compared = await compare(local, self._setup, self._peers.transport, own_name(context))
         except (KvshimError, CallRefused, OSError, ImportError):
-            return ""
+            return []
         except Exception as error:  # a bug in advice must not stop a member that has no quorum
             context.logger.error(LogEvent.FAULT, where="the advice", exc_info=error)
-            return ""
-        compared = replace(compared, running=["all members"])
+            return []
+        compared = replace(compared, running=["all other members"])
         if has_fork:
             return compared.choice_of_history()
-        return "" if compared.rejoin else compared.last_resort()
+        return [] if compared.rejoin else compared.last_resort()
 
 
 def _durable_end(path: Path, status: LogStatus) -> End:

@@ -79,25 +79,18 @@ def refuse_if_behind(compared: DataComparison) -> None:
     )
     if ahead := compared.ahead_of(own):
         titles = " and ".join(candidate.title for candidate in ahead)
-        raise RecoverError(
-            f"this node lacks data of {titles}, so nothing was "
-            f"changed. Pass {ACCEPT_LOSS} to discard that data; otherwise {compared.advice()}"
-        )
-    if compared.unverified:
-        raise RecoverError(
-            f"cannot compare this node with {', '.join(compared.unverified)}, so nothing was "
-            f"changed. Pass {ACCEPT_LOSS} to recover anyway; otherwise {compared.advice()}"
-        )
-    if compared.has_fork:
-        raise RecoverError(
-            f"this node has recorded a fork, so nothing was changed. Pass {ACCEPT_LOSS} to discard "
-            f"the other history; otherwise {compared.advice()}"
-        )
-    if compared.is_pair:
-        raise RecoverError(
-            f"{PARTNER_MAY_BE_AHEAD}, so nothing was changed. Pass {ACCEPT_LOSS} to discard any "
-            f"such writes; otherwise {compared.advice()}"
-        )
+        reason, effect = f"this node lacks data of {titles}", "discards that data"
+    elif compared.unverified:
+        reason = f"cannot compare this node with {', '.join(compared.unverified)}"
+        effect = "recovers anyway"
+    elif compared.has_fork:
+        reason, effect = "this node has recorded a fork", "discards the other history"
+    elif compared.is_pair:
+        reason, effect = PARTNER_MAY_BE_AHEAD, "discards any such writes"
+    else:
+        return
+    finding = f"{reason}, so nothing was changed ({ACCEPT_LOSS} {effect})"
+    raise RecoverError(finding).with_advice(compared.advice())
 
 
 def is_sole_member(facts: DataDirFacts, offline: OfflineMember) -> bool:

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from kvshim.base.advice import Advice, Step, under
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.newest_data import DataComparison, End, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
@@ -24,7 +25,7 @@ WATCH_SECONDS: Final = 7.0
 """Longer than the default of --backup-send-interval."""
 
 
-def refuse_beside_quorum(compared: DataComparison, flag: str, advice: str) -> None:
+def refuse_beside_quorum(compared: DataComparison, flag: str, advice: Advice) -> None:
     """Raise `RecoverError` if the other members can write without this one."""
     if compared.rejoin:
         raise _still_running(f"on {', '.join(compared.running)}", flag, advice)
@@ -45,7 +46,7 @@ def refuse_beside_writer(directory: DataDir, on_step: Callable[[str], None]) -> 
     setup = NodeSetup.recorded(directory.path)
     compared = compare_now(local, setup)
     # Unlike `recover`, this has not checked whether the node can start.
-    advice = f"start this node; if that fails, {compared.advice()}"
+    advice: Advice = [Step("start this node"), *under("if that fails", compared.advice())]
     refuse_beside_quorum(compared, ALLOW_RUNNING, advice)
     before = _end_of_backups(compared)
     if before is None or (local.end is not None and before <= local.end):
@@ -78,8 +79,8 @@ def _end_of_backups(compared: DataComparison) -> End | None:
     return next((backup.end for backup in backups if not backup.is_fork), None)
 
 
-def _still_running(sign: str, flag: str, advice: str) -> RecoverError:
+def _still_running(sign: str, flag: str, advice: Advice) -> RecoverError:
     return RecoverError(
         f"this node's cluster is still running {sign}, so nothing was changed. To replace it, "
-        f"stop all its members first, or pass {flag} to run two clusters; otherwise {advice}"
-    )
+        f"stop all its members first, or pass {flag} to run two clusters"
+    ).with_advice(advice)

@@ -34,6 +34,7 @@ from kvshim.config import LoadedConfig, load
 from kvshim.pb.etcd.rpc_pb2 import CORRUPT
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.backend.backend import Sizes
+from raft.transport import Announcement
 from raft.transport.link_probe import LinkFault
 from tests.support.fake_log import ELECTION_SECONDS, ME, OTHER, Log
 from tests.support.messages import wording
@@ -120,6 +121,7 @@ class FakeMember:
         peers = SimpleNamespace(
             leader_id=lambda: self.log.leader_id,
             announced=dict,
+            own_address=SimpleNamespace(announcement=lambda: Announcement((), moved=False)),
             reached=lambda: self.reached,
             transport=SimpleNamespace(status=lambda: {THIRD: UNREACHED}),
             calls=MemberCalls(cast(Any, self), own_id, lambda: self.log.leader_id),

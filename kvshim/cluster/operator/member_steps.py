@@ -1,0 +1,92 @@
+"""The steps that compare a member's data with that of the others, or replace the member. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from kvshim.base.advice import Machine, Needs, Step
+from kvshim.base.text import shell
+from kvshim.cluster.membership.reconfiguration import HEALTH_SECONDS
+from kvshim.cluster.operator.cluster_facts import MemberFacts, member_argument
+
+IF_COPY: Final = Step(
+    "stop that member, and start it on its original machine and disk",
+    condition="if a member runs on a copy of its machine or disk",
+)
+"""The only end of a fork that discards neither data directory."""
+
+
+def compare_steps(machine: Machine) -> list[Step]:
+    """Run `kvshim recover` without options, which changes nothing."""
+    text = "find the newest data, and follow the advice that this prints"
+    compare = Step(text, machine.kvshim("recover"), machine, needs=Needs.STOPPED_NODE)
+    return [machine.stop(), compare]
+
+
+def only_on(name: str) -> str:
+    """What a cluster loses with the data of one member."""
+    return f"any write that only {name} has"
+
+
+def any_voter(here: Machine) -> Machine:
+    """Where the member list is changed, in advice that may be read on any member."""
+    return Machine(runner=here.runner, name="a working voter")
+
+
+def remove_step(member: MemberFacts, here: Machine, condition: str) -> Step:
+    """A removed member can never return with its data."""
+    name = member.display_name
+    command = f"kvshim remove-node {member_argument(member.name, member.id)}"
+    return Step(
+        f"remove {name}", command, any_voter(here), condition, only_on(name), Needs.RUNNING_NODE
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class MemberReplacement:
+    """Gives up the data of the member on `machine`. The others, such as `voter`, have a quorum."""
+
+    member_id: int
+    name: str
+    machine: Machine
+    voter: Machine
+
+    def by_token(self) -> Step:
+        """In a cluster with its own CA. `kvshim join` moves the member's old files aside."""
+        where = self.machine.name or "this machine"
+        text = f"print the command that replaces {self._shown}, and run that on {where}"
+        command = f"kvshim add-node --replace {member_argument(self.name, self.member_id)}"
+        if self.voter.data_dir:
+            command += f" --data-dir {shell(self.voter.data_dir)}"
+        return replace(self._on_voter(text, command), loses=only_on(self._shown))
+
+    def by_etcdctl(self, peer_urls: Sequence[str]) -> list[Step]:
+        """In a cluster that was formed by flags."""
+        name, etcdctl = self._shown, self.voter.etcdctl
+        remove = self._on_voter(
+            f"remove {name}", etcdctl("member", "remove", f"{self.member_id:x}")
+        )
+        add = etcdctl("member", "add", name, f"--peer-urls={','.join(peer_urls)}")
+        return [
+            replace(remove, loses=only_on(name)),
+            self.move_aside(),
+            # An addition is refused while connections are new.
+            Step("wait until the cluster accepts a new member", f"sleep {HEALTH_SECONDS + 1:.0f}"),
+            self._on_voter(f"add {name} again", add),
+            Step("start the node with the printed settings", machine=self.machine),
+        ]
+
+    def move_aside(self) -> Step:
+        """Makes room for the cluster's data."""
+        return Step(
+            "move the data directory aside", machine=self.machine, loses=only_on(self._shown)
+        )
+
+    @property
+    def _shown(self) -> str:
+        return self.name or f"{self.member_id:x}"
+
+    def _on_voter(self, text: str, command: str) -> Step:
+        return Step(text, command, self.voter, needs=Needs.RUNNING_NODE)
