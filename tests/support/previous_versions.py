@@ -36,6 +36,7 @@ RELEASES = {
     "0.2.0": "1540d240985992015a303d1bdc861f4238d9095a",
     "0.3.0": "e4f27fa8a147024345f3baed6f8827f0854527fa",
     "0.4.0": "94b7f488ddd4ccecdb104cfa6efa147d2514ce07",
+    "0.5.0": "0579cf3ef59ccc9020a6eedb4c271729083fe36a",
 }
 """Each can be upgraded to every later version, a member at a time."""
 PREVIOUS_RELEASE = list(RELEASES)[-1]

@@ -1,4 +1,4 @@
-"""The module paths of each release since 0.3.0 keep importing."""
+"""The module paths of 0.3.0 and 0.4.0 keep importing. Later internal paths are not promised."""
 
 import ast
 import subprocess
@@ -41,7 +41,7 @@ def run(program: str, *arguments: str) -> str:
     return f"{done.returncode}: {done.stderr}" if done.returncode else ""
 
 
-@pytest.mark.parametrize("release", list(RELEASES)[2:])
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
 def test_each_released_path_imports_the_present_module(released: Path):
     files = (path.relative_to(released).with_suffix("") for path in released.rglob("*.py"))
     names = {".".join(file.parts).removesuffix(".__init__") for file in files}

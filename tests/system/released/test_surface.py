@@ -14,6 +14,7 @@ DIGESTS = {
     "0.2.0": "0c013c44d680cfe4",
     "0.3.0": "6973bb925bd6443b",
     "0.4.0": "3ffacdddc4ad4281",
+    "0.5.0": "0a56710ff153d9d7",
 }
 """Of each release's lines. A lost fact is brought back or corrected below, never deleted."""
 
