@@ -51,11 +51,12 @@ class SpaceReport:
     reserve_bytes: int = 0
     """The space above the quota; 0 if NOSPACE is raised at the quota."""
     refused: Sequence[str] = ()
-    """The resources that may not grow."""
+    """The resources that may not grow; of very many, the largest."""
+    refused_count: int = 0
     refuses_new_keys: bool = False
     """True near the end of the reserve."""
     disk_is_low: bool = False
-    """True if only small updates pass, without an alarm."""
+    """True if new keys are refused for lack of disk space, without an alarm."""
     full_in_seconds: int | None = None
     """Set if steady growth will reach the quota within a day."""
     is_compacted: bool = True

@@ -6,6 +6,7 @@ resource is `<group>/<plural>`. Pure.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import Final
 
 DEFAULT_PREFIX: Final = b"/registry"
@@ -40,3 +41,18 @@ def resource_of_folder(folder: str) -> str:
 def folder_depth(first: str) -> int:
     """How many parts a resource's folder has, given its first."""
     return 2 if "." in first or first == "services" else 1
+
+
+def shows_prefix(marker: bytes, known: Iterable[bytes], exists: Callable[[bytes], bool]) -> bool:
+    """True if a key that ends with `PREFIX_MARKER` cannot be an object under a known prefix.
+
+    One prefix may be inside another, as `/registry/beta` is. But a cluster with a namespace or a
+    custom resource called `namespaces` can have such a key of its own.
+    """
+    for prefix in known:
+        if marker.startswith(prefix + b"/"):
+            group = marker[len(prefix) + 1 :].removesuffix(PREFIX_MARKER)
+            definition = f"/{_FOLDERS['customresourcedefinitions']}/namespaces.".encode() + group
+            if exists(prefix + b"/namespaces/namespaces") or exists(prefix + definition):
+                return False
+    return exists(marker)

@@ -10,6 +10,7 @@ from kvshim.base.version import ETCD_VERSION, etcd_cluster_version
 from kvshim.cluster.joining.certificate_expiry import expiries
 from kvshim.cluster.membership.component import ClusterMembership
 from kvshim.cluster.upkeep.alarms import alarm_name
+from kvshim.cluster.upkeep.usage import OTHER_KEYS
 from kvshim.config import feature_gates
 from kvshim.config.model import NO_QUOTA
 from kvshim.logs import NodeLog
@@ -100,9 +101,14 @@ def _wire_reserve(parts: Components) -> None:
     server, reserve = parts.metrics.server, parts.upkeep.reserve
     server.quota_stage.read_from(lambda: reserve.state().stage.value)
     server.refused_writes.read_from(lambda: reserve.refused_total)
-    server.resource_refused.read_all_from(
-        lambda: {(each.name,): 1 for each in reserve.state().refused}
-    )
+
+    def refused() -> Values:
+        """The page needs no login, so it shows no folder, and nothing that a role may protect."""
+        is_open = not parts.machine.auth.state.enabled
+        names = (each.resource if is_open else "" for each in reserve.state().refused)
+        return {(name or OTHER_KEYS,): 1 for name in names}
+
+    server.resource_refused.read_all_from(refused)
 
 
 def _alarms(membership: ClusterMembership) -> Callable[[], Values]:

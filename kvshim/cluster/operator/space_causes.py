@@ -12,6 +12,7 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, StoreFacts, is_near_quota
 from kvshim.cluster.operator.culprit_advice import compact_advice, cure, deletion_steps, describe
 from kvshim.cluster.upkeep.disk_space import is_nearly_full
+from kvshim.cluster.upkeep.usage import name_list
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
 
@@ -104,7 +105,7 @@ def _refusing(store: StoreFacts, revision: int) -> Cause:
         severity, refused = Severity.CRITICAL, "nearly all new keys"
     else:
         severity = Severity.WARNING
-        refused = f"new {' and '.join(name or 'keys' for name in space.refused)}"
+        refused = f"new {name_list(space.refused, space.refused_count)}"
     used = max(0, store.in_use - store.quota) * 100 // max(1, space.reserve_bytes)
     text = (
         f"{refused} are refused, because the store of {store.member} has used its "

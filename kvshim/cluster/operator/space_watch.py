@@ -25,6 +25,7 @@ from kvshim.cluster.operator.growth import SAMPLE_SECONDS, Forecast, Growth
 from kvshim.cluster.upkeep.compactor import INTERVAL_SECONDS_MAX
 from kvshim.cluster.upkeep.reserve import ReserveState
 from kvshim.cluster.upkeep.reserve_rules import Stage
+from kvshim.cluster.upkeep.usage import LISTED_MAX
 from kvshim.config import Config
 from kvshim.store.mvcc.store import Store
 
@@ -90,7 +91,11 @@ class SpaceWatch:
             return None
         return SpaceReport(
             reserve_bytes=state.reserve_bytes,
-            refused=[plain_name(resource.name) for resource in state.refused[:8]],
+            refused=[
+                plain_name(each.name) if each.folder else each.name
+                for each in state.refused[:LISTED_MAX]
+            ],
+            refused_count=len(state.refused),
             refuses_new_keys=state.reserve_bytes > 0 and state.stage >= Stage.NEAR_END,
             disk_is_low=state.disk_is_low,
             full_in_seconds=self._full_in_seconds(),

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import accumulate
 from typing import Final
 
-from kvshim.base.kubernetes_folders import DEFAULT_PREFIX, PREFIX_MARKER
+from kvshim.base.kubernetes_folders import DEFAULT_PREFIX, PREFIX_MARKER, shows_prefix
 from kvshim.base.types import KeyRange, Revision
 from kvshim.cluster.upkeep.usage import (
     FOLDERS_MAX,
@@ -20,7 +21,7 @@ from kvshim.cluster.upkeep.usage import (
     StoreUsage,
     folder_of,
     name_of,
-    path_of,
+    resource_of,
 )
 from kvshim.store.backend.version_ids import last_id, revision_of
 from kvshim.store.mvcc.view import ReadView
@@ -39,6 +40,10 @@ _DEFAULT_KEYS: Final = KeyRange(DEFAULT_PREFIX + b"/", DEFAULT_PREFIX + b"0")
 def has_default_prefix(view: ReadView) -> bool:
     """True if any key is under `/registry/`. It takes one lookup."""
     return view.extent(_DEFAULT_KEYS, view.revision, 1).rows > 0
+
+
+def _exists(view: ReadView, key: bytes) -> bool:
+    return view.extent(KeyRange.of(key, b""), view.revision, 1).rows > 0
 
 
 @dataclass(slots=True)
@@ -91,29 +96,30 @@ class Ledger:
 
     def _search(self, view: ReadView, keys: KeyRange) -> None:
         if has_default_prefix(view):
-            self._add_prefix(_DEFAULT_KEYS.start)
+            self._add_prefix(view, _DEFAULT_KEYS.start)
         last, markers = view.keys_ending_in(PREFIX_MARKER, keys, _SEARCH_ROWS)
         for marker in sorted(markers, key=len):
-            self._add_prefix(marker)
+            self._add_prefix(view, marker)
         self._unsearched = None if last is None else keys.after(last)
 
-    def _add_prefix(self, key: bytes) -> bool:
+    def _add_prefix(self, view: ReadView, key: bytes) -> bool:
         """True if the key shows an API server that was not known."""
-        if _DEFAULT_KEYS.contains(key):
+        known = self._prefixes
+        if _DEFAULT_KEYS.contains(key) and DEFAULT_PREFIX not in known:
             prefix = DEFAULT_PREFIX
-        elif key.endswith(PREFIX_MARKER):
+        elif key.endswith(PREFIX_MARKER) and shows_prefix(key, known, partial(_exists, view)):
             prefix = key.removesuffix(PREFIX_MARKER)
         else:
             return False
-        if path_of(key, self._prefixes) is not None or len(self._prefixes) >= _PREFIXES_MAX:
+        if prefix in known or len(known) >= _PREFIXES_MAX:
             return False
-        self._prefixes = tuple(sorted((*self._prefixes, prefix), key=len))
+        self._prefixes = tuple(sorted((*known, prefix), key=len, reverse=True))
         return True
 
     def _count_live(self, view: ReadView, keys: KeyRange) -> None:
         last, sizes = view.key_sizes(keys, self._counted_at, SLICE_ROWS)
         for key, size in sizes:
-            if self._add_prefix(key):  # written after the search
+            if self._add_prefix(view, key):  # written after the search
                 self._restart(view.revision)
                 return
             folder = self._folder(key)
@@ -131,7 +137,7 @@ class Ledger:
             if is_deletion:
                 dead += written
             if revision > self._counted_at:
-                if self._add_prefix(key):
+                if self._add_prefix(view, key):
                     self._restart(view.revision)
                     return False
                 self._live[folder] += written - dead
@@ -169,7 +175,12 @@ class Ledger:
             self._history.subtract(spans.popleft().by_folder)
         resources = [
             ResourceUsage(
-                each, name_of(each, prefixes), keys, self._live[each], self._history[each]
+                each,
+                name_of(each, prefixes),
+                resource_of(each, prefixes),
+                keys,
+                self._live[each],
+                self._history[each],
             )
             for each, keys in self._keys.items()
         ]

@@ -23,7 +23,7 @@ from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS, DiskSpace
 from kvshim.cluster.upkeep.ledger import Ledger, has_default_prefix
 from kvshim.cluster.upkeep.old_history import OldHistory
 from kvshim.cluster.upkeep.reserve_rules import DiskRoom, Level, Stage, Write, reserve_bytes
-from kvshim.cluster.upkeep.usage import ResourceUsage, StoreUsage, path_of
+from kvshim.cluster.upkeep.usage import ResourceUsage, StoreUsage, name_list, path_of
 from kvshim.config import Config, QuotaPolicy
 from kvshim.logs import LogEvent, Logger
 from kvshim.store.apply.commands import Command
@@ -40,7 +40,6 @@ _STEPS: Final = 32
 """At most one such part of the reserve is in flight, and one more is not counted yet."""
 
 _SPANS: Final = 1024
-_LOGGED_RESOURCES_MAX: Final = 8
 
 _T = TypeVar("_T")
 
@@ -83,7 +82,7 @@ class ReserveState:
     held: tuple[ResourceUsage, ...] = ()
     """Those of them whose updates wait for a compaction."""
     disk_is_low: bool = False
-    """True while only small updates pass."""
+    """True while new keys are refused for lack of disk space."""
 
 
 class Reserve:
@@ -257,7 +256,7 @@ class Reserve:
         if command.kind == "lease_grant":
             return level.stage < Stage.NEAR_END
         writes = self._ordinary_writes(command)
-        if room < DiskRoom.ENOUGH and not all(map(rules.passes_low_disk, writes)):
+        if room < DiskRoom.ENOUGH and not all(rules.passes_low_disk(w, room) for w in writes):
             return False
         return not restricts or all(rules.passes_reserve(w, level, self.usage) for w in writes)
 
@@ -357,11 +356,13 @@ class Reserve:
         self._progress.clear()
 
     def _log_changes(self) -> None:
-        names = sorted(each.name for each in self.state().refused[:_LOGGED_RESOURCES_MAX])
+        names = sorted(each.name for each in self.state().refused)
         if names == self._logged:
             return
         self._logged = names
         if names:
-            self._member.logger.warn(LogEvent.RESOURCES_REFUSED, resources=", ".join(names))
+            self._member.logger.warn(
+                LogEvent.RESOURCES_REFUSED, resources=name_list(names, len(names))
+            )
         else:
             self._member.logger.info(LogEvent.RESOURCES_ADMITTED)

@@ -28,6 +28,10 @@ GROWTH_SHARE: Final = 1 / 8
 DELETION_MARK_BYTES: Final = 128
 """Enough for `deletionTimestamp`, the grace period and a finalizer."""
 
+SMALL_ONLY_BYTES: Final = 48 << 20
+"""Free disk space down to which large updates pass: Kubernetes rewrites a pod to delete it. An
+object that is rewritten without end cannot take the space below."""
+
 LEASES_ONLY_BYTES: Final = 40 << 20
 NO_ROOM_BYTES: Final = 32 << 20
 """Free disk space down to which small updates pass, and Leases. The rest is needed to delete,
@@ -83,13 +87,16 @@ class DiskRoom(IntEnum):
     NONE = 0
     LEASES = 1
     SMALL_UPDATES = 2
-    ENOUGH = 3
+    UPDATES = 3
+    ENOUGH = 4
 
 
 def disk_room(disk: DiskUsage | None) -> DiskRoom:
     """For a member that guards its disk."""
     if disk is None or not is_critical(disk):
         return DiskRoom.ENOUGH
+    if disk.free >= SMALL_ONLY_BYTES:
+        return DiskRoom.UPDATES
     if disk.free >= LEASES_ONLY_BYTES:
         return DiskRoom.SMALL_UPDATES
     return DiskRoom.LEASES if disk.free >= NO_ROOM_BYTES else DiskRoom.NONE
@@ -201,9 +208,10 @@ def passes_reserve(write: Write, level: Level, usage: StoreUsage | None) -> bool
     return not is_near_end or write.size <= write.old_size + DELETION_MARK_BYTES
 
 
-def passes_low_disk(write: Write) -> bool:
+def passes_low_disk(write: Write, room: DiskRoom) -> bool:
     """For a write on a nearly full disk that is not vital."""
-    return (write.is_small and not write.grows) or _start_needs(write)
+    fits = write.is_small or room >= DiskRoom.UPDATES
+    return (fits and not write.grows) or _start_needs(write)
 
 
 def _start_needs(write: Write) -> bool:

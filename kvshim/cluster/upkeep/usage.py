@@ -6,6 +6,7 @@ so their sum is less than the pages in use.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
@@ -20,6 +21,9 @@ REST: Final = b""
 """The folder of keys that have none, and of all folders beyond `FOLDERS_MAX`."""
 
 FOLDERS_MAX: Final = 4096
+LISTED_MAX: Final = 32
+
+OTHER_KEYS: Final = "other keys"
 
 
 def path_of(key: bytes, prefixes: tuple[bytes, ...]) -> bytes | None:
@@ -40,11 +44,22 @@ def folder_of(key: bytes, prefixes: tuple[bytes, ...]) -> bytes:
     return key.removesuffix(path.split(b"/", depth)[-1])
 
 
+def resource_of(folder: bytes, prefixes: tuple[bytes, ...]) -> str:
+    """The resource as kubectl names it; empty for a folder that is not Kubernetes'."""
+    path = path_of(folder, prefixes)
+    return resource_of_folder(path[:-1].decode(errors="backslashreplace")) if path else ""
+
+
 def name_of(folder: bytes, prefixes: tuple[bytes, ...]) -> str:
-    """The resource as kubectl names it, or else its folder."""
-    if path := path_of(folder, prefixes):
-        return resource_of_folder(path[:-1].decode(errors="backslashreplace"))
-    return folder.decode(errors="backslashreplace") or "other keys"
+    """The resource of the only API server, or else the folder."""
+    resource = resource_of(folder, prefixes) if len(prefixes) == 1 else ""
+    return resource or folder.decode(errors="backslashreplace") or OTHER_KEYS
+
+
+def name_list(names: Sequence[str], count: int) -> str:
+    """The first names of `count` resources, and how many are left out."""
+    listed = names[:LISTED_MAX]
+    return ", ".join(listed) + (f" and {count - len(listed)} more" if count > len(listed) else "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +68,7 @@ class ResourceUsage:
 
     folder: bytes
     name: str
+    resource: str
     keys: int
     live_bytes: int
     history_bytes: int
@@ -68,7 +84,7 @@ class StoreUsage:
 
     revision: int
     prefixes: tuple[bytes, ...]
-    """Of the API servers, without a final slash. Empty if Kubernetes does not use the store."""
+    """Of the API servers, longest first, without a final slash. Empty without Kubernetes."""
     resources: tuple[ResourceUsage, ...]
     """Largest first."""
     freed: tuple[tuple[int, int], ...] = ()

@@ -114,6 +114,27 @@ async def test_runaway_over_many_resources_is_refused_in_all(member):
     assert len(member.refused) == 8
 
 
+@pytest.mark.parametrize(
+    ("outer", "folder"),
+    [
+        (b"namespaces/namespaces", b"configmaps"),
+        (b"apiextensions.k8s.io/customresourcedefinitions/namespaces.x.io", b"x.io"),
+    ],
+)
+async def test_object_named_kube_system_is_not_a_tenant(member, outer, folder):
+    member.apply(b"/registry/" + outer)
+    member.apply(b"/registry/%b/namespaces/kube-system" % folder)
+    member.fill(b"/registry/%b/ranges/" % folder, 33)
+    assert not await member.put(b"/registry/%b/ranges/new" % folder)
+
+
+async def test_tenant_keeps_its_control_plane_right_after_a_restart(member):
+    member.apply(b"/registry/beta/namespaces/kube-system")
+    member.fill(b"/registry/beta/pods/default/", 41)
+    await member.start()
+    assert await member.put(b"/registry/beta/masterleases/10.0.0.1")
+
+
 async def test_transactions_are_judged_by_all_their_puts(member):
     member.fill(WIDGETS, 33)
     key = WIDGETS + b"missing"
@@ -293,7 +314,11 @@ async def test_low_disk_takes_small_updates_then_leases_then_nothing(member, quo
     member.leave_free(50)
     assert await member.put(POD)
     assert not await member.put(POD + b"2")
+    assert await member.put(HOT, OBJECT + 80)  # marked for deletion
+    assert not await member.put(HOT, 2 * OBJECT)
+    member.free = 46 * MIB
     assert not await member.put(HOT, OBJECT)
+    assert await member.put(POD)
     assert member.reserve.state().disk_is_low
     member.free = 36 * MIB
     assert not await member.put(POD)

@@ -8,7 +8,7 @@ import pytest
 
 from kvshim.cluster.upkeep.disk_space import GUARDED_DISK_BYTES_MIN
 from kvshim.logs import LogEvent
-from tests.support.datastore import Datastore, Kind
+from tests.support.datastore import ETCDCTL, Datastore, Kind
 from tests.support.grpc_client import EtcdClient, prefix_end
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.program import KVSHIM
@@ -66,6 +66,46 @@ def test_members_refuse_only_the_runaway_after_a_burst_a_failover_and_a_restart(
             metric = 'kvshim_quota_resource_refused{resource="widgets.example.com"} 1'
             assert metric in member.page("/metrics")[1]
             assert LogEvent.ALARM_RAISED not in member.log.read_text()
+
+
+def fill_evenly(etcd, folders):
+    keys = (b"%b%d" % (folder, number) for number in range(200) for folder in folders)
+    assert not all(takes(etcd, key, VALUE) for key in keys)
+
+
+@pytest.mark.long
+def test_tenant_inside_another_prefix_has_its_own_resources(tmp_path):
+    with Datastore(Kind.KVSHIM, tmp_path, [QUOTA]) as node, client(node) as etcd:
+        for prefix in (b"/registry", b"/registry/beta"):
+            etcd.put(prefix + b"/namespaces/kube-system")
+        fill_evenly(etcd, [b"/registry/beta/pods/default/"])
+        for key in (b"/registry/beta/masterleases/10.0.0.1", b"/registry/beta/secrets/a/b", POD):
+            assert takes(etcd, key), key
+        assert "new /registry/beta/pods/ " in run("status", f"--data-dir={node.data_dir}").stdout
+        assert 'kvshim_quota_resource_refused{resource="pods"} 1' in node.metrics()
+
+
+@pytest.mark.long
+def test_status_and_the_log_name_all_nine_refused_resources(tmp_path):
+    with Datastore(Kind.KVSHIM, tmp_path, [QUOTA]) as node, client(node) as etcd:
+        fill_evenly(etcd, [b"/registry/x.io/kind%d/" % number for number in range(9)])
+        names = [f"kind{number}.x.io" for number in range(9)]
+        status = run("status", f"--data-dir={node.data_dir}").stdout
+        assert [name for name in names if name not in status] == []
+        wait_until(lambda: ", ".join(names) in node.log.read_text(), 30, node.tail)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not ETCDCTL.exists(), reason="needs etcdctl")
+def test_metrics_show_no_refused_key_prefix(tmp_path):
+    with Datastore(Kind.KVSHIM, tmp_path, [QUOTA]) as node, client(node) as etcd:
+        fill_evenly(etcd, [b"/customer-a/", b"/registry/customer-b/"])
+        assert "customer-a" not in node.metrics()
+        node.etcdctl("user", "add", "root", "--no-password")
+        node.etcdctl("user", "grant-role", "root", "root")
+        node.etcdctl("auth", "enable")
+        assert "customer" not in node.metrics()
+        assert 'kvshim_quota_resource_refused{resource="other keys"} 1' in node.metrics()
 
 
 @nightly
@@ -160,9 +200,10 @@ def test_sole_voter_on_a_nearly_full_disk_renews_leases_compacts_and_restarts(sm
                 etcd.put(b"%b%d" % (WIDGETS, number), VALUE)
             small = VALUE[:15_000]
             etcd.put(POD, small)
-            leave_free(small_disk, 50)
+            leave_free(small_disk, 58)
             wait_until(lambda: not takes(etcd, b"/new/%d" % etcd.revision()), 30, every=0.2)
             assert takes(etcd, POD, small)
+            assert takes(etcd, WIDGETS + b"0", VALUE + b"deletionTimestamp")
             run("status", f"--data-dir={node.data_dir}", code=3)
             run("status", f"--endpoints={node.target}", code=3)
             assert not all(takes(etcd, POD, small) for _ in range(5000))
