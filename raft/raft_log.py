@@ -27,7 +27,6 @@ from raft.core.messages import (
     ReadIndexRequest,
     ReadIndexResponse,
 )
-from raft.core.progress import Flow
 from raft.core.ready import Ready, SnapshotOrder
 from raft.engine import Adoption, RaftEngine
 from raft.former_names import either_name
@@ -54,6 +53,7 @@ from raft.shortage import RETRY_SECONDS, cannot_open_now
 from raft.snapshots import SnapshotSender
 from raft.storage.format import FORMAT_VERSION
 from raft.storage.log_storage import LogStorage
+from raft.successor import SuccessorChoice
 from raft.types import ChangeKind
 from raft.waiters import Notifier
 
@@ -161,7 +161,7 @@ class RaftLog:
         await self._engine.stop()
 
     async def resign(self) -> None:
-        """Transfer leadership to the most up-to-date voter: if possible a connected and fast one.
+        """Transfer leadership to the most up-to-date voter: if possible a fast one that answers.
 
         So a graceful stop costs writers a transfer and no election. Returns when another member
         leads and this one has refused the commands forwarded to it meanwhile, which are proposed
@@ -171,14 +171,27 @@ class RaftLog:
         others = status.membership.voters - {status.member_id}
         if not status.leads or not others:
             return
-        fast = {member for member in others if self._is_fast(member)}
-        chosen: list[MemberId] = []
         try:
-            await self._ask(lambda member: chosen.append(_transfer_to_best(member, fast)))
-            await self._wait_for_transfer(chosen[0])
+            await self._wait_for_transfer(await self._transfer_to_one_of(others))
         except (NoLeader, ProposalDropped, TimeoutError):
             return
         await asyncio.sleep(self._options.heartbeat_ticks * self._options.tick_seconds)
+
+    async def _transfer_to_one_of(self, voters: frozenset[MemberId]) -> MemberId:
+        """The best voter gets a heartbeat interval to answer, and all half an election timeout."""
+        limits, now = self._options, asyncio.get_running_loop().time
+        heartbeat_seconds, began = limits.heartbeat_ticks * limits.tick_seconds, now()
+        choice = SuccessorChoice({voter for voter in voters if self._is_fast(voter)})
+        await self._ask(choice.call_roll if len(voters) > 1 else choice.take_best)
+        while choice.chosen is None:
+            await asyncio.sleep(heartbeat_seconds / 10)
+            if (waited := now() - began) < heartbeat_seconds:
+                await self._ask(choice.try_best)
+            elif waited < limits.election_seconds / 2:
+                await self._ask(choice.try_answering)
+            else:
+                await self._ask(choice.take_best)
+        return choice.chosen
 
     def _is_fast(self, member: MemberId) -> bool:
         seconds = self._engine.stalls.followers.sustained_seconds(member, time.monotonic())
@@ -595,22 +608,3 @@ def _shows(membership: Membership, change: ConfChange) -> bool:
             return (change.member in membership.ballots) == (change.kind is ChangeKind.OPEN_BALLOT)
         case _:
             return change.member not in membership.members
-
-
-def _transfer_to_best(leader: Member, fast: set[MemberId]) -> MemberId:
-    """Begin a transfer of leadership, and return its target. Raises `NoLeader`. Raft thread.
-
-    A voter that has stopped is level with the others until the next write. But its connection has
-    broken, so it is being probed.
-    """
-    status = leader.core.status()
-    ranks = [
-        (follower.match, follower.flow is Flow.REPLICATE, member in fast, member)
-        for member, follower in status.followers.items()
-        if member in status.membership.voters and member != status.member_id
-    ]
-    if not ranks:
-        raise NoLeader("this member leads no other voter")
-    best = max(ranks)[3]
-    leader.core.transfer_leadership(best)
-    return best

@@ -209,6 +209,20 @@ class Node:
             raise ConfChangeRefused(f"member {to:x} is not a voter")
         replication.begin_transfer(r, to)
 
+    def call_roll(self) -> int:
+        """As leader, ask all followers for an answer. Returns the round for `answered`."""
+        r = self._replica
+        if r.role is not Role.LEADER:
+            raise NotLeader("this member is not the leader")
+        r.reads.round += 1
+        for member, progress in r.followers:
+            replication.send_heartbeat(r, member, progress, quiet=False)
+        return r.reads.round
+
+    def answered(self, since_round: int) -> set[MemberId]:
+        """Return the followers that have answered this round of heartbeats, or a later one."""
+        return {member for member, last in self._replica.reads.acks.items() if last >= since_round}
+
     def campaign(self) -> None:
         """Campaign without waiting for the election timeout."""
         election.campaign(self._replica)

@@ -166,8 +166,11 @@ async def test_resign_needs_no_election_timeout(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("lost", [1, 2])
-async def test_resign_passes_over_a_voter_that_has_just_stopped(tmp_path: Path, lost: int) -> None:
-    """Its log is as long as any, until the next write."""
+@pytest.mark.parametrize("connection", ["closed", "open"])
+async def test_resign_passes_over_a_voter_that_has_just_stopped(
+    tmp_path: Path, lost: int, connection: str
+) -> None:
+    """Its log is as long as any, until the next write. A power cut closes no connection."""
     cluster = Cluster(tmp_path, (1, 2, 3), replace(QUICK, election_ticks=1_000_000))
     try:
         for number in cluster.ids:
@@ -179,7 +182,8 @@ async def test_resign_passes_over_a_voter_that_has_just_stopped(tmp_path: Path, 
         await async_wait_until(lambda: len(set(dict(leader.status().matches).values())) == 1)
         cluster.net.cut = {MemberId(lost)}
         await asyncio.sleep(0.2)  # for its answers in flight
-        leader.unreachable(MemberId(lost))
+        if connection == "closed":
+            leader.unreachable(MemberId(lost))
         await asyncio.wait_for(leader.resign(), 20)
         assert leader.status().leader_id not in (0, 3, lost)
     finally:
