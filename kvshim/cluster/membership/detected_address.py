@@ -46,23 +46,36 @@ class DetectedAddress:
         change_member(self._data_dir, lambda note: replace(note, detected_peer_urls=texts))
         self._urls = list(urls)
 
-    def current(self, peer_urls: Iterable[str]) -> Url | None:
-        """The oldest recorded address that the machine has, or else a new one, which is recorded.
+    def current(self, peer_urls: Iterable[str] | None) -> Url | None:
+        """The first recorded address if the machine has it, or else one that leads to a member.
 
+        A replacement is recorded, and kept while a route uses it: it may belong to a fallback
+        uplink. If `peer_urls` is None, for unknown, it is kept while the machine has it.
         None without a record, and while the machine has no network. Raises as `record` does.
         """
         if not self._urls:
             return None
-        for url in self._urls:
-            if not is_gone(url.host):
-                return url
-        peers = [url.host for url in _parsed(peer_urls) if is_numeric(url.host)]
-        for host in (*map(source_host, peers), own_host()):
-            if host is not None and _is_routable(host):
-                url = replace(self._urls[0], host=host)
-                self.record([*self._urls, url])
-                return url
-        return None
+        first, *replacements = self._urls
+        if not is_gone(first.host):
+            return first
+        sources = _sources(peer_urls or ())
+        keeps_any = peer_urls is None or not sources
+        kept = (
+            url
+            for url in reversed(replacements)
+            if url.host in sources or (keeps_any and not is_gone(url.host))
+        )
+        chosen = next(kept, replace(first, host=sources[0]) if sources else None)
+        if chosen is not None and chosen != self._urls[-1]:
+            self.record([first, *(url for url in replacements if url != chosen), chosen])
+        return chosen
+
+
+def _sources(peer_urls: Iterable[str]) -> list[str]:
+    """This machine's addresses on its routes to the members, or else on its default route."""
+    hosts = (source_host(url.host) for url in _parsed(peer_urls) if is_numeric(url.host))
+    to_members = [host for host in hosts if host is not None and _is_routable(host)]
+    return to_members or list(filter(_is_routable, [own_host()]))
 
 
 def _is_routable(host: str) -> bool:

@@ -114,7 +114,7 @@ def as_front_end(config: Config, address: str) -> Config:
 
 def _with_detected_address(config: Config, directory: Path) -> Config:
     """Keep the member's peer address, which firewalls allow, instead of a random port."""
-    url = DetectedAddress(directory, config).current(peer_urls=())
+    url = DetectedAddress(directory, config).current(peer_urls=None)
     if url is None:
         return config
     if not config.peer_urls_given:

@@ -159,6 +159,25 @@ def test_detected_addresses_are_detected_again_at_a_start_and_while_running(
     wait_whole(voter, standby)
 
 
+@pytest.mark.parametrize("role", ["standby", pytest.param("voter", marks=NIGHTLY)])
+def test_address_of_a_fallback_uplink_is_given_up(machine: MakeMachine, role: str) -> None:
+    form(voter := machine(1), standby := machine(2))
+    moved = voter if role == "voter" else standby
+    for line in (
+        "link add wwan up type veth peer name modem",
+        "link set modem up",
+        "address add 10.64.0.9/24 dev wwan",
+        "route add default via 10.64.0.1 metric 700",
+    ):
+        ip("-n", moved.space, *line.split())
+    moved.lose_address()
+    wait_on_nodes(lambda: "10.64.0.9" in moved.log.read_text(), moved.tail, SECONDS_MAX)
+
+    moved.lease(77)
+
+    wait_whole(voter, standby)
+
+
 @NIGHTLY
 @pytest.mark.parametrize("number", [1, 11], ids=["same", "new"])
 def test_sole_voter_serves_until_its_address_comes(machine: MakeMachine, number: int) -> None:
