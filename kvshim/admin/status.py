@@ -255,6 +255,7 @@ class LastBackup:
     kind: str
     path: str
     revision: int
+    may_lack_writes: bool = False
 
 
 @dataclass(frozen=True, slots=True)

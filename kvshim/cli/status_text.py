@@ -158,6 +158,12 @@ def _node_details(status: NodeStatus) -> Iterator[str]:
     if status.certificates:
         listed = (f"{each.kind} until {each.not_after or '?'}" for each in status.certificates)
         yield f"Certificates of this node: {', '.join(listed)}"
+    if status.last_backup is not None and status.last_backup.may_lack_writes:
+        yield (
+            f"Warning: the snapshot of {status.last_backup.taken_at} may lack acknowledged writes,"
+            " because no quorum confirmed that this member was up to date. Take another snapshot"
+            " from this member when the cluster has a quorum."
+        )
     backups = _one_for_each_destination(view.backups or ())
     if backups:
         yield from (_continuous_backups(each, view.members) for each in backups)

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import COMMIT, Empty
-from kvshim.base.errors import StartupError
+from kvshim.base.errors import KvshimError, StartupError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
+from kvshim.cluster.operator.missing_writes import missing_writes
+from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.files import wal_of
-from kvshim.store.backend.member_file import MemberNote, read_member
+from kvshim.store.backend.member_file import MEMBER_NAME, MemberNote, read_member
+from kvshim.store.backend.paged_reader import PagedReader, store_in
 from raft.paths import exists
 
 _CALL_SECONDS_MAX: Final = 3.0
@@ -44,7 +50,10 @@ class NodeNotes:
                 " a standby."
             ]
         if not reply.has_leader:
-            return ["This member has no leader, so other members may have newer data."]
+            return [
+                "This member has no leader, so its store may lack acknowledged writes: restore the"
+                " quorum as `kvshim status` advises, and try again."
+            ]
         return []
 
     def _without_answer(self) -> list[str]:
@@ -61,6 +70,24 @@ class NodeNotes:
         if note.running:
             return [
                 "The node does not respond and did not stop cleanly, so its last writes may be"
-                " missing here. It applies them from its log when it starts."
+                " missing here. It applies them from its log when it runs with a quorum."
             ]
-        return ["The node is not running, so any other members may have newer data."]
+        in_use = store_in(self._data_dir)
+        if in_use is None or not (note.member_id or exists(self._data_dir / RAFT_NAME)):
+            return ["The node is not running, so any other members may have newer data."]
+        return _of_unused_file(in_use)
+
+
+def file_notes(path: Path) -> Callable[[], list[str]]:
+    """Like `NodeNotes`, for a store's file, which may or may not be in its data directory."""
+    path = path.resolve()
+    with suppress(KvshimError):
+        if exists(path.with_name(MEMBER_NAME)) and path == store_in(path.parent):
+            return NodeNotes(path.parent)
+    return partial(_of_unused_file, path)
+
+
+def _of_unused_file(path: Path) -> list[str]:
+    with closing(PagedReader(path)) as store:
+        missing = missing_writes(path, store, *store.applied())
+    return [] if missing is None else [f"{missing}."]

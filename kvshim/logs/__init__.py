@@ -106,6 +106,7 @@ class LogEvent(StrEnum):
     SNAPSHOT_SENT = "sent a snapshot"
     SNAPSHOT_FAILED = "could not send a snapshot"
     SNAPSHOT_SENDING = "sending database snapshot to client"
+    SNAPSHOT_UNCONFIRMED = "the snapshot for a client may lack acknowledged writes"
     SNAPSHOT_SAVED = "successfully sent database snapshot to client"
     STALE_READS = "no leader: gets and lists are answered from this member alone, and may be old"
     STALE_READS_ENDED = "a leader is known: gets and lists are linearizable again"

@@ -63,4 +63,4 @@ def test_a_killed_or_stopped_node_is_read_unchanged_and_starts_again(tmp_path, k
         node.stop()
         done = kvshim(*show)
         assert "node-1" in done.out
-        assert says(done.err, wording("inspect.stopped"))
+        assert kvshim("du", "--data-dir", node.data_dir, "-o", "json").json["kept"]["notes"] == []

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
+from kvshim.base.advice import printed
 from kvshim.base.errors import os_errors_as
 from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
-from kvshim.cluster.operator.newest_data import PARTNER_MAY_BE_AHEAD
-from kvshim.node.startup.offline_export import ExportError, complete_store, write_snapshot
+from kvshim.cluster.operator.missing_writes import missing_writes
+from kvshim.node.startup.offline_export import ExportError, store_to_export, write_snapshot
 from kvshim.store.backend.datadir import DataDir, InUse
-from kvshim.store.backend.member_file import read_member
 from raft.paths import exists, is_dir
 
 
@@ -37,10 +38,13 @@ def run(file: Path, data_dir: Path) -> None:
     with (
         closing(directory),
         os_errors_as(ExportError, f"cannot write {file}"),
-        complete_store(directory) as store,
+        store_to_export(directory) as store,
         progress_bar("Writing") as advance,
     ):
+        with store.read() as view:
+            path = store.backend.path
+            missing = missing_writes(path, view, store.applied_index, store.applied_term)
         length, revision = write_snapshot(store, file, advance)
     say(f"Wrote {file}: {length} bytes, revision {revision}.")
-    if (note := read_member(data_dir)) and note.has_ballots:
-        say(f"Warning: {PARTNER_MAY_BE_AHEAD}. Export from the node that served clients last.")
+    if missing is not None:
+        say(f"Warning: {replace(missing, path=file).finding}.", *printed(missing.steps))

@@ -54,7 +54,7 @@ def run(arguments: Sequence[str]) -> int:
 @click.option(
     "--accept-lost-entries",
     is_flag=True,
-    help="Import without the log entries that etcd has not applied, or that follow damage in"
+    help="Import without the log entries that a store has not applied, or that follow damage in"
     " Dqlite's files. Run without it first, to see which.",
 )
 @click.option(
@@ -182,6 +182,7 @@ def import_file(
 ) -> None:
     """Import a file for `kvshim restore`, and print the report. Raises `KvshimError`."""
     _check_source(source)
+    _print_warnings(newer_data_warnings(source))
     options = ImportOptions(accept_lost_entries=accepts_loss, progress=progress_bar)
     _print_report(import_files([source], data_dir, options, finish))
 

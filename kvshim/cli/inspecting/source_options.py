@@ -36,6 +36,7 @@ from kvshim.cli.time_option import parse_time
 from kvshim.inspection.inspector import Decoding, Inspector, Target
 from kvshim.inspection.kubernetes.encryption import BadEncryptionConfig, EncryptionConfig
 from kvshim.inspection.kubernetes.values import Secrets
+from kvshim.inspection.node_notes import file_notes
 from kvshim.inspection.opening import BackupOptions, open_backups, open_data_dir, open_store
 from kvshim.inspection.periods import When
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
@@ -355,7 +356,7 @@ def _is_importable(folder: Path) -> bool:
 def _open_file(path: Path, stack: ExitStack) -> StoreSource:
     """A store's file is read in place. Anything else is imported into a temporary directory."""
     if is_store(path):
-        return StoreSource(path, origin="the file")
+        return StoreSource(path, origin="the file", notes=file_notes(path))
     from kvshim.node.importing.files import import_files
     from kvshim.node.importing.options import ImportChecks, ImportOptions
 

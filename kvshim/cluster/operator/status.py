@@ -395,7 +395,13 @@ class ClusterStatus:
             ],
             last_backup=None
             if backup is None
-            else LastBackup(utc(backup.taken_at), backup.kind, backup.path, backup.revision),
+            else LastBackup(
+                utc(backup.taken_at),
+                backup.kind,
+                backup.path,
+                backup.revision,
+                backup.may_lack_writes,
+            ),
             backup_configured=self._context.config.backup is not None,
             warnings=problems,
         )

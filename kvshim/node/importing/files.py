@@ -66,7 +66,7 @@ def import_files(
         elif is_dir(source):
             load_etcd_members(sources, importer)
         elif is_store(source):
-            load_own_store(source, importer)
+            load_own_store(source, given, importer)
         elif is_sqlite(source):
             importer.load_kine(source, KINE_LIMITS)
             if source is given:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from contextlib import closing, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -11,6 +12,7 @@ from kvshim.admin.calls import COMMIT, Empty
 from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from kvshim.cluster.operator.missing_writes import missing_writes
 from kvshim.cluster.operator.newest_data import AFTER_A_PAIR, PARTNER_MAY_BE_AHEAD, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.node.importing.importer import Importer
@@ -25,6 +27,7 @@ from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import CACHE, read_member
 from kvshim.store.backend.own_files import STORE
+from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import saved_revision
 from kvshim.store.exchange.load import summary
 from kvshim.store.exchange.saved_store import load_saved_store
@@ -33,14 +36,19 @@ from raft.paths import exists
 _COMMIT_SECONDS_MAX: Final = 10.0
 
 
-def commit_running_node(store: Path) -> None:
-    """Have the node that uses this kv-N.db, if any, commit its open transaction."""
+def commit_running_node(store: Path) -> bool:
+    """Have the node that uses this kv-N.db, if any, commit its open transaction.
+
+    Returns True if there is such a node, and it follows a leader.
+    """
     with suppress(AdminError):
-        AdminClient(store.with_name(SOCKET_NAME), _COMMIT_SECONDS_MAX).call(COMMIT, Empty())
+        reply = AdminClient(store.with_name(SOCKET_NAME), _COMMIT_SECONDS_MAX).call(COMMIT, Empty())
+        return reply.has_leader and not reply.is_spare and store == store_in(store.parent)
+    return False
 
 
-def load_own_store(source: Path, importer: Importer) -> None:
-    """Convert the importer's store, which is a copy of `source`."""
+def load_own_store(source: Path, name: Path, importer: Importer) -> None:
+    """Convert the importer's store, which is a copy of `source`. The user passed `name`."""
     store = importer.store
 
     def later_write() -> str:
@@ -48,15 +56,7 @@ def load_own_store(source: Path, importer: Importer) -> None:
         revision = saved_revision(source)
         return "" if revision == store.revision else f"it is now at revision {revision}"
 
-    try:
-        check_log_beside(source, store)
-    except KvshimError:
-        if not importer.options.accept_lost_entries:
-            raise
-        importer.warnings.append(
-            f"left out the entries after {store.applied_index}: only the log next to"
-            f" {source} had them"
-        )
+    _check_complete(source, name, importer)
     versions = summary(store).versions
     with store.read() as view:
         predecessors = predecessors_after(view, int(time.time() * 1000))
@@ -71,6 +71,32 @@ def load_own_store(source: Path, importer: Importer) -> None:
             batch.meta_put(backup_retention.META_NAME, retention)
     if exists(wal_of(source)):  # as long as a node has the store open
         importer.watch(source, later_write)
+
+
+def _check_complete(source: Path, name: Path, importer: Importer) -> None:
+    """Refuse the store or warn of it, if it may lack acknowledged writes."""
+    store, accepts_loss = importer.store, importer.options.accept_lost_entries
+    try:
+        check_log_beside(source, store)
+    except KvshimError:
+        if not accepts_loss:
+            raise
+        importer.warnings.append(
+            f"left out the entries after {store.applied_index}: only the log next to"
+            f" {source} had them"
+        )
+        return
+    if commit_running_node(source):
+        return  # the watch for writers finds what the copy lacks
+    with store.read() as view:
+        missing = missing_writes(source, view, store.applied_index, store.applied_term)
+    if missing is None:
+        return
+    missing = replace(missing, path=name)
+    if accepts_loss:
+        importer.warnings.append(str(missing))
+    else:
+        importer.warn(str(missing))
 
 
 def newer_data_warnings(source: Path) -> list[str]:

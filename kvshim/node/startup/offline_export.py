@@ -10,7 +10,7 @@ from pathlib import Path
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import create_private, publish
 from kvshim.node.startup.data_dir_facts import gather
-from kvshim.node.startup.offline_member import check_complete
+from kvshim.node.startup.offline_member import refuse_after_crash
 from kvshim.node.startup.start_check import DataDirContents, check_start
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.exchange.export import Export
@@ -23,14 +23,14 @@ class ExportError(KvshimError):
 
 
 @contextmanager
-def complete_store(directory: DataDir) -> Iterator[Store]:
-    """Open the store. Raises `KvshimError` if the log holds entries that the store lacks."""
+def store_to_export(directory: DataDir) -> Iterator[Store]:
+    """Open the store. Raises `KvshimError` if a crash has left entries only in the log."""
     facts = gather(directory)
     match check_start(facts):
         case DataDirContents.MEMBER:
             assert facts.log is not None
             with opened_store(directory.generation_path(facts.log.generation)) as store:
-                check_complete(store, facts.log, facts.note)
+                refuse_after_crash(directory.path, store, facts.log, facts.note)
                 yield store
         case DataDirContents.IMPORTED:
             with opened_store(directory.kv_path) as store:

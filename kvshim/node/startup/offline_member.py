@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import DataLost, KvshimError, StartupError
+from kvshim.cluster.operator.missing_writes import way_to_all_writes
 from kvshim.config.url import parse_url
 from kvshim.node.startup.log_damage import salvage_for
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -171,22 +172,24 @@ def _log_errors() -> Iterator[None]:
         raise RecoverError(str(error)) from error
 
 
-def check_complete(store: Store, log: LogSummary, note: MemberNote) -> None:
-    """Raise `StartupError` if the log may hold acknowledged entries that the store lacks.
+def refuse_after_crash(data_dir: Path, store: Store, log: LogSummary, note: MemberNote) -> None:
+    """Raise `StartupError` if a crash has left entries in the log that the store lacks.
 
-    Only a clean stop writes the newest commit index (`LogStorage.write`).
+    A store that passes need not be complete: see `missing_writes`.
     """
     stopped_cleanly = note.member_id != 0 and not note.running
     last = log.commit_index if stopped_cleanly else log.last_index
     if store.applied_index < last:
+        with store.read() as view:
+            steps = way_to_all_writes(data_dir, view, log.member_id)
         raise StartupError(
             f"the node did not shut down cleanly: its store ends at entry {store.applied_index}, "
-            f"but its log at entry {last}; start the node, then stop it cleanly"
-        )
+            f"but its log at entry {last}"
+        ).with_advice(steps)
 
 
 def check_log_beside(path: Path, store: Store) -> None:
-    """Like `check_complete`, for a copy of the kv.db at `path`, if its log is still next to it."""
+    """Like `refuse_after_crash`, for a copy of the kv.db at `path`, if its log is next to it."""
     raft_path = path.with_name(RAFT_NAME)
     if not exists(raft_path):
         return
@@ -198,7 +201,7 @@ def check_log_beside(path: Path, store: Store) -> None:
         if log.damage:
             raise EntriesDamaged(log.damage)
         if term_in(raft_path, store.applied_index) == store.applied_term:  # same history
-            check_complete(store, log, note)
+            refuse_after_crash(path.parent, store, log, note)
     except LogError as error:
         if isinstance(error, EntriesDamaged) and note.lost_wal == wal_of(raft_path).name:
             return  # already reported; without its WAL the log points to reused space

@@ -20,6 +20,7 @@ from typing import BinaryIO, Final, TypeVar, cast
 from kvshim.base.child_process import python_replaced
 from kvshim.base.errors import (
     CorruptStore,
+    RequestError,
     RevisionCompacted,
     SnapshotFailed,
     SnapshotNeedsSpace,
@@ -40,6 +41,9 @@ SNAPSHOTS_MAX: Final = 2
 
 STALL_SECONDS_MAX: Final = 60.0
 """A client that reads nothing for this long loses its snapshot, which frees the disk space."""
+
+CATCH_UP_SECONDS_MAX: Final = 2.0
+"""Longer than an election, and well below the 5 s that etcdctl gives most commands."""
 
 FREE_BYTES_MIN: Final = 64 << 20
 """Free space that snapshots leave for the store: a full disk stops the node."""
@@ -81,13 +85,16 @@ class Snapshots:
         file: _TemporaryFile | None = None
         try:
             began = time.monotonic()
+            may_lack = not await self._catch_up()
             handle = await self._reader.on_thread(self._new_file)
             file = _TemporaryFile(handle, self._reader, self._ended)
             length, revision = await self._write(file)
             self._logger.info(LogEvent.SNAPSHOT_SENDING, bytes=length, revision=revision)
+            if may_lack:
+                self._logger.warn(LogEvent.SNAPSHOT_UNCONFIRMED, revision=revision)
             async for piece in self._pieces(file, length, piece_bytes):
                 yield piece
-            record = BackupRecord(time.time(), "snapshot", f"sent to {to}", revision)
+            record = BackupRecord(time.time(), "snapshot", f"sent to {to}", revision, may_lack)
             with suppress(StorageError):  # the backup is valid even without the record
                 await file.work(lambda: record_backup(self._directory, record))
             took = time.monotonic() - began
@@ -108,6 +115,17 @@ class Snapshots:
                 self._ended()
             else:
                 file.close()
+
+    async def _catch_up(self) -> bool:
+        """Wait for all acknowledged writes. False if no quorum confirms in time that they are here.
+
+        The snapshot is sent either way, as in etcd: it may be the last copy of a lost cluster.
+        """
+        with suppress(RequestError, TimeoutError):
+            async with asyncio.timeout(CATCH_UP_SECONDS_MAX):
+                await self._reader.confirmed()
+                return True
+        return False
 
     def _new_file(self) -> BinaryIO:
         self._check_disk_space(self._store_bytes())

@@ -32,6 +32,8 @@ class BackupRecord:
     kind: str
     path: str
     revision: int
+    may_lack_writes: bool = False
+    """A snapshot for which no quorum confirmed that the member was up to date."""
 
 
 def record_backup(data_dir: Path, record: BackupRecord) -> None:
@@ -48,6 +50,7 @@ def last_backup(data_dir: Path) -> BackupRecord | None:
             kind=str(kept["kind"]),
             path=str(kept["path"]),
             revision=int(kept["revision"]),
+            may_lack_writes=bool(kept.get("may_lack_writes")),
         )
     except (OSError, ValueError, KeyError, TypeError):
         return None

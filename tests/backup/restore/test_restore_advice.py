@@ -129,3 +129,9 @@ def test_interrupted_replacement_starts_no_node_and_can_be_repeated(nas, tmp_pat
         assert start(path) is DataDirContents.MEMBER
         assert old <= set(contents(path).values())
     assert allowed > 5
+
+
+def test_restore_of_a_stale_store_names_the_newer_backups(nas, tmp_path, capsys):
+    NodeSetup(backup_to=str(nas)).record(tmp_path / "stale")
+    restore.run([f"--from={tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
+    assert commands_in(capsys.readouterr().err)[-1].startswith(f"kvshim restore --from {nas} ")

@@ -55,7 +55,9 @@ def directory(tmp_path: Path) -> Path:
 @pytest.fixture
 async def snapshots(store: Store, directory: Path) -> AsyncIterator[Snapshots]:
     with ThreadPoolExecutor(2) as threads:
-        reader = Reader(store, Log((1,)), threads, 5.0)
+        log = Log((1,))
+        log.leader_id, log.commit_index = 1, store.applied_index
+        reader = Reader(store, log, threads, 5.0)
         yield Snapshots(store, reader, directory, lambda: 0, cast("Logger", Lines()))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,14 +13,15 @@ from kvshim.base.types import LeaseID
 from kvshim.cli.data import export_data, import_data
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.members import cluster_of, members_of, store_cluster, store_members
-from kvshim.store.backend.member_file import MemberNote, write_member
+from kvshim.store.backend.member_file import CACHE, MemberNote, write_member
 from kvshim.store.mvcc.hashing import hash_all
 from kvshim.store.mvcc.records import LeaseRecord
 from kvshim.store.mvcc.store import Store
 from raft.storage.log_storage import LogStorage
 from raft.types import Entry, Index, Term
 from tests.store.exchange.support import change, compact, open_store
-from tests.support.messages import pattern, wording
+from tests.support.importing import try_import
+from tests.support.messages import pattern, says, wording
 
 TERM = 7
 
@@ -135,15 +137,47 @@ LACKS_ENTRY = wording("export.unclean_stop", applied_index=2, last=3)
 
 
 def test_export_of_a_killed_node_without_its_last_entries_is_refused(
-    killed: Path, tmp_path: Path
+    killed: Path, tmp_path: Path, capsys
 ) -> None:
     arguments = [str(tmp_path / "s.db"), "--data-dir", str(killed)]
     with pytest.raises(KvshimError, match=pattern(LACKS_ENTRY)):
         export_data.run(arguments)
     assert not (tmp_path / "s.db").exists()
-    # After a clean stop, later entries were never committed.
+    # A clean stop does not show that the later entries were never committed.
     write_member(killed, MemberNote(0xC1, 0xA1, generation=1))
     assert export_data.run(arguments) == 0
+    assert says(capsys.readouterr().out, wording("copy.log_is_longer", applied=2, last=3))
+
+
+@pytest.mark.parametrize(
+    ("voters", "learners", "warns"),
+    [
+        ([0xA1], [2, 3], False),
+        ([0xA1, 2], [], False),
+        ([0xA1, 2, 3], [], True),
+        ([2], [0xA1], True),
+    ],
+)
+def test_export_warns_only_if_a_quorum_exists_without_the_member(
+    killed: Path, capsys, voters, learners, warns
+) -> None:
+    with closing(open_store(killed / "kv-1.db")) as store, store.write() as batch:
+        store_members(batch, [Member(id=n, learner=n in learners) for n in voters + learners])
+        batch.set_applied(3, TERM)
+    assert export_data.run([str(killed.with_name("s.db")), "--data-dir", str(killed)]) == 0
+    printed = capsys.readouterr().out
+    assert says(printed, wording("copy.may_lack")) is warns
+    assert says(printed, wording("copy.others_ahead")) is warns
+
+
+def test_strict_import_of_a_cache_needs_consent(killed: Path, tmp_path: Path) -> None:
+    (killed / "raft.db").unlink()
+    write_member(killed, MemberNote(0xC1, 0xA1, generation=1, began=CACHE))
+    arguments = tmp_path / "new", killed / "kv-1.db", "--strict"
+    assert try_import(*arguments).keys is None
+    done = try_import(*arguments, "--accept-lost-entries")
+    assert done.keys == {b"a": b"1"}
+    assert says(done.stderr, wording("copy.of_front_end"))
 
 
 def test_import_of_a_killed_node_without_its_last_entries_is_refused(
