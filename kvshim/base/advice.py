@@ -5,6 +5,7 @@ Only this module knows how a command is run for a shell, the service, a containe
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, StrEnum, auto
@@ -12,8 +13,10 @@ from typing import Final, TypeAlias
 
 from kvshim.base.text import shell
 
+ERROR_PREFIX: Final = "kvshim: "
 STEP_PREFIX: Final = "  -> "
 """On a terminal, each line of advice begins with this."""
+_PRINTED_STEP: Final = re.compile(r" *-> (?:\d+\. )?(.*)")
 
 # The same folders as in docs/kubeadm-recovery.md. A node of an external etcd has no API server.
 _STOP_STATIC_PODS: Final = (
@@ -106,6 +109,14 @@ class Machine:
         text = f"remove any other members from --initial-cluster, and {start.text}"
         return replace(start, text=text)
 
+    def restore(self, options: Sequence[str], text: str, loses: str) -> list[Step]:
+        """The steps that replace a stopped node's data. The command does not ask."""
+        command, needs = f"{self.kvshim('restore', *options)} --replace", Needs.STOPPED_NODE
+        return [
+            Step("check what a restore would lose", f"{command} --dry-run", self, needs=needs),
+            Step(text, command, self, loses=loses, needs=needs),
+        ]
+
     def move_data_aside(self) -> Step:
         """The step that gives a stopped node an empty directory, and keeps the old files."""
         if self.runner is Runner.CONTAINER:
@@ -189,6 +200,17 @@ def numbered(texts: Sequence[str]) -> list[str]:
 def printed(steps: Sequence[Step]) -> list[str]:
     """The lines that follow a finding on a terminal."""
     return [STEP_PREFIX + line for line in numbered(lines(steps))]
+
+
+def last_error(output: Sequence[str]) -> tuple[str, list[Step]]:
+    """The finding and the steps that a program printed last; empty if it printed no error."""
+    finding, steps = "", list[Step]()
+    for line in output:
+        if line.startswith(ERROR_PREFIX):
+            finding, steps = line.removeprefix(ERROR_PREFIX), []
+        elif finding and (step := _PRINTED_STEP.fullmatch(line)):
+            steps.append(Step(step[1]))
+    return finding, steps
 
 
 def _instruction(step: Step) -> str:

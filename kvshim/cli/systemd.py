@@ -15,6 +15,7 @@ from importlib import resources
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.advice import last_error
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_atomically
 from kvshim.config.service_variables import VARIABLES
@@ -47,9 +48,6 @@ _RELEASED_UNITS: Final = (
     "63890aeca703142fdbd3ce27a71b1eb7f784b12cd8aca6e39350e309f6585dab",
 )
 """The `_digest` of each earlier release's unit since 0.2.0, to tell it from an edited one."""
-
-_MESSAGE_PREFIX: Final = "kvshim: "
-"""Prefix of the error messages that kvshim prints."""
 
 
 class ServiceError(KvshimError):
@@ -168,16 +166,17 @@ def wait_until_ready(seconds: float) -> bool:
             return False
         time.sleep(0.1)
     if _property("ActiveState") != "active":
-        raise ServiceError(f"the service failed to start: {_reason()}")
+        raise _start_failure()
     return True
 
 
-def _reason() -> str:
-    """The last error message that the node printed."""
+def _start_failure() -> ServiceError:
+    """The last error that the node printed, with its advice."""
     command = ["journalctl", "--unit", UNIT, "--lines=50", "--output=cat", "--no-pager"]
     lines = subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines()
-    errors = [line for line in lines if line.startswith(_MESSAGE_PREFIX)]
-    return errors[-1].removeprefix(_MESSAGE_PREFIX) if errors else "see journalctl -u kvshim"
+    finding, steps = last_error(lines)
+    reason = finding or "see journalctl -u kvshim"
+    return ServiceError(f"the service failed to start: {reason}").with_advice(steps)
 
 
 def _property(name: str) -> str:

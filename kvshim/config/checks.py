@@ -11,7 +11,13 @@ from collections.abc import Iterable, Sequence
 from importlib.util import find_spec
 from itertools import chain
 
+from kvshim.base.advice import (
+    Needs,
+    Step,
+    under,
+)
 from kvshim.base.lazy import install_advice
+from kvshim.base.runner import own_machine
 from kvshim.base.text import shell
 from kvshim.config.backup_url import OBJECT_STORES
 from kvshim.config.ciphers import KNOWN_SUITES
@@ -348,7 +354,7 @@ def check_initial_cluster(config: Config) -> None:
     check_own_name(config)
     knows_others = len(config.initial_cluster) > 1 or config.datastore_endpoint
     if config.initial_cluster_state is ClusterState.EXISTING and not knows_others:
-        raise ConfigError(_no_data_error(config))
+        raise _no_data_error(config)
     taken: dict[Url, str] = {}
     for name, urls in config.initial_cluster:
         for url in urls:
@@ -379,23 +385,29 @@ def check_own_name(config: Config) -> None:
         )
 
 
-def restore_advice(config: Config, *flags: str) -> str:
-    """A sentence to append to the error of a member without data; empty without backups."""
+def restore_advice(config: Config, *, has_files: bool = False) -> list[Step]:
+    """The last resort of a member without data; empty without backups."""
     if (backup := config.backup) is None:
-        return ""
-    key = ("--key-file", backup.key_file.absolute()) if backup.key_file else ()
-    options = ("--from", backup.url, *key, "--data-dir", config.data_dir.absolute(), *flags)
-    return f". If no other member is left, run `kvshim restore {shell(*options)}`"
+        return []
+    key = ("--key-file", str(backup.key_file.absolute())) if backup.key_file else ()
+    options, machine = ("--from", backup.url, *key), own_machine(config.data_dir)
+    text, loses = "restore the backups", "any writes that the backups lack"
+    if has_files:
+        steps = machine.restore(options, text, loses)
+    else:  # without --replace, the command refuses once the disk is mounted
+        command = machine.kvshim("restore", *options)
+        steps = [Step(text, command, machine, loses=loses, needs=Needs.STOPPED_NODE)]
+    return under("if its data is lost, and no other member is left", steps)
 
 
-def _no_data_error(config: Config) -> str:
+def _no_data_error(config: Config) -> ConfigError:
     """The error for a member without data that may not bootstrap a cluster and knows no others."""
-    return (
+    return ConfigError(
         f"{config.data_dir} contains no data, and --initial-cluster-state=existing forbids creating"
         " a new cluster: check that this member's disk is mounted. If its data is lost, replace"
         " it with kvshim add-node --replace NAME, or remove it and use etcdctl member add and an"
         " --initial-cluster that lists all members"
-    ) + restore_advice(config)
+    ).with_advice(restore_advice(config))
 
 
 def _has_no_data(config: Config) -> bool:

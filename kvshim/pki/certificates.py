@@ -14,6 +14,11 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Final, TypeAlias
 
+from kvshim.base.advice import (
+    Machine,
+    Step,
+    under,
+)
 from kvshim.base.errors import KvshimError
 from kvshim.pki.crypto import ec, hashes, oid, serialization, x509
 from kvshim.pki.issuing import CLOCK_SKEW, EARLIEST, LATEST, at, self_signed, signed
@@ -21,9 +26,19 @@ from kvshim.pki.issuing import CLOCK_SKEW, EARLIEST, LATEST, at, self_signed, si
 NODE_VALIDITY: Final = timedelta(days=365)
 CSR_BYTES_MAX: Final = 8 << 10
 
-NEW_CA_ADVICE: Final = (
-    "if this machine's clock is right, upgrade all nodes, stop the followers first and the leader "
-    "last, run `kvshim recover --from-this-node --new-ca` on the leader, and join the others again"
+NEW_CA_ADVICE: Final = under(
+    "if this machine's clock is right",
+    [
+        Step("upgrade all nodes"),
+        Step("stop the followers first, and the leader last"),
+        Step(
+            "make a new cluster with a new CA",
+            "kvshim recover --from-this-node --new-ca",
+            Machine(name="the leader"),
+            loses="earlier revisions, and all certificates of the old CA",
+        ),
+        Step("join the others again"),
+    ],
 )
 
 _LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
@@ -128,8 +143,8 @@ def refuse_expired(ca: x509.Certificate, now: float) -> None:
     """Raise `PkiError` if a CA has expired: nobody would accept what it signs."""
     if _has_expired(ca, now):
         raise PkiError(
-            f"the cluster's CA expired on {ca.not_valid_after_utc:%Y-%m-%d}: {NEW_CA_ADVICE}"
-        )
+            f"the cluster's CA expired on {ca.not_valid_after_utc:%Y-%m-%d}"
+        ).with_advice(NEW_CA_ADVICE)
 
 
 def _has_expired(ca: x509.Certificate, now: float) -> bool:

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.advice import ERROR_PREFIX, STEP_PREFIX, last_error, printed
 from kvshim.base.child_process import python_command, with_own_pythonpath
 from kvshim.base.errors import KvshimError
 from kvshim.testing import environment
@@ -25,7 +26,6 @@ STOP_SECONDS_MAX: Final = 15.0
 
 _POLL_SECONDS: Final = 0.05
 _TAIL_LINES: Final = 20
-_MESSAGE_PREFIX: Final = "kvshim: "
 """Prefix of the message with which a server reports why it exits."""
 
 
@@ -76,8 +76,9 @@ def log_of(directory: Path) -> Path:
 def exit_reason(directory: Path) -> str:
     """Why a server exited: its own message, or the end of its log."""
     lines = log_of(directory).read_text(errors="replace").splitlines()
-    if lines and lines[-1].startswith(_MESSAGE_PREFIX):
-        return lines[-1].removeprefix(_MESSAGE_PREFIX)
+    if lines and lines[-1].startswith((ERROR_PREFIX, STEP_PREFIX)):
+        finding, steps = last_error(lines)
+        return "\n".join([finding, *printed(steps)])
     return "\n".join(["the end of its log:", *lines[-_TAIL_LINES:]])
 
 

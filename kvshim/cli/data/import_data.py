@@ -160,7 +160,7 @@ def _import(
         report = _import_paths(list(map(Path, sources)), data_dir, options)
     _print_report(report)
     if kubeadm.manages_etcd():
-        say(*kubeadm.next_steps("migrating.md"), "If kubeadm does not manage this node:")
+        say(*kubeadm.after_import(data_dir), "If kubeadm does not manage this node:")
     say(f"Start the node, adding your own flags: kvshim --data-dir {shell(data_dir)}")
 
 

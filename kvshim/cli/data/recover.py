@@ -14,9 +14,12 @@ from pathlib import Path
 
 import click
 
-from kvshim.base.advice import printed
+from kvshim.base.advice import (
+    Runner,
+    printed,
+)
 from kvshim.base.errors import DataLost
-from kvshim.base.text import printable, shell
+from kvshim.base.text import printable
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
     CommandUsageError,
@@ -26,6 +29,7 @@ from kvshim.cli.admin_options import (
     data_dir_to_change,
 )
 from kvshim.cli.backup_source import use_service_credentials
+from kvshim.cli.data.rejoin_steps import rejoin_by_flags, rejoin_by_token
 from kvshim.cli.distributions import added_node_lines, new_certificate_lines
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
@@ -309,28 +313,22 @@ def _uncertain(found: OfflineMember) -> Iterator[str]:
 
 def _print_next_steps(data_dir: Path, *, has_own_ca: bool, others: bool = True) -> None:
     say("")
-    if not has_own_ca and kubeadm.manages_etcd():
-        say(*kubeadm.next_steps("kubeadm-recovery.md"), "If kubeadm does not manage this node:")
+    here = NodeSetup.recorded(data_dir).machine(data_dir)
+    if here.runner is Runner.KUBEADM:
+        say(*kubeadm.after_recovery(data_dir))
+        return
+    if here.runner is Runner.SHELL and not has_own_ca and kubeadm.manages_etcd():
+        say(*kubeadm.after_recovery(data_dir), "If kubeadm does not manage this node:")
     say(
         "Start this node with its usual flags and --initial-cluster-state=existing, so that it",
         "never creates an empty cluster if its disk is not mounted. --initial-cluster is ignored.",
     )
     if not others:
-        return
-    if has_own_ca:
-        say(
-            "Then add each other machine: stop its node and empty its data directory, then run",
-            f"  kvshim add-node --data-dir {shell(data_dir)}",
-            "on this node, and run the command that it prints on that machine.",
-            *added_node_lines(data_dir),
-        )
+        say(*printed([here.start()]))
+    elif has_own_ca:
+        say(*printed([here.start(), *rejoin_by_token(here)]), *added_node_lines(data_dir))
     else:
-        say(
-            "Then add each other machine: stop its node and empty its data directory, then run",
-            "  etcdctl member add <name> --peer-urls=<its peer address>",
-            "and start it with --initial-cluster-state=existing and an --initial-cluster that",
-            "lists this node and the new one.",
-        )
+        say(*printed([here.start(), *rejoin_by_flags(here)]))
 
 
 def _print_client_steps(data_dir: Path) -> None:

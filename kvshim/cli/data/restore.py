@@ -50,6 +50,7 @@ from kvshim.cli.data.restore_steps import (
     kubeadm_lines,
     member_lines,
     new_cluster_lines,
+    old_flags_lines,
     rehearsal_lines,
     start_lines,
     unknown_flags_lines,
@@ -207,7 +208,7 @@ def _say_snapshot_steps(node: NodeFlags, *, starts: bool) -> None:
     if is_under_kubeadm(node, OldCluster(), starts=starts):
         say(*kubeadm_lines(node))
         return
-    say(*start_lines(node, starts=starts))
+    say(*old_flags_lines(node, OldCluster(), starts=starts), *start_lines(node, starts=starts))
     if not node.in_file:
         say("A snapshot does not record the old flags: add any that are missing.")
     say(*member_lines(node), *client_lines(node, OldCluster()))
@@ -238,8 +239,12 @@ def _restore_backup(
     node = with_old_settings(node, made.old, address)
     if not starts:  # a node that starts immediately opens only the requested client ports
         node = with_old_identity(node, made.old, address)
-    say(*start_lines(node, starts=starts), *unknown_flags_lines(node, made.old))
-    say(*member_lines(node, made), *client_lines(node, made.old))
+    say(*old_flags_lines(node, made.old, starts=starts), *start_lines(node, starts=starts))
+    say(
+        *unknown_flags_lines(node, made.old),
+        *member_lines(node, made),
+        *client_lines(node, made.old),
+    )
     return node
 
 

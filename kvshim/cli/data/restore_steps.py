@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from kvshim.base.advice import (
+    Machine,
+    printed,
+)
+from kvshim.base.runner import container_or_shell
 from kvshim.base.text import shell
 from kvshim.cli import kubeadm
+from kvshim.cli.data.rejoin_steps import rejoin_by_flags
 from kvshim.cli.data.restore_flags import NodeFlags, client_urls
 from kvshim.cli.distributions import new_certificate_lines
 from kvshim.config.checks import same_addresses
@@ -36,7 +42,7 @@ def is_under_kubeadm(flags: NodeFlags, old: OldCluster, *, starts: bool) -> bool
 
 def kubeadm_lines(flags: NodeFlags) -> Iterator[str]:
     """The steps under kubeadm, where `kvshim join` and the restored member's CA do not apply."""
-    yield from kubeadm.next_steps("kubeadm-recovery.md")
+    yield from kubeadm.after_recovery(flags.config.data_dir)
     yield "If kubeadm does not manage this node, start it with its old flags and:"
     yield f"  {shell(f'--data-dir={flags.config.data_dir.absolute()}')}"
 
@@ -79,12 +85,19 @@ def member_lines(flags: NodeFlags, made: RestoredMember | None = None) -> Iterat
             f"{here} is reachable only from this machine: to join other machines, restore with"
             " --address."
         )
-    if not config.peer_urls_given and _may_be_formed_by_flags(made.old):
-        yield (
-            "If the old members ran with --initial-cluster or --peer-cert-file, as under kubeadm,"
-            " you can instead start this node with its old flags, and add the others with kubeadm"
-            " join or etcdctl member add."
-        )
+
+
+def old_flags_lines(flags: NodeFlags, old: OldCluster, *, starts: bool) -> Iterator[str]:
+    """The steps for members with peer flags, if the old cluster may have had such."""
+    config = flags.config
+    if starts or config.peer_urls_given or config.datastore_endpoint:
+        return
+    if not _may_be_formed_by_flags(old):
+        return
+    yield "If the old members ran with --initial-cluster or --peer-cert-file, keep their flags:"
+    machine = Machine(str(config.data_dir.absolute()), container_or_shell())
+    yield from printed([machine.start_alone(), *rejoin_by_flags(machine)])
+    yield "Otherwise follow the steps below."
 
 
 def _may_be_formed_by_flags(old: OldCluster) -> bool:

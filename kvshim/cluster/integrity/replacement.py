@@ -15,16 +15,27 @@ from kvshim.admin import calls as admin
 from kvshim.admin.calls import AdminHandler
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import (
+    Needs,
+    Step,
+    under,
+)
 from kvshim.base.component import Job
 from kvshim.base.errors import CorruptStore
-from kvshim.base.text import shell
+from kvshim.base.runner import own_machine
 from kvshim.cluster.integrity.copy_sources import CopySources
 from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
+from kvshim.cluster.integrity.damage_steps import (
+    GIVE_UP_VALUE,
+    discard_write,
+    find_newest_data,
+    shared_damage,
+)
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.removed_alarms import clear_removed_alarms
 from kvshim.cluster.integrity.repair import Repair
 from kvshim.cluster.integrity.resync import Resync
-from kvshim.cluster.integrity.self_repair import SHARED_ADVICE, SelfRepair
+from kvshim.cluster.integrity.self_repair import SelfRepair
 from kvshim.cluster.integrity.store_sharing import StoreSharing
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import REPAIR
@@ -113,28 +124,22 @@ class StoreReplacement(CorruptionHandler):
             return context.damaged_key.description(context.store.backend.path)
         return ""
 
-    def _advice(self, name: str) -> str:
-        here = "--data-dir", self._context.data_dir.absolute()
-        recover = f"run `kvshim recover {shell(*here)}` on {name} to see where the newest data is"
-        give_up = "To give up one damaged value instead, see docs/self-repair.md#a-damaged-value"
+    def _advice(self, name: str) -> list[Step]:
+        machine = own_machine(self._context.data_dir, name)
         if not self._resync.has_source and self._resync.is_held:
-            discard = shell(
-                "kvshim", "recover", "--from-this-node", "--accept-data-loss", "--yes", *here
-            )
-            return (
-                "all writes wait for one that needs the damaged key. To"
-                f" discard that write, stop {name}, run `{discard}`, and start it"
-            )
+            return under("since all writes wait for a damaged key", discard_write(machine))
         if not self._resync.has_source:
-            return f"stop {name}, and {recover}. {give_up}"
+            return [*find_newest_data(machine), GIVE_UP_VALUE]
         if self._self_repair.is_blocked:
-            return f"to replace it anyway, run `kvshim repair {shell(*here)}` on {name}"
+            command = machine.kvshim("repair")
+            return [Step("replace it anyway", command, machine, needs=Needs.RUNNING_NODE)]
         if self._self_repair.is_shared:
-            return f"start any member that is down, and kvshim tries again. {SHARED_ADVICE}"
-        retry = (
-            f"fix that, and kvshim tries again. If that is not possible, stop {name}, and {recover}"
-        )
-        return f"{retry}. {give_up}" if self._key_to_give_up() else retry
+            return shared_damage(machine)
+        retry = [
+            Step("fix that, and kvshim tries again"),
+            *under("if that is not possible", find_newest_data(machine)),
+        ]
+        return [*retry, GIVE_UP_VALUE] if self._key_to_give_up() else retry
 
     def jobs(self) -> Sequence[Job]:
         return self._self_repair.run(), clear_removed_alarms(self._context)

@@ -46,8 +46,7 @@ SHARED_PAUSE_SECONDS: Final = 30.0
 """Between attempts while other members are damaged too: each one makes a leader resign."""
 
 SHARED_ADVICE: Final = (
-    "If every member has the same damage, see docs/self-repair.md#a-damaged-value: give up the"
-    " value or, if writes hang, use `kvshim recover --from-this-node --accept-data-loss`"
+    "If every member has the same damage, see docs/self-repair.md#a-damaged-value"
 )
 
 

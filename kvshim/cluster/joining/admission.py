@@ -357,7 +357,7 @@ class Admission:
         if not token.renews and own_id != id_of_key and self._member(own_id) is None:
             raise AdmissionRefused(
                 f"this data directory belongs to member {own_id:x}, which was removed from the "
-                "cluster: empty the directory and join again"
+                "cluster: move the directory aside, and join again"
             )
         if not token.renews and own_id != id_of_key:
             raise AdmissionRefused(

@@ -89,7 +89,7 @@ class LoggedCluster:
         """
         if await self._reader.read_short(lambda view: member.id in removed_of(view)):
             raise AdmissionRefused(
-                "this node was removed while it was joining: empty its data directory, then run "
+                "this node was removed while it was joining: move its data aside, then run "
                 "`kvshim add-node` for a new join command"
             )
         old = next((known for known in self.members() if known.id == member.replaces), None)

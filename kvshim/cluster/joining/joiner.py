@@ -333,7 +333,8 @@ async def _refuse_recovered_cluster(pki: Pki, url: Url) -> None:
     if inspect(certificate).cluster_id != known:
         raise JoinFailed(
             f"data directory {pki.folder.parent} belongs to the old cluster {known:x}, from which "
-            f"the cluster at {url.address} was recovered: empty the directory and join again"
+            f"the cluster at {url.address} was recovered: move the directory aside, since it may "
+            "hold writes that the new cluster lacks, and join again"
         )
 
 

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 from kvshim.admin.space import SpaceReport
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import (
+    Step,
+    under,
+)
+from kvshim.cluster.integrity.damage_steps import GIVE_UP_VALUE
 from kvshim.cluster.operator.cluster_facts import (
     ClusterFacts,
     MemberFacts,
@@ -47,7 +51,7 @@ def alarm_causes(facts: ClusterFacts) -> Iterator[Cause]:
             yield StatusCode.ALARM_LEFT.cause(text, advice, member_id)
         elif alarm == rpc_pb2.CORRUPT and _all_are_corrupt(facts):
             advice = "no member has a store to copy: see docs/self-repair.md#a-damaged-value"
-            yield replace(_corrupt(name, member_id, alone=False), advice=advice)
+            yield _corrupt(name, member_id, alone=False).with_advice(advice)
         else:
             alone = sum(not each.is_spare for each in facts.members) == 1
             space = space_of(facts, member_id)
@@ -90,18 +94,21 @@ def _corrupt(member: str, member_id: int, *, alone: bool) -> Cause:
         f"CORRUPT: the store of {member} is damaged or inconsistent with other members, and writes "
         "are rejected"
     )
-    advice = f"run `kvshim repair --member {member_argument(member, member_id)}`"
+    command = f"kvshim repair --member {member_argument(member, member_id)}"
+    advice = [Step("replace its store", command)]
     if alone:
-        advice = (
-            f"if it has --backup-to, {advice}; otherwise restore from a backup, or accept the data "
-            "loss: run `etcdctl alarm disarm`, overwrite or delete the damaged keys that the log "
-            "names, and run `etcdctl compact` with the newest revision"
+        restore = Step(
+            "restore it as docs/restoring.md says",
+            condition="if you have only an earlier backup or snapshot",
+            loses="all later writes",
         )
+        advice = [*under("if it has --backup-to", advice), GIVE_UP_VALUE, restore]
     elif not member_id:
         text = "CORRUPT: members have inconsistent data, and writes are rejected"
-        advice = (
-            "decide which member has the wrong data, and run `kvshim repair --member` with its name"
-        )
+        advice = [
+            Step("decide which member has the wrong data, since kvshim cannot tell"),
+            Step("replace its store", "kvshim repair --member NAME", loses="what only it holds"),
+        ]
     return StatusCode.CORRUPT.cause(text, advice, member_id)
 
 
@@ -110,15 +117,12 @@ def _corrupt_unrepairable(member: MemberFacts) -> Cause:
     alarm must stay active until it is repaired or removed."""
     name = member.display_name
     remove = f"kvshim remove-node {member_argument(name, member.id)}"
+    disarm = Step("clear the alarm if it stays", "etcdctl alarm disarm")
     cause = _corrupt(name, member.id, alone=False)
     if member.is_spare:
-        advice = (
-            f"a spare cannot be repaired: run `{remove}`, then `etcdctl alarm disarm` if the "
-            "alarm stays, and empty its data directory before it rejoins"
+        rejoin = Step("move its data directory aside before it rejoins")
+        return cause.with_advice(
+            [Step("remove it, since a spare cannot be repaired", remove), disarm, rejoin]
         )
-    else:
-        advice = (
-            f"start {name}, then {cause.advice}; if it is permanently lost, run `{remove}`, then "
-            "`etcdctl alarm disarm` if the alarm stays"
-        )
-    return replace(cause, advice=advice)
+    if_lost = under("if it is permanently lost", [Step("remove it", remove), disarm])
+    return cause.with_advice([Step(f"start {name}"), *cause.plan, *if_lost])

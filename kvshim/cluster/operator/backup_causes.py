@@ -8,6 +8,9 @@ from typing import Final
 
 from kvshim.admin.status import BackupReport, Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import (
+    Step,
+)
 
 LAG_SECONDS_MAX: Final = 30.0
 """There is a warning if changes wait longer than this to be sent."""
@@ -130,7 +133,20 @@ def _housekeeping_causes(report: BackupReport, name: str) -> Iterator[Cause]:
             f"the backup destination also contains backups of {', '.join(others)}, which has the "
             "same cluster ID but different data: either a second site, or this cluster before it "
             "lost its data",
-            "inspect them with `kvshim backup list`; then restore them, give each site its own "
-            "--backup-to, or delete them with `kvshim backup prune --cluster`",
+            [
+                Step("inspect them", "kvshim backup list"),
+                Step("give each site its own --backup-to", condition="if there are two sites"),
+                Step(
+                    "restore them as docs/restoring.md says",
+                    condition="if they hold the data that you need",
+                    loses="this cluster's present data",
+                ),
+                Step(
+                    "delete them",
+                    "kvshim backup prune --cluster CLUSTER",
+                    condition="if nobody needs them",
+                    loses="what may be the last copy of that data",
+                ),
+            ],
             member,
         )

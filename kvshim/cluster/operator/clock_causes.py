@@ -8,6 +8,7 @@ from typing import Final
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import Step, under
 from kvshim.base.text import utc
 from kvshim.pki.certificates import NEW_CA_ADVICE, Validity
 from kvshim.pki.clock import is_set
@@ -51,5 +52,5 @@ def ca_causes(ca: Validity, now: float) -> Iterator[Cause]:
         )
         advice = NEW_CA_ADVICE
         if now < ca.not_before:
-            advice = f"wait until the CA is valid; or, {advice}"
+            advice = [Step("wait until the CA is valid"), *under("if that takes too long", advice)]
         yield StatusCode.CA_DATES.cause(text, advice)

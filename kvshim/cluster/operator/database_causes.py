@@ -8,6 +8,9 @@ from typing import Final
 
 from kvshim.admin.status import Cause, Severity
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import (
+    Step,
+)
 
 SYSTEM_HIDDEN: Final = StatusCode.DATABASE_HIDES.cause(
     "the PostgreSQL system identifier is not readable, so a replaced server may go undetected",
@@ -89,9 +92,14 @@ def log_moves(address: str) -> Cause:
 
 def history_lost(sentence: str) -> Cause:
     """PostgreSQL lost entries, by a restore or a failover; `sentence` says what was found."""
-    advice = (
-        "unless you restored the database, check that only synchronous standbys can be promoted; "
-        "this warning clears when you delete the preserved caches, or after an hour if there are "
-        "none"
-    )
+    advice = [
+        Step(
+            "check that only synchronous standbys can be promoted",
+            condition="unless you restored the database",
+        ),
+        Step(
+            "move the preserved caches out of the data directories to clear this warning; without"
+            " any, it clears after an hour"
+        ),
+    ]
     return StatusCode.HISTORY_LOST.cause(sentence, advice)

@@ -203,11 +203,11 @@ async def _join(storage: Storage, config: Config, directory: Path, logger: Logge
     try:
         infos = await ask_cluster(_others(config), config, directory, logger)
     except NoMemberAnswered as error:
-        restore = restore_advice(config, "--replace")  # this start has created an empty store
+        restore = restore_advice(config, has_files=True)  # this start has created an empty store
         raise NoMemberAnswered(
             f"{error}. {config.data_dir} contains no data: check that this member's disk is"
-            f" mounted, and that the other members are running{restore}"
-        ) from None
+            " mounted, and that the other members are running"
+        ).with_advice(restore) from None
     urls = tuple(sorted(map(str, config.initial_advertise_peer_urls)))
     added: tuple[ClusterInfo, int] | None = None
     for info in infos:  # one member may lag behind the others

@@ -130,10 +130,10 @@ def _replaced(info: ClusterInfo, initial: InitialMembers) -> str:
         return ""
     return (
         f"it is running in cluster {info.cluster_id:x}, in which {own.name} is member {old.id:x}. "
-        "To bootstrap a new cluster, restart it on an empty data directory with the same "
-        "--initial-cluster-token. To stay in the old cluster, run `etcdctl member remove "
-        f"{old.id:x}` and `etcdctl member add {shell(own.name)}`, then start {own.name} with "
-        "--initial-cluster-state=existing"
+        f"To stay in the old cluster, run `etcdctl member remove {old.id:x}` and `etcdctl member "
+        f"add {shell(own.name)}`, then start {own.name} with --initial-cluster-state=existing. To "
+        "bootstrap a new cluster, which has none of the old one's keys, move that member's data "
+        "aside, and restart it with the same --initial-cluster-token"
     )
 
 

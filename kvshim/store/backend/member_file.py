@@ -16,9 +16,13 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Final
 
+from kvshim.base.advice import (
+    Step,
+    under,
+)
 from kvshim.base.errors import StartupError
 from kvshim.base.files import write_text_durably
-from kvshim.base.text import shell
+from kvshim.base.runner import own_machine
 from kvshim.store.backend.datadir import RAFT_NAME
 from raft.paths import exists
 
@@ -147,11 +151,19 @@ def read_member(data_dir: Path) -> MemberNote | None:
 
 def nothing_left(data_dir: Path, damage: str) -> StartupError:
     """The refusal of a directory without a log, whose other files do not say whose it was."""
-    return StartupError(
-        f"{damage}, and {data_dir / RAFT_NAME} is empty or missing. Put back an intact copy of "
-        "the directory, or run `kvshim add-node --replace NAME` on another voter and do what it "
-        "says; if no other member has the data, run `kvshim restore --from BACKUPS --data-dir "
-        f"{shell(data_dir)} --replace`"
+    restore = own_machine(data_dir).restore(
+        ["--from", "BACKUPS"], "restore the backups", "any writes that the backups lack"
+    )
+    return StartupError(f"{damage}, and {data_dir / RAFT_NAME} is empty or missing").with_advice(
+        [
+            Step("put back an intact copy of the directory"),
+            Step(
+                "replace this member from another voter, and do what it says",
+                "kvshim add-node --replace NAME",
+                condition="if the other members have a quorum",
+            ),
+            *under("if no other member has the data", restore),
+        ]
     )
 
 

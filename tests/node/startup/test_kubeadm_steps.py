@@ -2,7 +2,6 @@
 
 import pytest
 
-from kvshim.cli import kubeadm
 from tests.node.startup.starting import import_store, recover_member
 from tests.store.exchange.support import open_store
 from tests.support.messages import says, wording
@@ -15,9 +14,9 @@ from tests.support.messages import says, wording
 def test_next_steps_name_the_static_pod_only_under_kubeadm(
     *, command, page, is_kubeadm_node, tmp_path, monkeypatch, capsys
 ):
-    monkeypatch.setattr(kubeadm, "ETCD_CA", tmp_path / "ca.crt")
+    monkeypatch.setattr("kvshim.base.runner.KUBEADM_CA", tmp_path / "ca.crt")
     if is_kubeadm_node:
-        kubeadm.ETCD_CA.touch()
+        (tmp_path / "ca.crt").touch()
     open_store(tmp_path / "kv-1.db").close()
 
     command(tmp_path / "kv-1.db", tmp_path / "data")

@@ -1,0 +1,42 @@
+"""What the operator can do about a damaged store that kvshim cannot replace. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvshim.base.advice import Machine, Needs, Step, under
+
+GIVE_UP_VALUE: Final = Step(
+    "follow docs/self-repair.md#a-damaged-value",
+    condition="if there is no intact copy",
+    loses="the damaged value, and all earlier revisions",
+)
+
+
+def find_newest_data(machine: Machine) -> list[Step]:
+    """Compare the members and the backups, which changes nothing."""
+    command = machine.kvshim("recover")
+    compare = Step("see where the newest data is", command, machine, needs=Needs.STOPPED_NODE)
+    return [machine.stop(), compare]
+
+
+def discard_write(machine: Machine) -> list[Step]:
+    """Drop a logged write whose effect cannot be told without the damaged value."""
+    recover = Step(
+        "make a new cluster of this node",
+        machine.kvshim("recover", "--from-this-node", "--accept-data-loss"),
+        machine,
+        loses="the write that needs the damaged key, and any writes that this node lacks",
+        needs=Needs.STOPPED_NODE,
+    )
+    return [machine.stop(), recover, machine.start()]
+
+
+def shared_damage(machine: Machine) -> list[Step]:
+    """Every member that answers is damaged too."""
+    stuck = [Step("stop the other members"), *discard_write(machine)]
+    return [
+        Step("start any member that is down, and kvshim tries again"),
+        GIVE_UP_VALUE,
+        *under("if there is no intact copy, and all writes hang", stuck),
+    ]
