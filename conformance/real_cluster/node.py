@@ -75,6 +75,14 @@ class Node:
         __tracebackhide__ = True
         return self.run(block(name, values), seconds)
 
+    def paste(self, command: str, seconds: float = 900) -> str:
+        """Run a command on a terminal, and answer yes if it asks."""
+        __tracebackhide__ = True
+        on_terminal = f"SHELL=/bin/bash script -qec {shlex.quote(command)} /dev/null"
+        return self.run(f"{on_terminal} < <(echo yes; exec sleep {seconds} 2>&-)", seconds).replace(
+            "\r", ""
+        )
+
     def succeeds(self, script: str) -> bool:
         return self._execute(script, 60, None)[0] == 0
 

@@ -8,9 +8,11 @@ from itertools import pairwise
 import pytest
 
 from conformance.real_cluster import kubeadm, stopped
+from conformance.real_cluster.blocks import block
 from conformance.real_cluster.images import VERSIONS
 from conformance.real_cluster.node import Node
 from kvshim.logs import LogEvent
+from tests.support.terminal import command_in
 from tests.support.waiting import wait_until
 
 LOSS_SECONDS_MAX = 30
@@ -95,6 +97,29 @@ def restore_to_a_time(lab):
     require_voters_and_backups(lab)
 
 
+def recover_by_the_printed_steps(lab):
+    """The API servers stop first, so every member has all writes, and nothing may be lost."""
+    first, *others = reversed(lab.nodes)
+    stopped.install_etcd_run(lab, first)
+    stopped.stop_api_servers(lab, lab.nodes)
+    stopped.stop_members(lab, others)
+    advice = first.wait(
+        "{ etcd-run kvshim status --data-dir /var/lib/etcd || true; } > advice;"
+        " grep -qe --from-this-node advice && cat advice"
+    )
+
+    first.paste(command_in(advice, "pgrep"))
+    then = first.paste(command_in(advice, "--from-this-node"))
+    first.paste(command_in(then, "sed"))
+    first.follow("kubeadm-check")
+    for node in others:
+        for word in ("pgrep", "old=$(mktemp", "etcd-join"):
+            node.paste(command_in(then, word))
+        node.follow("kubeadm-check")
+
+    require_voters_and_backups(lab)
+
+
 def restore_on_new_machines(lab):
     lost_at = time.time()
     lab.each(lab.nodes, Node.cut_power)
@@ -124,7 +149,7 @@ def lose_the_majority(lab):
     stopped.install_etcd_run(lab, survivor)
     stopped.stop_api_servers(lab, [survivor])
     stopped.stop_members(lab, [survivor])
-    survivor.follow("stacked-recover")
+    survivor.paste(block("stacked-recover"))
     survivor.follow("stacked-start-first")
     survivor.follow("kubeadm-check")
     survivor.follow("stacked-delete-nodes", {"node-2": "node-1", "node-3": "node-2"})
@@ -170,6 +195,7 @@ def test_stacked_recovery(story):
         runbook,
         quiet_log,
         restore_to_a_time,
+        recover_by_the_printed_steps,
         restore_on_new_machines,
         join_two_again,
         lose_the_majority,

@@ -21,16 +21,16 @@ from kvshim.base.advice import (
     under,
 )
 from kvshim.base.component import Job
-from kvshim.base.errors import CorruptStore
-from kvshim.base.runner import own_machine
-from kvshim.cluster.integrity.copy_sources import CopySources
-from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
-from kvshim.cluster.integrity.damage_steps import (
+from kvshim.base.damage_steps import (
     GIVE_UP_VALUE,
     discard_write,
     find_newest_data,
     shared_damage,
 )
+from kvshim.base.errors import CorruptStore
+from kvshim.base.runner import own_machine
+from kvshim.cluster.integrity.copy_sources import CopySources
+from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.removed_alarms import clear_removed_alarms
 from kvshim.cluster.integrity.repair import Repair

@@ -11,7 +11,7 @@ from kvshim.base.advice import (
     Step,
     under,
 )
-from kvshim.cluster.integrity.damage_steps import GIVE_UP_VALUE
+from kvshim.base.damage_steps import GIVE_UP_VALUE
 from kvshim.cluster.operator.cluster_facts import (
     ClusterFacts,
     MemberFacts,

@@ -178,12 +178,9 @@ def test_corrupt_member_that_is_away_is_to_be_repaired() -> None:
     """The leader raised the alarm. Without it the member would serve its wrong store."""
     found = diagnose(facts(members(True, True, False), alarms=[(3, rpc_pb2.CORRUPT)]))
     assert not found.can_write
-    assert re.match(
-        pattern(
-            wording("diagnosis.start_then_repair", name="c", advice="…kvshim repair --member c…")
-        ),
-        found.causes[0].advice,
-    )
+    start, repair, remove, _ = found.causes[0].plan
+    assert (start.text, repair.command) == ("start c", "kvshim repair --member c")
+    assert (remove.command, bool(remove.condition)) == ("kvshim remove-node c", True)
     removed = diagnose(facts(members(True, True), alarms=[(3, rpc_pb2.CORRUPT)]))
     assert "etcdctl alarm disarm" in removed.causes[0].advice
 
@@ -196,7 +193,7 @@ def test_corrupt_spare_is_to_be_removed(reached: bool) -> None:
     assert not found.can_write
     assert says(
         found.causes[0].advice,
-        wording("diagnosis.remove_spare", "etcdctl alarm disarm", remove="kvshim remove-node d"),
+        wording("diagnosis.remove_spare") + "…kvshim remove-node d…etcdctl alarm disarm",
     )
     assert "kvshim repair" not in found.causes[0].advice
 

@@ -14,6 +14,7 @@ from tests.serving.transport.certs import Authority
 from tests.support.clocks import HOUR, TO_1970, YEAR, ClockedNode, needs_gcc
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
+from tests.support.terminal import command_in, paste
 from tests.system.cluster.joined_nodes import command, join_all, wait_on_nodes
 
 pytestmark = [pytest.mark.long, needs_gcc]
@@ -72,9 +73,9 @@ def is_valid(node, shift=0):
     return Pki.of(node.data).validity().holds(time.time() + shift)
 
 
-def run_advice(cause, node, *flags):
+def run_advice(cause, node):
     (advised,) = re.findall(r"`kvshim (.*?)`", cause["advice"])
-    return command(*advised.split(), "--data-dir", str(node.data), *flags)
+    return command(*advised.split(), "--data-dir", str(node.data))
 
 
 def test_three_members_of_0_3_0_form_a_quorum_under_wrong_clocks_once_upgraded(nodes, old_version):
@@ -172,10 +173,10 @@ def test_ca_that_0_3_0_created_in_1970_is_replaced_as_the_status_advises(nodes, 
     leader.version = other.version = None
     reboot(pair, 0, 0)
     (cause,) = (cause for cause in leader.causes() if cause["code"] == "ca-dates")
-    assert cause["advice"] == wording("certificate.new_ca_advice")
+    assert says(cause["advice"], wording("certificate.new_ca_advice"))
 
     stop(other, leader)
-    run_advice(cause, leader, "--yes")
+    paste(f"{command_in(cause, '--new-ca')} --data-dir {leader.data}")
     shutil.rmtree(other.data)
     form(leader, other)
 
