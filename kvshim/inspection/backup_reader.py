@@ -81,10 +81,7 @@ class BackupReader:
         with self._bars() as bars:
             try:
                 await self._fetch_intact(timeline, backup, path, bars)
-            except (DestinationError, KeyFileError) as error:
-                if isinstance(error, KeyFileError) and not timeline.key:
-                    raise  # no marker shows that the key is the right one
-                await catalog.with_full_backups(destination, timeline)  # raises on an outage
+            except DamagedBackup as error:
                 return str(error)
             begin = self._indexes.seek(0, os.SEEK_END)
             with opened_store(path, SCRATCH) as store:
@@ -121,7 +118,7 @@ class BackupReader:
     async def _fetch_intact(
         self, timeline: Timeline, backup: FullBackup, path: Path, bars: _Bars
     ) -> None:
-        """Write the state of a full backup, from an earlier one if its store was damaged.
+        """Write the state of a full backup, from an earlier one if it is unreadable or damaged.
 
         An index has no checksums of rows, so it would show a damaged value as true. Raises as
         `fetch_full_backup` does.
@@ -131,12 +128,19 @@ class BackupReader:
         findings = []
         for start in (backup, *reversed(earlier)):
             remove_database(path)
-            await self._require_space(timeline, start)
-            fetching = bars.start("Fetching the full backup")
-            await fetch_full_backup(destination, timeline, start, cipher, path, fetching)
+            try:
+                await self._require_space(timeline, start)
+                fetching = bars.start("Fetching the full backup")
+                await fetch_full_backup(destination, timeline, start, cipher, path, fetching)
+            except (DestinationError, KeyFileError) as error:
+                if isinstance(error, KeyFileError) and not timeline.key:
+                    raise  # no marker shows that the key is the right one
+                await catalog.with_full_backups(destination, timeline)  # raises on an outage
+                findings.append(str(error))
+                continue
             with opened_store(path, SCRATCH) as store:
                 if damage := find_damage(store):
-                    findings.append(damage)
+                    findings.append(f"{start.name.stem} holds damaged data ({damage})")
                     continue
                 if start is backup:
                     return
@@ -145,7 +149,7 @@ class BackupReader:
                 if not replayed.problem:
                     return
                 break  # an older one would need the same changes
-        raise DamagedBackup(f"{backup.name.stem} holds damaged data ({findings[0]})")
+        raise DamagedBackup(findings[0])
 
     def _append(self, data: bytes) -> None:
         require_space(self._scratch, len(data), SPARE_BYTES, _INSTEAD)

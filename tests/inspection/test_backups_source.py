@@ -432,3 +432,12 @@ def test_backups_that_end_before_the_store_leave_a_gap_until_they_catch_up(writt
         now[0] += RELIST_SECONDS
 
         assert (history_of(joined), gaps_of(joined)) == (kept, [])
+
+
+@pytest.mark.parametrize("which", [1, 2], ids=["middle", "newest"])
+def test_history_reads_past_an_unreadable_full_backup(written, opened, kvshim, tmp_path, which):
+    sorted(written.root.glob("copies/*.db.zst"))[which].write_bytes(b"damaged")
+    seen = seen_between(written, 10, 190)
+    found = kvshim("history", f"--from={tmp_path}/place", "--limit=0", "-o", "json").json
+    assert [each["revision"] for each in found["changes"]] == [each.revision for each in seen]
+    assert history_of(opened()) == seen
