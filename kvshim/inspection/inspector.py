@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 
 from kvshim.base.errors import KvshimError
+from kvshim.base.kubernetes_folders import shows_prefix
 from kvshim.base.progress import Progress, no_progress
 from kvshim.inspection.kubernetes.encryption import EncryptionConfig
 from kvshim.inspection.kubernetes.keys import (
@@ -80,6 +81,7 @@ class Inspector:
         self._open_source = open_source
         self._opened: Source | None = None
         self._decoding = decoding or Decoding()
+        self._prefixes: list[bytes] = []
 
     @property
     def source(self) -> Source:
@@ -95,21 +97,38 @@ class Inspector:
         """Whether there is a source besides the store, which has not been needed so far."""
         return self._open_source is not None and self._opened is None
 
+    @property
+    def prefixes(self) -> Sequence[bytes]:
+        """What the keys of each API server begin with, or only the prefix that the user chose.
+
+        The first call may replace the source's state.
+        """
+        if not self._prefixes:
+            self._prefixes = self._find_prefixes() or [DEFAULT_PREFIX]
+        return self._prefixes
+
     @cached_property
     def prefix(self) -> bytes:
-        """What Kubernetes' keys begin with. The first call may replace the source's state."""
-        if self._decoding.prefix is not None:
-            return self._decoding.prefix
-        source = self.store or self.source
-        try:
-            if _first_key(source, Selection.of_prefix(resource_prefix("namespaces"))):
-                return DEFAULT_PREFIX
-            marker = _first_key(source, Selection(accepts=lambda key: key.endswith(PREFIX_MARKER)))
-        except KvshimError:
-            if source is self.store:
-                raise
-            marker = None  # older backups may be intact
-        return marker.removesuffix(PREFIX_MARKER) if marker else DEFAULT_PREFIX
+        """The first of `prefixes`. Keys under the others are shown as raw keys."""
+        return self.prefixes[0]
+
+    def require_one_prefix(self) -> None:
+        """Raise `BadName` if it would be a guess which API server's objects the user means."""
+        if len(self.prefixes) > 1 and self.prefix != DEFAULT_PREFIX:
+            raise BadName(
+                f"several API servers use this store, with the prefixes {_listed(self.prefixes)}:"
+                " pass one in --etcd-prefix"
+            )
+
+    def prefix_notes(self) -> list[str]:
+        """A sentence on whose objects were named, if there was a choice. Reads nothing."""
+        if len(self._prefixes) < 2:
+            return []
+        used, others = _listed(self._prefixes[:1]), _listed(self._prefixes[1:])
+        return [
+            f"Names refer to the API server with the prefix {used}. The store also has {others}:"
+            " choose with --etcd-prefix."
+        ]
 
     @cached_property
     def decoder(self) -> Decoder:
@@ -160,6 +179,7 @@ class Inspector:
         # Backups are asked only about an unknown name: they may have to rebuild a store.
         exact = Selection.of_key(key)
         if not text.startswith("/") and not (self.store and _first_key(self.store, exact)):
+            self.require_one_prefix()
             try:
                 return self._select_name(resolve(text, namespace, definitions=self._definitions))
             except UnknownName as error:
@@ -184,6 +204,26 @@ class Inspector:
             if self.store is not None:
                 self.store.close()
 
+    def _find_prefixes(self) -> list[bytes]:
+        if self._decoding.prefix is not None:
+            return [self._decoding.prefix]
+        source, found = self.store or self.source, []
+
+        def exists(key: bytes) -> bool:
+            return _first_key(source, Selection.of_key(key)) is not None
+
+        try:
+            if _first_key(source, Selection.of_prefix(resource_prefix("namespaces"))):
+                found.append(DEFAULT_PREFIX)
+            markers = consistently(lambda: list(_newest(source).keys_ending_in(PREFIX_MARKER)))
+            for prefix in sorted(marker.removesuffix(PREFIX_MARKER) for marker in markers):
+                if prefix not in found and shows_prefix(prefix + PREFIX_MARKER, found, exists):
+                    found.append(prefix)
+        except KvshimError:  # older backups, or the keys that are asked for, may be intact
+            if source is self.store and DEFAULT_PREFIX not in found:
+                raise
+        return found
+
     def _select_name(self, name: Name) -> Target:
         key = make_key(name, self.prefix)
         if name.name:
@@ -194,6 +234,7 @@ class Inspector:
         name, prefix = Name("", namespace, ""), self.prefix
         if not namespace:
             return Target(name, Selection())
+        self.require_one_prefix()
         own = make_key(Name("namespaces", "", namespace), prefix)
         folder = f"/{namespace}/".encode(errors="surrogateescape")
 
@@ -206,6 +247,10 @@ class Inspector:
         keys = Selection.of_prefix(resource_prefix("customresourcedefinitions", prefix=self.prefix))
         for each in _newest(self.store or self.source).objects(keys):
             yield self.decoder.decode(each.key, each.value).content
+
+
+def _listed(prefixes: Sequence[bytes]) -> str:
+    return ", ".join(prefix.decode(errors="backslashreplace") or "/" for prefix in prefixes)
 
 
 def _first_key(source: Source, selection: Selection) -> bytes | None:

@@ -159,6 +159,9 @@ class State(Protocol):
     def objects(self, selection: Selection) -> Iterator[KeyValue]:
         """The selected keys with their values, in key order."""
 
+    def keys_ending_in(self, ending: bytes) -> Iterator[bytes]:
+        """Much faster than `entries`, but only for a source's newest state."""
+
     def get(self, key: bytes) -> KeyValue | None:
         """One key, or None if it does not exist at this revision."""
 

@@ -171,6 +171,9 @@ class StoreState:
                 entry.sub,
             )
 
+    def keys_ending_in(self, ending: bytes) -> Iterator[bytes]:
+        return self._reader.keys_ending_in(ending)
+
     def get(self, key: bytes) -> KeyValue | None:
         return next(self.objects(Selection.of_key(key)), None)
 

@@ -23,7 +23,7 @@ def say_reach(where: Where, inspector: Inspector, reach: Reach, subject: str, *m
         assert data_dir is not None  # only a node has a second source
         lines.append(describe_backups(data_dir, where.backups))
     lines += (f"Note: history has a gap from {last} to {first}." for last, first in reach.gaps)
-    lines += (f"Note: {note}" for note in reach.notes)
+    lines += (f"Note: {note}" for note in (*reach.notes, *inspector.prefix_notes()))
     say(*lines, *more, file=sys.stderr)
 
 

@@ -137,7 +137,7 @@ def source_options(command: Callable[..., int]) -> Callable[..., int]:
     @click.option(
         "--etcd-prefix",
         metavar="PREFIX",
-        help="The API server's --etcd-prefix. Default: /registry, or the one found in the store.",
+        help="The API server's --etcd-prefix. Default: /registry, or the only one in the store.",
     )
     @functools.wraps(command)
     def with_where(

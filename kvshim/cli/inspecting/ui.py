@@ -82,6 +82,7 @@ def _serve(
 ) -> NoReturn:
     worker = Worker()
     with where.open(secrets, worker.progress) as inspector:
+        inspector.require_one_prefix()
         about = {
             # A source that cannot be read fails here, before a link is printed.
             "origin": (inspector.store or inspector.source).reach().origin,

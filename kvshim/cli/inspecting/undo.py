@@ -85,6 +85,7 @@ def run(
     if file is not None:
         check_file(file, force=force)
     with where.open(Secrets.SHOW) as inspector:
+        inspector.require_one_prefix()
         existing = Existing.INCLUDE if include_existing else Existing.LEAVE_OUT
         try:
             scope = selected.scope(inspector)

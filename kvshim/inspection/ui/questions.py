@@ -63,7 +63,8 @@ class Questions:
         }
 
     def reach(self, _asked: Parameters) -> JsonObject:
-        return reach_json(self._inspector.source.reach())
+        reach = self._inspector.source.reach()
+        return reach_json(replace(reach, notes=(*reach.notes, *self._inspector.prefix_notes())))
 
     def activity(self, asked: Parameters) -> JsonObject:
         found = activity(

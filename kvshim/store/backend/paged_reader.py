@@ -7,6 +7,7 @@ compaction removes them: a page raises `Outdated` if one has passed the revision
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -144,6 +145,17 @@ class PagedReader:
             if len(rows) < PAGE_ROWS:
                 return
             keys = keys.after(rows[-1][0])
+
+    def keys_ending_in(self, ending: bytes) -> Iterator[bytes]:
+        """The present keys with this ending. Very long keys are truncated."""
+        keys = KeyRange(b"", None)
+        while True:
+            with self._errors():
+                ((last, found),) = self._rows(*sql.KEYS_ENDING_IN.bind(keys, ending, PAGE_ROWS))
+            if last is None:
+                return
+            yield from map(bytes.fromhex, json.loads(found))
+            keys = keys.after(last)
 
     def changes(self, after: int, through: int, key: bytes | None = None) -> Iterator[Row]:
         """Id, key, version, whether deleted, and bytes of the value; newest first."""
