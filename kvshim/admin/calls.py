@@ -110,6 +110,8 @@ class AddNodeReply:
     address: str
     expires_ms: int
     """Unix time."""
+    machine_flags: Sequence[str] = ()
+    """The names of the node's flags that the command omits, because they belong to one machine."""
 
 
 ADD_NODE: Final = AdminCall("add-node", AddNodeRequest, AddNodeReply, Needs.OWN_LOG)

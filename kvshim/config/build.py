@@ -17,6 +17,7 @@ from kvshim.config.build_logs import build_logs
 from kvshim.config.build_notify import build_notify
 from kvshim.config.errors import ConfigError
 from kvshim.config.flag_tables import BY_NAME
+from kvshim.config.joiner_flags import flag_texts
 from kvshim.config.model import (
     NO_QUOTA,
     QUOTA_BYTES_DEFAULT,
@@ -73,6 +74,7 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
         )
     ping_after_s, answer_within_s = _keepalive(settings)
     return Config(
+        flag_texts=flag_texts(settings),
         name=name,
         data_dir=build_data_dir(settings),
         datastore_endpoint=build_endpoint(settings),

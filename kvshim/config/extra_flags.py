@@ -6,7 +6,7 @@ Pure data. Their variables are KVSHIM_*, and their config file keys are their na
 from __future__ import annotations
 
 from kvshim.config.datastore_url import SCHEMA_DEFAULT
-from kvshim.config.flag import Disposition, Flag, Kind, Section
+from kvshim.config.flag import Disposition, Flag, Kind, Passing, Section
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT
 
 EXTRAS: tuple[Flag, ...] = (
@@ -16,6 +16,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.CHOICE,
         "http2",
         Disposition.SUPPORTED,
+        Passing.MACHINE,
         "gRPC implementation that serves clients.",
         choices=("http2", "grpcio"),
     ),
@@ -25,6 +26,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.UINT,
         "20000",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "Maximum number of client connections; fewer if the limit of open files is lower.",
     ),
     Flag(
@@ -33,6 +35,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.UINT,
         "50000",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "Maximum number of open calls and streams of all clients together.",
     ),
     Flag(
@@ -41,6 +44,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.INT64,
         str(512 * 1024 * 1024),
         Disposition.SUPPORTED,
+        Passing.MACHINE,
         "Memory limit for requests and responses in transit. The same limit applies separately to"
         " writes waiting for the log.",
     ),
@@ -50,6 +54,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.INT64,
         str(512 * 1024 * 1024),
         Disposition.SUPPORTED,
+        Passing.MACHINE,
         "Memory limit for watches: half for watchers, half for unsent events.",
     ),
     Flag(
@@ -58,6 +63,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.UINT,
         "1024",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "Maximum number of logins waiting for a password check.",
     ),
     Flag(
@@ -66,6 +72,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.SUPPORTED,
+        Passing.NEVER,
         "Run as a front end that stores its log in this PostgreSQL database:"
         " postgresql://USER@HOST/DATABASE. Data is only as durable as the database. The URL may"
         " contain a password, except on the command line.",
@@ -76,6 +83,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.SUPPORTED,
+        Passing.NEVER,
         "File that holds the URL for --datastore-endpoint, which may include a password.",
     ),
     Flag(
@@ -84,6 +92,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         SCHEMA_DEFAULT,
         Disposition.SUPPORTED,
+        Passing.NEVER,
         "PostgreSQL schema of this cluster's tables. Clusters that share a database need one each.",
     ),
     Flag(
@@ -92,6 +101,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.SUPPORTED,
+        Passing.NEVER,
         "Use the PostgreSQL server with this id once, although a newer timeline has been seen. The"
         " error that refuses the server prints its id.",
     ),
@@ -101,6 +111,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.BOOL,
         "false",
         Disposition.SUPPORTED,
+        Passing.WITH_TLS,
         "Serve https:// clients with certificates from the cluster's own CA, and require client"
         " certificates. Issue those with `kvshim certs client`.",
     ),
@@ -110,6 +121,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.UINT,
         str(ROLE_NUMBERS_DEFAULT.voters),
         Disposition.SUPPORTED,
+        Passing.NEVER,
         "Number of voters among members added with `kvshim join`; must be odd. Set it on the first"
         " node, and change it later with `kvshim roles`.",
     ),
@@ -119,6 +131,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.UINT,
         str(ROLE_NUMBERS_DEFAULT.standbys),
         Disposition.SUPPORTED,
+        Passing.NEVER,
         "Number of standbys, which hold the data and replace failed voters. Further members are"
         " spares. Set and changed like --voters.",
     ),
@@ -128,6 +141,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.SUPPORTED,
+        Passing.MACHINE,
         "Rack or zone of this member. Voters and standbys are spread across failure domains.",
     ),
     Flag(
@@ -136,6 +150,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "30s",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "Time that a member may be unreachable before its role is given to another.",
     ),
     Flag(
@@ -144,6 +159,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.BOOL,
         "true",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "Repair this member's damaged or missing files automatically, if that loses no write.",
     ),
     Flag(
@@ -152,6 +168,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.CHOICE,
         "auto",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "What to do at the quota. reserve compacts old history, then refuses only the resources"
         " that fill the store; etcd raises NOSPACE at once; auto is reserve if Kubernetes uses the"
         " store.",
@@ -163,6 +180,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.CHOICE,
         "nothing",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "What to serve without quorum, besides serializable reads. stale-reads answers gets and"
         " lists from the local store, which may be out of date.",
         choices=("nothing", "stale-reads"),
@@ -173,6 +191,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.SUPPORTED,
+        Passing.JOIN_ONLY,
         "Destination of continuous backups: a directory, or an s3://, gs:// or az:// URL.",
     ),
     Flag(
@@ -181,6 +200,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.SUPPORTED,
+        Passing.JOIN_ONLY,
         "File with the key that encrypts backups: the output of age-keygen, or a passphrase.",
     ),
     Flag(
@@ -189,6 +209,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "1h",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "Time between full backups.",
     ),
     Flag(
@@ -197,6 +218,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "4s",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "Time between uploads of changes. A longer one costs less, but more writes can be lost.",
     ),
     Flag(
@@ -205,6 +227,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "168h",
         Disposition.SUPPORTED,
+        Passing.JOIN_ONLY,
         "Retention period for point-in-time restore. The longest set on any member applies.",
     ),
     Flag(
@@ -213,6 +236,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "744h",
         Disposition.SUPPORTED,
+        Passing.JOIN_ONLY,
         "Retention period for daily full backups; 0 for none. The longest set applies.",
     ),
     Flag(
@@ -221,6 +245,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.SUPPORTED,
+        Passing.JOIN_ONLY,
         "File of Apprise URLs, one on each line, that are told about problems and repairs.",
     ),
     Flag(
@@ -229,6 +254,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "5m",
         Disposition.SUPPORTED,
+        Passing.JOIN_ONLY,
         "Time that a problem must last before it is sent. Make it longer than a reboot.",
     ),
     Flag(
@@ -237,6 +263,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.STRING,
         "",
         Disposition.SUPPORTED,
+        Passing.JOIN_ONLY,
         "File with a URL to call every minute while the cluster can write.",
     ),
     Flag(
@@ -245,6 +272,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.DURATION,
         "24h",
         Disposition.SUPPORTED,
+        Passing.CLUSTER,
         "Time between scans of all stored data for disk corruption; at least 1s.",
     ),
     Flag(
@@ -253,6 +281,7 @@ EXTRAS: tuple[Flag, ...] = (
         Kind.INT64,
         str(64 * 1024 * 1024),
         Disposition.SUPPORTED,
+        Passing.MACHINE,
         "Size of the store's WAL above which writes pause until a checkpoint has reset it.",
     ),
 )

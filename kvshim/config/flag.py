@@ -7,7 +7,7 @@ Pure data. The tables are `etcd_server_flags` and `etcd_other_flags` (the flags 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import Enum, StrEnum
+from enum import Enum, StrEnum, auto
 from typing import assert_never
 
 from kvshim.config.feature_gates import KNOWN_GATES
@@ -42,6 +42,24 @@ class Disposition(Enum):
     REFUSED = "refused"
 
 
+class Passing(Enum):
+    """Whether `add-node` and `restore` pass a flag on to a new node.
+
+    A value that is passed on is printed, and most are stored in backups: it must not be a secret.
+    """
+
+    WITH_TLS = auto()
+    """Like `CLUSTER` if the node serves clients over TLS, and otherwise like `MACHINE`."""
+    CLUSTER = auto()
+    """Join commands have it, and backups record it for a restore."""
+    JOIN_ONLY = auto()
+    """Join commands have it, but it is not among the flags that backups record."""
+    MACHINE = auto()
+    """Each machine needs its own value. `add-node` names the flag, without the value."""
+    NEVER = auto()
+    """It has no effect on a node that joins."""
+
+
 class Section(StrEnum):
     """The headings of etcd's help, in its order, and a last one for kvshim's flags."""
 
@@ -71,6 +89,7 @@ class Flag:
     kind: Kind
     default: str
     disposition: Disposition
+    passing: Passing
     help: str
     note: str = ""
     choices: tuple[str, ...] = ()

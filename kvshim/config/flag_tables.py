@@ -19,7 +19,7 @@ from kvshim.config.etcd_other_flags import (
 )
 from kvshim.config.etcd_server_flags import CLUSTERING, MEMBER
 from kvshim.config.extra_flags import EXTRAS
-from kvshim.config.flag import Flag
+from kvshim.config.flag import Flag, Passing
 from kvshim.config.retired_flags import RETIRED, RetiredFlag
 
 ETCD_FLAGS: tuple[Flag, ...] = (
@@ -44,6 +44,11 @@ BY_NAME: Mapping[str, Flag] = {
 """Every flag that the command line accepts."""
 
 EXTRA_NAMES = frozenset(flag.name for flag in EXTRAS)
+
+
+def names_with(passing: Passing) -> list[str]:
+    """The names of the flags that are passed on in this way."""
+    return [name for name, flag in BY_NAME.items() if flag.passing is passing]
 
 
 def env_name(flag: Flag) -> str:

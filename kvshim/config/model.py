@@ -6,6 +6,7 @@ bytes. `load` makes a configuration from flags, environment or config file.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum
 from pathlib import Path
@@ -221,6 +222,8 @@ class LogConfig:
 class Config:
     """All supported settings, under the names of etcd's flags."""
 
+    flag_texts: Mapping[str, str] = field(repr=False, compare=False)
+    """The settings that a new node may need, by flag, from any source. Paths are absolute."""
     name: str
     data_dir: Path
     datastore_endpoint: str = field(repr=False)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from kvshim.config.etcd_server_flags import NO_DISCOVERY, NO_DISCOVERY_TUNING
-from kvshim.config.flag import Disposition, Flag, Kind, Section
+from kvshim.config.flag import Disposition, Flag, Kind, Passing, Section
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,15 +24,15 @@ class RetiredFlag:
 def _renamed(name: str, kind: Kind, default: str = "") -> RetiredFlag:
     successor = name.removeprefix("experimental-")
     row = Flag(
-        Section.RETIRED, name, kind, default, Disposition.SUPPORTED, f"Now --{successor}.",
-        f"it was renamed to --{successor}",
+        Section.RETIRED, name, kind, default, Disposition.SUPPORTED, Passing.NEVER,
+        f"Now --{successor}.", f"it was renamed to --{successor}",
     )  # fmt: skip
     return RetiredFlag(row, successor=successor)
 
 
 def _gated(name: str, gate: str, default: str = "false") -> RetiredFlag:
     row = Flag(
-        Section.RETIRED, name, Kind.BOOL, default, Disposition.SUPPORTED,
+        Section.RETIRED, name, Kind.BOOL, default, Disposition.SUPPORTED, Passing.NEVER,
         f"Now --feature-gates={gate}.", f"it was replaced by --feature-gates={gate}=<bool>",
     )  # fmt: skip
     return RetiredFlag(row, gate=gate)
@@ -40,13 +40,15 @@ def _gated(name: str, gate: str, default: str = "false") -> RetiredFlag:
 
 def _refused(name: str, kind: Kind, default: str, note: str) -> RetiredFlag:
     help_ = "Removed from etcd."
-    return RetiredFlag(Flag(Section.RETIRED, name, kind, default, Disposition.REFUSED, help_, note))
+    return RetiredFlag(
+        Flag(Section.RETIRED, name, kind, default, Disposition.REFUSED, Passing.NEVER, help_, note)
+    )
 
 
 def _accepted(name: str, kind: Kind, default: str, note: str) -> RetiredFlag:
     help_ = "Removed from etcd."
     return RetiredFlag(
-        Flag(Section.RETIRED, name, kind, default, Disposition.ACCEPTED, help_, note)
+        Flag(Section.RETIRED, name, kind, default, Disposition.ACCEPTED, Passing.NEVER, help_, note)
     )
 
 

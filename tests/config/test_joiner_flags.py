@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from kvshim.config.joiner_flags import advertised, flags_for_joiner
+from kvshim.config import load
+from kvshim.config.flag import Disposition, Passing
+from kvshim.config.flag_tables import BY_NAME
+from kvshim.config.joiner_flags import advertised, flags_for_joiner, machine_flags
 from kvshim.config.url import parse_urls
 from tests.config.helpers import config_of
 from tests.config.kubeadm_flags import V1_37
@@ -12,13 +15,14 @@ from tests.config.kubeadm_flags import V1_37
 
 def test_joiner_flags_serve_a_second_api_server_by_tls() -> None:
     flags = flags_for_joiner(config_of(V1_37))
-    assert flags == [
+    assert set(flags) == {
         "--listen-client-urls=https://0.0.0.0:2379",
         "--cert-file=/etc/kubernetes/pki/etcd/server.crt",
         "--key-file=/etc/kubernetes/pki/etcd/server.key",
         "--trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt",
         "--client-cert-auth=true",
-    ]
+        "--watch-progress-notify-interval=5s",
+    }
     second = config_of([*flags, "--advertise-client-urls=https://10.0.0.2:2379"])
     assert second.client_tls == config_of(V1_37).client_tls
 
@@ -84,3 +88,30 @@ def test_joiner_flags_keep_loopback_addresses() -> None:
 )
 def test_joiner_advertises_an_address_that_others_reach(listened: str, reached: str) -> None:
     assert advertised(parse_urls(listened), "10.0.0.2") == reached
+
+
+def test_joiner_flags_come_from_a_config_file_without_its_defaults(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "c.yaml").write_text(
+        "heartbeat-interval: 100\nelection-timeout: 1000\ncors:\nnotify-file: urls\n"
+    )
+    assert flags_for_joiner(config_of(["--config-file=c.yaml"])) == [
+        "--election-timeout=1000",
+        f"--notify-file={tmp_path}/urls",
+    ]
+
+
+def test_joiner_flags_hold_no_secret() -> None:
+    variables = {
+        "KVSHIM_DATASTORE_ENDPOINT": "postgresql://me:secret@127.0.0.1/db",
+        "ETCD_DISCOVERY_PASSWORD": "secret",
+        "ETCD_INITIAL_CLUSTER_TOKEN": "secret",
+        "ETCD_AUTH_TOKEN": "jwt,sign-method=HS256,priv-key=secret",
+    }
+    config = load([], variables).config
+    assert (flags_for_joiner(config), machine_flags(config)) == ([], ["--auth-token"])
+
+
+def test_flags_without_an_effect_are_never_passed_on() -> None:
+    unused = [flag for flag in BY_NAME.values() if flag.disposition is not Disposition.SUPPORTED]
+    assert {flag.passing for flag in unused} == {Passing.NEVER}

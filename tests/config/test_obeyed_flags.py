@@ -16,6 +16,7 @@ PACKAGE = Path(__file__).parents[2] / "kvshim"
 
 # Fields that no room reads, with the reason why that is right.
 CHECKED_ONLY = {
+    "flag_texts": "not a setting; config.joiner_flags makes join commands of it",
     "initial_cluster": "checked against --name, and one member needs no more of it",
     "initial_cluster_state": "checked against the data directory",
     "feature_gates": "no gate changes what kvshim does; each that is turned is a warning",

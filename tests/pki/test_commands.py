@@ -203,6 +203,13 @@ async def test_add_node_line_of_a_tls_node_has_its_tls_flags(first, tmp_path, ca
     assert Joined.load(tmp_path / "second").client_urls == ("https://127.0.0.1:7379",)
 
 
+async def test_passed_on_setting_replaces_its_variable(first, tmp_path, capsys, monkeypatch):
+    monkeypatch.setenv("ETCD_ELECTION_TIMEOUT", "3000")
+    line = "join", await add_node(tmp_path, capsys), "--election-timeout=2000"
+    assert await run(*line, "--data-dir", tmp_path / "second", *JOINING) == 0
+    assert "--election-timeout=2000" in capsys.readouterr().err.split()
+
+
 async def test_add_node_called_twice_opens_one_peer_address(first, monkeypatch):
     opened: list[str] = []
 

@@ -66,6 +66,11 @@ def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
     if replace:
         where = "on the replacing machine, with --install-service or the node's usual flags"
     _hint(f"Run it {where}. The token can be used once, within {minutes} minutes.")
+    if answer.machine_flags:
+        _hint(
+            "These flags of this node belong to one machine, and are not in the command:"
+            f" {', '.join(answer.machine_flags)}. Add those that the new node needs."
+        )
     if not renew:
         for line in added_node_lines(data_dir):
             _hint(line)

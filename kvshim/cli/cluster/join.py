@@ -41,6 +41,8 @@ from kvshim.config import ClusterState, Config, LoadedConfig, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.decoding import decoded
 from kvshim.config.environment import as_flags, given_variables
+from kvshim.config.flag import Passing
+from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.joiner_flags import advertised
 from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
 from kvshim.pki.files import Pki
@@ -134,7 +136,13 @@ def _refuse_beside_service(flags: Sequence[str]) -> None:
 
 
 def _with_environment(flags: Sequence[str], environ: MutableMapping[str, str]) -> list[str]:
-    """Convert variables to flags, because a later start may have a different environment."""
+    """Convert variables to flags, because a later start may have a different environment.
+
+    A setting of the cluster that `add-node` has put into the command replaces its variable.
+    """
+    for name in parse_arguments(flags).settings.texts:
+        if BY_NAME[name].passing is Passing.CLUSTER:
+            environ.pop(env_name(BY_NAME[name]), None)
     given = as_flags(flags, environ)
     for variable in given_variables(environ):
         del environ[variable]

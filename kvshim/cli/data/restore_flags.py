@@ -22,6 +22,8 @@ from kvshim.cli.output import say
 from kvshim.config import ClusterState, Config, LoadedConfig, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.environment import as_flags
+from kvshim.config.flag import Passing
+from kvshim.config.flag_tables import names_with
 from kvshim.config.joiner_flags import retention_flags
 from kvshim.config.model import QUOTA_BYTES_DEFAULT
 from kvshim.config.own_host import is_own_host
@@ -33,19 +35,8 @@ from kvshim.pb.kvshim.member_pb2 import Member
 LOOPBACK: Final = "127.0.0.1"
 
 _DEFAULT_CLIENT_URL: Final = "http://localhost:2379"
-_STORE: Final = (
-    "quota-backend-bytes",
-    "quota-policy",
-    "auto-compaction-mode",
-    "auto-compaction-retention",
-)
-_INTERVALS: Final = ("backup-copy-interval", "backup-send-interval")
 _CERTIFICATES: Final = ("client-tls", "auto-tls", "cert-file")
-_CLIENTS: Final = (
-    *("listen-client-urls", *_CERTIFICATES, "key-file", "trusted-ca-file", "client-cert-auth"),
-    *("client-crl-file", "client-cert-allowed-hostname"),
-    *("cipher-suites", "tls-min-version", "tls-max-version"),
-)
+_CLIENTS: Final = names_with(Passing.WITH_TLS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,17 +135,24 @@ def as_sole_member(flags: NodeFlags) -> NodeFlags:
 
 
 def with_old_settings(flags: NodeFlags, old: OldCluster, address: Url) -> NodeFlags:
-    """Add the old cluster's quota, compaction and backup schedule."""
+    """Add the old cluster's settings, such as its quota, timeouts and backup schedule."""
     recorded = _recorded(old, address)
-    texts: dict[str, str] = {name: recorded[name] for name in _STORE if name in recorded}
+    texts = {name: recorded[name] for name in names_with(Passing.CLUSTER) if name in recorded}
     if any(name.startswith("auto-compaction") for name in flags.texts):
         texts = {name: text for name, text in texts.items() if not name.startswith("auto-")}
     if old.bytes_in_use > QUOTA_BYTES_DEFAULT:  # a backup of 0.2.0 does not have the quota
         texts.setdefault("quota-backend-bytes", str(2 * old.bytes_in_use))
-    if flags.config.backup is not None:
-        texts |= {name: recorded[name] for name in _INTERVALS if name in recorded}
-        texts |= _texts(retention_flags(old.retention))
-    return flags.completed(texts)
+    texts |= _texts(retention_flags(old.retention))
+    if flags.config.backup is None:
+        texts = {name: text for name, text in texts.items() if not name.startswith("backup-")}
+    with suppress(KvshimError):
+        return flags.completed(texts)
+    for name, text in texts.items():  # one of them contradicts a given flag
+        try:
+            flags = flags.completed({name: text})
+        except KvshimError as error:
+            say(f"The old cluster's --{name} is left out: {error}.")
+    return flags
 
 
 def with_old_identity(flags: NodeFlags, old: OldCluster, address: Url) -> NodeFlags:

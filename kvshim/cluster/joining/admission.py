@@ -145,6 +145,7 @@ class Admission:
         open_address: Callable[[str], Awaitable[None]] | None = None,
         is_listening: Callable[[], bool] = lambda: True,
         joiners_flags: Sequence[str] = (),
+        machine_flags: Sequence[str] = (),
     ) -> None:
         """`open_address` gives the first member of a cluster an https:// peer address when a second
         one is to join: the operator's HOST[:PORT], or a default for an empty text. It may raise a
@@ -160,6 +161,7 @@ class Admission:
         self._open_address = open_address
         self._is_listening = is_listening
         self._joiners_flags = joiners_flags
+        self._machine_flags = machine_flags
         self._address_lock = asyncio.Lock()
         self._proof_lock = asyncio.Lock()
         self._children = ChildQueue()
@@ -237,7 +239,7 @@ class Admission:
             line += f" --replace={replaces:x}"
         if self._joiners_flags and not renews:
             line += f" {shell(*self._joiners_flags)}"
-        return AddNodeReply(line, address, expires_ms)
+        return AddNodeReply(line, address, expires_ms, () if renews else self._machine_flags)
 
     async def _admin_remove_node(self, request: MemberRequest) -> RemoveNodeReply:
         member = find_member(self._cluster.members(), request.member)

@@ -20,6 +20,7 @@ from kvshim.cluster.joining.member_tls import MemberTls
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.own_address import peer_url
 from kvshim.cluster.membership.peers import Peers
+from kvshim.config.joiner_flags import machine_flags
 from kvshim.config.own_host import is_own_host, own_host
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.config.url import Url, parse_url
@@ -67,6 +68,7 @@ class Joining:
             open_address=self._open_address,
             is_listening=self._is_listening,
             joiners_flags=joiners_flags,
+            machine_flags=machine_flags(context.config),
         )
         self._admission.serve(peers.transport)
         self._renewer = CertificateRenewer(

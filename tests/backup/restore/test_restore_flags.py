@@ -192,3 +192,24 @@ def test_restore_under_kubeadm_prints_no_join_commands(joined, restoring, tmp_pa
     printed = restoring([member(1), member(2, managed=joined)], "--address=10.0.0.2")
     assert bool(commands(printed, "kvshim join")) is joined
     assert says(printed, wording("restored_node.kubeadm_steps")) is not joined
+
+
+TUNING = [
+    *("--backend-batch-interval=5m", "--heartbeat-interval=500", "--election-timeout=5000"),
+    *("--max-request-bytes=4194304", "--self-repair=false"),
+]
+
+
+def test_restore_keeps_the_tuning_of_the_old_cluster(restoring):
+    old = member(1, shared_flags=shared_flags(config_of(TUNING)))
+    printed = restoring([old], "--address=10.0.0.1")
+    for command in (start_flags(printed), commands(printed, "kvshim join")[0]):
+        assert set(TUNING) <= set(command)
+
+
+def test_restore_names_a_recorded_flag_that_contradicts_a_given_one(restoring):
+    old = member(1, shared_flags=[*TUNING, "--of-a-later-version=1"])
+    printed = restoring([old], "--address=10.0.0.1", "--", "--election-timeout=1000")
+    config = config_of(start_flags(printed))
+    assert (config.heartbeat_ms, config.election_ms, config.self_repair) == (100, 1000, False)
+    assert says(printed, wording("restored_node.flag_left_out", name="heartbeat-interval"))
