@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from kvshim.base.advice import Needs, Step, one_line
+from kvshim.base.advice import Needs, Step, one_line, under
 from kvshim.base.errors import StartupError
 from kvshim.cluster.operator.newest_data import PARTNER_MAY_BE_AHEAD
 from kvshim.cluster.operator.node_setup import NodeSetup
@@ -61,34 +61,40 @@ def missing_writes(path: Path, store: ReadsMeta, applied: int, term: int) -> Mis
     if log is None:
         return _without_log(path)
 
-    voters = _voters(store)
+    if log.fork is not None or note.overtaken or note.forked_members:
+        reason = "another member, or a copy of this one, may have another history"
+        return MissingWrites(path, reason, [_compare(path.parent)])
+
+    voters, steps = _voters(store), way_to_all_writes(path.parent, store, log.member_id)
     is_in_every_quorum = log.member_id in voters and len(voters) <= 2
     if note.has_ballots or (len(voters) == 2 and tie_breaker_of(store).enabled):
         reason = PARTNER_MAY_BE_AHEAD
+        steps.insert(0, Step("prefer the data of the node that served clients last"))
     elif applied < log.last_index:
         reason = f"it ends at entry {applied}, but its log at entry {log.last_index}"
-    elif not is_in_every_quorum or log.fork is not None:
+    elif not is_in_every_quorum:
         reason = "the other members may have continued without this one"
     else:
         return None
-    return MissingWrites(path, reason, way_to_all_writes(path.parent, store, log.member_id))
+    return MissingWrites(path, reason, steps)
 
 
 def way_to_all_writes(data_dir: Path, store: ReadsMeta, member_id: int) -> list[Step]:
     """The steps for a member whose log is intact."""
     if _voters(store) <= {member_id}:
         return [Step("to get all writes, start the node, stop it when it serves, and try again")]
-    here = NodeSetup.recorded(data_dir).machine(data_dir)
     return [
         Step(f"to get all writes, start a majority of the voters, and {_SNAPSHOT}"),
-        Step(
-            "see how to recover the newest data, and try again after that recovery",
-            here.kvshim("recover"),
-            here,
-            condition="if a majority is permanently lost",
-            needs=Needs.STOPPED_NODE,
-        ),
+        *under("if a majority is permanently lost", [_compare(data_dir)]),
     ]
+
+
+def _compare(data_dir: Path) -> Step:
+    here = NodeSetup.recorded(data_dir).machine(data_dir)
+    text = (
+        "with the node stopped, find the newest data, and follow that advice before you try again"
+    )
+    return Step(text, here.kvshim("recover"), here, needs=Needs.STOPPED_NODE)
 
 
 def _voters(store: ReadsMeta) -> set[int]:

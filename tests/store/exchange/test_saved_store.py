@@ -170,6 +170,13 @@ def test_export_warns_only_if_a_quorum_exists_without_the_member(
     assert says(printed, wording("copy.others_ahead")) is warns
 
 
+@pytest.mark.parametrize("known", [{"overtaken": True}, {"forked_members": {2: "advice"}}])
+def test_import_warns_of_another_history(killed: Path, tmp_path: Path, known) -> None:
+    write_member(killed, MemberNote(0xC1, 0xA1, generation=1, **known))
+    done = try_import(tmp_path / "new", killed / "kv-1.db")
+    assert says(done.stderr, wording("copy.other_history"))
+
+
 def test_strict_import_of_a_cache_needs_consent(killed: Path, tmp_path: Path) -> None:
     (killed / "raft.db").unlink()
     write_member(killed, MemberNote(0xC1, 0xA1, generation=1, began=CACHE))
