@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from kvshim.base.advice import Machine, Needs, Step
+from kvshim.base.advice import Machine, Needs, Runner, Step
 from kvshim.base.text import shell
 from kvshim.cluster.membership.reconfiguration import HEALTH_SECONDS
 from kvshim.cluster.operator.cluster_facts import MemberFacts, member_argument
@@ -68,10 +68,12 @@ class MemberReplacement:
         remove = self._on_voter(
             f"remove {name}", etcdctl("member", "remove", f"{self.member_id:x}")
         )
+        give_up = [replace(remove, loses=only_on(name)), self.move_aside()]
+        if self.machine.runner is Runner.KUBEADM:
+            return [*give_up, self.machine.rejoin_by_kubeadm()]
         add = etcdctl("member", "add", name, f"--peer-urls={','.join(peer_urls)}")
         return [
-            replace(remove, loses=only_on(name)),
-            self.move_aside(),
+            *give_up,
             # An addition is refused while connections are new.
             Step("wait until the cluster accepts a new member", f"sleep {HEALTH_SECONDS + 1:.0f}"),
             self._on_voter(f"add {name} again", add),
@@ -79,10 +81,8 @@ class MemberReplacement:
         ]
 
     def move_aside(self) -> Step:
-        """Makes room for the cluster's data."""
-        return Step(
-            "move the data directory aside", machine=self.machine, loses=only_on(self._shown)
-        )
+        """The files are kept, but the cluster never gets their writes."""
+        return replace(self.machine.move_data_aside(), loses=only_on(self._shown))
 
     @property
     def _shown(self) -> str:
