@@ -340,9 +340,9 @@ async def test_status_does_not_count_on_a_voter_whose_disk_hangs() -> None:
         (
             {ME, OTHER},
             [OTHER],
-            wording("diagnosis.start_or_recover", members="c", advice=wording("diagnosis.recover")),
+            f"start c; {wording('diagnosis.start_or_recover')}, on a, stop",
         ),
-        ({ME, OTHER, THIRD}, [OTHER, THIRD], wording("diagnosis.recover", "kvshim recover")),
+        ({ME, OTHER, THIRD}, [OTHER, THIRD], "on a, stop"),
     ],
 )
 async def test_status_of_a_healthy_member_names_the_damaged_logs_that_prevent_an_election(
@@ -355,6 +355,7 @@ async def test_status_of_a_healthy_member_names_the_damaged_logs_that_prevent_an
     found = await member.found()
     assert found.codes == ["no-quorum", *["log-damaged"] * len(damaged)]
     assert found.causes[0]["advice"].startswith(advice)
+    assert f"{wording('diagnosis.recover')}: `kvshim recover " in found.causes[0]["steps"][-1]
 
 
 def three() -> list[FakeMember]:
@@ -457,7 +458,8 @@ async def test_status_does_not_promise_an_election_while_a_voter_refuses_its_lea
     member.reads = member.writes = False
     member.reported.append(refusal := Cause("refuses-leader", Severity.WARNING, "a", "choose", ME))
     found = await member.found()
-    assert (found.codes[0], found.causes[0]["advice"]) == ("no-leader", refusal.sentence)
+    assert found.codes[0] == "no-leader"
+    assert found.causes[0]["advice"].endswith(refusal.sentence)
 
 
 async def test_member_that_refuses_its_leader_reports_no_lost_quorum() -> None:

@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from kvshim.admin.status import Cause, Severity
+from kvshim.base.advice import Step
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cluster.operator.cluster_facts import (
     LAG_ENTRIES_MAX,
@@ -17,8 +18,10 @@ from kvshim.cluster.operator.cluster_facts import (
     StoreFacts,
 )
 from kvshim.cluster.operator.diagnosis import Diagnosis, diagnose, one_way
+from kvshim.cluster.operator.leader_causes import last_resort
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
+from tests.support.advice import commands_in
 from tests.support.messages import pattern, says, wording
 
 MIB = 1 << 20
@@ -74,10 +77,9 @@ def test_diagnosis_counts_tolerated_failures_of_reached_voters(
 
 def test_diagnosis_names_the_command_that_lets_a_standby_take_over() -> None:
     beside_standby = only(diagnose(facts(members(True, True, False, learners=1))))
-    assert re.search(
-        pattern(wording("diagnosis.remove_if_gone", "kvshim remove-node", quoted="c")) + "$",
-        beside_standby.advice,
-    )
+    remove = beside_standby.plan[-1]
+    assert remove.condition == wording("diagnosis.remove_if_gone", name="c")
+    assert (remove.command, bool(remove.loses)) == ("kvshim remove-node c", True)
     assert "remove-node" not in only(diagnose(facts(members(True, True, False)))).advice
 
 
@@ -325,3 +327,26 @@ def test_code_of_a_later_version_is_shown_with_its_severity_and_hides_nothing() 
     found = diagnose(ClusterFacts(members, 1, reads=True, writes=True), [unknown])
     assert [cause.code for cause in found.causes] == ["from-the-future", "not-reached"]
     assert not found.can_write
+
+
+@pytest.mark.parametrize("serves", [True, False])
+def test_either_cluster_may_be_kept_after_a_recovery(serves: bool) -> None:
+    a, b, c = members(True, serves, False)
+    state = facts([a, b, replace(c, recovered_into=9)], reads=serves, writes=serves)
+    first, *choices = diagnose(state).causes[-1].plan
+    assert not first.loses
+    assert len({step.condition for step in choices if step.loses and step.condition}) == 2
+
+
+def test_last_resort_is_the_observers_own_and_otherwise_only_named() -> None:
+    state = facts(
+        members(True, True, False, False, False), reads=False, writes=False, observer_id=1
+    )
+    of_0_5 = Cause("last-resort", Severity.INFO, "", "run `kvshim recover --yes` on b", 2)
+    own = last_resort([Step("continue", "own", loses="writes")], 1)
+
+    start, recover = only(diagnose(state, [of_0_5, own])).plan
+    assert (start.loses, recover.command, bool(recover.condition)) == ("", "own", True)
+
+    cause = only(diagnose(state, [of_0_5]))
+    assert (cause.plan[-1].machine.name, commands_in(cause.advice)) == ("b", [])

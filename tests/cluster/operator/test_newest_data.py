@@ -1,11 +1,11 @@
 """Which candidate the advice names."""
 
 from dataclasses import replace
-from itertools import permutations
+from itertools import combinations, permutations
 
 import pytest
 
-from kvshim.base.advice import Machine, Runner
+from kvshim.base.advice import Machine, Runner, Step, one_line
 from kvshim.cluster.operator import node_setup
 from kvshim.cluster.operator.newest_data import (
     Candidate,
@@ -23,12 +23,13 @@ from tests.support.messages import says, wording
 OWN = Candidate(Origin.THIS_NODE, "this node", End(2, 10), Machine("/a"))
 MEMBER = Candidate(Origin.MEMBER, "member b", End(2, 20), Machine("/b", name="b"))
 BACKUPS = Candidate(Origin.BACKUPS, "backups", End(2, 20), Machine("/a"), ["--from", "/nas"])
-HERE, THERE = (f"kvshim recover --from-this-node --data-dir /{name} --yes" for name in "ab")
-RESTORE = "kvshim restore --from /nas --data-dir /a --replace"
+HERE, THERE = (f"kvshim recover --from-this-node --data-dir /{name}" for name in "ab")
+RESTORE = [f"kvshim restore --from /nas --data-dir /a --replace{end}" for end in (" --dry-run", "")]
+REJOIN = [Step("rejoin", "replace", loses="its writes")]
 
 
 def advised(*candidates, **facts):
-    return commands_in(DataComparison(candidates, **facts).advice())
+    return commands_in(one_line(DataComparison(candidates, **facts).advice()))
 
 
 @pytest.mark.parametrize(
@@ -42,23 +43,23 @@ def test_term_decides_then_the_entry_and_a_member_wins_a_tie(end, command):
 @pytest.mark.parametrize("entry", [5, 50])
 def test_forks_are_never_ranked(entry):
     found = DataComparison([OWN, replace(BACKUPS, end=End(2, entry), is_fork=True)], can_start=True)
-    assert says(found.advice(), wording("recover.choose"))
-    assert commands_in(found.advice()) == [f"{HERE} --accept-data-loss", RESTORE]
+    assert says(one_line(found.advice()), wording("recover.choose"))
+    assert commands_in(one_line(found.advice())) == [f"{HERE} --accept-data-loss", *RESTORE]
 
 
 def test_quorum_does_not_outrank_what_it_has_lost():
     assert have_forked(End(2, 10), 10, End(3, 6), 6)
     assert not have_forked(End(2, 10), 5, End(3, 6), 6)
     fork = replace(MEMBER, is_fork=True)
-    commands = advised(OWN, fork, rejoin="run `replace`", can_start=True, running=["b"])
-    assert commands[:2] == ["replace", f"{HERE} --accept-data-loss"]
+    commands = advised(OWN, fork, rejoin=REJOIN, can_start=True, running=["b"])
+    assert commands == ["replace", f"{HERE} --accept-data-loss"]
 
 
 def test_start_is_advised_only_if_it_gets_the_newest_data():
     facts = {"can_start": True, "running": ["b"]}
     assert advised(OWN, MEMBER, **facts) == []
     assert advised(OWN, MEMBER, is_sole_voter=True, **facts) == [THERE]
-    assert advised(OWN, BACKUPS, **facts) == [RESTORE]
+    assert advised(OWN, BACKUPS, **facts) == RESTORE
 
 
 @pytest.mark.parametrize("parent", ["", "/system.slice"])
@@ -67,20 +68,55 @@ def test_command_stops_and_starts_the_service_only_for_its_directory(parent, tmp
     monkeypatch.setattr("kvshim.base.runner._CGROUP", tmp_path / "cgroup")
     node_setup.NodeSetup.of(config_of(tmp_path)).record(tmp_path)
     setup = node_setup.NodeSetup.recorded(tmp_path)
-    (command,) = advised(replace(OWN, machine=setup.machine(tmp_path)))
-    assert command.split(" && ")[::2] == ["systemctl stop kvshim", "systemctl start kvshim"]
+    commands = advised(replace(OWN, machine=setup.machine(tmp_path)))
+    assert commands[::2] == ["systemctl stop kvshim", "systemctl start kvshim"]
     assert setup.machine(tmp_path / "copy").runner is Runner.SHELL
 
 
 def test_pair_is_recovered_only_with_consent_and_after_its_chance_to_win():
     facts = {"is_pair": True, "may_win": True, "silent": ["b"]}
     alone = DataComparison([OWN], **facts)
-    assert says(alone.advice(), wording("recover.may_win"))
-    assert commands_in(alone.advice()) == [f"{HERE} --accept-data-loss"]
+    assert says(one_line(alone.advice()), wording("recover.may_win"))
+    assert commands_in(one_line(alone.advice())) == [f"{HERE} --accept-data-loss"]
     with pytest.raises(RecoverError, match=wording("recover.partner_may_be_ahead")):
         refuse_if_behind(alone)
 
-    stale = DataComparison([OWN, replace(BACKUPS, surplus="ten revisions")], **facts).advice()
+    stale = one_line(
+        DataComparison([OWN, replace(BACKUPS, surplus="ten revisions")], **facts).advice()
+    )
     assert not says(stale, wording("recover.may_win"))
-    assert commands_in(stale) == [RESTORE]
+    assert commands_in(stale) == RESTORE
     assert "ten revisions" in stale
+
+
+FACTS = {
+    "silent": ["c"],
+    "unverified": ["d"],
+    "unchecked": ["the backups are away"],
+    "running": ["b"],
+    "has_fork": True,
+    "is_pair": True,
+    "may_win": True,
+}
+
+
+@pytest.mark.parametrize("runner", Runner)
+@pytest.mark.parametrize("is_fork", [False, True])
+@pytest.mark.parametrize("other", [MEMBER, BACKUPS], ids=["member", "backups"])
+def test_new_cluster_follows_a_stop_and_a_preview_and_names_its_loss(other, is_fork, runner):
+    other = replace(other, is_fork=is_fork, machine=replace(other.machine, runner=runner))
+    for facts in map(dict, combinations(FACTS.items(), 3)):
+        found = DataComparison([OWN, other], **facts)
+        steps = [*found.advice(), *found.alternatives()]
+        losing = [n for n, step in enumerate(steps) if step.loses]
+        assert len(losing) == 2
+        for n in losing:
+            step = steps[n]
+            assert "--yes" not in step.command
+            assert replace(step.machine.stop(), condition=step.condition) in steps[:n]
+            assert ("restore" in step.command) == (
+                steps[n - 1].command == f"{step.command} --dry-run"
+            )
+            if is_fork or facts.keys() & {"silent", "unverified"}:
+                assert step.condition
+                assert not steps[0].loses

@@ -55,4 +55,4 @@ def refusal_of(cluster: Cluster, member: Member) -> str:
     command = member.command(cluster.initial_cluster(), "existing")
     ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert ended.returncode == 1, ended.stderr
-    return ended.stderr.splitlines()[-1]
+    return ended.stderr[f"\n{ended.stderr}".rindex("\nkvshim: ") :]

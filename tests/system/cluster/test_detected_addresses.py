@@ -15,6 +15,7 @@ import pytest
 
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from kvshim.logs import LogEvent
+from tests.support.advice import placed_commands
 from tests.support.previous_versions import RELEASES, Previous
 from tests.support.process import Server
 from tests.support.program import KVSHIM
@@ -204,6 +205,31 @@ def test_two_of_three_voters_get_each_others_addresses(machine: MakeMachine) -> 
     two.start()
 
     wait_whole(one, two, three)
+
+
+def test_advice_reunites_members_that_have_all_got_new_addresses(machine: MakeMachine) -> None:
+    form(*(members := [machine(1), machine(2), machine(3)]))
+    asked = members[1]
+    asked.wait(lambda status: status["quorum"]["failures_tolerated"] == 1)
+    for member in members:
+        member.lose_address()
+    for number, member in enumerate(members, 51):
+        member.lease(number)
+
+    asked.wait(lambda status: "--initial-cluster" in str(status["causes"]))
+    cause = asked.status()["causes"][0]
+    assert asked.host in cause["text"]
+    flag, _ = placed_commands(cause["advice"])[0]
+    for member in members:
+        flag = flag.replace(
+            f"{member.name}=https://ADDRESS", f"{member.name}=https://{member.host}"
+        )
+    for member in members:
+        member.stop()
+        member.flags += shlex.split(flag)
+        member.start()
+
+    wait_whole(*members)
 
 
 @NIGHTLY

@@ -73,7 +73,7 @@ def test_both_sides_warn_in_a_cluster_formed_by_join(joined: list[Node], tmp_pat
     assert says(unreachable.advice, wording("diagnosis.if_started_empty", name="one"))
     one.start()
 
-    (replace,) = commands_in(wait_for_cause(one.data, StatusCode.STARTED_EMPTY).advice)
+    move_aside, replace = commands_in(wait_for_cause(one.data, StatusCode.STARTED_EMPTY).advice)
     assert commands_in(wait_for_cause(two.data, StatusCode.OTHER_CLUSTER).advice) == [replace]
     assert replace in commands_in(unreachable.advice)
 
@@ -81,7 +81,7 @@ def test_both_sides_warn_in_a_cluster_formed_by_join(joined: list[Node], tmp_pat
     one.stop_cleanly(SECONDS_MAX)
     restore = ["restore", f"--from={disk}", f"--data-dir={one.data}", "--replace"]
     assert ALLOW_RUNNING in kvshim(*restore, code=1)
-    shutil.rmtree(one.data)
+    paste(move_aside)
     one.join(paste(f"{replace} --data-dir {two.data}"))
     wait_on_nodes(lambda: one.voters() == 3, one.tail)
     wait_on_nodes(lambda: all(ask_node(node.data).health.healthy for node in joined), one.tail)
@@ -132,19 +132,20 @@ def emptied(form: FormCluster, tmp_path: Path) -> Cluster:
 def test_empty_node_stops_for_verified_members_and_is_replaced(emptied: Cluster) -> None:
     first, second, third = emptied.members
     own = wait_for_cause(first.data_dir, StatusCode.STARTED_EMPTY, Severity.CRITICAL)
-    (replace,) = commands_in(wait_for_cause(second.data_dir, StatusCode.OTHER_CLUSTER).advice)
-    assert commands_in(own.advice)[0] == replace
+    of_others = commands_in(wait_for_cause(second.data_dir, StatusCode.OTHER_CLUSTER).advice)
+    remove, move_aside, *add, keep = commands_in(own.advice)
+    assert of_others == [remove, *add]
     assert not ask_node(first.data_dir).health.can_read
     wait_on_nodes(lambda: read_member(first.data_dir).other_cluster_writes, first.tail)
 
     first.stop()
     recover = ["recover", "--from-this-node", "--yes", f"--data-dir={first.data_dir}"]
-    assert commands_in(own.advice)[1] in commands_in(kvshim(*recover, code=1))
-    shutil.rmtree(first.data_dir)
+    assert keep in commands_in(kvshim(*recover, code=1))
     third.kill()
     emptied.restart(third)  # the advice must work while its connections are new
     put(third)
-    paste(f"export PATH={ETCDCTL.parent}:$PATH ETCDCTL_ENDPOINTS={second.target}; {replace}")
+    for command in (remove, move_aside, *add):
+        paste(f"export PATH={ETCDCTL.parent}:$PATH ETCDCTL_ENDPOINTS={second.target}; {command}")
     first.start(emptied.initial_cluster(), "existing")
     put(first)
     assert keys_at(first) == KEYS
@@ -170,7 +171,7 @@ def test_empty_node_stays_stopped_until_the_operator_keeps_it(emptied: Cluster) 
     for member in emptied.members:
         member.stop()
     first.start(emptied.initial_cluster([first]))
-    _, keep = commands_in(
+    *_, keep = commands_in(
         wait_for_cause(first.data_dir, StatusCode.STARTED_EMPTY, Severity.CRITICAL).advice
     )
     first.stop()

@@ -20,6 +20,7 @@ from raft.history import Fork
 from raft.storage.format import save_fork
 from raft.storage.summary import summarize
 from tests.support.advice import paste
+from tests.support.terminal import steps_in
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
 from tests.system.cluster.forks import forked_nodes, keys, put, wait_for_choices
 from tests.system.cluster.joined_nodes import Node, join_all, run, wait_on_nodes
@@ -61,6 +62,8 @@ def test_advice_for_a_fork_keeps_the_history_of_the_voter(forked: tuple[Node, No
     assert summarize(standby.data / "raft.db").fork.reason in " ".join(shown.split())
     voter.start()
     assert wait_for_choices(voter) == choices
+    shown = run("status", "--data-dir", str(voter.data), code=None).stdout
+    assert [step.command for step in steps_in(shown) if step.loses] == choices
     replace, _ = choices
     standby.join(paste(replace))
 

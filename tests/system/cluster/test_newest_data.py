@@ -12,8 +12,9 @@ import pytest
 
 from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
-from tests.support.advice import commands_in, paste
+from tests.support.advice import commands_in, paste, placed_commands, restore_in
 from tests.support.messages import says, wording
+from tests.support.terminal import steps_in
 from tests.system.cluster.backup_checks import SECONDS_MAX, kvshim, wait_sender
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
@@ -86,7 +87,7 @@ def wait_problem(node: Node, *codes: str) -> str:
 
     def look() -> bool:
         seen[0] = problems(node, *codes)
-        return "--data-dir" in seen[0]
+        return "--from" in seen[0]
 
     wait_on_nodes(look, lambda: seen[0] + node.tail(), SECONDS_MAX)
     return seen[0]
@@ -134,9 +135,9 @@ def test_advice_for_a_lost_store_keeps_every_write(node: Node) -> None:
     (node.data / "kv-1.db").write_bytes(b"garbage" * 1000)
     (node.data / "notes.txt").write_text("not kvshim's")
 
-    (command,) = commands_in(refusal(node))
-    assert set(commands_in(recover(node, code=1))) == {command}
-    paste(command)
+    restore = restore_in(refusal(node))
+    assert commands_in(recover(node, code=1)) == restore
+    paste(*restore)
 
     start(node)
     assert count(node, b"late") == WRITES
@@ -174,7 +175,7 @@ def test_rolled_back_node_repeats_no_revision_and_gets_its_writes_back(node: Nod
     assert says(problem, wording("recover.rolled_back"))
     write_and_stop(node, b"new")
     assert says(recover(node), wording("recover.choose"))
-    paste(commands_in(problem)[0])
+    paste(*restore_in(problem))
     start(node)
     assert (count(node, b"late"), count(node, b"new")) == (WRITES, 0)
     wait_sender(node.data)
@@ -200,7 +201,7 @@ def test_rollback_is_found_when_the_destination_returns(node: Node, nas: Path) -
     away.rename(nas)
     problem = wait_problem(node, "backup-shared")
     assert write(node, b"new")[0] > lost
-    paste(commands_in(problem)[1])
+    paste(commands_in(problem)[0])
     assert not problems(node, "backup-shared")
 
 
@@ -215,13 +216,13 @@ def test_empty_node_beside_its_backups_warns(node: Node, answer: str) -> None:
     start(node)
     problem = wait_problem(node, "started-empty")
     assert says(problem, wording("recover.backup_contents", keys=0))
-    restore, dismiss = commands_in(problem)
+    dismiss, *restore = commands_in(problem)
     if answer == "dismiss":
         paste(dismiss)
         assert not problems(node, "started-empty")
     node.stop_cleanly(SECONDS_MAX)
     if answer == "restore":
-        paste(restore)
+        paste(*restore)
     start(node)
     wait_sender(node.data, after=time.time())
     assert not problems(node, "started-empty")
@@ -276,14 +277,14 @@ def test_stale_survivor_is_sent_to_the_backups(nodes: list[Node], tmp_path: Path
     one.kill()
     two.kill()
     three.start()
-    (command,) = commands_in(wait_problem(three, "no-quorum"))
+    restore = restore_in(wait_problem(three, "no-quorum"))
     three.stop_cleanly(SECONDS_MAX)
 
-    assert commands_in(recover(three, "--from-this-node", "--yes", code=1)) == [command]
-    lossy, *others = commands_in(recover(three))
-    assert set(others) == {command}
-    for pasted, kept in ((lossy, 0), (command, WRITES)):
-        paste(pasted)
+    assert commands_in(recover(three, "--from-this-node", "--yes", code=1)) == restore
+    *advised, lossy = commands_in(recover(three))
+    assert advised == restore
+    for pasted, kept in (([lossy], 0), (restore, WRITES)):
+        paste(*pasted)
         start(three)
         assert count(three, b"late") == kept
         three.stop_cleanly(SECONDS_MAX)
@@ -321,7 +322,32 @@ def test_member_without_a_log_is_sent_to_the_others(nodes: list[Node], tmp_path:
     assert says(said, wording("recover.start_others", members="two"))
     one.stop_cleanly(SECONDS_MAX)
     (command,) = commands_in(said)
-    assert f"{command}` on one" in said
+    assert placed_commands(said) == [(command, "one")]
     paste(command)
     start(one)
     assert count(one, b"late") == WRITES
+
+
+def test_recovery_that_cannot_compare_advises_a_command_that_works(nodes: list[Node]) -> None:
+    one, two, three = nodes
+    one.flags = two.flags = three.flags = ()
+    start(one)
+    join_all(one, [two])
+    write(one, b"early")
+    wait_on_nodes(lambda: not (two.data / "kv-1.db").exists(), two.tail)
+    wait_on_nodes(lambda: count(two, b"early") == WRITES, two.tail)
+    two.stop_cleanly(SECONDS_MAX)
+    one.kill()
+    shutil.rmtree(one.data)
+    start(one)
+    join_all(one, [three])  # another cluster, with another CA, now answers at its address
+
+    said = recover(two, "--from-this-node", "--yes", code=1)
+
+    (command,) = commands_in(said)
+    paste(command)
+    check, *recovery = steps_in(said)
+    assert not check.loses
+    assert [step.command for step in recovery if step.loses] == [command]
+    start(two)
+    assert count(two, b"early") == WRITES

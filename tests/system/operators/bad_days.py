@@ -30,7 +30,7 @@ class BadDay:
     heals: bool = True
     """False if it takes an operator."""
     lines_max: int = 1
-    """What the operator types on a machine. A fork takes another line, to see the histories."""
+    """What the operator types on a machine, besides dry runs. A fork takes a line to compare."""
     event: str = "repaired"
     """The message of a day that heals."""
 

@@ -25,6 +25,7 @@ from tests.support.ports import free_ports
 from tests.support.process import START_SECONDS_MAX, inherited_environment
 from tests.support.program import KVSHIM
 from tests.support.receiver import Receiver
+from tests.support.terminal import terminal
 from tests.support.waiting import wait_until
 from tests.system.operators.service import Service
 from tests.system.operators.writer import Clients, Record
@@ -90,19 +91,21 @@ class Fleet:
 
     def run(self, node: Service, line: str) -> str:
         """Paste a line into a shell on a machine. It must succeed; returns its output."""
-        self.typed.append(node.name)
+        if not line.endswith(" --dry-run"):
+            self.typed.append(node.name)
         here = {"PATH": f"{self._bin}:{os.environ['PATH']}"}
         if "--data-dir" not in line:  # all machines are one
             here["ETCD_DATA_DIR"] = str(node.data_dir)
-        done = subprocess.run(
-            ["sh", "-c", line],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=SETTLE_SECONDS_MAX,
-            check=False,
-            env=inherited_environment() | here,
-        )
+        with terminal() as stdin:
+            done = subprocess.run(
+                ["sh", "-c", line],
+                stdin=stdin,
+                capture_output=True,
+                text=True,
+                timeout=SETTLE_SECONDS_MAX,
+                check=False,
+                env=inherited_environment() | here,
+            )
         if done.returncode:
             raise Fault("advice", f"`{line}` fails on {node.name}: {done.stderr}")
         return done.stdout

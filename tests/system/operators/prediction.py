@@ -5,19 +5,19 @@ Each violation is a `Fault`. Called from the test's thread.
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from tests.support.advice import commands_in, placed_commands, restore_in
 from tests.support.receiver import Received
 from tests.support.waiting import wait_until
 from tests.system.operators.bad_days import BadDay
 from tests.system.operators.fleet import SETTLE_SECONDS_MAX, Fault, Fleet
 from tests.system.operators.service import Service
 
-COMMAND = re.compile(r"run `(kvshim (?:recover|restore|add-node)[^`]*)`(?: on ([a-e])\b)?")
+CURES = ("kvshim recover", "kvshim restore", "kvshim add-node")
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ def _wait_for_advice(fleet: Fleet, harmed: Sequence[Service]) -> Received:
     def advice() -> Received | None:
         if status := _boldest_status(fleet):
             check_prediction(fleet, status, harmed)
-        return next((m for m in fleet.inbox.of("problem") if COMMAND.search(m.body)), None)
+        return next((m for m in fleet.inbox.of("problem") if cures_in(m.body)), None)
 
     fleet.inbox.messages.clear()  # of machines that were switched off to harm them
     return wait_until(
@@ -88,17 +88,26 @@ def _wait_for_report(fleet: Fleet, event: str) -> Received:
     )[0]
 
 
+def cures_in(advice: str) -> list[tuple[str, str]]:
+    """The commands that bring data back, each with its member."""
+    advised = [line for line in commands_in(advice) if line.startswith(CURES)]
+    return [(line, where) for line, where in placed_commands(advice) if line in advised]
+
+
 def _follow(fleet: Fleet, advice: str, harmed: Service) -> None:
     """Run the first command. Without systemd, the operator stops and starts the node."""
-    line, where = COMMAND.findall(advice)[0]
+    line, where = cures_in(advice)[0]
     if line.startswith("kvshim add-node"):
         harmed.terminate()
         fleet.join(harmed, fleet.run(fleet.node(where) if where else fleet.running[0], line))
     else:
         node = fleet.node(where) if where else harmed
         node.terminate()
+        if "--replace" in line:
+            dry_run, line = restore_in(advice)
+            fleet.run(node, dry_run)
         output = fleet.run(node, line)
-        if "Advice: " in output:  # the command has only compared
-            _follow(fleet, output.partition("Advice: ")[2], node)
+        if "Advice:" in output:  # the command has only compared
+            _follow(fleet, output.partition("Advice:")[2], node)
         else:
             node.launch()

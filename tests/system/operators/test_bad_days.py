@@ -22,6 +22,7 @@ def test_cluster_heals_or_its_advice_keeps_every_write(day, tmp_path):
         outcome = live_through(day, fleet)
     print(f"\n{day}: OK after {outcome.seconds:.0f} s and {len(outcome.typed)} commands")
     print(outcome.message.title, outcome.message.body, sep="\n")
+    assert day.heals or outcome.typed
     assert all(outcome.typed.count(name) <= day.lines_max for name in outcome.typed)
 
 

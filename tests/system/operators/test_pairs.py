@@ -9,7 +9,7 @@ import pytest
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
 from tests.system.operators.fleet import SETTLE_SECONDS_MAX, formed_fleet
-from tests.system.operators.prediction import COMMAND, check_prediction
+from tests.system.operators.prediction import check_prediction, cures_in
 from tests.system.pair.pair import shared_folder
 
 RENEWS_OFTEN = (
@@ -106,7 +106,7 @@ def test_winner_reports_one_copy_and_its_advice_replaces_the_partner(fleet):
     for line in ("kvshim status", remote):
         assert "1 of 2 reached, 0 may fail" in fleet.run(b, line)
     fleet.run(b, "kvshim roles --standbys 1")
-    fleet.join(a, fleet.run(b, COMMAND.findall(message.body)[0][0]))
+    fleet.join(a, fleet.run(b, cures_in(message.body)[0][0]))
     fleet.inbox.wait("resolved", "one copy")
     depend_on(fleet, a)
 

@@ -9,7 +9,7 @@ import pytest
 
 from kvshim.logs import LogEvent
 from kvshim.store.backend.files import remove_database
-from tests.support.advice import commands_in, paste
+from tests.support.advice import commands_in, paste, restore_in
 from tests.support.datastore import BUILD_DIR
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
@@ -97,12 +97,12 @@ def test_both_nodes_advise_after_the_winner_lost_entries(pair: Pair, asked: int)
     flip_a_bit_of_the_last_write(winner)
     pair.start_all()
 
-    (command,) = commands_in(advice_of((winner, stale)[asked], "--from"))
+    commands = commands_in(advice_of((winner, stale)[asked], "--from"))
     winner.stop()
     stale.stop()
-    paste(command)
+    paste(*commands)
 
-    successor = winner if str(winner.data_dir) in command else stale
+    successor = winner if str(winner.data_dir) in commands[-1] else stale
     pair.restart(successor)
     pair.wait_writable(successor)
     assert keys_at(successor) == KEYS
@@ -158,9 +158,8 @@ def test_voter_without_its_log_is_replaced_as_advised(pair: Pair) -> None:
     winner, lost = winner_and_stale(pair)
     remove_database(lost.data_dir / "raft.db")
 
-    (command,) = commands_in(refusal_of(pair, lost))
-    paste(f"export PATH={BUILD_DIR}:$PATH ETCDCTL_ENDPOINTS={winner.client_url}; {command}")
-    shutil.rmtree(lost.data_dir)
+    setup = f"export PATH={BUILD_DIR}:$PATH ETCDCTL_ENDPOINTS={winner.client_url}"
+    paste(*(f"{setup}; {command}" for command in commands_in(refusal_of(pair, lost))))
     lost.start(pair.initial_cluster(), "existing")
 
     check_takes_over(pair, lost)
@@ -194,9 +193,9 @@ def test_winner_that_was_rolled_back_alone_learns_it_from_the_backups(pair: Pair
     wait_logged(winner, LogEvent.ROLLED_BACK)
     with client(winner.target) as etcd:
         assert etcd.revision() > lost_revision
-    restore, _ = commands_in(advice_of(winner, "--replace"))
+    restore = restore_in(advice_of(winner, "--replace"))
     winner.stop()
-    paste(restore)
+    paste(*restore)
     pair.restart(winner)
     pair.wait_writable(winner)
     assert keys_at(winner) == KEYS

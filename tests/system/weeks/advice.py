@@ -6,16 +6,17 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from tests.support.advice import placed_commands
 from tests.system.weeks import judge, membership
 from tests.system.weeks.machine import EXISTING, Machine
 from tests.system.weeks.model import Harm
 from tests.system.weeks.site import Site, say
 from tests.system.weeks.verdicts import Broken, Limit, Violation
 
-COMMAND = re.compile(r"`((?:kvshim|etcdctl) [^`]*)`(?: on ([a-g])\b)?")
 REPLACE = re.compile(r"(?:add-node.* --replace|member remove) (\w+)")
-NEW_CLUSTER = re.compile(r"kvshim (restore .*--from|recover .*--from-this-node.* --yes)")
+NEW_CLUSTER = re.compile(r"kvshim (restore .*--from|recover .*--from-this-node)")
 HARMLESS = re.compile(r"kvshim (backup now|backup dismiss|repair --\S+ \S)")
+DRY_RUN = " --dry-run"
 DECIDE = "kvshim repair --member"
 
 
@@ -35,7 +36,9 @@ def retry_notifications(site: Site, status: Mapping[str, Any]) -> None:
 
 def _follow_text(site: Site, speaker: Machine, text: str) -> bool:
     may_discard = site.ledger.allows_loss or site.model.margin(site.model.voters) < 0
-    for line, where in COMMAND.findall(text):
+    commands = [each for each in placed_commands(text) if not each[0].endswith(DRY_RUN)]
+    # This operator wants lost writes back, and dismisses backups only if nothing else applies.
+    for line, where in sorted(commands, key=lambda each: "backup dismiss" in each[0]):
         machine = site.machines.get(where, speaker)
         if replaced := REPLACE.search(line):
             if _replace(site, speaker, replaced[1], line, text):
@@ -49,11 +52,11 @@ def _follow_text(site: Site, speaker: Machine, text: str) -> bool:
             say(f"  as advised, on {machine.name}: {line}:", machine.run(line).refusal or "done")
             return True
         elif may_discard and NEW_CLUSTER.match(line):
-            _continue_from(site, machine, line)
+            _continue_from(site, machine, line, text)
             return True
         elif may_discard and line.startswith("kvshim recover") and "--from-this-node" not in line:
             machine.stop()
-            compared = machine.run(line).stdout.partition("Advice: ")[2]
+            compared = machine.run(line).stdout.partition("Advice:")[2]
             is_followed = _follow_text(site, machine, compared.replace(f"`{line}`", ""))
             machine.start()
             if is_followed:
@@ -92,14 +95,16 @@ def _replace(site: Site, speaker: Machine, word: str, line: str, text: str) -> b
     return True
 
 
-def _continue_from(site: Site, machine: Machine, line: str) -> None:
+def _continue_from(site: Site, machine: Machine, line: str, text: str) -> None:
     """Stop all members, make a new cluster on one machine, and add the others again."""
     judge.require_message(site, "the need for a recovery")
     say(f"  as advised, on {machine.name}: {line}")
     model, members = site.model, site.members
     for member in site.machines.values():
         member.stop()
-    if refusal := machine.run(line).refusal:
+    dry_run = line + DRY_RUN  # the previous release may not advise one
+    refusal = machine.run(dry_run).refusal if f"`{dry_run}`" in text else ""
+    if refusal := refusal or machine.run(line).refusal:
         if line not in refusal and _follow_text(site, machine, refusal):
             return  # it has compared again, and named newer data
         raise Violation(Broken.ADVICE, f"`{line}` fails on {machine.name}: {refusal}")

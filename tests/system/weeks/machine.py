@@ -20,9 +20,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from tests.support.process import Server, inherited_environment
+from tests.support.terminal import terminal
 from tests.system.real_cuts.disk import LoopDisk
 from tests.system.weeks.network import Link
 
@@ -135,7 +137,7 @@ class Machine(Server):
                 code, self.process = self.process.returncode, None
                 if not self._is_ending:
                     output = self.log.read_bytes()[self._log_start :].decode(errors="replace")
-                    errors = re.findall(r"(?m)^kvshim: (.*)", output)
+                    errors = re.findall(rf"(?m)^kvshim: (.*(?:\n{STEP_PREFIX}.*)*)", output)
                     self.last_exit = Output(code, "", errors[-1] if errors else "")
                     self.is_enabled = code != NEVER_AGAIN
                     self._restart_at = time.monotonic() + RESTART_SECONDS
@@ -153,14 +155,18 @@ class Machine(Server):
     # -- commands
 
     def run(self, line: str, seconds: float = 90) -> Output:
-        """Run a line that begins with `kvshim`. One that hangs on the share is left behind."""
+        """Run a `kvshim` command, and answer yes. One that hangs on the share is left behind."""
         environment = inherited_environment() | self._environment
         if "--data-dir" not in line:
             environment["ETCD_DATA_DIR"] = str(self.data)
-        with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:
+        with (
+            terminal() as stdin,
+            tempfile.TemporaryFile("w+") as stdout,
+            tempfile.TemporaryFile("w+") as stderr,
+        ):
             process = subprocess.Popen(
                 [*self.link.enter, *self.program, *shlex.split(line)[1:]],
-                stdin=subprocess.DEVNULL,
+                stdin=stdin,
                 stdout=stdout,
                 stderr=stderr,
                 env=environment,
