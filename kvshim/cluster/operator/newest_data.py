@@ -80,20 +80,16 @@ class Candidate:
         self, loses: str, *, accepts_loss: bool = False, running: Sequence[str] = ()
     ) -> list[Step]:
         """Make a new cluster from this data, once the `running` members are stopped."""
-        machine, needs = self.machine, Needs.STOPPED_NODE
+        machine, text = self.machine, f"continue from {self.title}"
         steps = [machine.stop()]
         if others := [name for name in running if name != machine.name]:
             steps.append(Step(f"stop {', '.join(others)}"))
-        if self.source:  # unlike `recover`, this command does not ask
-            command = f"{machine.kvshim('restore', *self.source)} --replace"
-            text = "check what a restore would lose"
-            steps.append(Step(text, f"{command} --dry-run", machine, needs=needs))
+        if self.source:
+            steps += machine.restore(self.source, text, loses)
         else:
             command = machine.kvshim("recover", "--from-this-node")
             command += f" {ACCEPT_LOSS}" if accepts_loss else ""
-        steps.append(
-            Step(f"continue from {self.title}", command, machine, loses=loses, needs=needs)
-        )
+            steps.append(Step(text, command, machine, loses=loses, needs=Needs.STOPPED_NODE))
         if machine.runner is Runner.SERVICE and not self.needs_new_flags:
             return [*steps, machine.start()]
         return [*steps, Step("start the node as that command says", machine=machine)]
