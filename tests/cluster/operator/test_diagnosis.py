@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -22,7 +21,7 @@ from kvshim.cluster.operator.leader_causes import last_resort
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
 from tests.support.advice import commands_in
-from tests.support.messages import pattern, says, wording
+from tests.support.messages import says, wording
 
 MIB = 1 << 20
 

@@ -14,6 +14,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from kvshim.pb.etcd import rpc_pb2
 from tests.support.ports import free_ports
+from tests.support.previous_versions import Previous
 from tests.support.process import Server
 from tests.support.program import KVSHIM
 from tests.support.waiting import Why, wait_until
@@ -31,7 +32,7 @@ class Node(Server):
         self.data = directory / name
         self.client, self.metrics, self.peer = free_ports(3)
 
-    def start(self, *command: str) -> None:
+    def start(self, *command: str, version: Previous | None = None) -> None:
         url = f"http://127.0.0.1:{self.client}"
         flags = [
             *("--data-dir", str(self.data), "--name", self.name),
@@ -39,7 +40,8 @@ class Node(Server):
             *("--listen-metrics-urls", f"http://127.0.0.1:{self.metrics}"),
             *self.flags,
         ]
-        self.spawn([KVSHIM, *command, *flags])
+        program = version.program if version else [KVSHIM]
+        self.spawn([*program, *command, *flags], version.environment if version else {})
 
     def join_line(self) -> str:
         """The line that `kvshim add-node` prints. This may be the cluster's only node."""

@@ -19,11 +19,13 @@ from kvshim.store.backend.member_file import change_member, read_member
 from raft.history import Fork
 from raft.storage.format import save_fork
 from raft.storage.summary import summarize
-from tests.support.advice import paste
+from tests.support.advice import paste, placed_commands
+from tests.support.previous_versions import RELEASES, Previous
 from tests.support.terminal import steps_in
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
 from tests.system.cluster.forks import forked_nodes, keys, put, wait_for_choices
 from tests.system.cluster.joined_nodes import Node, join_all, run, wait_on_nodes
+from tests.system.cluster.versions import previous  # noqa: F401 - a fixture
 
 
 def wait_until_healthy(nodes: tuple[Node, Node], expected: set[bytes]) -> None:
@@ -147,3 +149,28 @@ def test_report_of_a_fork_ends_when_the_member_follows_again(
 
     wait_until_healthy(forked, {b"both", b"lost"})
     wait_on_nodes(lambda: not read_member(voter.data).forked_members, standby.tail)
+
+
+@pytest.mark.nightly(part="clusters")
+@pytest.mark.parametrize("previous", [RELEASES["0.5.0"]], ids=["0.5.0"], indirect=True)
+def test_reports_of_a_fork_pass_between_versions(
+    forked: tuple[Node, Node],
+    previous: Previous,  # noqa: F811
+) -> None:
+    voter, standby = forked
+    choices = wait_for_choices(voter)
+    standby.stop_cleanly(SECONDS_MAX)
+    voter.stop_cleanly(SECONDS_MAX)
+    voter.start(version=previous)
+    assert wait_for_choices(voter) == choices
+
+    voter.stop_cleanly(SECONDS_MAX)
+    voter.start()
+    standby.start(version=previous)
+    wait_on_nodes(lambda: "--yes" in str(read_member(voter.data).forked_members), standby.tail)
+    standby.stop_cleanly(SECONDS_MAX)
+    shown = run("status", "--data-dir", str(voter.data), code=None).stdout
+    assert placed_commands(shown)[0] == (choices[0], voter.name)
+    standby.join(paste(choices[0]))
+
+    wait_until_healthy(forked, {b"both", b"new"})
