@@ -83,7 +83,7 @@ class Candidate:
         machine, text = self.machine, f"continue from {self.title}"
         steps = [machine.stop()]
         if others := [name for name in running if name != machine.name]:
-            steps.append(Step(f"stop {', '.join(others)}"))
+            steps.append(Step(f"also stop {', '.join(others)}"))
         if self.source:
             steps += machine.restore(self.source, text, loses)
         else:
