@@ -19,7 +19,7 @@ from kvshim.node.startup.start_check import DataDirContents, check_start
 from kvshim.store.backend import own_files
 from kvshim.store.backend.datadir import DataDir
 from tests.node.startup.starting import contents
-from tests.support.advice import commands_in, paste
+from tests.support.advice import commands_in
 from tests.support.backups import Source
 from tests.support.messages import pattern, wording
 
@@ -131,7 +131,7 @@ def test_interrupted_replacement_starts_no_node_and_can_be_repeated(nas, tmp_pat
     assert allowed > 5
 
 
-def test_restore_of_a_stale_store_names_the_newer_backups(nas, tmp_path, capsys):
+def test_restore_of_a_store_behind_its_backups_advises_a_comparison(nas, tmp_path, capsys):
     NodeSetup(backup_to=str(nas)).record(tmp_path / "stale")
     restore.run([f"--from={tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
-    assert f"kvshim restore --from {nas} " in paste(*commands_in(capsys.readouterr().err))
+    assert commands_in(capsys.readouterr().err) == [f"kvshim recover --data-dir {tmp_path}/stale"]

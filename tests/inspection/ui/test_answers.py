@@ -265,7 +265,7 @@ def test_health_follows_a_node_that_stops(tmp_path):
         assert health["error"]
         assert names(ui.get("changes")["changes"]) == ["greeting"]
         assert ui.ask("usage", at=1000).status == 409  # which looks for backups in vain
-        assert ui.get("reach")["notes"] == [wording("inspect.stopped")]
+        assert ui.get("reach")["notes"] == []  # the only member has every write
 
 
 @pytest.mark.long
