@@ -19,7 +19,7 @@ _Request = TypeVar("_Request")
 _Reply = TypeVar("_Reply")
 
 
-class Needs(Enum):
+class CallNeeds(Enum):
     """What a call needs of the cluster. Without it, the call is refused with the cause."""
 
     NOTHING = auto()
@@ -35,7 +35,7 @@ class AdminCall(Generic[_Request, _Reply]):
     name: str
     request: type[_Request]
     reply: type[_Reply]
-    needs: Needs = Needs.NOTHING
+    needs: CallNeeds = CallNeeds.NOTHING
 
     def answered_by(self, answer: Callable[[_Request], Awaitable[_Reply]]) -> AdminHandler:
         """A handler for this call. The operator sees a `KvshimError` or `RequestError` as text."""
@@ -114,7 +114,7 @@ class AddNodeReply:
     """The names of the node's flags that the command omits, because they belong to one machine."""
 
 
-ADD_NODE: Final = AdminCall("add-node", AddNodeRequest, AddNodeReply, Needs.OWN_LOG)
+ADD_NODE: Final = AdminCall("add-node", AddNodeRequest, AddNodeReply, CallNeeds.OWN_LOG)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +132,7 @@ class RemoveNodeReply:
     name: str
 
 
-REMOVE_NODE: Final = AdminCall("remove-node", MemberRequest, RemoveNodeReply, Needs.OWN_LOG)
+REMOVE_NODE: Final = AdminCall("remove-node", MemberRequest, RemoveNodeReply, CallNeeds.OWN_LOG)
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +155,7 @@ class RolesReply:
     has_two_voters: bool = False
 
 
-ROLES: Final = AdminCall("roles", RolesRequest, RolesReply, Needs.OWN_LOG)
+ROLES: Final = AdminCall("roles", RolesRequest, RolesReply, CallNeeds.OWN_LOG)
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,7 +170,7 @@ class RepairReply:
     unanswered: Annotated[Sequence[str], Key("silent")] = ()
 
 
-REPAIR: Final = AdminCall("repair", MemberRequest, RepairReply, Needs.QUORUM)
+REPAIR: Final = AdminCall("repair", MemberRequest, RepairReply, CallNeeds.QUORUM)
 """Without a member, the called one is repaired."""
 
 
@@ -181,7 +181,7 @@ class MoveRequest:
     to: str = ""
 
 
-MOVE: Final = AdminCall("move", MoveRequest, Empty, Needs.OWN_LOG)
+MOVE: Final = AdminCall("move", MoveRequest, Empty, CallNeeds.OWN_LOG)
 
 # -- backups
 

@@ -43,7 +43,7 @@ class MemberRole(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class RoleStep:
     """A member, and the role that it gets."""
 
     member_id: int
@@ -66,7 +66,7 @@ def next_step(
     lost: AbstractSet[int],
     present: AbstractSet[int],
     has_tie_breaker: bool = False,
-) -> Step | None:
+) -> RoleStep | None:
     """The next step; None if no rule applies.
 
     `ready` are learners that have caught up and are reachable; `lost` are members that have been
@@ -121,7 +121,7 @@ class _Snapshot:
         self._voting = self._domains(self._voters)
         self._holding = self._domains([*self._voters, *self._standbys])
 
-    def voters_step(self) -> Step | None:
+    def voters_step(self) -> RoleStep | None:
         """Rules 1 to 3."""
         voters, wanted = len(self._voters), self._wanted.voters
         lost = [m for m in self._movable if m.id in self._lost]
@@ -140,7 +140,7 @@ class _Snapshot:
             return self._demote(lost or self._movable)
         return None
 
-    def pair_step(self) -> Step | None:
+    def pair_step(self) -> RoleStep | None:
         """A third voter needs both: no ballot protects the cluster during its promotion."""
         if not self._ready:
             return None
@@ -148,7 +148,7 @@ class _Snapshot:
             return self._promote()
         return self._demote([m for m in self._movable if m.id in self._lost])
 
-    def spread_voters(self) -> Step | None:
+    def spread_voters(self) -> RoleStep | None:
         """Rule 4.
 
         One member gets a vote first; another loses its vote in the next step, by rule 1.
@@ -163,44 +163,44 @@ class _Snapshot:
             return self._give_vote(best)
         return None
 
-    def standbys_step(self) -> Step | None:
+    def standbys_step(self) -> RoleStep | None:
         """Rules 5 and 6. A new copy of the data is made before an old one is given up."""
         alive = self._alive
         lost = [m for m in self._standbys if m.id in self._lost]
         voting = sum(m.id not in self._lost for m in self._voters)
         need = self._wanted.standbys + max(0, self._wanted.voters - voting)
         if len(alive) < need and self._spares:
-            return Step(self._least_crowded(self._spares, self._holding).id, MemberRole.STANDBY)
+            return RoleStep(self._least_crowded(self._spares, self._holding).id, MemberRole.STANDBY)
         if lost and len(alive) >= need:
-            return Step(lost[0].id, MemberRole.SPARE)
+            return RoleStep(lost[0].id, MemberRole.SPARE)
         if len(self._ready) > need:
-            return Step(self._most_crowded(self._ready, self._holding).id, MemberRole.SPARE)
+            return RoleStep(self._most_crowded(self._ready, self._holding).id, MemberRole.SPARE)
         return self._spread_standbys(alive) if len(alive) <= need else None
 
-    def _spread_standbys(self, alive: Sequence[Member]) -> Step | None:
+    def _spread_standbys(self, alive: Sequence[Member]) -> RoleStep | None:
         if not alive or not self._spares or len(self._ready) < len(alive):
             return None
         best = self._least_crowded(self._spares, self._holding)
         worst = self._most_crowded(alive, self._holding)
         if self._holding[worst.failure_domain] - self._holding[best.failure_domain] >= 2:
-            return Step(best.id, MemberRole.STANDBY)
+            return RoleStep(best.id, MemberRole.STANDBY)
         return None
 
-    def _promote(self) -> Step | None:
+    def _promote(self) -> RoleStep | None:
         return self._give_vote(self._least_crowded(self._ready, self._voting))
 
-    def _give_vote(self, member: Member) -> Step | None:
+    def _give_vote(self, member: Member) -> RoleStep | None:
         if not keeps_majority({member.id, *(m.id for m in self._voters)}, self._present):
             return None
-        return Step(member.id, MemberRole.VOTER)
+        return RoleStep(member.id, MemberRole.VOTER)
 
-    def _demote(self, candidates: Sequence[Member]) -> Step | None:
+    def _demote(self, candidates: Sequence[Member]) -> RoleStep | None:
         voters = {m.id for m in self._voters}
         safe = [m for m in candidates if keeps_majority(voters - {m.id}, self._present)]
         if not safe:
             return None
         absent = [m for m in safe if m.id not in self._present]
-        return Step(self._most_crowded(absent or safe).id, MemberRole.STANDBY)
+        return RoleStep(self._most_crowded(absent or safe).id, MemberRole.STANDBY)
 
     def _domains(self, members: Iterable[Member]) -> Counter[str]:
         return Counter(m.failure_domain for m in members if m.id not in self._lost)

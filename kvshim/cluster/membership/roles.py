@@ -17,7 +17,7 @@ from kvshim.cluster.membership.member_calls import HASHES
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.membership.role_steps import (
     MemberRole,
-    Step,
+    RoleStep,
     next_step,
     role_of,
     with_lost_voters_managed,
@@ -114,7 +114,7 @@ class Roles:
         standbys = {m.id for m in members if m.managed and role_of(m) is MemberRole.STANDBY}
         return bool((standbys & reached) - self._peers.caught_up())
 
-    def _next_step(self, leader_id: int, lost: AbstractSet[int]) -> Step | None:
+    def _next_step(self, leader_id: int, lost: AbstractSet[int]) -> RoleStep | None:
         """The step that is due if the member `leader_id` leads."""
         members, reached = self._registry.members, self._peers.reached()
         if self._version.current >= FIRST_NODE_VERSION:
@@ -151,7 +151,7 @@ class Roles:
         is_present = first_node in self._peers.reached() - lost
         if not is_present or self._context.log.status().membership.ballots:
             return None
-        would_demote_us = self._next_step(first_node, lost) == Step(own_id, MemberRole.STANDBY)
+        would_demote_us = self._next_step(first_node, lost) == RoleStep(own_id, MemberRole.STANDBY)
         return first_node if would_demote_us else None
 
     async def _is_fit_as_sole_voter(self, member_id: int) -> bool:
@@ -178,7 +178,7 @@ class Roles:
             self._retires_until = 0.0
         return voters == 2 and now < self._retires_until
 
-    async def _take(self, step: Step, *, is_lost: bool) -> None:
+    async def _take(self, step: RoleStep, *, is_lost: bool) -> None:
         before = next(role_of(m) for m in self._registry.members if m.id == step.member_id)
         match before, step.role:
             case _, MemberRole.VOTER:

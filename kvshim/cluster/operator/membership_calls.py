@@ -15,8 +15,8 @@ from kvshim.admin.calls import (
     AddNodeReply,
     AddNodeRequest,
     AdminHandler,
+    CallNeeds,
     MemberRequest,
-    Needs,
     RemoveNodeReply,
     RolesRequest,
 )
@@ -32,14 +32,15 @@ _CLUSTER_ERRORS: Final = frozenset({Code.UNAVAILABLE, Code.DATA_LOSS, Code.RESOU
 def with_causes(handlers: Iterable[AdminHandler], causes: ClusterStatus) -> list[AdminHandler]:
     """The same handlers; those that change the cluster name the cause when they fail."""
     return [
-        each if each.call.needs is Needs.NOTHING else _explained(each, causes) for each in handlers
+        each if each.call.needs is CallNeeds.NOTHING else _explained(each, causes)
+        for each in handlers
     ]
 
 
 def _explained(handler: AdminHandler, causes: ClusterStatus) -> AdminHandler:
     async def answer(request: object) -> object:
         only_reads = request == RolesRequest()
-        proposes = handler.call.needs is Needs.OWN_LOG
+        proposes = handler.call.needs is CallNeeds.OWN_LOG
         cause = None if only_reads else await causes.obstacle(proposes=proposes)
         if cause is not None:
             raise KvshimError(f"nothing was changed: {cause.sentence}")

@@ -13,7 +13,13 @@ import pytest
 
 from kvshim.base.errors import MemberIsNotLeader
 from kvshim.cluster.membership.cluster_version import ClusterVersion
-from kvshim.cluster.membership.role_steps import MemberRole, Step, needs_standby, next_step, role_of
+from kvshim.cluster.membership.role_steps import (
+    MemberRole,
+    RoleStep,
+    needs_standby,
+    next_step,
+    role_of,
+)
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -55,7 +61,7 @@ class Model:
     def domains(self, role: MemberRole) -> Counter[str]:
         return Counter(self.members[number].failure_domain for number in self.having(role))
 
-    def step(self) -> Step | None:
+    def step(self) -> RoleStep | None:
         there = set(self.members) - self.lost - self.away
         return next_step(
             list(self.members.values()),
@@ -66,9 +72,9 @@ class Model:
             present=there,
         )
 
-    def settle(self) -> list[Step]:
+    def settle(self) -> list[RoleStep]:
         """Take steps until none is due."""
-        steps: list[Step] = []
+        steps: list[RoleStep] = []
         while (step := self.step()) is not None:
             assert len(steps) < 100, f"it never settles: {steps[-6:]}"
             assert step.member_id != 1, "the leader, whose role was given by hand, moves"
@@ -121,10 +127,10 @@ def test_a_lost_voter_is_replaced_by_a_standby_and_that_by_a_spare() -> None:
     model = cluster("...", "..", "..")
     model.lost = {3}
     assert model.settle() == [
-        Step(3, STANDBY),
-        Step(4, VOTER),
-        Step(6, STANDBY),
-        Step(3, SPARE),
+        RoleStep(3, STANDBY),
+        RoleStep(4, VOTER),
+        RoleStep(6, STANDBY),
+        RoleStep(3, SPARE),
     ]
     model.lost = set()  # it comes back, and stays what it is
     assert model.settle() == []
@@ -133,7 +139,7 @@ def test_a_lost_voter_is_replaced_by_a_standby_and_that_by_a_spare() -> None:
 def test_a_lost_standby_is_replaced_by_a_spare_that_is_there() -> None:
     model = cluster("...", "..", "..")
     model.lost = {4, 6}
-    assert model.settle() == [Step(7, STANDBY), Step(4, SPARE)]
+    assert model.settle() == [RoleStep(7, STANDBY), RoleStep(4, SPARE)]
 
 
 def test_without_a_standby_a_lost_voter_stays() -> None:
@@ -177,7 +183,7 @@ def test_no_vote_is_taken_while_a_standby_catches_up() -> None:
     step = next_step(members, 1, wanted=model.wanted, ready=set(), lost=set(), present=everyone)
     assert step is None
     alone = next_step(members, 1, wanted=model.wanted, ready=set(), lost={3, 4}, present={1, 2})
-    assert alone == Step(2, STANDBY), "it is even, and nobody will make it odd"
+    assert alone == RoleStep(2, STANDBY), "it is even, and nobody will make it odd"
 
 
 def test_fewer_voters_are_wanted_than_there_are() -> None:
@@ -190,7 +196,7 @@ def test_a_vote_goes_to_the_domain_that_has_none() -> None:
     model = cluster("aab", "abc")
     model.lost = {3}
     steps = model.settle()
-    assert steps[:2] == [Step(3, STANDBY), Step(5, VOTER)]
+    assert steps[:2] == [RoleStep(3, STANDBY), RoleStep(5, VOTER)]
     assert model.domains(VOTER) == {"a": 1, "b": 1, "c": 1}
 
 
@@ -278,9 +284,9 @@ def test_role_steps_keep_a_majority_connected(seed: int) -> None:
 def test_role_step_takes_the_vote_of_an_absent_member_first() -> None:
     model = cluster("....")
     model.away = {2}
-    assert model.step() == Step(2, STANDBY)
+    assert model.step() == RoleStep(2, STANDBY)
     model.away = {3, 4}  # without member 2, one of three would be there
-    assert model.step() in (Step(3, STANDBY), Step(4, STANDBY))
+    assert model.step() in (RoleStep(3, STANDBY), RoleStep(4, STANDBY))
 
 
 def test_a_standby_that_is_not_reached_gets_no_vote_and_the_others_make_three() -> None:
@@ -407,9 +413,9 @@ async def test_leader_clears_the_nospace_alarm_of_a_spare_alone():
     [
         ("", set(), {1, 2}, None),
         ("", {2}, {1}, None),
-        (".", set(), {1, 2, 3}, Step(3, VOTER)),
+        (".", set(), {1, 2, 3}, RoleStep(3, VOTER)),
         (".", set(), {1, 3}, None),
-        (".", {2}, {1, 3}, Step(2, STANDBY)),
+        (".", {2}, {1, 3}, RoleStep(2, STANDBY)),
     ],
 )
 def test_pair_with_a_tie_breaker_changes_only_for_a_standby(standbys, lost, present, expected):
