@@ -21,8 +21,8 @@ def placed_commands(advice: str) -> list[tuple[str, str]]:
 def restore_in(advice: str) -> list[str]:
     """The first advised restore: its dry run, which must be the step before it, and itself."""
     commands = commands_in(advice)
-    at = next(n for n, command in enumerate(commands) if command.startswith("kvshim restore"))
-    dry_run, restore = commands[at : at + 2]
+    at = next(n for n, command in enumerate(commands) if command.endswith(" --replace"))
+    dry_run, restore = commands[at - 1 : at + 1]
     assert dry_run == f"{restore} --dry-run", advice
     return [dry_run, restore]
 

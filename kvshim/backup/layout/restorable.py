@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Self
 
 from kvshim.backup.layout.histories import History
-from kvshim.backup.layout.markers import HistoryId
+from kvshim.backup.layout.markers import HistoryId, Predecessor
 from kvshim.backup.layout.names import EntryName
 from kvshim.backup.layout.times import format_time
 from kvshim.base.advice import Machine
@@ -31,6 +31,12 @@ class Restorable:
     """How much it holds, in words; empty if that is unknown."""
     surplus: str = ""
     """See `Candidate.surplus`."""
+    begun_ms: int = 0
+    first_timeline: int = 0
+    """The number of its oldest timeline. All histories of a cluster id share one series."""
+    predecessors: Sequence[Predecessor] = ()
+    was_dismissed: bool = False
+    """The operator has dismissed it once, although it may have grown since."""
 
     @classmethod
     def of(cls, history: History) -> Self:
@@ -46,6 +52,10 @@ class Restorable:
             time_ms=time_ms,
             has_gap=has_gap,
             dismissal=dismissal,
+            begun_ms=history.begun_ms,
+            first_timeline=history.timelines[0].name.number,
+            predecessors=tuple(history.predecessors),
+            was_dismissed=any(each.dismissals for each in history.timelines),
         )
 
     @property
@@ -66,4 +76,5 @@ class Restorable:
             source=source,
             is_fork=is_fork,
             surplus=self.surplus,
+            label=self.label,
         )

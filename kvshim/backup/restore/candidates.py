@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -59,14 +60,33 @@ async def find_backups(
         if has_data:
             return []
         return [(Restorable.of(history), True) for history in not_replaced(histories, histories)]
-    latest = max(same, key=lambda history: history.timelines[-1].name)
-    others = not_replaced(list(dict.fromkeys([*same, *relatives(latest, histories)])), histories)
-    forks = [history for history in others if history is not latest and not history.is_dismissed]
-    head = replace(Restorable.of(latest), surplus=await _surplus(destination, latest, after))
-    verdict = (await _compare(destination, latest, own, key_file)).verdict
-    is_unproved = verdict is HistoryVerdict.UNKNOWN and own.has_fork
-    is_fork = verdict is HistoryVerdict.FORKED or is_unproved
-    return [(head, is_fork), *((Restorable.of(fork), True) for fork in forks)]
+    same.sort(key=lambda history: history.timelines[-1].name, reverse=True)
+    wanted = [history for history in not_replaced(same, histories) if not history.is_dismissed]
+    verdicts = {
+        history: (await _compare(destination, history, own, key_file)).verdict
+        for history in wanted or same[:1]
+    }
+    continued = _continued(verdicts, own)
+    heads = not_replaced(related_to(own, histories), histories)
+    shown = dict.fromkeys([*verdicts, *(head for head in heads if not head.is_dismissed)])
+    forks = [(Restorable.of(history), True) for history in shown if history is not continued]
+    if continued is None:
+        return forks
+    surplus = await _surplus(destination, continued, after)
+    return [(replace(Restorable.of(continued), surplus=surplus), False), *forks]
+
+
+def related_to(own: OwnHistory, histories: Sequence[History]) -> list[History]:
+    """A node's possible histories, and all that are linked to them by restores or recoveries."""
+    same = [history for history in histories if _may_be_own(history, own)]
+    return list(dict.fromkeys(other for history in same for other in relatives(history, histories)))
+
+
+def _continued(verdicts: Mapping[History, HistoryVerdict], own: OwnHistory) -> History | None:
+    """The node's own history: the first that its log proves, or the only one that it may be."""
+    possible = [each for each, verdict in verdicts.items() if verdict is not HistoryVerdict.FORKED]
+    proved = (each for each in possible if verdicts[each] is HistoryVerdict.SAME)
+    return next(proved, possible[0] if len(possible) == 1 and not own.has_fork else None)
 
 
 async def _surplus(destination: Destination, history: History, after: int) -> str:

@@ -65,7 +65,11 @@ class IncompleteBackup(BackupNotFound):
 
 
 class _NoIntactBackup(DestinationError):
-    """Every full backup up to the target is damaged."""
+    """Every full backup up to the target is damaged, or could not be fetched."""
+
+
+class AllBackupsDamaged(_NoIntactBackup):
+    """Each of them was fetched, and does not match its manifest."""
 
 
 @dataclass(slots=True)
@@ -193,6 +197,7 @@ class RestorePlan:
     ) -> tuple[Store, RebuiltStore]:
         """Build the store from the first full backup that can be fetched and has no problem."""
         problems: list[str] = []
+        damaged = 0
         for timeline, backup in self.starts:
             window = await catalog.with_changes(
                 self.destination, timeline, backup.index, self.target.index
@@ -207,6 +212,7 @@ class RestorePlan:
                 # This raises if the whole destination is failing, not just one file.
                 await catalog.with_full_backups(self.destination, timeline)
                 problems.append(str(error))
+                damaged += isinstance(error, DamagedBackup)
                 continue
             except KeyFileError as error:
                 if not problems and not await self._is_key_correct(window):
@@ -230,7 +236,8 @@ class RestorePlan:
             except BaseException:
                 store.close()
                 raise
-        raise _NoIntactBackup(f"no full backup is intact: {'; '.join(problems)}")
+        kind = AllBackupsDamaged if damaged == len(self.starts) else _NoIntactBackup
+        raise kind(f"no full backup is intact: {'; '.join(problems)}")
 
     def _check_reaches_target(
         self, window: Timeline, backup: FullBackup, problems: Sequence[str]

@@ -12,9 +12,8 @@ from kvshim.admin.calls import PruneReply
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.names import PREDECESSOR, cluster_folder
 from kvshim.backup.layout.position import Position
-from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.sending.host import NotCaughtUp
-from kvshim.backup.sending.left_behind import left_behind
+from kvshim.backup.sending.left_behind import OtherHistory, left_behind
 from kvshim.backup.sending.old_ballots import delete_old_ballots
 from kvshim.backup.sending.progress import (
     RETRY_SECONDS,
@@ -73,8 +72,8 @@ class Housekeeping:
         self._failure = ""
         self.other_clusters: Sequence[str] = ()
         """Labels of other histories with this cluster's id."""
-        self.left_behind: Sequence[Restorable] = ()
-        """The histories with writes that this cluster has lost."""
+        self.left_behind: Sequence[OtherHistory] = ()
+        """The histories with writes that this cluster lacks."""
         self._reads_all_clusters = True
         self._recheck_seconds = RECHECK_SECONDS / 2
 
@@ -192,7 +191,8 @@ class Housekeeping:
     async def dismiss(self) -> list[str]:
         """End the warnings about `left_behind`, and return its labels. Raises `KvshimError`."""
         await self._survey(dry_run=True)
-        destination, dismissed = await self._progress.destination.open(), self.left_behind
+        destination = await self._progress.destination.open()
+        dismissed = [other.head for other in self.left_behind]
         for head in dismissed:
             await destination.put(head.dismissal, b"")
         await self._survey(dry_run=True)
@@ -266,13 +266,16 @@ class Housekeeping:
             if history.position and history.label not in known and not history.is_dismissed
         ]
         lost = list(left_behind(surveyed.heads, self._host, resumed, self._clock.wall_ms()))
-        for label in {head.label for head in lost} - {head.label for head in self.left_behind}:
+        reported = {other.head.label for other in self.left_behind}
+        for label in {other.head.label for other in lost} - reported:
             self._host.logger.warn(
                 LogEvent.BACKUPS_LEFT_BEHIND,
                 cluster=label,
-                advice="kvshim status shows the command that restores them",
+                advice="kvshim status shows how to compare them, and what to do",
             )
-        self.left_behind, self._reads_all_clusters = lost, bool(lost)
+        self.left_behind = lost
+        # A cluster that this one replaced may return at any time.
+        self._reads_all_clusters = bool(lost or self._host.predecessors())
         return resumed
 
     def _correct(self, before: Position, resumed: Resumed) -> None:

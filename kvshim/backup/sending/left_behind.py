@@ -1,16 +1,22 @@
-"""Warns of backups that hold writes which this cluster has lost. Pure.
+"""Warns of backups that hold writes which this cluster lacks. Pure.
 
-They remain after a rollback of its disks, or after it began again on an empty one.
+They come from a rollback of its disks, a copy of them, an empty start, or a recovery beside a
+cluster that kept running. No file shows which history the operator wants, so none is called
+outdated.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Final
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.backup.layout.markers import Predecessor
 from kvshim.backup.layout.restorable import Restorable
+from kvshim.backup.layout.times import format_time
 from kvshim.backup.sending.host import BackupHost
 from kvshim.backup.sending.moments import CLOCK_MS_MAX
 from kvshim.backup.sending.resuming import Resumed
@@ -21,21 +27,49 @@ _IMPORTED_TERM_MIN: Final = 10**9
 """The first term of imported or restored data is the Unix time."""
 
 
+class Relation(Enum):
+    """What another history is to this cluster."""
+
+    EARLIER_FORK = auto()
+    """This cluster was started on data that did not continue it."""
+    LATER_FORK = auto()
+    """It was started on data that did not continue this cluster's backups."""
+    SUCCESSOR = auto()
+    PREDECESSOR = auto()
+    """This cluster was meant to replace it, but it has run since."""
+    BEFORE_EMPTY_START = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class OtherHistory:
+    """A history that calls for a warning."""
+
+    head: Restorable
+    relation: Relation
+    own_begun_ms: int
+
+
 def left_behind(
     heads: Sequence[Restorable], host: BackupHost, own: Resumed, now_ms: int
-) -> Iterator[Restorable]:
+) -> Iterator[OtherHistory]:
     """Those of the histories that nothing has replaced which call for a warning."""
     begun_ms = now_ms if own.found is None else own.found.begun_ms
     if begun_ms < CLOCK_MS_MIN:  # it began before its clock was set
         begun_ms = now_ms - 10 * CLOCK_MS_MAX
-    began_empty = not host.predecessors() and host.log_status().term < _IMPORTED_TERM_MIN
     own_ids = (own.history, own.history if own.found is None else own.found.history)
+    ours = [h for h in heads if h.cluster_id == host.cluster_id and h.history in own_ids]
     for head in heads:
-        if head.cluster_id == host.cluster_id and head.history in own_ids:
+        if head in ours:
             continue
-        ran_since = begun_ms < head.time_ms <= now_ms + CLOCK_MS_MAX
-        if _is_fork(head, host) or (began_empty and not ran_since):
-            yield head
+        relation: Relation | None
+        if _is_fork(head, host):
+            is_later = not own.history.fork or any(_order(head) > _order(each) for each in ours)
+            relation = Relation.LATER_FORK if is_later else Relation.EARLIER_FORK
+        else:
+            ran_since = begun_ms < head.time_ms <= now_ms + CLOCK_MS_MAX
+            relation = _of_other_cluster(head, host, ran_since=ran_since)
+        if relation is not None:
+            yield OtherHistory(head, relation, begun_ms)
 
 
 def _is_fork(other: Restorable, host: BackupHost) -> bool:
@@ -44,29 +78,82 @@ def _is_fork(other: Restorable, host: BackupHost) -> bool:
     return (other.cluster_id, other.history.founding) == (host.cluster_id, host.founding())
 
 
-def warning(other: Restorable, host: BackupHost, machine: Machine, options: Sequence[str]) -> Cause:
-    """The warning about a history that was left behind.
+def _order(fork: Restorable) -> tuple[bool, int]:
+    """Not by time, since an image brings its clock along. The first history has no fork id."""
+    return fork.history is not None and fork.history.fork != 0, fork.first_timeline
 
-    `options` are those of `NodeSetup.restore_options`.
-    """
-    backups = other.candidate(machine, options, is_fork=True)
-    if _is_fork(other, host):
-        text = f"this cluster was rolled back, and lacks writes that are in {backups.title}"
+
+def _of_other_cluster(other: Restorable, host: BackupHost, *, ran_since: bool) -> Relation | None:
+    """A copy that was made on purpose keeps growing, so one dismissal of it lasts."""
+    founding = other.history.founding if other.history else 0
+    if _includes(other.predecessors, host.cluster_id, host.founding()):
+        return None if other.was_dismissed else Relation.SUCCESSOR
+    if _includes(host.predecessors(), other.cluster_id, founding):
+        return Relation.PREDECESSOR if ran_since and not other.was_dismissed else None
+    began_empty = not host.predecessors() and host.log_status().term < _IMPORTED_TERM_MIN
+    return Relation.BEFORE_EMPTY_START if began_empty and not ran_since else None
+
+
+def _includes(links: Sequence[Predecessor], cluster_id: int, founding: int) -> bool:
+    return any((link.cluster_id, link.founding) == (cluster_id, founding) for link in links)
+
+
+def warning(
+    other: OtherHistory, host: BackupHost, machine: Machine, options: Sequence[str]
+) -> Cause:
+    """The warning about another history. `options` are those of `NodeSetup.restore_options`."""
+    if other.relation in (Relation.SUCCESSOR, Relation.PREDECESSOR):
+        code = StatusCode.RECOVERED
+    elif other.head.cluster_id == host.cluster_id:
+        code = StatusCode.BACKUP_SHARED
     else:
-        text = f"this cluster started empty, but its backup destination holds {backups.title}"
-        text += f" ({other.contents})" if other.contents else ""
-    dismiss = machine.kvshim("backup", "dismiss")
-    restore = backups.steps("what was written here since", running=["all other members"])
-    advice = [
-        Step(
-            "dismiss this warning",
-            dismiss,
-            machine,
-            "to keep the present data",
-            needs=Needs.RUNNING_NODE,
-        ),
-        *under("to get that data back", restore),
-    ]
-    if other.cluster_id == host.cluster_id:
-        return StatusCode.BACKUP_SHARED.cause(text, advice, host.member_id)
-    return StatusCode.STARTED_EMPTY.cause(text, advice, host.member_id)
+        code = StatusCode.STARTED_EMPTY
+    return code.cause(_finding(other), _advice(other, machine, options), host.member_id)
+
+
+def _finding(other: OtherHistory) -> str:
+    head = other.head
+    period = f"from {format_time(head.begun_ms)} to {format_time(head.time_ms)}"
+    period += f" ({head.contents})" if head.contents else ""
+    match other.relation:
+        case Relation.BEFORE_EMPTY_START:
+            return (
+                "this cluster started empty, but its backup destination holds the backups of "
+                f"cluster {head.label}, {period}"
+            )
+        case Relation.SUCCESSOR:
+            opening = "split brain: another cluster was recovered or restored from this one"
+        case Relation.PREDECESSOR:
+            opening = "split brain: the cluster that this one replaced has run again"
+        case Relation.EARLIER_FORK | Relation.LATER_FORK:
+            opening = "the backups hold two histories of this cluster, as after a start on a copy"
+    return (
+        f"{opening}. This one has sent backups since {format_time(other.own_begun_ms)}, and the "
+        f"other, {head.label}, {period}. Each lacks what was written to the other after they parted"
+    )
+
+
+def _advice(other: OtherHistory, machine: Machine, options: Sequence[str]) -> list[Step]:
+    """Only a cluster that started without what was already backed up is offered a restore."""
+    backups, needs = other.head.candidate(machine, options, is_fork=True), Needs.RUNNING_NODE
+    dismiss = Step(
+        "dismiss this warning", machine.kvshim("backup", "dismiss"), machine, needs=needs
+    )
+    steps = under("to keep the present data", [dismiss])
+    if other.relation is not Relation.BEFORE_EMPTY_START:
+        dry_run, _ = machine.restore(backups.source, "", "")
+        steps = [
+            Step("list the keys that each side lacks", dry_run.command, machine, needs=needs),
+            Step(
+                "stop the nodes that your clients should not use, and keep their data",
+                condition="if both sides are running",
+            ),
+            *steps,
+        ]
+    if other.relation in (Relation.EARLIER_FORK, Relation.BEFORE_EMPTY_START):
+        restore = backups.steps(
+            "the writes that only this cluster has", running=["all other members"]
+        )
+        return [*steps, *under("if the other side has stopped, and you want its data", restore)]
+    manual = "see docs/backups.md#two-histories"
+    return [*steps, Step(manual, condition="to keep the other side's data instead")]

@@ -140,9 +140,9 @@ def _unpin(name: str, url: str | None, cluster: str, data_dir: Path) -> int:
 @_backup.command("dismiss")
 @data_dir_option
 def _dismiss(data_dir: Path) -> None:
-    """Keep the present data of a cluster that started empty or was rolled back.
+    """Keep the present data of a cluster that has another history in its backups.
 
-    This ends the warning about the earlier backups, which can still be restored.
+    This ends the warning about that history, which can still be restored.
     """
     with waiting_for_node():
         done = node_at(data_dir_to_change(data_dir), NODE_SECONDS_MAX).call(BACKUP_DISMISS, Empty())

@@ -8,7 +8,7 @@ compares the member with the others and with the backups (`kvshim.cluster.operat
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -29,6 +29,7 @@ from kvshim.cli.admin_options import (
     data_dir_to_change,
 )
 from kvshim.cli.backup_source import use_service_credentials
+from kvshim.cli.data.backup_trial import with_tried_backups
 from kvshim.cli.data.rejoin_steps import rejoin_by_flags, rejoin_by_token
 from kvshim.cli.distributions import added_node_lines, new_certificate_lines
 from kvshim.cli.output import say
@@ -38,7 +39,8 @@ from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config.service_variables import service_data_dir, service_variables
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.data_survey import compare_now
-from kvshim.node.startup.offline_member import OfflineMember, RecoverError, is_listening
+from kvshim.node.startup.local_data import LocalData
+from kvshim.node.startup.offline_member import OfflineMember, RecoverError
 from kvshim.node.startup.recovery import (
     BACKUPS_NAME,
     accept_lost_wal,
@@ -54,7 +56,12 @@ from kvshim.node.startup.recovery_checks import (
     refuse_if_behind,
 )
 from kvshim.node.startup.recovery_plan import RecoveryPlan
-from kvshim.node.startup.second_writer import refuse_beside_quorum
+from kvshim.node.startup.second_writer import (
+    ALLOW_RUNNING,
+    signs_of_life,
+    signs_of_members,
+    still_running,
+)
 from kvshim.node.startup.start_check import recover_command
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
@@ -83,6 +90,11 @@ from raft.paths import exists
 @click.option(
     ACCEPT_LOSS, is_flag=True, help="Recover even if newer data exists, or the cluster still runs."
 )
+@click.option(
+    ALLOW_RUNNING,
+    is_flag=True,
+    help="Recover even if the cluster may still be running, but not if newer data exists.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def run(
     *,
@@ -91,6 +103,7 @@ def run(
     backup_dir: Path | None,
     new_ca: bool,
     accept_data_loss: bool,
+    allow_running: bool,
     yes: bool,
 ) -> None:
     """Create a new single-member cluster from this node, after quorum is permanently lost.
@@ -101,10 +114,10 @@ def run(
     If a majority of the voters can still be started, start them instead. Stop this node first. An
     interrupted recovery can safely be run again.
     """
-    if not from_this_node and (yes or new_ca or backup_dir or accept_data_loss):
+    if not from_this_node and (yes or new_ca or backup_dir or accept_data_loss or allow_running):
         raise CommandUsageError(
-            "--yes, --new-ca, --backup-dir and --accept-data-loss apply only to kvshim recover"
-            " --from-this-node"
+            "--yes, --new-ca, --backup-dir, --allow-running and --accept-data-loss apply only to"
+            " kvshim recover --from-this-node"
         )
     data_dir = data_dir_to_change(data_dir)
     if not any(exists(data_dir / name) for name in (RAFT_NAME, MEMBER_NAME)):
@@ -119,25 +132,29 @@ def run(
             _resume(directory, plan, finishes=from_this_node)
             return
         found, local = inspect_member(directory, facts, accepts_loss=accept_data_loss)
-        compared = compare_now(local, NodeSetup.recorded(data_dir))
+        setup = NodeSetup.recorded(data_dir)
+        compared = compare_now(local, setup)
+        if not accept_data_loss or isinstance(found, DataLost):
+            compared = with_tried_backups(compared, setup)
         if not from_this_node:
             _show(facts, found, compared)
             return
         if isinstance(found, DataLost):
             raise RecoverError(found.finding).with_advice(compared.refusal_advice(found))
+        keeps_cluster = (
+            is_sole_member(facts, found) and not new_ca and not may_be_stuck(directory, found)
+        )
+        is_allowed = allow_running or accept_data_loss
+        signs = [] if keeps_cluster else _signs(local, compared, is_allowed=is_allowed, yes=yes)
         if not accept_data_loss:
             refuse_if_behind(compared)
-            refuse_beside_quorum(compared, ACCEPT_LOSS, compared.advice())
         for clause in compared.unchecked:
             say(f"Warning: {clause}.")
-        if is_sole_member(facts, found) and not new_ca and not may_be_stuck(directory, found):
+        if keeps_cluster:
             _recover_sole_member(directory, facts, found, yes=yes)
             return
         ca = why_new_ca(Pki.of(data_dir), requested=new_ca) if found.has_own_ca else ""
-        for line in (*_description(found), *_consequences(found, ca), *_loss_lines(facts)):
-            _print_wrapped(line)
-        if any(c.origin is Origin.THIS_NODE and compared.ahead_of(c) for c in compared.candidates):
-            say("Warning: newer data exists.", *compared.lines())
+        _show_plan(facts, found, compared, ca, signs)
         if not yes:
             confirm()
         backups = backup_dir or data_dir / BACKUPS_NAME
@@ -147,6 +164,42 @@ def run(
     _print_next_steps(data_dir, has_own_ca=found.has_own_ca, others=bool(found.others))
     if ca:
         _print_client_steps(data_dir)
+
+
+def _signs(local: LocalData, compared: DataComparison, *, is_allowed: bool, yes: bool) -> list[str]:
+    """The signs of life that the operator has overridden. Raises `RecoverError` for others."""
+    if is_allowed and yes:  # nobody would act on the result of watching the backups
+        return list(signs_of_members(local, compared))
+    signs = signs_of_life(local, compared, say)
+    if signs and not is_allowed:
+        raise still_running(signs, compared, compared.advice())
+    return signs
+
+
+def _show_plan(
+    facts: DataDirFacts,
+    found: OfflineMember,
+    compared: DataComparison,
+    why_ca: str,
+    signs: Sequence[str],
+) -> None:
+    for line in (
+        *_description(found, compared),
+        *_consequences(found, why_ca),
+        *_loss_lines(facts),
+    ):
+        _print_wrapped(line)
+    if any(c.origin is Origin.THIS_NODE and compared.ahead_of(c) for c in compared.candidates):
+        say("Warning: newer data exists.", *compared.lines())
+    _warn_of_life(signs)
+
+
+def _warn_of_life(signs: Iterable[str]) -> None:
+    if clauses := "; ".join(signs):
+        say(
+            f"Warning: {clauses}. Stop all old members before you make a new cluster, or two"
+            " clusters may accept writes (split brain)."
+        )
 
 
 def _if_service_lost(data_dir: Path) -> str:
@@ -180,10 +233,11 @@ def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: DataCo
     if isinstance(found, DataLost):
         say(f"Found: {found}.")
     else:
-        for line in (*_description(found), *_loss_lines(facts)):
+        for line in (*_description(found, compared), *_loss_lines(facts)):
             _print_wrapped(line)
     if compared.candidates:
         say("Candidates:", *compared.lines())
+    _warn_of_life(compared.signs_of_life.values())
     if compared.silent:
         say("Nothing was changed. Compare this output with that of the other surviving members.")
     say("Advice:", *printed(compared.advice()))
@@ -238,7 +292,7 @@ def _open_stopped(data_dir: Path) -> DataDir:
         raise RecoverError(f"{error}; if the node is running, stop it first") from None
 
 
-def _description(found: OfflineMember) -> Iterator[str]:
+def _description(found: OfflineMember, compared: DataComparison) -> Iterator[str]:
     own = found.member
     role = "standby (learner)" if own.learner else "voter"
     yield f"Found: member {_named(own)}, {role}, of the cluster {found.cluster_id:x}."
@@ -252,20 +306,10 @@ def _description(found: OfflineMember) -> Iterator[str]:
         yield f"  Acknowledged writes after entry {found.last_index} may be lost."
     if found.others:
         yield "  The other members:"
-    answering = 0
     for other in found.others:
-        answer = is_listening(other)
-        answering += answer
+        state = "MAY BE RUNNING" if other.id in compared.signs_of_life else "no answer"
         kind = "learner" if other.learner else "voter"
-        yield (
-            f"    {_named(other)}, {kind}, {','.join(other.peer_urls) or 'no address'}:"
-            f" {'STILL REACHABLE' if answer else 'no answer'}"
-        )
-    if answering:
-        yield (
-            "Warning: other members are reachable. If a majority of the voters can be started, do"
-            " that instead and lose nothing. Otherwise stop them before you continue."
-        )
+        yield (f"    {_named(other)}, {kind}, {','.join(other.peer_urls) or 'no address'}: {state}")
 
 
 def _consequences(found: OfflineMember, why_ca: str) -> Iterator[str]:

@@ -75,7 +75,7 @@ from kvshim.node.startup.restored_member import (
     restore,
 )
 from kvshim.node.startup.restored_peers import needs_own_ca, peer_urls_by_flags
-from kvshim.node.startup.second_writer import ALLOW_RUNNING
+from kvshim.node.startup.second_writer import ALLOW_RUNNING, RestoreSource
 from kvshim.store.backend.datadir import RAFT_NAME
 from raft.paths import exists, is_file
 
@@ -100,7 +100,7 @@ from raft.paths import exists, is_file
 @click.option(
     ALLOW_RUNNING,
     is_flag=True,
-    help="With --replace: restore even if the node's cluster still runs.",
+    help="With --replace: restore even if the node's cluster may still be running.",
 )
 @choice_options
 @click.option(
@@ -181,8 +181,9 @@ def run(
         say(*start_lines(node, starts=start), *rehearsal_lines(node))
         return _start(node) if start else 0
     node = as_sole_member(given_flags(flags, data_dir, starts=start))
+    backups = RestoreSource(source, choice.point.cluster) if file is None else None
     target = (
-        replacing(data_dir, say, allows_running=allow_running)
+        replacing(data_dir, say, backups, allows_running=allow_running)
         if replaces
         else nullcontext(node.config.data_dir)
     )

@@ -14,6 +14,7 @@ from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.data.restore_choice import WOULD_RESTORE, Choice, say_damage, say_plan
 from kvshim.cli.output import say
 from kvshim.cli.progress import SuccessiveBars, progress_bar
+from kvshim.inspection.node_notes import file_notes
 from kvshim.inspection.replacement_loss import Effect, ReplacementLoss, replacement_loss
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 from kvshim.node.importing.files import import_files
@@ -43,6 +44,7 @@ def preview_file(file: Path, choice: Choice, data_dir: Path) -> None:
     refuse_unreadable(file)
     say(WOULD_RESTORE, f"  {file}")
     if is_store(file):
+        say(*(f"Warning: {note}" for note in file_notes(file)()))
         _say_loss(data_dir, file.resolve())
         return
     options = ImportOptions(

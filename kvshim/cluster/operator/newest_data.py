@@ -6,8 +6,8 @@ Refusals at start, `status`, `recover` and `import` all take their advice from h
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Final, NamedTuple
 
@@ -69,6 +69,8 @@ class Candidate:
     """The node cannot start on the result with its old flags."""
     surplus: str = ""
     """What it has beyond this node's data, in revisions and time; empty if that is unknown."""
+    label: str = ""
+    """For backups, their value of `--cluster`."""
 
     @property
     def extent(self) -> str:
@@ -121,6 +123,8 @@ class DataComparison:
     """The members that answer, but cannot be compared, as when TLS fails."""
     has_fork: bool = False
     """This node has recorded that another history exists, even if no candidate shows it."""
+    signs_of_life: Mapping[int, str] = field(default_factory=dict)
+    """By id, a clause for each member that may be running, even as a spare or elsewhere."""
 
     @property
     def choices(self) -> list[Candidate]:

@@ -14,6 +14,10 @@ from raft.transport.failures import TlsReason, UnclassifiedReason
 # The wording of versions up to 0.4.0. A connection that just ends is the network's.
 _TLS: Final = re.compile(r"\bcertificate\b|TLS failed: (?!.*EOF)")
 _REPLACED: Final = re.compile(r"certificate of member ([0-9a-f]+) .* replaced by a later one")
+# OpenSSL's wording.
+_OTHER_CA: Final = re.compile(
+    r"self.signed certificate in|unable to get local issuer|certificate signature failure"
+)
 
 
 def tls_verdict(failure: str) -> TlsVerdict | None:
@@ -40,6 +44,15 @@ def tls_causes(members: Iterable[MemberFacts]) -> Iterator[Cause]:
                 "command on that member"
             )
         text = f"TLS with {member.display_name} fails: {reason}"
+        if _OTHER_CA.search(reason):
+            text += (
+                f". {member.display_name} has another CA, so it may have been recovered or "
+                "restored into a new cluster (split brain)"
+            )
+            advice = (
+                f"run `kvshim status` on {member.display_name} before you change anything; if it "
+                f"shows another cluster, see docs/backups.md#two-histories; otherwise {advice}"
+            )
         yield StatusCode.PEER_TLS.cause(text, advice, member.id)
 
 

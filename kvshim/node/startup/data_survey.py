@@ -7,11 +7,11 @@ is changed. A node imports this module only when it needs advice.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Coroutine, Iterator, Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final, TypeVar
 
 from kvshim.backup.destination.destinations import redacted_url
 from kvshim.backup.restore.candidates import find_backups
@@ -42,6 +42,8 @@ from kvshim.store.backend.datadir import DataDir
 from raft.interface import LogError
 from raft.storage.log_reader import marks_in
 
+_T = TypeVar("_T")
+
 SECONDS_MAX: Final = 5.0
 CLOSE_SECONDS_MAX: Final = 1.0
 
@@ -58,17 +60,23 @@ def advised(finding: DataLost, data_dir: DataDir, config: Config) -> DataLost:
 
 
 def compare_now(local: LocalData, setup: NodeSetup) -> DataComparison:
-    """`compare`, blocking. It has its own thread, since closing a loop waits for name lookups."""
-    result: Future[DataComparison] = Future()
+    """`compare`, blocking."""
 
     async def from_outside() -> DataComparison:
         async with outside_caller(local.path, setup) as calls:
             return await compare(local, setup, calls)
 
+    return run_survey(from_outside())
+
+
+def run_survey(work: Coroutine[Any, Any, _T]) -> _T:
+    """Run `work` on a thread of its own, since closing a loop waits for name lookups."""
+    result: Future[_T] = Future()
+
     def run() -> None:
         with asyncio.Runner() as runner:
             try:
-                result.set_result(runner.run(from_outside()))
+                result.set_result(runner.run(work))
             except Exception as error:
                 result.set_exception(error)
 
@@ -87,7 +95,13 @@ async def compare(
     `name` is the node's, for advice that may be read on another machine.
     """
     here = replace(setup.machine(local.path), name=name)
-    answers, backups = await asyncio.gather(_members(local, calls), _backups(local, setup, here))
+    spares = [member for member in local.members if member.spare and member.id != local.member_id]
+    answers, of_spares, backups = await asyncio.gather(
+        _members(local, calls),
+        ask_members(calls, spares, LogEndRequest(), SECONDS_MAX / 2),
+        _backups(local, setup, here),
+    )
+    alive = {answer.peer.id: answer for answer in (*answers, *of_spares) if answer.sign}
     answered = [answer for answer in answers if answer.info is not None]
     ours = [answer for answer in answered if _is_ours(answer, local)]
     members = _listed(ours) or local.members
@@ -106,7 +120,7 @@ async def compare(
         local.reached,
         silent=[answer.name for answer in answers if answer.is_silent],
         unverified=[answer.name for answer in answers if answer.is_unverified],
-        running=[answer.name for answer in ours],
+        running=[answer.name for answer in alive.values() if _is_ours(answer, local)],
         unchecked=[*_not_compared(local, answered), *backups.unchecked],
         rejoin=_rejoin(local, members, _machine(of_voting[0]), here) if has_quorum else (),
         can_start=local.can_start and _is_majority({*voting, local.member_id}, voters),
@@ -114,6 +128,7 @@ async def compare(
         is_pair=local.is_pair or has_winner,
         may_win=local.is_pair and (local.can_start or bool(voting)),
         has_fork=local.history.has_fork,
+        signs_of_life={member: f"{each.name} {each.sign}" for member, each in alive.items()},
     )
 
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from enum import StrEnum
 from pathlib import Path
+from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.version import FORMAT_VERSION
@@ -21,14 +24,26 @@ from kvshim.cluster.membership.member_calls import (
     ask_address,
 )
 from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.config.url import parse_url
 from kvshim.node.startup.cluster_info import NoReceiver
-from kvshim.node.startup.offline_member import is_listening
-from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest, Member
+from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest
 from kvshim.pki.files import Pki
 from kvshim.pki.tls_contexts import probe_context, survey_context
 from raft.interface import LogError
 from raft.transport import CallRefused, Formats, Identity, PeerTransport, TransportOptions
 from raft.transport.failures import ConnectionEnded
+from raft.transport.resolver import Resolver, connect
+
+CONNECT_SECONDS: Final = 1.0
+
+
+class Sign(StrEnum):
+    """Why a member may be running. The text follows its name."""
+
+    ANSWERS = "is running"
+    REFUSES = "is running, but cannot be asked"
+    LISTENS = "accepts connections, but does not answer"
+    NOT_RESOLVED = "could not be asked, because no name server answered in time"
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,12 +55,16 @@ class MemberAnswer:
     """None without an answer."""
     log: LogEndReply | None = None
     """None also from 0.3.0."""
-    is_unverified: bool = False
-    """A process runs there, but could not be asked."""
+    sign: Sign | None = None
+
+    @property
+    def is_unverified(self) -> bool:
+        """Does a process run there that could not be asked?"""
+        return self.sign is Sign.REFUSES
 
     @property
     def is_silent(self) -> bool:
-        """Is there no sign of a running member?"""
+        """Has no process answered, not even with a refusal?"""
         return self.info is None and not self.is_unverified
 
     @property
@@ -68,7 +87,7 @@ async def outside_caller(directory: Path, setup: NodeSetup) -> AsyncIterator[Add
 async def ask_members(
     transport: AddressCalls, peers: Sequence[Peer], entry: LogEndRequest, seconds: float
 ) -> list[MemberAnswer]:
-    """Ask all at once, also about `entry`, for at most `seconds`."""
+    """Ask all at once, also about `entry`, and give each `seconds` to answer."""
 
     async def ask_at(peer: Peer, url: str) -> MemberAnswer:
         info, log = None, None
@@ -79,28 +98,50 @@ async def ask_members(
                 log = await ask_address(transport, url, LOG_END, entry, seconds)
         except (OSError, CallRefused, LogError) as error:
             if info is None:
-                return MemberAnswer(peer, is_unverified=await _is_running(url, error))
+                return MemberAnswer(peer, sign=await _sign_of(url, error, seconds))
         if info.founding:
             return MemberAnswer(peer)
         listed = (Peer.of(member) for member in info.members.members if member.id == info.member_id)
-        return MemberAnswer(next(listed, peer), info, log)
+        return MemberAnswer(next(listed, peer), info, log, Sign.ANSWERS)
 
     async def ask(peer: Peer) -> MemberAnswer:
         answers = await asyncio.gather(*(ask_at(peer, url) for url in peer.peer_urls))
-        unknown = MemberAnswer(peer, is_unverified=any(answer.is_unverified for answer in answers))
-        return next((answer for answer in answers if answer.info is not None), unknown)
+        best_first = (answer for sign in Sign for answer in answers if answer.sign is sign)
+        return next(best_first, MemberAnswer(peer))
 
     return await asyncio.gather(*map(ask, peers))
 
 
-async def _is_running(url: str, failure: Exception) -> bool:
-    """True if a call's failure shows a process at that address."""
+async def _sign_of(url: str, failure: Exception, seconds: float) -> Sign | None:
+    """What a call's failure shows about that address."""
     if isinstance(failure, ConnectionEnded):
         # TLS 1.3 rejects a client after the handshake. Without TLS, it may be a proxy for nothing.
-        return url.startswith("https:")
+        return Sign.REFUSES if url.startswith("https:") else None
     if isinstance(failure, LogError):  # as without this node's certificate: nothing was dialled
-        return await asyncio.to_thread(is_listening, Member(peer_urls=[url]))
-    return isinstance(failure, ssl.SSLError | CallRefused)
+        sign = await _probe(url, seconds)
+        return Sign.REFUSES if sign is Sign.LISTENS else sign
+    if isinstance(failure, TimeoutError | socket.gaierror):
+        return await _probe(url, seconds)
+    return Sign.REFUSES if isinstance(failure, ssl.SSLError | CallRefused) else None
+
+
+async def _probe(url: str, lookup_seconds: float) -> Sign | None:
+    """Look up and connect separately, since a timeout does not say which step it ended."""
+    resolver = Resolver()
+    try:
+        address = parse_url(url)
+        async with asyncio.timeout(lookup_seconds):
+            found = await resolver.find(address.host, address.port)
+    except TimeoutError:
+        return Sign.NOT_RESOLVED
+    except OSError as error:
+        return Sign.NOT_RESOLVED if error.errno == socket.EAI_AGAIN else None
+    except ValueError:
+        return None
+    for _, (host, port, *_) in found:
+        with suppress(OSError), await connect(resolver, host, port, CONNECT_SECONDS):
+            return Sign.LISTENS
+    return None
 
 
 def _client_tls(directory: Path, setup: NodeSetup) -> ssl.SSLContext | None:

@@ -6,16 +6,13 @@ their contents. The calling thread owns everything, and has the data directory l
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
 
 from kvshim.base.errors import DataLost, KvshimError, StartupError
 from kvshim.cluster.operator.missing_writes import way_to_all_writes
-from kvshim.config.url import parse_url
 from kvshim.node.startup.log_damage import salvage_for
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
@@ -30,8 +27,6 @@ from raft.paths import exists
 from raft.storage.extents import EntriesDamaged
 from raft.storage.log_storage import LogStorage
 from raft.storage.summary import LogSummary, summarize, term_in
-
-CONNECT_SECONDS: Final = 1.0
 
 
 class RecoverError(KvshimError):
@@ -109,21 +104,6 @@ def read_offline_member(data_dir: DataDir) -> OfflineMember:
             damage=damage,
             has_tie_breaker=tie_breaker.enabled,
         )
-
-
-def is_listening(member: Member) -> bool:
-    """Does a process listen at one of the member's peer addresses?
-
-    Waits up to a second for each.
-    """
-    for text in member.peer_urls:
-        try:
-            url = parse_url(text)
-            with socket.create_connection((url.host, url.port), CONNECT_SECONDS):
-                return True
-        except (OSError, ValueError):
-            continue
-    return False
 
 
 def find_log_damage(data_dir: DataDir) -> str:

@@ -44,7 +44,7 @@ def inspect_member(
         return offline, replace(local, end=None, store=None, is_recoverable=False)
     end = End(offline.last_term, offline.last_index)
     is_log_in_doubt = bool(offline.damage or facts.note.move or local.history.has_fork)
-    can_start = not is_log_in_doubt and _may_start(facts)
+    can_start = not is_log_in_doubt and not facts.note.overtaken and _may_start(facts)
     return offline, replace(local, end=end, is_recoverable=True, can_start=can_start)
 
 
@@ -97,7 +97,7 @@ def is_sole_member(facts: DataDirFacts, offline: OfflineMember) -> bool:
     """True if this voter is the only member and no log move is pending: quorum cannot be lost."""
     if offline.damage:
         return False  # the revisions of lost writes must not be used again
-    if facts.log is not None and facts.log.fork is not None:
+    if facts.note.overtaken or (facts.log is not None and facts.log.fork is not None):
         return False  # only a new cluster ends the record
     has_others = offline.others or facts.is_pair
     return not has_others and not offline.member.learner and not facts.note.move

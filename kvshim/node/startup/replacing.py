@@ -13,7 +13,7 @@ from pathlib import Path
 from kvshim.base.files import create_private, sync
 from kvshim.node.startup.import_staging import SOURCE_NAME, StagingError
 from kvshim.node.startup.recovery import BACKUPS_NAME, backup_name
-from kvshim.node.startup.second_writer import refuse_beside_writer
+from kvshim.node.startup.second_writer import RestoreSource, refuse_beside_writer
 from kvshim.store.backend.datadir import DataDir, InUse
 from kvshim.store.backend.own_files import (
     IMPORT_DRAFT,
@@ -26,7 +26,11 @@ from raft.paths import exists
 
 @contextmanager
 def replacing(
-    path: Path, on_step: Callable[[str], None], *, allows_running: bool = False
+    path: Path,
+    on_step: Callable[[str], None],
+    source: RestoreSource | None = None,
+    *,
+    allows_running: bool = False,
 ) -> Iterator[Path]:
     """Yield a new data directory, whose files then replace those in `path`.
 
@@ -38,7 +42,7 @@ def replacing(
         raise StagingError(f"{error}: stop the node first") from None
     with closing(directory):
         if not allows_running:
-            refuse_beside_writer(directory, on_step)
+            refuse_beside_writer(directory, on_step, source)
         try:
             remove_own(path, UNFINISHED_RECOVERY)
             old = backup_name(path / BACKUPS_NAME)

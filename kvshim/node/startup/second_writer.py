@@ -1,86 +1,167 @@
-"""Refuses to make a new cluster in a member's directory while its old cluster still writes.
+"""Refuses to make a new cluster in a member's directory while its old cluster shows a sign of life.
 
-Blocks. The caller has the directory locked.
+Silence proves nothing, so members and backups that cannot be reached are only named. Blocks. The
+caller has the directory locked.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
-from kvshim.base.advice import Advice, Step, under
+from kvshim.backup.destination.destinations import redacted_url
+from kvshim.backup.destination.opening import open_to_read
+from kvshim.backup.layout.histories import read_histories
+from kvshim.backup.layout.markers import Mark
+from kvshim.backup.restore.candidates import OwnHistory, related_to
+from kvshim.backup.restore.restore_selection import named
+from kvshim.base.advice import Step, under
 from kvshim.base.errors import KvshimError
-from kvshim.cluster.operator.newest_data import DataComparison, End, Origin
+from kvshim.cluster.operator.newest_data import DataComparison, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.node.startup.data_dir_facts import gather
-from kvshim.node.startup.data_survey import compare_now
-from kvshim.node.startup.local_data import read_local
+from kvshim.node.startup.data_survey import SECONDS_MAX, compare_now, run_survey
+from kvshim.node.startup.local_data import LocalData, read_local
 from kvshim.node.startup.offline_member import RecoverError
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.member_file import read_member
 
 ALLOW_RUNNING: Final = "--allow-running"
 WATCH_SECONDS: Final = 7.0
-"""Longer than the default of --backup-send-interval."""
+"""Longer than the default of --backup-send-interval, at which even an idle cluster sends."""
 
 
-def refuse_beside_quorum(compared: DataComparison, flag: str, advice: Advice) -> None:
-    """Raise `RecoverError` if the other members can write without this one."""
-    if compared.rejoin:
-        raise _still_running(f"on {', '.join(compared.running)}", flag, advice)
+@dataclass(frozen=True, slots=True)
+class RestoreSource:
+    """The --from and --cluster of a restore from backups."""
+
+    url: str
+    cluster: str = ""
 
 
-def refuse_beside_writer(directory: DataDir, on_step: Callable[[str], None]) -> None:
-    """Raise `RecoverError` if the old cluster has a quorum, or still sends backups.
-
-    For a restore. A recovery need not watch the backups: it refuses if they are ahead at all.
-    """
-    _refuse_in_second_cluster(directory)
-    try:
+def refuse_beside_writer(
+    directory: DataDir, on_step: Callable[[str], None], source: RestoreSource | None = None
+) -> None:
+    """Raise `RecoverError` on a sign of life, for a restore."""
+    local, setup = LocalData(directory.path), NodeSetup.recorded(directory.path)
+    with suppress(KvshimError, OSError):  # a restore is the remedy for an unreadable directory
         local = read_local(gather(directory))
-    except (KvshimError, OSError):
-        return  # a restore is the remedy for an unreadable directory
-    if all(member.id == local.member_id for member in local.members):
-        return
-    setup = NodeSetup.recorded(directory.path)
     compared = compare_now(local, setup)
-    # Unlike `recover`, this has not checked whether the node can start.
-    advice: Advice = [Step("start this node"), *under("if that fails", compared.advice())]
-    refuse_beside_quorum(compared, ALLOW_RUNNING, advice)
-    before = _end_of_backups(compared)
-    if before is None or (local.end is not None and before <= local.end):
-        return
-    on_step(f"Checking for {WATCH_SECONDS:g} seconds that the old cluster has stopped.")
-    time.sleep(WATCH_SECONDS)
-    after = _end_of_backups(compare_now(local, setup))
-    if after is not None and after > before:
-        advice = "restore network connectivity, and start this node"
-        raise _still_running("and sending backups", ALLOW_RUNNING, advice)
-
-
-def _refuse_in_second_cluster(directory: DataDir) -> None:
-    """A node that was started on an empty disk knows no members to ask, but they have asked it."""
-    try:
-        note = read_member(directory.path)
-    except KvshimError:
-        return
-    if note is not None and note.other_cluster_writes:
-        raise RecoverError(
-            "another cluster lists this node as a member, and was running when this node stopped, "
-            "so nothing was changed. To rejoin it, mount this node's disk, or follow the advice of "
-            "`kvshim status` on another member; to replace it, stop all its members and pass "
-            f"{ALLOW_RUNNING}"
+    if signs := signs_of_life(local, compared, on_step, source):
+        advice = compared.advice()
+        if compared.rejoin:  # unlike `recover`, this has not checked whether the node can start
+            advice = [setup.machine(local.path).start(), *under("if that fails", advice)]
+        raise still_running(signs, compared, advice)
+    if compared.silent:
+        on_step(
+            f"Warning: no answer from {', '.join(compared.silent)}. Make sure that all old members"
+            " are stopped, and never start them with their old data."
         )
 
 
-def _end_of_backups(compared: DataComparison) -> End | None:
-    backups = (candidate for candidate in compared.candidates if candidate.origin is Origin.BACKUPS)
-    return next((backup.end for backup in backups if not backup.is_fork), None)
+def signs_of_life(
+    local: LocalData,
+    compared: DataComparison,
+    on_step: Callable[[str], None],
+    source: RestoreSource | None = None,
+) -> list[str]:
+    """A clause for each sign. Watching the backups takes time, so that comes last."""
+    if signs := list(signs_of_members(local, compared)):
+        return signs
+    # An old copy of a directory may know neither the present members nor the destination.
+    urls = {NodeSetup.recorded(local.path).backup_to, source.url if source else ""} - {""}
+    senders = run_survey(_senders(sorted(urls), local.history, source, on_step))
+    return [f"cluster {cluster:x} is sending backups" for cluster in senders]
 
 
-def _still_running(sign: str, flag: str, advice: Advice) -> RecoverError:
-    return RecoverError(
-        f"this node's cluster is still running {sign}, so nothing was changed. To replace it, "
-        f"stop all its members first, or pass {flag} to run two clusters"
-    ).with_advice(advice)
+def still_running(
+    signs: Sequence[str], compared: DataComparison, advice: Sequence[Step]
+) -> KvshimError:
+    """The refusal. It names members with newer data, which cannot be asked once they stop."""
+    own = [each for each in compared.candidates if each.origin in (Origin.THIS_NODE, Origin.STORE)]
+    ahead = [
+        f"{other.title} has data that this node lacks"
+        for each in own
+        for other in compared.ahead_of(each)
+        if other.origin is Origin.MEMBER
+    ]
+    error = RecoverError(
+        f"this node's cluster may still be running, so nothing was changed: "
+        f"{'; '.join([*signs, *ahead])}. To replace that cluster, stop all its members first. If "
+        f"you know that they are stopped, or you want two clusters, pass {ALLOW_RUNNING}"
+    )
+    if compared.running or compared.unverified or compared.has_fork:
+        return error.with_advice(advice)
+    return error.with_advice(
+        [
+            Step("check the network, name resolution, clocks and certificates of this machine"),
+            Step(
+                "keep it, and follow the advice of `kvshim status` on one of its members",
+                condition="if the cluster is running",
+            ),
+        ]
+    )
+
+
+def signs_of_members(local: LocalData, compared: DataComparison) -> Iterator[str]:
+    """The signs that are known without waiting."""
+    yield from compared.signs_of_life.values()
+    # A node that was started on an empty disk knows no members to ask, but they have asked it.
+    with suppress(KvshimError):
+        if (note := read_member(local.path)) is not None and note.other_cluster_writes:
+            yield "another cluster lists this node, and was running when this node stopped"
+
+
+async def _senders(
+    urls: Sequence[str],
+    own: OwnHistory,
+    source: RestoreSource | None,
+    on_step: Callable[[str], None],
+) -> list[int]:
+    """The ids of the related clusters that send anything while this waits. No clock is trusted."""
+
+    async def look(urls: Sequence[str]) -> dict[str, dict[tuple[int, str], Mark]]:
+        seen = {}
+        for url in urls:
+            try:
+                async with asyncio.timeout(SECONDS_MAX):
+                    seen[url] = await _newest_marks(url, own, source)
+            except (KvshimError, OSError) as error:
+                on_step(
+                    f"Warning: cannot tell whether a cluster still sends to {redacted_url(url)}"
+                    f" ({str(error) or 'no answer in time'})."
+                )
+        return seen
+
+    before = await look(urls)
+    if not any(before.values()):
+        return []
+    on_step(f"Watching the backups for {WATCH_SECONDS:g} seconds, in case the old cluster runs.")
+    await asyncio.sleep(WATCH_SECONDS)
+    return sorted(
+        {
+            cluster
+            for url, marks in (await look(list(before))).items()
+            for (cluster, timeline), mark in marks.items()
+            if mark > before[url].get((cluster, timeline), Mark(0, 0))
+        }
+    )
+
+
+async def _newest_marks(
+    url: str, own: OwnHistory, source: RestoreSource | None
+) -> dict[tuple[int, str], Mark]:
+    """By cluster and timeline. A directory without an identity counts as the source's."""
+    histories = await read_histories(await open_to_read(url))
+    if own.cluster_id or source is None:
+        histories = related_to(own, histories)
+    elif source.cluster:
+        histories = named(histories, source.cluster)
+    return {
+        (history.cluster_id, timeline.folder): timeline.newest
+        for history in histories
+        for timeline in history.timelines
+    }

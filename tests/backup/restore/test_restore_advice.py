@@ -14,6 +14,7 @@ from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.data import import_data, recover, restore
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config import service_variables
+from kvshim.node.startup import second_writer
 from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.start_check import DataDirContents, check_start
 from kvshim.store.backend import own_files
@@ -25,8 +26,9 @@ from tests.support.messages import pattern, wording
 
 
 @pytest.fixture
-def nas(tmp_path):
+def nas(tmp_path, monkeypatch):
     """Backups, and in `stale` an older copy of their member."""
+    monkeypatch.setattr(second_writer, "WATCH_SECONDS", 0)
 
     async def make():
         with closing(Source(tmp_path / "source", await Folder.open(path))) as source:

@@ -9,6 +9,7 @@ import pytest
 from kvshim.backup.destination.folder import Folder
 from kvshim.base.errors import KvshimError
 from kvshim.cli.data import export_data, restore
+from kvshim.node.startup import second_writer
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from tests.node.startup.data_dirs import plain
@@ -64,15 +65,15 @@ def made(tmp_path):
 
 
 def lists(said, title, count, key):
-    return f"{wording(f'restore.{title}')}: {count}\n  {key}\n" in said
+    return f"{title}: {count}\n  {key}\n" in said
 
 
 def test_dry_run_names_each_kind_of_lost_write(tmp_path, preview):
     new = [put(b"new\n\xff%02d" % number) for number in range(12)]
     said = preview(*site(tmp_path, [], [*new, put(b"a", b"new"), delete(b"b")]))
-    assert lists(said, "keys_lost", 12, r"new\n\xff00")
-    assert lists(said, "keys_replaced", 1, "a")
-    assert lists(said, "keys_added", 1, "b")
+    assert lists(said, wording("restore.keys_lost"), 12, r"new\n\xff00")
+    assert lists(said, wording("restore.keys_replaced"), 1, "a")
+    assert lists(said, wording("restore.keys_added"), 1, "b")
     assert not says(said, NO_LOSS)
 
 
@@ -83,7 +84,7 @@ def test_backups_that_equal_or_continue_the_node_lose_nothing(tmp_path, preview,
 
 def test_longer_history_with_the_same_revisions_is_not_a_continuation(tmp_path, preview):
     said = preview(*site(tmp_path, [put(b"a", b"one"), put(b"c")], [put(b"a", b"two")]))
-    assert lists(said, "keys_replaced", 1, "a")
+    assert lists(said, wording("restore.keys_replaced"), 1, "a")
 
 
 def test_dry_run_fails_on_a_damaged_backup(tmp_path, preview):
@@ -93,7 +94,8 @@ def test_dry_run_fails_on_a_damaged_backup(tmp_path, preview):
         preview(nas, data)
 
 
-def test_replacement_does_not_claim_that_nothing_is_missing(tmp_path, capsys):
+def test_replacement_does_not_claim_that_nothing_is_missing(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(second_writer, "WATCH_SECONDS", 0)
     nas, data = site(tmp_path, [], [put(b"c")])
     restore.run([f"--from={nas}", f"--data-dir={data}", "--replace", "--address=127.0.0.1"])
     assert not says(capsys.readouterr().out, wording("restore.nothing_missing"))
@@ -101,12 +103,14 @@ def test_replacement_does_not_claim_that_nothing_is_missing(tmp_path, capsys):
 
 def test_dry_run_compares_a_crashed_node_with_a_snapshot(made, tmp_path, preview):
     export_data.run([f"--data-dir={made.early}", f"{tmp_path}/snapshot"])
-    assert lists(preview(tmp_path / "snapshot", made.killed), "keys_lost", 10, "key-10")
+    assert lists(
+        preview(tmp_path / "snapshot", made.killed), wording("restore.keys_lost"), 10, "key-10"
+    )
 
 
 def test_dry_run_counts_writes_that_are_only_in_the_log(made, preview):
     store = shutil.copy(made.early / "kv-1.db", made.clean)
-    assert lists(preview(store, made.clean), "keys_lost", 10, "key-10")
+    assert lists(preview(store, made.clean), wording("restore.keys_lost"), 10, "key-10")
 
 
 @pytest.mark.parametrize("lost", ["raft.db", "raft.db-wal", "raft.db-entries", "kv-1.db-wal"])

@@ -6,7 +6,6 @@ import shutil
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 
@@ -68,11 +67,6 @@ def recover_member(source: Path, target: Path) -> Path:
             batch.set_applied(1, 1)
     assert recover.run(["--from-this-node", "--yes", f"--data-dir={target}"]) == 0
     return target / "kv-2.db"
-
-
-def others_are_down():
-    """Keep `kvshim recover` from dialling the made-up addresses of the other members."""
-    return patch("kvshim.cli.data.recover.is_listening", return_value=False)
 
 
 def contents(path: Path) -> dict[str, bytes]:

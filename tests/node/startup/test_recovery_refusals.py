@@ -14,13 +14,13 @@ from kvshim.node.startup.offline_member import RecoverError
 from kvshim.node.startup.recovery_plan import PLAN_NAME
 from kvshim.store.apply.members import store_members
 from tests.node.startup.data_dirs import KEYS, Life, cut, formed
-from tests.node.startup.starting import others_are_down, refusal, served
+from tests.node.startup.starting import refusal, served
 from tests.support.messages import says, wording
 
 
 def refused(path: Path, kind: type[KvshimError]) -> str:
     before = {file.name: file.read_bytes() for file in path.glob("kv-*.db")}
-    with pytest.raises(kind) as error, others_are_down():
+    with pytest.raises(kind) as error:
         run(["--from-this-node", "--yes", "--data-dir", str(path)])
     assert {file.name: file.read_bytes() for file in path.glob("kv-*.db")} == before
     return str(error.value)

@@ -1,50 +1,164 @@
-"""A restore watches the backups of a cluster whose members it cannot reach."""
+"""`recover` and `restore --replace` refuse on any sign of life, and never because of silence."""
 
-from __future__ import annotations
-
-from contextlib import closing, nullcontext
-from pathlib import Path
-from unittest.mock import patch
+import asyncio
+import shutil
+import socket
+import threading
+from contextlib import closing
 
 import pytest
 
-from kvshim.base.advice import Machine
-from kvshim.cluster.operator.newest_data import Candidate, DataComparison, End, Origin
-from kvshim.node.startup import second_writer
+from kvshim.backup.destination.folder import Folder
+from kvshim.backup.layout.markers import Mark
+from kvshim.base.advice import Step
+from kvshim.cli.data import recover, restore
+from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, Candidate, DataComparison, End, Origin
+from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.node.startup import data_survey, second_writer
+from kvshim.node.startup.member_survey import Sign
 from kvshim.node.startup.offline_member import RecoverError
+from kvshim.node.startup.second_writer import ALLOW_RUNNING, RestoreSource, refuse_beside_writer
 from kvshim.store.backend.datadir import DataDir
-from tests.node.startup.data_dirs import formed
+from tests.node.startup import data_dirs
+from tests.support.backups import Source
+from tests.support.messages import pattern, says, wording
+
+
+@pytest.fixture(autouse=True)
+def short_waits(monkeypatch):
+    monkeypatch.setattr(second_writer, "WATCH_SECONDS", 0)
+
+
+@pytest.fixture
+def member(tmp_path, monkeypatch):
+    """One of three voters. Returns it with the socket of b, which does not listen yet."""
+    monkeypatch.setattr(data_survey, "SECONDS_MAX", 1)
+    with socket.socket() as other:
+        other.bind(("127.0.0.1", 0))
+        monkeypatch.setitem(data_dirs.PORTS, "b", other.getsockname()[1])
+        yield asyncio.run(data_dirs.formed(tmp_path / "data")), other
+
+
+def run_recover(made, *options):
+    return recover.run(["--from-this-node", "--yes", f"--data-dir={made.clean}", *options])
+
+
+def run_restore(made, *options):
+    where = f"--from={made.early}/kv-1.db", f"--data-dir={made.clean}"
+    return restore.run([*where, "--replace", *options])
+
+
+def break_dns(monkeypatch, code, before=lambda: None):
+    """Take every host for a name, whose lookup fails."""
+
+    def look_up(*_, flags=0, **__):
+        if not flags:
+            before()
+        raise socket.gaierror(code, "lookup failed")
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
 
 
 @pytest.mark.parametrize(
-    ("ends", "is_refused"),
-    [
-        ([End(9, 900), End(9, 901)], True),
-        ([End(9, 900), End(9, 900)], False),
-        ([End(9, 900), None], False),
-        ([End(1, 1)], False),
-        ([None], False),
-    ],
+    ("run", "override"),
+    [(run_recover, ALLOW_RUNNING), (run_recover, ACCEPT_LOSS), (run_restore, ALLOW_RUNNING)],
 )
-async def test_only_backups_that_advance_prevent_a_restore(
-    tmp_path: Path, ends: list[End | None], is_refused: bool
-) -> None:
-    seen = [DataComparison([Candidate(Origin.BACKUPS, "", end, Machine(""))]) for end in ends]
-    with (
-        closing(DataDir.open((await formed(tmp_path / "data")).clean)) as directory,
-        patch.object(second_writer, "WATCH_SECONDS", 0),
-        patch.object(second_writer, "compare_now", side_effect=seen) as compare,
-        pytest.raises(RecoverError, match="--allow-running") if is_refused else nullcontext(),
-    ):
-        second_writer.refuse_beside_writer(directory, print)
-    assert compare.call_count == len(ends)
+def test_dead_name_server_needs_an_override(member, monkeypatch, capsys, run, override):
+    made, _ = member
+    break_dns(monkeypatch, socket.EAI_AGAIN)
+    with pytest.raises(RecoverError, match=ALLOW_RUNNING):
+        run(made)
+    assert not (made.clean / "backups").exists()
+    assert run(made, override) == 0
+    assert (Sign.NOT_RESOLVED in capsys.readouterr().out) == (run is run_recover)
 
 
-async def test_refused_restore_advises_a_start_before_a_replacement(tmp_path: Path) -> None:
-    compared = DataComparison([], rejoin="REJOIN")
-    with (
-        closing(DataDir.open((await formed(tmp_path / "data")).clean)) as directory,
-        patch.object(second_writer, "compare_now", return_value=compared),
-        pytest.raises(RecoverError, match=r"start.*REJOIN"),
-    ):
-        second_writer.refuse_beside_writer(directory, print)
+def test_slow_lookup_prevents_a_recovery(member, monkeypatch):
+    answer = threading.Event()
+    break_dns(monkeypatch, socket.EAI_NONAME, lambda: answer.wait(5))
+    with pytest.raises(RecoverError, match=Sign.NOT_RESOLVED):
+        run_recover(member[0])
+    answer.set()
+
+
+@pytest.mark.parametrize("run", [run_recover, run_restore])
+def test_members_whose_names_are_gone_block_nothing(member, monkeypatch, run):
+    break_dns(monkeypatch, socket.EAI_NONAME)
+    assert run(member[0]) == 0
+
+
+@pytest.mark.parametrize("run", [run_recover, run_restore])
+def test_frozen_member_prevents_a_new_cluster(member, run):
+    made, other = member
+    other.listen()
+    with pytest.raises(RecoverError, match=Sign.LISTENS):
+        run(made)
+
+
+def test_running_member_with_newer_data_is_named_and_not_overridden(member, monkeypatch):
+    here = NodeSetup().machine(member[0].clean)
+    own = Candidate(Origin.THIS_NODE, "a", End(2, 5), here)
+    newer = Candidate(Origin.MEMBER, "b", End(2, 9), here)
+    compared = DataComparison([own, newer], running=["b"], signs_of_life={2: "SIGN"})
+    monkeypatch.setattr(recover, "compare_now", lambda *_: compared)
+    with pytest.raises(RecoverError, match=pattern(wording("recover.member_ahead", member="b"))):
+        run_recover(member[0])
+    with pytest.raises(RecoverError, match=ACCEPT_LOSS):
+        run_recover(member[0], ALLOW_RUNNING)
+
+
+def test_refused_restore_advises_a_start_before_a_replacement(member, monkeypatch):
+    compared = DataComparison(running=["b"], rejoin=[Step("REJOIN")], signs_of_life={2: "SIGN"})
+    monkeypatch.setattr(second_writer, "compare_now", lambda *_: compared)
+    with pytest.raises(RecoverError, match=r"(?s)start.*REJOIN"):
+        run_restore(member[0])
+
+
+@pytest.fixture
+async def source(tmp_path):
+    """A stopped member in `source` that knows no others, with backups in `nas`."""
+    (tmp_path / "nas").mkdir()
+    with closing(Source(tmp_path / "source", await Folder.open(tmp_path / "nas"))) as source:
+        source.write(5)
+        await source.copy()
+    return source
+
+
+def watch(path, meanwhile):
+    """What the check has printed."""
+    said = []
+
+    def on_step(line):
+        if not said:
+            meanwhile()
+        said.append(line)
+
+    with closing(DataDir.open(path)) as directory:
+        refuse_beside_writer(directory, on_step, RestoreSource(str(path.with_name("nas"))))
+    return said
+
+
+def send_idle_marker(source):
+    name = source.folder + Mark(source.index, source.time_ms + 5000).idle_file
+    (file := source.directory.with_name("nas") / name).parent.mkdir()
+    file.touch()
+
+
+@pytest.mark.parametrize("directory", ["source", "empty"])
+async def test_idle_cluster_that_sends_backups_prevents_a_restore(source, tmp_path, directory):
+    assert watch(tmp_path / directory, lambda: None)
+    with pytest.raises(RecoverError, match=pattern(wording("recover.sending", cluster="c1"))):
+        watch(tmp_path / directory, lambda: send_idle_marker(source))
+
+
+async def test_separate_cluster_is_refreshed_from_a_running_one(source, tmp_path):
+    staging = await data_dirs.plain(tmp_path / "staging")
+    assert not watch(staging.clean, lambda: send_idle_marker(source))
+
+
+async def test_unreachable_backups_are_named_and_block_nothing(source, tmp_path):
+    def unplug():
+        shutil.rmtree(tmp_path / "nas")
+        (tmp_path / "nas").symlink_to("nas")
+
+    assert says(watch(source.directory, unplug)[-1], wording("recover.not_watched"))

@@ -22,7 +22,7 @@ from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.member_file import read_member
 from tests.node.startup.data_dirs import ISSUED_AT, KEYS, KINDS, Life, Made
-from tests.node.startup.starting import others_are_down, refusal, rollback_refusal, served
+from tests.node.startup.starting import refusal, rollback_refusal, served
 from tests.support.messages import pattern, says, wording
 
 
@@ -30,8 +30,7 @@ from tests.support.messages import pattern, says, wording
 def made(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Made]:
     root = tmp_path_factory.mktemp("made")
     kinds = ("plain", "formed", "recovered")
-    with others_are_down():
-        return {kind: asyncio.run(KINDS[kind](root / kind)) for kind in kinds}
+    return {kind: asyncio.run(KINDS[kind](root / kind)) for kind in kinds}
 
 
 @pytest.mark.parametrize("stray", ["another cluster's", "newer than the log", "unreadable"])

@@ -22,7 +22,7 @@ from raft.core.types import HardState
 from raft.storage.log_storage import LogStorage
 from tests.node.startup.data_dirs import KEYS, KINDS, recover
 from tests.node.startup.lost_stores import copy_of, lost_store, record_fork, repair
-from tests.node.startup.starting import others_are_down, refusal, served
+from tests.node.startup.starting import refusal, served
 from tests.raft.logs import ready
 from tests.support.messages import says, wording
 
@@ -31,8 +31,7 @@ EARLY_KEYS = set(sorted(KEYS)[:10])
 
 async def member_with_a_snapshot(root, kind="formed", later_terms=5):
     """`early` uses kv-2.db, and its kv-1.db is ahead of the log."""
-    with others_are_down():
-        made = await KINDS[kind](root / kind)
+    made = await KINDS[kind](root / kind)
     (made.early / "kv-1.db").rename(made.early / "kv-2.db")
     shutil.copy(made.clean / "kv-1.db", made.early)
     with closing(LogStorage.open(made.early / "raft.db")) as log:

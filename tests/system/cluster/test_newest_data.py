@@ -6,12 +6,14 @@ import shutil
 import socket
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
+from tests.support import terminal
 from tests.support.advice import commands_in, paste, placed_commands, restore_in
 from tests.support.messages import says, wording
 from tests.support.terminal import steps_in
@@ -172,7 +174,7 @@ def test_rolled_back_node_repeats_no_revision_and_gets_its_writes_back(node: Nod
     assert write(node, b"new")[0] > lost
 
     problem = wait_problem(node, "backup-shared")
-    assert says(problem, wording("recover.rolled_back"))
+    assert says(problem, wording("recover.two_histories"))
     write_and_stop(node, b"new")
     assert says(recover(node), wording("recover.choose"))
     paste(*restore_in(problem))
@@ -201,7 +203,8 @@ def test_rollback_is_found_when_the_destination_returns(node: Node, nas: Path) -
     away.rename(nas)
     problem = wait_problem(node, "backup-shared")
     assert write(node, b"new")[0] > lost
-    paste(commands_in(problem)[0])
+    dry_run, dismiss, *_ = commands_in(problem)
+    paste(dry_run, dismiss)
     assert not problems(node, "backup-shared")
 
 
@@ -257,6 +260,123 @@ def test_hanging_destination_is_named_and_blocks_nothing(
     assert "dummy" not in (node.data / "member.json").read_text()
 
 
+def advised(node: Node, code: str) -> list[terminal.PrintedStep]:
+    """The steps with a command, of the one problem with this code."""
+    wait_problem(node, code)
+    (cause,) = (each for each in ask_node(node.data).health.causes if each.code == code)
+    return [step for step in steps_in({"steps": cause.steps}) if step.command]
+
+
+def assert_dry_run_loses(step: terminal.PrintedStep, keys: int) -> None:
+    assert f"{wording('restore.keys_lost')}: {keys}\n" in terminal.paste(step.command).stdout
+
+
+def test_original_is_not_told_to_restore_its_test_copy(node: Node, tmp_path: Path) -> None:
+    copy = Node(tmp_path, "copy", *node.flags, "--name=one")
+    node.stop_cleanly(SECONDS_MAX)
+    shutil.copytree(node.data, copy.data)
+    start(node)
+    write_and_stop(node, b"late")
+    with ExitStack() as running:
+        running.callback(lambda: copy.running and copy.kill())
+        start(copy)
+        write_and_stop(copy, b"test")
+    node.flags += ("--backend-batch-interval=5m",)
+    start(node)
+    write(node, b"latest")
+
+    dry_run, dismiss = advised(node, "backup-shared")
+    assert says(problems(node, "backup-shared"), wording("recover.two_histories"))
+    assert_dry_run_loses(dry_run, 2 * WRITES)
+    terminal.paste(dismiss.command)
+    assert not problems(node, "backup-shared")
+
+    # The copy's backups began last, but are not the ones that bring this node back.
+    write_and_stop(node, b"latest")
+    (node.data / "kv-1.db").write_bytes(b"garbage" * 1000)
+    (restore,) = (step for step in steps_in(refusal(node)) if step.loses)
+    terminal.paste(restore.command)
+    start(node)
+    assert (count(node, b"late"), count(node, b"test")) == (2 * WRITES, 0)
+
+
+@nightly
+def test_image_from_before_the_joins_is_not_restored_beside_its_cluster(
+    nodes: list[Node], tmp_path: Path
+) -> None:
+    one, two, _ = nodes
+    start(one)
+    write_and_stop(one, b"early")
+    image = shutil.copytree(one.data, tmp_path / "image")
+    start(one)
+    join_all(one, nodes[1:])
+    write_and_stop(one, b"late")
+    wait_sender(two.data, after=time.time())
+    shutil.rmtree(one.data)
+    image.rename(one.data)
+    start(one)
+
+    (restore,) = (step for step in advised(one, "backup-shared") if step.loses)
+    one.stop_cleanly(SECONDS_MAX)
+    refused = terminal.paste(restore.command, check=False)
+    assert refused.returncode == 1
+    assert says(refused.stderr, wording("recover.sending"))
+    assert not (one.data / "backups").exists()
+
+
+@nightly
+def test_voter_that_returns_after_a_recovery_is_reported_on_both_sides(nodes: list[Node]) -> None:
+    old, new, _ = nodes
+    start(old)
+    join_all(old, [new])
+    wait_sender(old.data)
+    wait_on_nodes(lambda: not (new.data / "kv-1.db").exists(), new.tail)
+    wait_on_nodes(lambda: count(new, b"any") == 0, new.tail)
+    old.kill()
+    new.stop_cleanly(SECONDS_MAX)
+    recover(new, "--from-this-node", "--yes")
+    start(new)
+    write(new, b"new", 3)
+    wait_sender(new.data, after=time.time())
+    assert not problems(new, "recovered")
+
+    start(old)
+    write(old, b"old")
+    assert says(wait_problem(old, "recovered"), wording("recover.has_successor"))
+    assert_dry_run_loses(advised(old, "recovered")[0], WRITES)
+    other_ca = wording("recover.other_ca", member="two")
+    wait_on_nodes(lambda: says(problems(old, "peer-tls"), other_ca), old.tail)
+
+    wait_sender(old.data, after=time.time())
+    kvshim("backup", "prune", "--dry-run", f"--data-dir={new.data}")  # the next survey
+    assert says(wait_problem(new, "recovered"), wording("recover.predecessor_ran"))
+    dry_run, dismiss = advised(new, "recovered")
+    assert_dry_run_loses(dry_run, 3)
+    terminal.paste(dismiss.command)
+    write_and_stop(old, b"more")
+    kvshim("backup", "prune", "--dry-run", f"--data-dir={new.data}")
+    assert not problems(new, "recovered")
+
+
+def test_recover_does_not_advise_what_damaged_backups_cannot_give(node: Node, nas: Path) -> None:
+    roll_back(node)
+    full_backups = {file: file.read_bytes() for file in nas.rglob("*.db.zst")}
+    for file in full_backups:
+        file.write_bytes(b"damaged")
+    said = recover(node)
+    assert not [step for step in steps_in(said) if step.loses]
+    assert says(said, wording("recover.backups_unusable"))
+
+    for file, content in full_backups.items():
+        file.write_bytes(content)
+    max(filter(Path.is_file, nas.glob("*/*/changes/**/*"))).write_bytes(b"damaged")
+    (node.data / "kv-1.db").write_bytes(b"garbage" * 1000)
+    (restore,) = (step for step in steps_in(recover(node, code=1)) if step.loses)
+    terminal.paste(restore.command)
+    start(node)
+    assert write(node, b"new")
+
+
 def three_with_one_behind(nodes: list[Node], tmp_path: Path) -> None:
     (tmp_path / "key").write_text("a passphrase for this test\n")
     for each in nodes:
@@ -302,7 +422,7 @@ def test_restore_beside_a_quorum_needs_consent(nodes: list[Node], nas: Path) -> 
     two.stop_cleanly(SECONDS_MAX)
     restore = "restore", f"--from={nas}", f"--data-dir={two.data}", "--address=127.0.0.1"
 
-    assert "--accept-data-loss" in recover(two, "--from-this-node", "--yes", code=1)
+    assert "--allow-running" in recover(two, "--from-this-node", "--yes", code=1)
     assert "--allow-running" in kvshim(*restore, "--replace", code=1)
     assert not (two.data / "backups").exists()
     kvshim(*restore, "--replace", "--allow-running")

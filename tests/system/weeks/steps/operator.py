@@ -122,6 +122,20 @@ def needless_recover(site, machine):
         yield
 
 
+@step(Effect.WARNS, needs=(*FILES, LINK, DESTINATION), lasts=False, members_min=3)
+def needless_restore(site, machine):
+    model = site.model
+    if _may_change(site) and machine.name in model.healthy and model.margin(model.voters) > 0:
+        line = f"kvshim restore --from {site.share.path} --data-dir {machine.data} --replace"
+        say("  dry run:", machine.run(f"{line} --dry-run").refusal or "done")
+        machine.stop()
+        judge.require_survivor(site)
+        if not machine.run(line).refusal:
+            raise Violation(Broken.NOT_REFUSED, f"{machine.name} was restored beside its cluster")
+        machine.start()
+        yield
+
+
 @step(Effect.WARNS, lasts=False, members_min=2, seconds=0)
 def trust_status(site, machine):
     """Switch off as many voters as may fail, unless a fault could strike only afterwards."""
