@@ -167,15 +167,17 @@ class Hub:
 
         They end as compacted: after other errors, kube-apiserver resumes and keeps its cache.
         """
-        for stream in list(self._streams):
-            stream.cancel_all_compacted(self._compact_revision())
+        for watcher in list(self._stream_of):
+            self._end_as_compacted(watcher, self._revision if _is_synced(watcher) else 0)
 
     def end_resumed_watches(self, revision: int) -> None:
         """Do the same to clients that reconnect with what they have read up to `revision`."""
         self._stale = StaleClients(revision, time.monotonic())
 
-    def _compact_revision(self) -> Revision:
-        return Revision(max(1, self._store.compact_revision))
+    def _end_as_compacted(self, watcher: Watcher, after: int) -> None:
+        """Name a revision above all that the client has seen, as etcd does: it may resume there."""
+        revision = max(after + 1, watcher.next_revision, self._store.compact_revision)
+        self._stream_of[watcher].cancel_compacted(watcher, Revision(revision))
 
     def release_memory(self) -> None:
         """Drop old events from memory. Call it once a second."""
@@ -210,7 +212,8 @@ class Hub:
         self.slow_watcher_count += 1
         stale = self._stale
         if stale and stale.must_list_again(stream.peer, watcher.spec, present, time.monotonic()):
-            stream.cancel_compacted(watcher, self._compact_revision())
+            # Past the starts that are refused, or each new connection would be refused again.
+            self._end_as_compacted(watcher, min(present, stale.last_start))
         elif watcher.next_revision > self._revision:
             self._sync(watcher)
         else:

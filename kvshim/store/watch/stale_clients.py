@@ -23,7 +23,7 @@ class StaleClients:
     """The clients of a store that may have been wrong up to `revision`."""
 
     def __init__(self, revision: int, now: float) -> None:
-        self._revision = revision
+        self.last_start = revision + 1
         self._ends_at = now + RECONNECT_SECONDS
         self._told: set[int] = set()
 
@@ -31,7 +31,7 @@ class StaleClients:
         """True if this new watch must end as compacted. The store is at revision `present`."""
         if now > self._ends_at or len(self._told) >= TOLD_MAX:
             return False
-        if not _FIRST_EVENT < spec.start_revision <= self._revision + 1:
+        if not _FIRST_EVENT < spec.start_revision <= self.last_start:
             return False
         # A script makes a new connection each time, and must not be told for ever.
         may_be_fresh = spec.start_revision > present

@@ -146,12 +146,6 @@ class WatchStream:
             )
         )
 
-    def cancel_all_compacted(self, compact_revision: Revision) -> None:
-        """End every watcher as compacted."""
-        for watcher in self._watchers.values():
-            if watcher.phase is not Phase.CANCELLED:
-                self.cancel_compacted(watcher, compact_revision)
-
     def park(self, watcher: Watcher) -> None:
         """Keep a watcher that the full outbox refused, and feed it again when there is capacity."""
         self._parked[watcher] = None

@@ -356,3 +356,25 @@ def test_recent_events_count_their_objects_and_encoded_copies(
     finally:
         tracemalloc.stop()
     assert 150_000 < held < 220_000
+
+
+async def test_watch_that_resumes_after_a_repair_gets_each_event_once(node: Node) -> None:
+    client = node.client()
+    await client.created(b"a")
+    node.put(b"a")
+    assert await revisions(client, 1) == [2]
+    node.hub.restored(node.store.revision, was_wrong=True)
+    for _ in ("the open watch", "the first resumed one"):
+        assert (await client.next()).compact_revision == 3
+        await client.created(b"a", start_revision=3)
+    node.put(b"a")
+    assert await revisions(client, 1) == [3]
+
+
+async def test_reconnected_watch_is_sent_past_the_revisions_of_a_repaired_store(node: Node) -> None:
+    node.write(*[[(b"a", b"v")]] * 6)
+    node.hub.end_resumed_watches(4)
+    client = node.client()
+    await client.created(b"a", start_revision=4)
+    await client.created(b"a", start_revision=(await client.next()).compact_revision)
+    assert await revisions(client, 2) == [6, 7]

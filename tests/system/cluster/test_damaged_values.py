@@ -237,7 +237,7 @@ def test_follower_is_repaired_before_it_compares_a_damaged_value(form: FormClust
         change(victim, CHANGE)
         with client(leader.target) as etcd:
             assert etcd.txn([PUT_THEN], compare=[IS_RIGHT]).succeeded
-        assert stream.next(SECONDS_MAX).compact_revision
+        assert stream.next(SECONDS_MAX).compact_revision > 2
         wait_repaired(victim)
         assert damaged.range(b"then").kvs
     assert not lines(leader, LogEvent.ALARM_RAISED)
@@ -284,7 +284,7 @@ def require_new_list(target: str, revision: int) -> None:
     """A watch that resumes after `revision` ends as compacted, and the one after a list works."""
     with client(target) as etcd, etcd.watch_stream() as stream:
         stream.create(b"victim", start_revision=revision + 1)
-        assert stream.next().compact_revision
+        assert stream.next().compact_revision > revision
         stream.create(b"victim", start_revision=etcd.revision() + 1)
         etcd.put(b"victim", b"later")
         assert stream.events(1)[0].kv.value == b"later"
