@@ -25,13 +25,32 @@ _IOPRIO_SET: Final = {"x86_64": 251, "aarch64": 30, "riscv64": 30, "arm": 314, "
 
 _IOPRIO_WHO_PROCESS: Final = 1
 _OOM_SCORE: Final = Path("/proc/self/oom_score_adj")
+_OWN_CGROUP: Final = Path("/proc/self/cgroup")
+_CGROUPS: Final = Path("/sys/fs/cgroup")
 
 
 def reset_oom_score() -> None:
-    """Let the OOM killer take this process before the node."""
+    """Let the OOM killer take this process before the node, unless it would take both."""
     with suppress(OSError):
-        if int(_OOM_SCORE.read_text()) < 0:
+        if int(_OOM_SCORE.read_text()) < 0 and not _is_killed_with_node():
             _OOM_SCORE.write_text("0")
+
+
+def _is_killed_with_node() -> bool:
+    """Does this cgroup, or one above it, have `memory.oom.group`? The kubelet sets it."""
+    for line in _read(_OWN_CGROUP).splitlines():
+        if line.startswith("0::/"):  # cgroup v2
+            own = Path(line.removeprefix("0::/"))
+            settings = (_CGROUPS / group / "memory.oom.group" for group in (own, *own.parents))
+            return any(_read(setting) == "1" for setting in settings)
+    return False
+
+
+def _read(path: Path) -> str:
+    try:
+        return os.fsdecode(path.read_bytes()).strip()
+    except OSError:
+        return ""
 
 
 def lower_priorities() -> None:
