@@ -82,7 +82,7 @@ class BackupHost(Protocol):
         ...
 
     async def rolled_back(self, lost_revision: int) -> None:
-        """Keep a sole voter from reusing lost revisions. Raises `KvshimError`."""
+        """Keep the cluster from reusing lost revisions. Raises `KvshimError`."""
         ...
 
     async def record_full_backup(self, revision: int, destination: str) -> None:

@@ -166,10 +166,9 @@ class MemberHost:
 
     async def rolled_back(self, lost_revision: int) -> None:
         context = self._context
-        may_commit_alone = context.registry.is_sole_voter or self.log_status().membership.ballots
-        if not may_commit_alone:
-            return
         await self.caught_up()
+        if not context.registry.is_sole_voter and context.store.compact_revision > lost_revision:
+            return  # no client can use a lost revision: normally, another member has raised it
         present = context.store.revision
         revision = first_revision(max(present, lost_revision), int(time.time() * 1000))
         command = Command("history_lost", HistoryLostRequest(revisions=revision - present))

@@ -32,6 +32,7 @@ from tests.system.cluster.damage import (
     wait_logged,
 )
 from tests.system.cluster.member import Member
+from tests.system.cluster.repairs import put
 from tests.system.cluster.versions import set_version
 
 
@@ -193,3 +194,36 @@ def test_one_of_two_voters_waits_and_the_other_can_be_recovered(form: FormCluste
     subprocess.run(recover, timeout=60, check=True)
     cluster.restart(leader)
     assert keys_at(cluster.wait_leader()) == KEYS
+
+
+def test_voters_that_were_rolled_back_together_raise_the_revision(
+    form: FormCluster, tmp_path: Path
+) -> None:
+    (nas := tmp_path / "nas").mkdir()
+    cluster = form(3, f"--backup-to={nas}")
+    first = cluster.members[0]
+    put(first.target, b"kept", b"")
+    for member in cluster.members:
+        member.kill()
+        shutil.copytree(member.data_dir, member.directory / "image", ignore=_sockets)
+    cluster.start()
+    put_all(first)
+    highest = cluster.wait_same_revision()
+    wait_until(lambda: backup_succeeds(first, "now"), 60, first.tail)
+    for member in cluster.members:
+        roll_back(member, member.directory / "image")
+
+    cluster.start()
+
+    wait_until(lambda: cluster.wait_same_revision() > highest, 40, cluster.log_tails)
+    raised = cluster.wait_same_revision()
+    assert all(backup_succeeds(member, "dismiss") for member in cluster.members)
+    with closing(EtcdClient(first.target)) as etcd, etcd.watch_stream() as stream:
+        assert etcd.range(b"kept").count == 1
+        stream.create(b"kept", start_revision=highest + 1)
+        assert stream.next().compact_revision == raised
+
+
+def backup_succeeds(member: Member, command: str) -> bool:
+    line = [KVSHIM, "backup", command, f"--data-dir={member.data_dir}"]
+    return subprocess.run(line, capture_output=True, timeout=60, check=False).returncode == 0
