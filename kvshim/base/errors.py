@@ -145,6 +145,12 @@ class WatchStalled(RequestError):
     code, text = Code.UNAVAILABLE, "etcdserver: watch stream closed because it was not read"
 
 
+class WatchNotPermitted(RequestError):
+    """Clients resume all watches of the stream, and each is then checked like a new one."""
+
+    code, text = Code.UNAVAILABLE, "etcdserver: watch stream closed because permissions changed"
+
+
 class BodyTooLarge(RequestError):
     code, text = Code.RESOURCE_EXHAUSTED, "request body is too large"
 

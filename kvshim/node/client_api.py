@@ -77,14 +77,15 @@ class ClientApi:
     def _refuses(self) -> bool:
         """Are clients refused as by etcd's learners?
 
-        A member without data refuses all calls, even those that a learner serves. Calls still reach
-        it on connections from before it became a spare, and through grpcio, which cannot forward
-        them.
+        A member without data refuses all calls, even those that a learner serves. Calls reach it
+        after `member add`, on connections from before it became a spare, and through grpcio, which
+        cannot forward them.
         """
         registry = self._parts.context.registry
         if registry.own is not None and registry.own is self._serving:  # asked for every call
             return False
-        if self._parts.membership.dataless.forwards:
+        dataless = self._parts.membership.dataless
+        if dataless.forwards or dataless.lacks_data:
             raise NotSupportedForLearner
         if registry.refuses_clients():
             return True

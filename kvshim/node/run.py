@@ -16,7 +16,14 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from kvshim.base.component import Job, cancel_and_wait, first_of
-from kvshim.base.errors import DataLost, KvshimError, MemberRetired, StartupError, StorageError
+from kvshim.base.errors import (
+    DataLost,
+    KvshimError,
+    MemberRetired,
+    RequestError,
+    StartupError,
+    StorageError,
+)
 from kvshim.base.shortage import is_shortage
 from kvshim.base.spawner import start_spawner
 from kvshim.base.threads import start_pool
@@ -46,6 +53,8 @@ DRAIN_SECONDS = 2.0
 
 PUBLISH_SECONDS_MAX = 1.0
 """How long a starting member waits for the others to learn its name before it serves clients."""
+
+CONFIRM_RETRY_SECONDS = 1.0
 
 WORKER_THREADS = 6
 """For `asyncio.to_thread`: as many as asyncio allows on two cores. They mostly wait for files."""
@@ -234,6 +243,7 @@ class _Run:
         try:
             jobs = [component.run() for component in parts.workers()]
             jobs.append(release_unused_memory([parts.delivery.hub, parts.context.store]))
+            jobs.append(_confirm_permissions(parts))
             await self._work([*jobs, edge.run(), self._become_ready(parts)])
         finally:
             sampler.stop()
@@ -315,6 +325,18 @@ class _Run:
     def _request_stop(self) -> None:
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._stop.set)
+
+
+async def _confirm_permissions(parts: Components) -> None:
+    """Find out when this member has the users and roles that changed while it was down."""
+    while True:
+        await parts.context.leadership.wait_for_leader()
+        with suppress(RequestError):
+            await parts.context.reader.confirmed()
+            break
+        await asyncio.sleep(CONFIRM_RETRY_SECONDS)
+    parts.auth.registry.caught_up()
+    await asyncio.Event().wait()  # a job that ends stops the node
 
 
 async def _wait_for_any(*jobs: Job) -> None:

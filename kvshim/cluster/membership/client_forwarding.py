@@ -138,7 +138,7 @@ class ForwardedClients:
 
     def refusal(self) -> str | None:
         """Why this member cannot serve a client of another; None if it can."""
-        if self._dataless.forwards:
+        if self._dataless.forwards or self._dataless.lacks_data:
             return "this member has no data either"
         return None if self._leadership.has_leader else "this member has no leader"
 

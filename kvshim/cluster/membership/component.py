@@ -139,6 +139,8 @@ class ClusterMembership(LocalMember):
             )
 
     def has_data(self) -> bool:
+        if self._context.config.datastore_endpoint:
+            return True  # no store lists a front end, which serves only after it has caught up
         own_id = self._context.registry.own_id
         with self._context.store.read_meta() as view:
             return any(m.id == own_id and not m.spare for m in members_of(view))

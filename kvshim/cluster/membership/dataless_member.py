@@ -100,10 +100,15 @@ class DatalessMember:
         own = self._registry.own
         if own is None or not own.managed:
             return False
+        return self.lacks_data or own.spare
+
+    @property
+    def lacks_data(self) -> bool:
+        """Is the store from before this member was added? It may then lack the users too."""
         self._held = self._held or (
             self._store.applied_index >= self._needed and self._local.has_data()
         )
-        return own.spare or not self._held
+        return not self._held
 
     @property
     def leader_id(self) -> int:

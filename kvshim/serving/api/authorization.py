@@ -16,6 +16,7 @@ from typing import Any, TypeAlias
 from google.protobuf.message import Message
 
 from kvshim.auth.state import NOBODY, AuthState, CallerIdentity
+from kvshim.auth.watch_permit import WatchPermit
 from kvshim.base.errors import (
     AuthOldRevision,
     InvalidAuthToken,
@@ -192,19 +193,16 @@ class Authorizer:
         self._refuse_changed(state)
         return allowed
 
-    async def watch_refusal(self, call: Call, keys: KeyRange) -> str | None:
-        """The reason why the caller may not watch these keys, in etcd's words, or None."""
-        if not self.registry.state.enabled:
-            return None
+    async def permit_watch(self, call: Call, keys: KeyRange) -> WatchPermit | str:
+        """The caller's permit to watch these keys, or the refusal in etcd's words."""
         try:
             caller = await self._auth.identify(call) or NOBODY
-            self.registry.state.check_read(caller, keys)
+            return WatchPermit(self.registry, caller, keys)
         except RequestError as error:
             drop_tracebacks(error)
             refusal = error if type(error) in _WATCH_REASONS else PermissionDenied()
             code = _WATCH_REASONS.get(type(refusal), "PermissionDenied")
             return f"rpc error: code = {code} desc = {refusal.message}"
-        return None
 
     # --- rules ---------------------------------------------------------------------------------
 

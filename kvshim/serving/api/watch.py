@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 
 from kvshim.base import errors
@@ -117,13 +118,14 @@ class WatchService:
     async def _create(self, call: BidiCall, stream: WatchStream, spec: WatchSpec) -> None:
         """Create a watcher.
 
-        As in etcd, permissions are checked now and not again while the watcher lives.
+        As in etcd, it outlives a change of permissions. `WatchPermit` has the exceptions.
         """
         if self._access is not None and spec.start_revision >= 0:
-            refusal = await self._access.watch_refusal(call, spec.keys)
-            if refusal is not None:
-                stream.refuse(refusal)
+            permit = await self._access.permit_watch(call, spec.keys)
+            if isinstance(permit, str):
+                stream.refuse(permit)
                 return
+            spec = replace(spec, permit=permit)
         stream.create(spec)
 
 

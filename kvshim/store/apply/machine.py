@@ -432,7 +432,8 @@ class ApplyMachine:
         generations = self._required_generations
         backend = self._outlast_shortage(partial(generations.open, installation.generation))
         # First, since threads that wait for these entries ask the store.
-        _, _, self.auth.state = read_store_state(backend.writer, load_auth)
+        _, _, auth_state = read_store_state(backend.writer, load_auth)
+        self.auth.replace(auth_state)
         was_lost = store.revision <= store.lost_revision
         was_wrong = was_lost or installation.is_repair or self._hooks.is_damaged()
         self._outlast_shortage(partial(store.replace, backend))

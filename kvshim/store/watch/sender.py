@@ -23,7 +23,7 @@ async def send_all(
     max_response_bytes: int,
     metrics: WatchMetrics | None = None,
 ) -> None:
-    """Send what the stream's outbox holds and will hold. Ends by cancellation."""
+    """Send what the stream's outbox holds and will hold, until cancelled or not permitted."""
     outbox = stream.outbox
     while True:
         item = outbox.next()
@@ -33,6 +33,8 @@ async def send_all(
         else:
             began = time.perf_counter()
             if isinstance(item, Delivery):
+                if (permit := item.watcher.spec.permit) is not None:
+                    permit.require()
                 responses = event_responses(item, header_of, max_response_bytes)
                 item.drop_events()
                 responses.reverse()

@@ -14,6 +14,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
+from kvshim.auth.watch_permit import WatchPermit
 from kvshim.base.types import EventKind, KeyRange, Revision
 
 INVALID_WATCH_ID = -1
@@ -44,6 +45,7 @@ class WatchSpec:
     prev_kv: bool = False
     fragment: bool = False
     progress_notify: bool = False
+    permit: WatchPermit | None = None
 
 
 @dataclass(slots=True, eq=False)
