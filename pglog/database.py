@@ -9,9 +9,11 @@ from collections import defaultdict
 from collections.abc import Callable
 from enum import Enum, auto
 from functools import partial
+from pathlib import Path
 from secrets import randbits
 from typing import Final, Self, TypeVar
 
+from pglog import snapshots
 from pglog.connection_string import parse
 from pglog.entries import EntryMissing, EntryPosition, read
 from pglog.front_ends import read_view
@@ -19,7 +21,7 @@ from pglog.guard import Guard
 from pglog.identity import SeenTimelines, ServerRun, Stamp
 from pglog.inspection import INCOMPLETE, LogState, read_state, refuse_if_locked
 from pglog.options import FrontEnd
-from pglog.replay import is_ahead
+from pglog.replay import check_entries, is_ahead
 from pglog.schema import FORMAT, ONE_AT_A_TIME, TABLES, checked_name
 from pglog.servers import Servers
 from pglog.session import NO_RIGHT, ConnectionLost, DatabaseError, PostgresSession, StatementRefused
@@ -182,6 +184,28 @@ class Database:
             return EntryFate.PRESENT
 
         return await self._ask(query)
+
+    async def kept_snapshots(self) -> list[snapshots.StoredSnapshot]:
+        """The snapshots that an initialized log continues, the newest first. Raises `LogError`."""
+        return (await self._ask(snapshots.complete_snapshots))[: snapshots.KEPT]
+
+    async def load_snapshot(self, snapshot: snapshots.StoredSnapshot, path: Path) -> str:
+        """Write a snapshot to a file. Returns the damage in its pieces or in the entries after it.
+
+        Raises `LogError` or `OSError` for a failure that is no sign of damage.
+        """
+
+        def load(session: PostgresSession) -> str:
+            try:
+                snapshots.load(session, snapshot, path)
+                check_entries(session, EntryPosition(snapshot.meta.index, snapshot.meta.term))
+            except LogError as error:
+                if snapshot not in snapshots.complete_snapshots(session):
+                    raise
+                return str(error)
+            return ""
+
+        return await self._ask(load)
 
     async def _ask(self, question: Callable[[PostgresSession], _T]) -> _T:
         def ask() -> _T:

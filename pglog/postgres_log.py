@@ -230,6 +230,11 @@ class PostgresLog(EngineObserver, MonitorObserver):
             with suppress(ProposalDropped, TimeoutError):
                 await self.transfer_leadership(max((index, to) for to, index in matches)[1])
 
+    def request_snapshot(self) -> None:
+        """If this front end is the writer, take a snapshot although none may be due."""
+        if self._engine.writes:
+            self._engine.mailbox.put(self.snapshot_due)
+
     def propose(self, command: bytes) -> None:
         """Queue a command, or send it to the writer. Raises `ProposalDropped`."""
         if self._engine.writes:

@@ -14,7 +14,7 @@ from typing import Final
 
 from pglog import snapshots
 from pglog.batch import EntryBatch, joined
-from pglog.entries import EntryPosition, read
+from pglog.entries import EntryMissing, EntryPosition, end, read
 from pglog.options import PostgresHooks, Replacement
 from pglog.session import DatabaseError, PostgresSession
 from raft.interface import Entry, Index, LogError, SnapshotMeta, StateMachine, Term
@@ -35,6 +35,19 @@ def is_ahead(session: PostgresSession, missing: EntryPosition) -> bool:
     if missing.index == oldest.index:
         return missing.term != oldest.term
     return missing.index > oldest.index or missing.term > oldest.term
+
+
+def check_entries(session: PostgresSession, after: EntryPosition) -> None:
+    """Raise `LogError` unless all entries that follow this one can be read."""
+    last = end(session).index
+    try:
+        while batches := read(session, after, last, SLICE_BYTES):
+            for batch in batches:
+                if batch.entries_after(after.index) and batch.first > after.index + 1:
+                    raise LogError(f"entry {batch.first} does not follow {after.index}")
+                after = EntryPosition(batch.last, batch.term)
+    except EntryMissing:
+        raise LogError(f"the log does not have entry {after.index}") from None
 
 
 class EntryReplay:

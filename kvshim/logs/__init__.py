@@ -160,6 +160,7 @@ class LogEvent(StrEnum):
     STORE_UNUSABLE = "the store is unusable; looking for a copy"
     STORE_REPAIRED = "replaced the unusable store"
     SNAPSHOT_SET_ASIDE = "keeping an unused snapshot"
+    UNUSED_STORE_REMOVED = "deleted an unused store"
     STORE_NOT_SHARED = "cannot send the store to a damaged member"
     RESYNC_STARTED = "replacing the store by the leader's"
     RESYNC_DONE = "replaced the store by the leader's"

@@ -49,6 +49,8 @@ class ClientApi:
         config, reader = context.config, context.reader
         changes = ClientProposals(context.proposer, parts.delivery.quota, headers, parts.auth)
         access = Authorizer(parts.auth, reader, config.max_txn_ops)
+        has_failed = parts.integrity.corruption_handler.has_failed
+        can_rebuild = bool(config.datastore_endpoint) and not has_failed
         services = (
             KVService(
                 changes=changes,
@@ -56,7 +58,7 @@ class ClientApi:
                 physical=parts.delivery.physical,
                 headers=headers,
                 txn_ops_max=config.max_txn_ops,
-                verifies_values=not config.datastore_endpoint,  # a cache can always be rebuilt
+                verifies_values=not can_rebuild,
             ),
             RangeStreamService(reader, headers),
             self._watches(access),

@@ -35,8 +35,8 @@ class FoundDamage:
         return has_source or (isinstance(error, DamagedRow) and not self._is_front_end)
 
     def may_withhold(self, error: DamagedRow) -> bool:
-        """A front end does not wait for a replacement either, but gets one at its next start."""
-        if self._is_front_end:
+        """A front end exits for a replacement instead, unless its start has found none."""
+        if self._is_front_end and not self._handler().has_failed:
             return False
         return not self._report(error) or self._handler().has_failed
 

@@ -14,6 +14,7 @@ from kvshim.base.types import ClusterID
 from kvshim.config import Config
 from kvshim.config.model import ClusterState
 from kvshim.logs import Logger
+from kvshim.node.front_ends.cache_rebuild import rebuild_cache
 from kvshim.node.front_ends.postgres_log import FrontEndNode
 from kvshim.node.front_ends.timelines import load_timelines, save_timelines
 from kvshim.node.startup.cache import Cache, has_other_history, rescue_unusable, unusable_state
@@ -60,7 +61,10 @@ async def bootstrap_front_end(config: Config, data_dir: DataDir, logger: Logger)
         await database.create(TRY_SECONDS)
     cluster_id = ClusterID(database.log_id)
     await _rescue(data_dir, options, database, note, logger)
+    rebuilt = await rebuild_cache(data_dir, options, database, logger)
     cache = Cache.open(data_dir, options, cluster_id, logger, begun=database.begun)
+    cache.is_rebuilt |= rebuilt.is_replaced
+    cache.rebuild_obstacle = rebuilt.obstacle
     save_timelines(data_dir.path, database.timelines, config.datastore_accept_server)
     front_end = FrontEndNode(config, data_dir.path, database, cache, logger)
     return Bootstrapped(

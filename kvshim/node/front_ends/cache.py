@@ -27,6 +27,9 @@ from raft.types import LogError
 
 REASON_CHARACTERS_MAX: Final = 200
 
+DIFFERS: Final = "its data differs from that of the other front ends"
+"""The one reason that no check of the cache can confirm. Released versions send these words too."""
+
 
 class CacheDiscard(CorruptionHandler):
     """`kvshim.cluster.integrity.corruption_handler.CorruptionHandler` for a front end.
@@ -60,9 +63,7 @@ class CacheDiscard(CorruptionHandler):
         for named in others if member_id == UNKNOWN_MEMBER else {member_id}:
             if wrong:
                 with suppress(OSError, CallRefused, LogError):  # retried after the next comparison
-                    await self._discard_of(
-                        named, "its data differs from that of the other front ends"
-                    )
+                    await self._discard_of(named, DIFFERS)
 
     def on_corrupt(self, error: CorruptStore) -> bool:
         self._discard(str(error))

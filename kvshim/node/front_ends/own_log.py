@@ -10,7 +10,8 @@ from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.outage import Outage
-from kvshim.node.front_ends.cache import CacheDiscard
+from kvshim.node.front_ends.cache import DIFFERS, CacheDiscard
+from kvshim.node.front_ends.damaged_cache import DamagedCache
 from kvshim.node.front_ends.peers import FrontEndLink, FrontEndLog, FrontEndPeers
 from kvshim.node.startup.cache import Cache
 from kvshim.node.startup.own_log import OwnLog
@@ -50,6 +51,8 @@ class FrontEndOwnLog(OwnLog):
     def corruption_handler(
         self, context: MemberContext, peers: Peers, machine: ApplyMachine
     ) -> CacheDiscard:
+        if obstacle := self._cache.rebuild_obstacle:
+            return DamagedCache(context, peers, self._discard, self._log, obstacle)
         return CacheDiscard(context, peers, self._discard)
 
     async def first_index(self) -> Index:
@@ -91,7 +94,10 @@ class FrontEndOwnLog(OwnLog):
                 await asyncio.sleep(RETRY_SECONDS)
 
     def _discard(self, reason: str) -> None:
-        self._cache.invalidate()
+        if reason == DIFFERS:
+            self._cache.invalidate()
+        else:
+            self._cache.request_rebuild()
         directory = self._cache.data_dir.path
         self._on_fatal(
             LogError(f"the cache in {directory} will be rebuilt at the next start: {reason}")

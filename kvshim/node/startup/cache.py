@@ -1,7 +1,8 @@
 """A front end's store: a cache of the log in PostgreSQL, kept to speed up the next start.
 
 The log can rebuild it, so a store that may be wrong is removed, unless it holds writes that the log
-has lost: then it is set aside. `node.startup.cache_check` must have accepted the directory first.
+has lost: then it is set aside. `node.startup.cache_check` must have accepted the directory first,
+and `node.front_ends.cache_rebuild` must have checked the replacement.
 Used by the thread that starts the node, and then by the same threads as `Storage`.
 """
 
@@ -16,15 +17,16 @@ from pathlib import Path
 from typing import Final, Self
 
 from kvshim.base.errors import StartupError, StorageError, os_errors_as
-from kvshim.base.files import sync
+from kvshim.base.files import rename_durably, sync
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.cache_check import StoreEnd, has_lost_wal, state_of
 from kvshim.node.startup.set_aside import keep_copy, keep_store
 from kvshim.node.startup.storage import FIRST_INDEX, FIRST_TERM
+from kvshim.node.startup.unused_stores import log_removed_stores
 from kvshim.store.apply.generations import Generations
 from kvshim.store.apply.members import store_cluster, store_members
 from kvshim.store.backend.backend import Backend, BackendOptions
-from kvshim.store.backend.datadir import FIRST_GENERATION, DataDir
+from kvshim.store.backend.datadir import FIRST_GENERATION, DataDir, remove_other_generations
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.member_file import (
     CACHE,
@@ -40,6 +42,9 @@ from raft.paths import exists
 _DOUBTFUL: Final = "doubtful-cache"
 """While this file exists, the next start rebuilds the cache."""
 
+_SERVABLE: Final = b"servable"
+"""That file's content if a check of the store would find all that may be wrong with it."""
+
 _REVISIONS_PER_ENTRY_MAX: Final = 2
 """An average: an entry creates at most one revision, unless it revokes several leases."""
 
@@ -53,6 +58,8 @@ class Cache:
     data_dir: DataDir
     logger: Logger
     is_rebuilt: bool = False
+    rebuild_obstacle: str = ""
+    """Why this start could not get an intact cache, if it needed one."""
 
     @classmethod
     def open(
@@ -77,8 +84,7 @@ class Cache:
             )
             if is_unusable:
                 remove_database(data_dir.generation_path(note.generation))
-            for other in data_dir.generations() - {note.generation}:
-                remove_database(data_dir.generation_path(other))
+            log_removed_stores(remove_other_generations(data_dir, note.generation), logger)
             (path / _DOUBTFUL).unlink(missing_ok=True)
         had_cache = note.cluster_id != 0  # a move leaves a note, but no cache
         lost = note.lost_revision if note.cluster_id == cluster_id else 0
@@ -120,6 +126,13 @@ class Cache:
         """Make the next start rebuild the cache. Any thread."""
         with suppress(OSError):
             _mark_doubtful(self.data_dir)
+
+    def request_rebuild(self) -> None:
+        """The same, but if that fails, the next start may serve what is intact. Any thread."""
+        with suppress(OSError):
+            with (self.data_dir.path / _DOUBTFUL).open("xb") as marker:  # never after `invalidate`
+                marker.write(_SERVABLE)
+            sync(self.data_dir.path)
 
     def record_confirmed(self, history: str) -> None:
         """Record that the database with this `history` has all entries of the store."""
@@ -182,13 +195,50 @@ def unusable_state(data_dir: DataDir, options: BackendOptions, cluster_id: int) 
     note = read_member(data_dir.path)
     if note is None or _is_usable(data_dir, note, cluster_id, options):
         return None
-    with suppress(OSError):
-        _mark_doubtful(data_dir)  # reading the store would hide that its WAL was lost
+    if has_lost_wal(data_dir, note) or not may_be_served(data_dir):
+        with suppress(OSError):
+            _mark_doubtful(data_dir)  # reading the store would hide that its WAL was lost
     try:
         state = state_of(data_dir.generation_path(note.generation), options)
     except StartupError:
         return StoreEnd(term=time.time_ns() // 1000, revision=0)
     return state if state.revision > 1 else None
+
+
+def store_to_replace(data_dir: DataDir, options: BackendOptions, cluster_id: int) -> Path | None:
+    """This cluster's cache, if it is unusable, or if an earlier start has failed to fill it."""
+    note = read_member(data_dir.path)
+    if note is None or note.cluster_id != cluster_id:
+        return None
+    store = data_dir.generation_path(note.generation)
+    if _is_usable(data_dir, note, cluster_id, options) and state_of(store, options).index:
+        return None
+    return store if exists(store) else None
+
+
+def may_be_served(data_dir: DataDir) -> bool:
+    """Is `Cache.request_rebuild` the only reason to replace the cache?"""
+    try:
+        return (data_dir.path / _DOUBTFUL).read_bytes() == _SERVABLE
+    except OSError:
+        return False
+
+
+def keep_cache(data_dir: DataDir) -> None:
+    """Withdraw the request to rebuild the cache. Raises `OSError`."""
+    (data_dir.path / _DOUBTFUL).unlink(missing_ok=True)
+    sync(data_dir.path)
+
+
+def replace_cache(data_dir: DataDir, checked: Path) -> None:
+    """Make a synced snapshot the cache; `Cache.open` removes the old one.
+
+    After an interruption, the next start rebuilds again. Raises `OSError`, `StorageError`.
+    """
+    generation = max(data_dir.generations()) + 1
+    rename_durably(checked, data_dir.generation_path(generation))
+    change_member(data_dir.path, lambda note: replace(note, generation=generation, running=False))
+    keep_cache(data_dir)
 
 
 def rescue_unusable(data_dir: DataDir, state: StoreEnd, logger: Logger) -> None:
@@ -222,7 +272,8 @@ def _set_aside(
 
 
 def _mark_doubtful(data_dir: DataDir) -> None:
-    (data_dir.path / _DOUBTFUL).touch()
+    (data_dir.path / _DOUBTFUL).write_bytes(b"")
+    sync(data_dir.path / _DOUBTFUL)
     sync(data_dir.path)
 
 

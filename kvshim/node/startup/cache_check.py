@@ -10,7 +10,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvshim.base.advice import Needs, Step, under
 from kvshim.base.errors import StartupError
+from kvshim.base.runner import own_machine
 from kvshim.base.text import shell
 from kvshim.store.backend.backend import BackendOptions
 from kvshim.store.backend.datadir import FIRST_GENERATION, DataDir
@@ -102,7 +104,7 @@ def _check_earlier_cache(
             state = state_of(store, options)
     begins_this_log = note.cluster_id == log_id and state.index <= 1
     if not begins_this_log and not state.is_empty:
-        raise StartupError(_other_log(store, state, note.cluster_id, log_id if begun else 0))
+        raise _other_log(store, state, note.cluster_id, log_id if begun else 0)
     if note.moved and not begun:
         raise StartupError(
             f"the database contains no kvshim log, but the member in {path} has moved its "
@@ -118,16 +120,40 @@ def has_lost_wal(data_dir: DataDir, note: MemberNote) -> bool:
     return note.running and exists(store) and not exists(wal_of(store))
 
 
-def _other_log(store: Path, state: StoreEnd, cached_id: int, log_id: int) -> str:
+def _other_log(store: Path, state: StoreEnd, cached_id: int, log_id: int) -> StartupError:
     logged = f"the log of cluster {log_id:x}" if log_id else "no kvshim log"
     cached = f"{cached_id:x} at revision {state.revision}" if state.revision else f"{cached_id:x}"
-    return (
+    finding = (
         f"the database contains {logged}, but {store} is a cache of cluster {cached} and may be "
-        "the last copy of its data. Check that the database and schema are correct, or restore the "
-        f"database. To start a new cluster from the cache, run `kvshim import {shell(store)} "
-        f"--data-dir NEW` and use an empty database; to discard the cache, move {store.parent} "
-        "elsewhere"
+        "the last copy of its data"
     )
+    move = own_machine(store.parent).move_data_aside()
+    return StartupError(finding).with_advice(
+        [
+            Step("check that the database and schema are correct"),
+            *new_cluster_steps(store, "if this cluster's database is lost"),
+            Step(
+                "restore the database",
+                condition="if you prefer the database's backup",
+                loses="the writes since that backup",
+            ),
+            *under("if this front end should serve the other database", [move]),
+        ]
+    )
+
+
+def new_cluster_steps(store: Path, condition: str) -> list[Step]:
+    """How to continue with the data of a cache."""
+    command = shell("kvshim", "import", store.absolute(), "--data-dir", "NEW")
+    machine = own_machine(store.parent)
+    steps = [
+        Step("import the cache into a new directory", command, machine, needs=Needs.STOPPED_NODE),
+        Step(
+            "start a front end with that directory and an empty database",
+            loses="any writes that this cache had not received",
+        ),
+    ]
+    return under(condition, steps)
 
 
 def state_of(path: Path, options: BackendOptions) -> StoreEnd:

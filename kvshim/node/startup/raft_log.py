@@ -24,7 +24,7 @@ from kvshim.node.startup.log_damage import LogRepair
 from kvshim.node.startup.own_log import Bootstrapped, OwnLog, PeerChecks
 from kvshim.node.startup.storage import Storage
 from kvshim.node.startup.timing import node_options
-from kvshim.node.startup.unused_stores import log_kept_stores
+from kvshim.node.startup.unused_stores import log_kept_stores, log_removed_stores
 from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.apply.versions import LOG_FORMATS
 from kvshim.store.backend.datadir import DataDir
@@ -39,6 +39,7 @@ from raft.transport import PeerTransport
 async def bootstrap_member(config: Config, data_dir: DataDir, logger: Logger) -> Bootstrapped:
     """Open a member's data, or create it. Raises `StartupError`."""
     storage = await _open_storage(config, data_dir, logger)
+    log_removed_stores(storage.removed_stores, logger)
     log_kept_stores(data_dir.path, logger)
     log_repair = LogRepair(storage.log, logger, config.self_repair)
     log_repair.resume(storage.log_damage)

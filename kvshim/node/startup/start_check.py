@@ -55,7 +55,7 @@ def check_start(facts: DataDirFacts) -> DataDirContents:
     if facts.note.began == CACHE:
         raise StartupError(
             f"{path} is the cache of a front end, whose log is in PostgreSQL: pass "
-            "--datastore-endpoint, or empty the directory"
+            "--datastore-endpoint, or another --data-dir"
         )
     if facts.import_unfinished:
         raise StartupError(

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 
 from kvshim.base.errors import StartupError, StorageError, os_errors_as
 from kvshim.base.files import sync
@@ -61,6 +62,8 @@ class Storage:
     """What the directory held before the start."""
     log_damage: str
     """What was wrong with the log, if this start has dropped its damaged entries."""
+    removed_stores: Sequence[Path] = ()
+    """The superseded stores and interrupted snapshots that this start has deleted."""
 
     @classmethod
     def open(cls, data_dir: DataDir, config: Config) -> Storage:
@@ -98,8 +101,7 @@ class Storage:
             never_ran = log.member_id != 0 and contents is DataDirContents.NOTHING
             if never_ran:
                 _forget_cluster(data_dir, log)
-            if log.member_id != 0:
-                remove_other_generations(data_dir, log.generation)
+            removed = remove_other_generations(data_dir, log.generation) if log.member_id else []
             if facts.plan is not None:  # last: the plan identifies the store that it created
                 forget_plan(data_dir.path)
             backend = Backend.open(data_dir.generation_path(log.generation), store_options)
@@ -113,6 +115,7 @@ class Storage:
                 data_dir=data_dir,
                 found=contents,
                 log_damage=damage_found,
+                removed_stores=removed,
             )
         except BaseException:
             log.abandon()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -36,3 +37,9 @@ def log_kept_stores(directory: Path, logger: Logger) -> None:
     with suppress(OSError):  # the member does not need them
         for path in copies_in(directory):
             logger.info(LogEvent.SNAPSHOT_SET_ASIDE, path=str(path))
+
+
+def log_removed_stores(paths: Iterable[Path], logger: Logger) -> None:
+    """Log each store that a start has deleted."""
+    for path in paths:
+        logger.info(LogEvent.UNUSED_STORE_REMOVED, path=str(path))

@@ -104,19 +104,21 @@ class DataDir:
             self._lock_fd = None
 
 
-def remove_other_generations(data_dir: DataDir, generation: int) -> None:
+def remove_other_generations(data_dir: DataDir, generation: int) -> list[Path]:
     """Remove the stores that the log does not name, before any is opened. Raises `StartupError`.
 
     An interrupted installation of a snapshot, or an interrupted removal of an old store, leaves
-    them.
+    them. Returns their paths.
     """
     try:
-        for other in data_dir.generations() - {generation}:
-            remove_database(data_dir.generation_path(other))
+        others = list(map(data_dir.generation_path, sorted(data_dir.generations() - {generation})))
+        for other in others:
+            remove_database(other)
     except OSError as error:
         raise StartupError(
             f"cannot remove an old store in {data_dir.path}: {error.strerror or error}"
         ) from error
+    return others
 
 
 def _require_mounted(path: Path) -> None:

@@ -24,6 +24,8 @@ from kvshim.store.mvcc.view import ReadView
 STEP_ROWS: Final = 128
 STEP_BYTES: Final = 4 << 20
 
+_WRONG_CHECKSUM: Final = "the row's checksum does not match"
+
 
 @dataclass(frozen=True, slots=True)
 class Damage:
@@ -152,6 +154,15 @@ def first_damage(view: ReadView) -> Damage | None:
     return None
 
 
+def is_readable(view: ReadView) -> bool:
+    """Is all damage, if any, of the kind that a read notices? Raises `StorageError`."""
+    scrub = Scrub(_SingleView(view))
+    while not scrub.finished:
+        if any(damage.reason != _WRONG_CHECKSUM for damage in scrub.step()):
+            return False
+    return True
+
+
 @dataclass(frozen=True, slots=True)
 class _SingleView:
     view: ReadView
@@ -173,7 +184,7 @@ def _damaged_version(version_id: int, key: object, reason: str) -> Damage:
 def _what_is_wrong(row: tuple[Any, ...]) -> str | None:
     version_id, create_id, version, lease, deleted, crc, key, head, tail, value, typed, linked = row
     if checksum(head, tail, value) != crc:
-        return "the row's checksum does not match"
+        return _WRONG_CHECKSUM
     if not typed:
         return "a column of the row has the wrong type"
     revision = revision_of(version_id)

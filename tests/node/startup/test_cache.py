@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from kvshim.base.errors import StartupError
+from kvshim.node.startup.cache import may_be_served, unusable_state
 from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.start_check import check_start
 from kvshim.store.backend.backend import Backend
@@ -67,9 +69,10 @@ def test_cache_of_another_log_refuses_the_start(tmp_path: Path, begun: bool) -> 
     close(cache, data_dir)
     with pytest.raises(
         StartupError,
-        match=pattern(wording("data_dir.cache_of_another_log", "kvshim import", store="…kv-1.db")),
-    ):
+        match=pattern(wording("data_dir.cache_of_another_log", store="…kv-1.db")),
+    ) as refusal:
         opened(tmp_path, CLUSTER, begun=begun)
+    assert f"kvshim import {tmp_path}/kv-1.db" in str(refusal.value)
     cache, data_dir = opened(tmp_path, CLUSTER + 1)
     assert cache.store.revision == 6
     close(cache, data_dir)
@@ -111,3 +114,27 @@ def test_moved_member_never_begins_an_empty_log(tmp_path: Path) -> None:
     with pytest.raises(StartupError, match=pattern(wording("data_dir.moved_log_missing"))):
         opened(tmp_path, begun=False)
     close(*opened(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("calls", "loses_wal", "is_servable"),
+    [
+        ("request_rebuild", False, True),
+        ("request_rebuild", True, False),
+        ("request_rebuild invalidate", False, False),
+        ("invalidate request_rebuild", False, False),
+    ],
+)
+def test_cache_that_may_be_silently_wrong_is_never_served(
+    tmp_path: Path, calls: str, loses_wal: bool, is_servable: bool
+) -> None:
+    fill(tmp_path)
+    cache, data_dir = opened(tmp_path)
+    for call in calls.split():
+        getattr(cache, call)()
+    close(cache, data_dir)
+    if loses_wal:
+        lose_wal(tmp_path)
+    with closing(DataDir.open(tmp_path)) as data_dir:
+        unusable_state(data_dir, OPTIONS, CLUSTER)
+        assert may_be_served(data_dir) is is_servable

@@ -27,7 +27,8 @@ def test_damaged_cache_is_kept_if_the_database_is_empty(tmp_path: Path) -> None:
     damage(tmp_path)
     store = tmp_path / "kv-1.db"
     before = store.read_bytes()
-    expected = wording("data_dir.cache_of_another_log", "kvshim import", store=store)
-    with pytest.raises(StartupError, match=pattern(expected)):
+    expected = wording("data_dir.cache_of_another_log", store=store)
+    with pytest.raises(StartupError, match=pattern(expected)) as refusal:
         opened(tmp_path, CLUSTER + 1, begun=False)
+    assert f"kvshim import {store}" in str(refusal.value)
     assert store.read_bytes() == before

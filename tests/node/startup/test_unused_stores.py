@@ -24,7 +24,9 @@ from tests.node.startup.data_dirs import KEYS, KINDS, recover
 from tests.node.startup.lost_stores import copy_of, lost_store, record_fork, repair
 from tests.node.startup.starting import refusal, served
 from tests.raft.logs import ready
+from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording
+from tests.system.cluster.repairs import lines
 
 EARLY_KEYS = set(sorted(KEYS)[:10])
 
@@ -190,3 +192,14 @@ async def test_start_refuses_a_store_that_no_deposed_leader_explains(tmp_path, d
     said = await refusal(made.early, *made.flags)
 
     assert says(said, wording("data_dir.stray_store", path=made.early / "kv-1.db"))
+
+
+@pytest.mark.long
+def test_start_logs_the_interrupted_snapshot_that_it_deletes(tmp_path):
+    with Datastore(Kind.KVSHIM, tmp_path) as node:
+        node.stop()
+        unused = shutil.copy(node.data_dir / "kv-1.db", node.data_dir / "kv-2.db")
+        node.start()
+        assert not unused.exists()
+        (line,) = lines(node, LogEvent.UNUSED_STORE_REMOVED)
+        assert line["path"] == str(unused)
