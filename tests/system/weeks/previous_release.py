@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from tests.system.weeks.verdicts import Broken
 
-KNOWN_FAULTS: dict[str, tuple[Broken, ...]] = {}
+KNOWN_FAULTS: dict[str, tuple[Broken, ...]] = {"all-images": (Broken.FORKED, Broken.CACHE)}
 """For a step, the promises that the release is known to break."""
 
 

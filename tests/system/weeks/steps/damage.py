@@ -4,19 +4,20 @@ import re
 import shutil
 import signal
 import time
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 from kvshim.logs import LogEvent
 from kvshim.node.startup.set_aside import copies_in
 from kvshim.store.mvcc.offline import opened_store
+from kvshim.store.mvcc.store import REVISIONS_SKIPPED
 from raft.storage.log_storage import LogStorage
 from tests.support.waiting import wait_until
 from tests.system.weeks.client import KEPT
 from tests.system.weeks.machine import EXISTING
-from tests.system.weeks.model import BACKUPS, Effect, Harm, Witness
+from tests.system.weeks.model import BACKUPS, EVERYONE, Effect, Harm, Witness
 from tests.system.weeks.network import run
 from tests.system.weeks.site import say
-from tests.system.weeks.steps.step import FILES, step
+from tests.system.weeks.steps.step import DESTINATION, FILES, step
 from tests.system.weeks.verdicts import Broken, Limit, Violation
 
 VALUE = re.compile(rb"value-\d{6}-[0-9a-f]{120}")
@@ -148,9 +149,39 @@ def live_image(site, machine):
         yield from _put_back_later(site, machine, image)
 
 
-def _take_image(machine):
+@step(Effect.WARNS, needs=FILES, hits=EVERYONE, lasts=False, seconds=4, members_min=3, weight=0.3)
+def all_images(site, _machine):
+    """All machines go back together, so only the backups can show it."""
+    model, machines = site.model, site.named(site.model.members)
+    if model.healthy != model.members or model.exceeded or model.is_held(DESTINATION):
+        return
+    for machine in machines:
+        machine.stop(signal.SIGKILL)
+    images = [_take_image(machine, "image-of-all") for machine in machines]
+    for machine in machines:
+        machine.start()
+    wait_until(site.write_anywhere, 60)
+    model.witness, highest = _write_witness(site), site.ledger.revision
+    site.exceed(Limit.ROLLBACK)
+    site.ledger.allows_loss = True
+    with ExitStack() as stopped:
+        for machine, image in zip(machines, images, strict=True):
+            stopped.enter_context(_harming(site, machine, Harm.ROLLBACK, signal.SIGKILL))
+            machine.erase()
+            shutil.move(image, machine.data)
+
+    def objection():
+        is_raised = site.ledger.revision > highest + REVISIONS_SKIPPED
+        return None if is_raised else f"the revisions up to {highest} are used again"
+
+    if model.witness and BACKUPS in model.witness.holders and highest < REVISIONS_SKIPPED:
+        site.patience.require(Broken.FORKED, 90, objection)
+    yield
+
+
+def _take_image(machine, name="image"):
     transient = shutil.ignore_patterns("admin.sock", "backup-copy.*")
-    return shutil.copytree(machine.data, machine.home / "image", ignore=transient)
+    return shutil.copytree(machine.data, machine.home / name, ignore=transient)
 
 
 def _put_back_later(site, machine, image):
