@@ -131,7 +131,7 @@ def recover_lost_majority(lab):
     wait_until(lambda: not survivor.succeeds("kvshim status"), 60)
 
     survivor.follow("service-compare-logs")
-    survivor.follow("service-recover")
+    survivor.paste(block("service-recover"))
 
     lab.ledger.wait_for_write()
 
