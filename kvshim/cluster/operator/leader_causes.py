@@ -38,8 +38,9 @@ def recovery_steps(facts: ClusterFacts, reported: Iterable[Cause]) -> Sequence[S
     results = {c.member_id: c for c in reported if c.code == StatusCode.LAST_RESORT}
     if own := results.get(facts.observer_id):
         return own.plan
+    has_no_data = any(m.is_spare and m.id == facts.observer_id for m in facts.members)
     for member in facts.members:
-        if member.id in results:
+        if has_no_data and member.id in results:
             text = "follow the advice of kvshim status, which has found the newest data"
             return [Step(text, machine=Machine(name=member.display_name))]
     return compare_steps(facts.machine)

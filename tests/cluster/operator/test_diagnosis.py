@@ -337,7 +337,7 @@ def test_either_cluster_may_be_kept_after_a_recovery(serves: bool) -> None:
     assert len({step.condition for step in choices if step.loses and step.condition}) == 2
 
 
-def test_last_resort_is_the_observers_own_and_otherwise_only_named() -> None:
+def test_last_resort_is_the_observers_own_and_a_spare_names_another_member() -> None:
     state = facts(
         members(True, True, False, False, False), reads=False, writes=False, observer_id=1
     )
@@ -347,5 +347,8 @@ def test_last_resort_is_the_observers_own_and_otherwise_only_named() -> None:
     start, recover = only(diagnose(state, [of_0_5, own])).plan
     assert (start.loses, recover.command, bool(recover.condition)) == ("", "own", True)
 
-    cause = only(diagnose(state, [of_0_5]))
+    assert commands_in(only(diagnose(state, [of_0_5])).advice) == ["kvshim recover"]
+
+    spare = MemberFacts(6, "f", votes=False, reached=True, is_spare=True)
+    cause = only(diagnose(replace(state, members=[*state.members, spare], observer_id=6), [of_0_5]))
     assert (cause.plan[-1].machine.name, commands_in(cause.advice)) == ("b", [])
