@@ -47,7 +47,7 @@ def measure(runaway: Runaway, kind: Kind) -> str:
             cause = advice.wait_named(plane, WRITER) if kind is Kind.KVSHIM else None
         if cause is not None:
             print(f"{cause.text}\n  -> {cause.advice}")
-            print(f"Rounds of these commands: {advice.follow(plane, advice.commands(cause))}\n")
+            print(f"Rounds of these commands: {advice.cure(plane, runaway, cause)}\n")
     return f"| {runaway.title} | {kind.value} | {gap:.1f} | {exited} |"
 
 

@@ -7,12 +7,14 @@ import subprocess
 from collections.abc import Sequence
 
 from conformance.kubernetes import controllers
+from conformance.real_cluster.blocks import block
 from conformance.runaways.plane import SECONDS_MAX, Plane
-from conformance.runaways.runaways import NO_SPACE
+from conformance.runaways.runaways import NO_SPACE, Reports, Runaway
 from kvshim.admin.status import Cause, Health
 from kvshim.base.json_values import from_json
 from tests.support.datastore import BUILD_DIR
 from tests.support.program import KVSHIM
+from tests.support.terminal import command_in, paste
 from tests.support.waiting import wait_until
 
 
@@ -27,16 +29,10 @@ def type_in(plane: Plane, line: str, seconds: float) -> subprocess.CompletedProc
         "ETCDCTL_ENDPOINTS": member.client_url,
         "KUBECONFIG": str(plane.apiserver.kubeconfig),
     }
-    return subprocess.run(
-        ["sh", "-c", line],
-        cwd=plane.cluster.directory,
-        env=environment,
-        input="y\n",
-        capture_output=True,
-        text=True,
-        timeout=seconds,
-        check=False,
+    done: subprocess.CompletedProcess[str] = paste(
+        line, answer="y", check=False, env=environment, cwd=plane.cluster.directory, timeout=seconds
     )
+    return done
 
 
 def space_causes(plane: Plane) -> list[Cause]:
@@ -65,10 +61,27 @@ def follow(plane: Plane, lines: Sequence[str], seconds: float = 3 * SECONDS_MAX)
         rounds += 1
         results = [type_in(plane, line, seconds) for line in lines]
         errors = "".join(done.stderr for done in results)
-        if NO_SPACE in errors or "continue parameter is too old" in errors:
+        if NO_SPACE in errors:
             return False
         assert not any(done.returncode for done in results), errors
         return True
 
     wait_until(attempt, seconds, every=30)
+    return rounds
+
+
+def delete(plane: Plane, select: str, seconds: float = 3 * SECONDS_MAX) -> int:
+    """List a choice, and type the deletion that this prints. Returns the rounds."""
+    listed = type_in(plane, f"{select} -o chosen.json --force", seconds)
+    print(listed.stdout, listed.stderr)
+    return follow(plane, [command_in(listed.stderr, "kubectl", "delete")], seconds)
+
+
+def cure(plane: Plane, runaway: Runaway, cause: Cause, seconds: float = 3 * SECONDS_MAX) -> int:
+    """Type the advice, and add the choice of one who knows the runaway. Returns the rounds."""
+    rounds = follow(plane, commands(cause), seconds)
+    if runaway.choice:
+        rounds = delete(plane, f"{commands(cause)[-1]} {runaway.choice}", seconds)
+    if isinstance(runaway, Reports):
+        follow(plane, [block("runaway-finalizers")], seconds)
     return rounds

@@ -44,12 +44,14 @@ class Renewals:
 class Plane:
     """An API server on all members, a controller manager and a scheduler."""
 
-    def __init__(self, cluster: Cluster, deadlines: Sequence[str]) -> None:
+    def __init__(
+        self, cluster: Cluster, deadlines: Sequence[str], api_flags: Sequence[str] = ()
+    ) -> None:
         self.cluster = cluster
         self.apiserver = ApiServer(
             Endpoints(",".join(member.client_url for member in cluster.members)),
             cluster.directory / "kubernetes",
-            _DEFAULT_TIMES,
+            (*_DEFAULT_TIMES, *api_flags),
             program=controllers.programs() / "kube-apiserver",
         )
         self._deadlines = deadlines

@@ -39,6 +39,8 @@ class Runaway:
     title = ""
     resource = ""
     group = "/api/v1"
+    choice = ""
+    """The options of `kvshim select` for its objects; empty if nothing needs deleting."""
 
     object_bytes: int
     is_refused: bool = False
@@ -90,6 +92,7 @@ class Reports(Runaway):
     title = "custom resources with finalizers"
     resource = "reports.example.com"
     group = "/apis/example.com/v1"
+    choice = f"-n {NAMESPACE} -l app=scan"
 
     def install(self, api: ApiClient) -> None:
         api.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", _DEFINITION)
@@ -105,6 +108,7 @@ class Reports(Runaway):
 class Pods(Runaway):
     title = "pods"
     resource = "pods"
+    choice = "-l app=scan"
 
     def _body(self) -> Object:
         return {"spec": {"schedulerName": "none", "containers": [{"name": "c", "image": "scan"}]}}
@@ -116,6 +120,7 @@ class Pods(Runaway):
 class Events(Runaway):
     title = "Events"
     resource = "events"
+    choice = f"-n {NAMESPACE} --name-prefix {NAME_PREFIX}"
 
     def _body(self) -> Object:
         return {"involvedObject": {"namespace": NAMESPACE}, "reason": "Started"}

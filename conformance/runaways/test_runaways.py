@@ -8,7 +8,6 @@ import pytest
 
 from conformance.kubernetes import controllers
 from conformance.kubernetes.client import ApiError
-from conformance.real_cluster.blocks import block
 from conformance.runaways import advice
 from conformance.runaways.plane import SECONDS_MAX, Plane, Renewals, control_plane
 from conformance.runaways.runaways import (
@@ -46,9 +45,9 @@ def named(plane: Plane, runaway: Runaway) -> Cause:
 
 
 def cure(plane: Plane, runaway: Runaway, cause: Cause, seconds: float = 3 * SECONDS_MAX) -> None:
-    """The runaway has been stopped, which is the first step of the advice."""
+    """The runaway has been stopped, as the advice says."""
     began = time.monotonic()
-    rounds = advice.follow(plane, advice.commands(cause), seconds)
+    rounds = advice.cure(plane, runaway, cause, seconds)
     print(f"cured in {rounds} rounds, {time.monotonic() - began:.0f} s")
     left = [item["metadata"]["name"] for item in plane.get(runaway.path)["items"]]
     assert BYSTANDER in left
@@ -101,19 +100,17 @@ def test_full_store_rolls_out_a_deployment_and_is_cured_by_its_advice(tmp_path: 
 
 @pytest.mark.nightly(part="runaways")
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("kind", [Reports, Pods])
-def test_manual_deletes_a_runaway_in_pages(tmp_path: Path, kind: type[Runaway]) -> None:
-    runaway = kind(100)
-    script = block("runaway-delete", {Reports(0).path: runaway.path})
-    if kind is Reports:
-        script += block("runaway-finalizers")
-    with control_plane(Cluster(1, tmp_path), controllers.PATIENT) as plane:
-        with plane.apiserver.client() as api:
-            runaway.install(api)
-            for _ in range(60):  # two pages
-                runaway.step(api)
-        advice.follow(plane, [script])
-        assert [it["metadata"]["name"] for it in plane.get(runaway.path)["items"]] == [BYSTANDER]
+@pytest.mark.parametrize("kind", RUNAWAYS)
+def test_runaway_is_cured_from_the_middle_of_the_reserve(
+    tmp_path: Path, kind: type[Runaway]
+) -> None:
+    runaway, cluster = kind(OBJECT_BYTES), Cluster(1, tmp_path, "--quota-backend-bytes=6MiB")
+    with control_plane(cluster, controllers.PATIENT) as plane, plane.renewing() as renewals:
+        plane.fill(runaway)
+        with plane.running(runaway, 0.01):
+            wait_until(lambda: runaway.is_held, SECONDS_MAX)
+        cure(plane, runaway, named(plane, runaway))
+        require_recovery(plane, runaway, renewals)
 
 
 @pytest.mark.nightly(part="runaways")

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import asdict, dataclass, field, replace
+from typing import Annotated, Final, Self
+
+from kvshim.base.advice import Machine
+from kvshim.base.json_values import LOCAL
 
 LOW_DISK: Final = "kvshim:LOWDISK"
 """In the `errors` of etcd's Status while a member refuses writes for its disk."""
@@ -15,18 +18,26 @@ _NAME_CHARACTERS_MAX: Final = 320
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Culprit:
-    """The keys that take the most space, or that grow the most. Unknown texts are empty."""
+class KeyGroup:
+    """One resource of one API server, or a folder of other keys. Unknown texts are empty."""
 
     resource: str = ""
     """As kubectl takes it. Empty for keys that are not Kubernetes'."""
     folder: str = ""
     """The first folder of such other keys."""
+    etcd_prefix: str = ""
+    """Set if several API servers use the store."""
     keys: int
     live_bytes: int
     history_bytes: int
     is_history: bool
     """True if old versions are the cause, so that deleting keys would not help."""
+    is_runaway: bool = False
+    """True if this group, and no other, explains most of the growth that the member has seen."""
+    oldest_seconds: int | None = None
+    newest_seconds: int | None = None
+    """The ages of the first and the last created key."""
+    namespaces: int = 0
     namespace: str = ""
     """The one that holds the most."""
     namespace_keys: int = 0
@@ -36,12 +47,31 @@ class Culprit:
     """The object in `namespace` that makes most of the history."""
     writer: str = ""
     """The field manager."""
-    selector: str = ""
-    field_selector: str = ""
-    """Both select nearly all of a sample of the objects."""
     finalizers: Sequence[str] = ()
     compactor_revision: int | None = None
     """When an API server last compacted: 0 if never, None if Kubernetes does not use the store."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Culprit(KeyGroup):
+    """A runaway, with the JSON keys of 0.5.0. The selectors are always empty."""
+
+    selector: str = ""
+    field_selector: str = ""
+
+    @classmethod
+    def among(cls, groups: Sequence[KeyGroup]) -> Self | None:
+        return next((cls(**asdict(each)) for each in groups if each.is_runaway), None)
+
+
+@dataclass(frozen=True, slots=True)
+class StoreSize:
+    """A member's store, in bytes."""
+
+    in_use: int
+    quota: int
+    disk_spare: int | None
+    """What its disk can take before it is nearly full; None if that is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,6 +92,15 @@ class SpaceReport:
     is_compacted: bool = True
     """False if neither this member nor an API server compacts regularly."""
     culprit: Culprit | None = None
+    largest: Sequence[KeyGroup] = ()
+    """Any runaway comes first."""
+    machine: Annotated[Machine, LOCAL] = field(default_factory=Machine)
+    sizes: Annotated[Sequence[StoreSize], LOCAL] = ()
+    """For advice: where it is read, and the stores of all members that have a quota."""
+
+    def for_peers(self) -> Self:
+        """A member of 0.5.0 would advise deleting all that a culprit's empty selectors match."""
+        return replace(self, culprit=None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,9 +109,8 @@ class CulpritQuery:
 
     store_path: str
     grown_since: int = 0
-    grown_bytes: int = 0
-    """The store has grown by this much since that revision. The culprit is the resource that
-    explains the growth, or else the largest."""
+    grown_share: float = 0.0
+    """This share of the store was added since that revision; 0 if no growth was measured."""
     is_forecast: bool = False
     """True if the growth is steady, so history that is being compacted does not explain it."""
 

@@ -82,3 +82,11 @@ def format_size(size: int) -> str:
 def rough_size(size: int) -> str:
     """Bytes as whole MiB or KiB, for estimates."""
     return f"{size >> 20} MiB" if size >> 20 else f"{max(1, size >> 10)} KiB"
+
+
+def format_age(seconds: int) -> str:
+    """An age in one unit, rounded down: `90s`, `5m`, `47h`, `12d`."""
+    for size, unit in ((86_400, "d"), (3600, "h"), (60, "m")):
+        if seconds >= 2 * size:
+            return f"{seconds // size}{unit}"
+    return f"{seconds}s"

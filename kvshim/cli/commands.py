@@ -167,6 +167,11 @@ GROUPS: Final = {
             "kvshim du --sort writes --since 1h",
             "kvshim du --from snapshot.db",
         )),
+        CliCommand("select", "inspecting.select", "List chosen objects for kubectl delete", (
+            "kvshim select secrets",
+            "kvshim select secrets --namespace-prefix ci- -o chosen.json",
+            "kvshim select pods -n scans -l app=scan -o chosen.json",
+        )),
         CliCommand("history", "inspecting.history",
                    "Show the changes of an object or a namespace", (
             "kvshim history deploy/web -n shop --diff",

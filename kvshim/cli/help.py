@@ -84,7 +84,7 @@ def _overview() -> Iterator[str]:
         )
         if group == INSPECT:  # a line for each would not fit the screen
             names = " ".join(each.name for each in listed)
-            yield f"{group:<9}{names}  See what is big or changed, and more"
+            yield f"{group:<9}{names}  See what is big or changed"
             continue
         for number, command in enumerate(listed):
             yield f"{'' if number else group:<9}{command.name:<17}{command.summary}"

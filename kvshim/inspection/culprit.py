@@ -1,7 +1,7 @@
 """Finds what fills a store, and who writes it.
 
 A node runs this module as a child process, so that it never decodes an object itself. It reads a
-`CulpritQuery` from stdin, and prints a `Culprit` or nothing, each as one line of JSON.
+`CulpritQuery` from stdin, and prints a list of `KeyGroup`, each as one line of JSON.
 """
 
 from __future__ import annotations
@@ -10,24 +10,29 @@ import json
 import re
 import sys
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kvshim.admin.space import Culprit, CulpritQuery, plain_name
+from kvshim.admin.space import CulpritQuery, KeyGroup, plain_name
 from kvshim.base.errors import KvshimError
 from kvshim.base.json_values import from_json, to_json
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.kubernetes.diff import manager
 from kvshim.inspection.kubernetes.keys import parse_key, resource_prefix
-from kvshim.inspection.kubernetes.traits import Traits, traits_of
+from kvshim.inspection.kubernetes.manifests import items
+from kvshim.inspection.kubernetes.paths import lookup
+from kvshim.inspection.noted_times import NotedTimes
 from kvshim.inspection.source import KeyInfo, Selection, consistently
 from kvshim.inspection.store_source import StoreSource
+from kvshim.inspection.tally import Ages, KeyTally
 
-GROUPS_MAX: Final = 50_000
+GROUPS_SHOWN: Final = 3
+PARTS_MAX: Final = 50_000
+"""Of all groups' namespaces together. Further groups count as one."""
 SAMPLED_OBJECTS: Final = 40
 SAMPLED_EDITS: Final = 5
 RECENT_CHANGES: Final = 5_000
@@ -38,24 +43,29 @@ _RESOURCE_AND_NAMESPACE: Final = re.compile(r"[a-z][a-z0-9.-]{0,319}/([a-z0-9][a
 
 
 class _Group(NamedTuple):
+    prefix: bytes = b""
     resource: str = ""
     folder: str = ""
-    namespace: str = ""
 
 
 @dataclass(slots=True)
-class _Tally:
-    keys: int = 0
-    live: int = 0
+class _Count:
+    live: KeyTally = field(default_factory=KeyTally)
     history: int = 0
     new: int = 0
-    """The part of `live` that was created while the store grew."""
+    """The live bytes that were created while the store grew."""
+    namespace_bytes: Counter[str] = field(default_factory=Counter)
+    namespace_keys: Counter[str] = field(default_factory=Counter)
+
+    @property
+    def size(self) -> int:
+        return self.live.size + self.history
 
 
-def find_culprit(query: CulpritQuery) -> Culprit | None:
-    """None for an empty store. Raises `KvshimError`."""
+def find_largest(query: CulpritQuery) -> list[KeyGroup]:
+    """The largest groups, after any runaway. Raises `KvshimError`."""
     with closing(StoreSource(Path(query.store_path))) as store:
-        return consistently(lambda: _Search(store, query).culprit())
+        return consistently(lambda: _Search(store, query).largest())
 
 
 class _Search:
@@ -64,90 +74,110 @@ class _Search:
     def __init__(self, store: StoreSource, query: CulpritQuery) -> None:
         self._store = store
         self._query = query
-        self._inspector = Inspector(store)
-        self._prefix = self._inspector.prefix
+        inspector = Inspector(store)
+        self._decoder = inspector.decoder
+        self._prefixes = sorted({inspector.prefix, *inspector.prefixes}, key=len, reverse=True)
         reach = store.reach()
         self._revision = reach.newest.revision
         self._state = store.state(self._revision)
+        times = NotedTimes(Path(query.store_path).parent)
+        self._ages = Ages(self._state, self._decoder, times.time_of)
         self._blames_history = not query.is_forecast or reach.has(query.grown_since)
+        self._counts: dict[_Group, _Count] = {}
+        self._parts = 0
 
-    def culprit(self) -> Culprit | None:
-        tallies = self._count()
-        if not tallies:
+    def largest(self) -> list[KeyGroup]:
+        self._count()
+        counts, runaway = self._counts, self._runaway()
+        groups = sorted(counts, key=lambda group: (group != runaway, -counts[group].size))
+        return [
+            replace(self._describe(group), is_runaway=group == runaway)
+            for group in groups[:GROUPS_SHOWN]
+        ]
+
+    def _runaway(self) -> _Group | None:
+        """The only group that has added over half of the growth.
+
+        Two can, if the new objects of one only replace its old ones. Then it is unknown which.
+        """
+        grown = self._query.grown_share * sum(each.size for each in self._counts.values())
+        if not grown:
             return None
-        weights = self._weights(tallies)
-        worst, total = _heaviest(weights)
-        parts = {g: tally for g, tally in tallies.items() if g._replace(namespace="") == worst}
-        largest = max(parts, key=weights.__getitem__)
-        live = sum(part.live for part in parts.values())
-        history = sum(part.history for part in parts.values())
-        culprit = Culprit(
-            resource=worst.resource,
-            folder=worst.folder,
-            keys=sum(part.keys for part in parts.values()),
+        added = Counter({group: count.new for group, count in self._counts.items()})
+        if self._blames_history:
+            added.update({group: count.history for group, count in self._counts.items()})
+            for key, size in self._store.old_versions(Selection(), self._query.grown_since):
+                added[self._group(key)[0]] -= size
+        explaining = [group for group, size in added.items() if 2 * size > grown]
+        return explaining[0] if len(explaining) == 1 else None
+
+    def _describe(self, group: _Group) -> KeyGroup:
+        count = self._counts[group]
+        live, history = count.live.size, count.history
+        ((namespace, namespace_bytes),) = count.namespace_bytes.most_common(1)
+        is_tenant = group.resource and len(self._prefixes) > 1
+        found = KeyGroup(
+            resource=group.resource,
+            folder=group.folder,
+            etcd_prefix=_plain(group.prefix or b"/") if is_tenant else "",
+            keys=count.live.keys,
             live_bytes=live,
             history_bytes=history,
             is_history=self._blames_history and history > live,
-            namespace=largest.namespace,
-            namespace_keys=parts[largest].keys,
-            is_spread=weights[largest] < NEARLY_ALL * total,
-            compactor_revision=self._compactor_revision(tallies),
+            oldest_seconds=self._ages.seconds(count.live.oldest),
+            newest_seconds=self._ages.seconds(count.live.newest),
+            namespaces=len(count.namespace_bytes.keys() - {""}),
+            namespace=namespace,
+            namespace_keys=count.namespace_keys[namespace],
+            is_spread=namespace_bytes < NEARLY_ALL * count.size,
+            compactor_revision=self._compactor_revision(),
         )
-        if not culprit.resource:
-            return culprit
-        if self._blames_history and history > sum(part.new for part in parts.values()):
-            rewriting = self._with_rewriter(culprit)
+        if not group.resource:
+            return found
+        if self._blames_history and history > count.new:
+            rewriting = self._with_rewriter(group, found)
             # Objects that pile up have history too: each is updated a few times, also to delete it.
             if history > 3 * live or (rewriting.rewritten and 4 * history > live):
                 return replace(rewriting, is_history=True)
-        sampled_bytes = live if culprit.is_spread else parts[largest].live
-        return self._with_traits(replace(culprit, is_history=False), sampled_bytes)
+        return self._with_creator(group, replace(found, is_history=False))
 
-    def _weights(self, tallies: Mapping[_Group, _Tally]) -> Mapping[_Group, int]:
-        """Each group's growth, or its size if no resource explains a quarter of the store's."""
-        growth = {
-            group: tally.new + (tally.history if self._blames_history else 0)
-            for group, tally in tallies.items()
-        }
-        if 4 * _heaviest(growth)[1] > self._query.grown_bytes:
-            return growth
-        return {group: tally.live + tally.history for group, tally in tallies.items()}
-
-    def _count(self) -> dict[_Group, _Tally]:
-        tallies: dict[_Group, _Tally] = {}
-
-        def tally_of(key: bytes) -> _Tally:
-            group = self._group(key)
-            if group not in tallies and len(tallies) >= GROUPS_MAX:
-                group = _Group()
-            return tallies.get(group) or tallies.setdefault(group, _Tally())
-
+    def _count(self) -> None:
         for key, size in self._store.old_versions(Selection(), self._revision):
-            tally_of(key).history += size
+            count, _ = self._add(key, size)
+            count.history += size
         for entry in self._state.entries(Selection()):
-            tally = tally_of(entry.key)
-            tally.keys += 1
-            tally.live += entry.size
+            count, namespace = self._add(entry.key, entry.size)
+            count.live.add(entry)
+            count.namespace_keys[namespace] += 1
             if entry.create_revision > self._query.grown_since:
-                tally.new += entry.size
-        return tallies
+                count.new += entry.size
 
-    def _group(self, key: bytes) -> _Group:
-        name = parse_key(key, self._prefix)
-        if _RESOURCE_AND_NAMESPACE.fullmatch(f"{name.resource}/{name.namespace}"):
-            return _Group(name.resource, "", name.namespace)
-        return _Group(folder=plain_name(key[: key.find(b"/", 1) + 1].decode(errors="replace")))
+    def _add(self, key: bytes, size: int) -> tuple[_Count, str]:
+        group, namespace = self._group(key)
+        count = self._counts.get(group)
+        if count is None or namespace not in count.namespace_bytes:
+            self._parts += 1
+            if self._parts > PARTS_MAX:
+                group, namespace = group if count else _Group(), ""
+            count = self._counts.get(group) or self._counts.setdefault(group, _Count())
+        count.namespace_bytes[namespace] += size
+        return count, namespace
 
-    def _compactor_revision(self, groups: Iterable[_Group]) -> int | None:
+    def _group(self, key: bytes) -> tuple[_Group, str]:
+        """With the key's namespace."""
+        for prefix in self._prefixes:
+            name = parse_key(key, prefix)
+            if _RESOURCE_AND_NAMESPACE.fullmatch(f"{name.resource}/{name.namespace}"):
+                return _Group(prefix, name.resource), name.namespace
+        return _Group(folder=_plain(key[: key.find(b"/", 1) + 1])), ""
+
+    def _compactor_revision(self) -> int | None:
         if (stored := self._state.get(_COMPACTOR_KEY)) is not None:
             return stored.mod_revision
-        return 0 if any(group.resource for group in groups) else None
+        return 0 if any(group.resource for group in self._counts) else None
 
-    def _selection(self, resource: str, namespace: str) -> Selection:
-        return Selection.of_prefix(resource_prefix(resource, namespace, self._prefix))
-
-    def _with_rewriter(self, culprit: Culprit) -> Culprit:
-        selection = self._selection(culprit.resource, culprit.namespace)
+    def _with_rewriter(self, group: _Group, found: KeyGroup) -> KeyGroup:
+        selection = _keys_of(group, found.namespace)
         changes = self._store.changes(selection, 0, self._revision)
         puts = list(islice((change for change in changes if not change.deleted), RECENT_CHANGES))
         written: Counter[bytes] = Counter()
@@ -156,65 +186,64 @@ class _Search:
         for key, size in written.most_common(1):
             if 2 * size > written.total():
                 puts = [put for put in puts if put.key == key]
-                culprit = replace(culprit, rewritten=plain_name(parse_key(key, self._prefix).name))
-        decode, writers = self._inspector.decoder.decode, []
+                found = replace(found, rewritten=plain_name(parse_key(key, group.prefix).name))
+        decode, writers = self._decoder.decode, []
         for edit in self._store.edits(puts[:SAMPLED_EDITS]):
             old = None if edit.before is None else decode(edit.change.key, edit.before)
             writers.append(manager(old, decode(edit.change.key, edit.after or b"")))
-        return replace(culprit, writer=_majority(writers))
+        return replace(found, writer=_majority(writers))
 
-    def _with_traits(self, culprit: Culprit, live_bytes: int) -> Culprit:
-        namespace = "" if culprit.is_spread else culprit.namespace
-        sample: list[Traits] = []
-        for entry in self._sample(self._selection(culprit.resource, namespace), live_bytes):
+    def _with_creator(self, group: _Group, found: KeyGroup) -> KeyGroup:
+        """Of the new objects, if there are any: the old ones may be another program's."""
+        new, creators, finalizers = self._counts[group].new, [], set[str]()
+        since = self._query.grown_since if new else 0
+        entries = (e for e in self._state.entries(_keys_of(group)) if e.create_revision > since)
+        for entry in _sample(entries, new or found.live_bytes):
             stored = self._state.value(entry.revision, entry.sub)
-            value = self._inspector.decoder.decode(entry.key, stored)
-            sample.append(traits_of(culprit.resource, value.content))
-        finalizers = {plain_name(name) for traits in sample for name in traits.finalizers}
-        return replace(
-            culprit,
-            writer=_majority([traits.creator for traits in sample]),
-            selector=_shared([traits.labels for traits in sample]),
-            field_selector=_shared([traits.fields for traits in sample]),
-            finalizers=sorted(finalizers)[:8],
-        )
-
-    def _sample(self, selection: Selection, total_bytes: int) -> Iterator[KeyInfo]:
-        """Keys at even distances in bytes, so that small neighbours are rarely among them."""
-        distance, passed = total_bytes / SAMPLED_OBJECTS, 0
-        for entry in self._state.entries(selection):
-            passed += entry.size
-            if passed >= distance:
-                passed = 0
-                yield entry
+            content = self._decoder.decode(entry.key, stored).content
+            creators.append(_creator(content))
+            finalizers.update(plain_name(str(f)) for f in items(content, "metadata", "finalizers"))
+        return replace(found, writer=_majority(creators), finalizers=sorted(finalizers)[:8])
 
 
-def _heaviest(weights: Mapping[_Group, int]) -> tuple[_Group, int]:
-    """A resource or folder, and its weight in all namespaces."""
-    totals: Counter[_Group] = Counter()
-    for group, weight in weights.items():
-        totals[group._replace(namespace="")] += weight
-    return totals.most_common(1)[0]
+def _keys_of(group: _Group, namespace: str = "") -> Selection:
+    return Selection.of_prefix(resource_prefix(group.resource, namespace, group.prefix))
+
+
+def _sample(entries: Iterable[KeyInfo], total_bytes: int) -> Iterator[KeyInfo]:
+    """Keys at even distances in bytes, so that small neighbours are rarely among them."""
+    distance, passed = total_bytes / SAMPLED_OBJECTS, 0
+    for entry in entries:
+        passed += entry.size
+        if passed >= distance:
+            passed = 0
+            yield entry
+
+
+def _creator(content: object) -> str:
+    """The first field manager of the object itself, rather than of its status; may be empty."""
+    managers = (
+        lookup(entry, ("manager",))
+        for entry in items(content, "metadata", "managedFields")
+        if not lookup(entry, ("subresource",))
+    )
+    return next((name for name in managers if isinstance(name, str)), "")
+
+
+def _plain(name: bytes) -> str:
+    return plain_name(name.decode(errors="replace"))
 
 
 def _majority(names: Sequence[str]) -> str:
     return next((plain_name(name) for name in names if 2 * names.count(name) > len(names)), "")
 
 
-def _shared(terms: Sequence[Sequence[str]]) -> str:
-    """A selector of at most three terms that nearly all objects have, the rarest first."""
-    counts = Counter(term for own in terms for term in own)
-    shared = sorted((n, term) for term, n in counts.items() if n >= NEARLY_ALL * len(terms))
-    return ",".join(term for _, term in shared[:3])
-
-
 def main() -> None:
     try:
-        culprit = find_culprit(from_json(CulpritQuery, json.loads(sys.stdin.readline())))
+        groups = find_largest(from_json(CulpritQuery, json.loads(sys.stdin.readline())))
     except KvshimError as error:
         sys.exit(str(error))
-    if culprit is not None:
-        sys.stdout.write(json.dumps(to_json(culprit)) + "\n")
+    sys.stdout.write(json.dumps([to_json(each) for each in groups]) + "\n")
 
 
 if __name__ == "__main__":

@@ -1,172 +1,161 @@
-"""Describes what fills a store, and how to remove it. Pure.
+"""Describes what fills a store, and how to get space. Pure.
 
-A command that deletes objects lists them and asks first.
+No step deletes an object, or says which to delete: the user chooses them with `kvshim select`.
 """
 
 from __future__ import annotations
 
+import math
+import os
 from typing import Final
 
-from kvshim.admin.space import Culprit, SpaceReport
-from kvshim.base.text import format_size, shell
+from kvshim.admin.space import KeyGroup, SpaceReport, StoreSize
+from kvshim.base.advice import Needs, Step, under
+from kvshim.base.text import format_age, format_size
+from kvshim.cluster.upkeep.disk_space import NEARLY_FULL_BYTES
+from kvshim.cluster.upkeep.reserve_rules import reserve_bytes
 
-_NEVER_IN_BULK: Final = frozenset(
-    {
-        *("customresourcedefinitions", "namespaces", "nodes"),
-        *("persistentvolumeclaims", "persistentvolumes"),
-    }
-)
-"""Deleting one of these destroys more than kubectl lists."""
-
-_REPLACEABLE: Final = frozenset({"certificatesigningrequests", "events", "pods"})
-
-_MUCH_BYTES: Final = 128 << 20
-_KUBECTL_MEMORY_FACTOR: Final = 8
-_LIST_FILE: Final = "kvshim-runaway.yaml"
-_TO_MANIFESTS: Final = (
-    r'NF==5 && !/["\\]|>$/ {printf "---\n{apiVersion: %s, kind: %s, '
-    r"""metadata: {namespace: \"%s\", name: \"%s\"}}\n",$1,$2,$3,$4}"""
-)
-"""Skips rows that end in `<none>`, and names with spaces or quotes, which only roles may have."""
-_NO_FINALIZERS: Final = '{"metadata":{"finalizers":null}}'
+_QUOTA_FACTORS: Final = (2, 1.5)
+_RAISE: Final = "restart the members one at a time with"
 
 
-def describe(culprit: Culprit) -> str:
-    """A clause with the resource, its namespace, its count, and its writer."""
-    what = culprit.resource or (f"keys under {culprit.folder}" if culprit.folder else "keys")
-    if culprit.is_history:
-        text = f"old versions of {what} ({culprit.keys:,} live) take "
-        text += format_size(culprit.history_bytes)
-        if culprit.rewritten:
-            text += f", above all of {culprit.rewritten}"
-        elif culprit.namespace:
-            text += ", above all"
-    else:
-        text = f"{culprit.keys:,} {what} take {format_size(culprit.live_bytes)}"
-        if culprit.namespace_keys < culprit.keys:
-            text += f", {culprit.namespace_keys:,} of them"
-    if culprit.namespace:
-        text += f" in namespace {culprit.namespace}"
-    return f"{text}, written by {culprit.writer}" if culprit.writer else text
+def describe(space: SpaceReport) -> str:
+    """Sentences about the largest groups, without the last full stop."""
+    runaways = [_group(each) for each in space.largest if each.is_runaway]
+    others = "; ".join(_group(each) for each in space.largest if not each.is_runaway)
+    if not runaways:
+        return f"No runaway is known. Largest: {others}"
+    text = f"A possible runaway explains most of the recent growth: {runaways[0]}"
+    return f"{text}. Largest of the rest: {others}" if others else text
 
 
-def cure(space: SpaceReport, revision: int) -> str:
-    """How to free space in a store that accepts the writes of a deletion."""
-    culprit = space.culprit
-    compact = compact_advice(revision)
-    if culprit is None:
-        return (
-            f"run `kvshim du` on a node to see what takes the space; if it is history, {compact}; "
-            "otherwise delete what you do not need"
-        )
-    if culprit.is_history and not space.is_compacted:
-        return (
-            f"automatic compaction is off: {compact}, and give every member "
-            "--auto-compaction-retention=1h"
-        )
-    if culprit.is_history and culprit.compactor_revision is None:
-        return f"{compact}, and lower --auto-compaction-retention"
-    if culprit.is_history:
-        return (
-            f"{_stop(culprit)} if it is still writing; nothing needs deleting, since compaction "
-            "frees the space within ten minutes"
-        )
-    if not culprit.resource:
-        return (
-            "find the large keys with `kvshim du --by key`, delete those that you do not need, and "
-            "run `etcdctl compact` with the newest revision"
-        )
-    return "; ".join(deletion_steps(culprit))
+def _group(group: KeyGroup) -> str:
+    what = group.resource or (f"keys under {group.folder}" if group.folder else "keys")
+    if group.etcd_prefix:
+        what += f" of {group.etcd_prefix}"
+    details = [format_size(group.live_bytes), _age(group)]
+    if group.is_spread:
+        details.append(f"in {group.namespaces:,} namespaces")
+    elif group.namespace:
+        details.append(f"{group.namespace_keys:,} in namespace {group.namespace}")
+    if group.is_history:
+        details.append(f"plus {format_size(group.history_bytes)} of old versions")
+    if group.rewritten:
+        details.append("above all of " + f"{group.namespace}/{group.rewritten}".lstrip("/"))
+    if group.writer:
+        details.append(f"written by {group.writer}")
+    return f"{group.keys:,} {what} ({', '.join(details)})"
 
 
-def deletion_steps(culprit: Culprit | None) -> list[str]:
-    """The steps of `cure` if Kubernetes objects pile up; otherwise empty."""
-    if culprit is None or culprit.is_history or not culprit.resource:
-        return []
-    return [_stop(culprit), *_delete(culprit)]
+def _age(group: KeyGroup) -> str:
+    if group.newest_seconds is None:
+        return "age unknown"
+    newest = format_age(group.newest_seconds)
+    if group.oldest_seconds is None:
+        return f"at least {newest} old"
+    oldest = format_age(group.oldest_seconds)
+    return f"{oldest} old" if newest == oldest else f"{newest} to {oldest} old"
 
 
-def compact_advice(revision: int) -> str:
-    """The command that drops all old versions of keys."""
-    return f"run `etcdctl compact {revision or '<revision>'}` to discard old revisions"
+def cure(space: SpaceReport, revision: int) -> list[Step]:
+    """For a store that accepts the writes of a deletion."""
+    return [_larger_quota(space), *_snapshot(space, revision), *_free_space(space, revision)]
 
 
-def _stop(culprit: Culprit) -> str:
-    if not culprit.writer:
-        return "stop or fix the program that writes them"
-    if culprit.writer.startswith(("kube-", "kubelet", "kubelite", "k3s")):  # it must keep running
-        return f"fix the workload for which {culprit.writer} writes them"
-    return f"stop or fix {culprit.writer}"
+def cure_under_alarm(space: SpaceReport, revision: int) -> list[Step]:
+    """Under NOSPACE, Kubernetes cannot delete most objects: it updates them first."""
+    group = space.largest[0] if space.largest else None
+    if space.reserve_bytes or (group is not None and group.resource and not group.is_history):
+        again = _kvshim(space, "when the alarm has cleared, see how to free the space", "status")
+        return [_larger_quota(space), again]
+    steps = cure(space, revision)
+    if not steps[-1].loses:
+        steps += under("if you cannot wait", [_compact(space, revision)])
+    return [
+        *steps,
+        Step("wait for the alarm to clear, which it does when 10% of the quota is free"),
+    ]
 
 
-def _delete(culprit: Culprit) -> list[str]:
-    objects = shell(culprit.resource, *_scope(culprit))
-    if culprit.resource in _NEVER_IN_BULK:
-        return [f"list them with `kubectl get {objects}`, and delete only those that hold no data"]
-    if _includes_system_objects(culprit):
-        return [
-            f"list them with `kubectl get {objects}`, and delete only those that you recognize: "
-            "Kubernetes needs some of them"
-        ]
-    steps = []
-    listing = f"list them with `{_manifests(objects, 'uid')} > {_LIST_FILE}`"
-    if culprit.live_bytes > _MUCH_BYTES:
-        memory = format_size(_KUBECTL_MEMORY_FACTOR * culprit.live_bytes)
-        steps.append(
-            f"with less than {memory} of free memory for kubectl, follow "
-            "docs/full-store.md#delete-with-little-memory"
-        )
-        listing = f"otherwise {listing}"
-    steps.append(listing)
-    steps.append(
-        f"if they are not needed, run `kubectl delete -f {_LIST_FILE} --interactive --wait=false "
-        "--ignore-not-found`, which shows them and asks first"
+def _larger_quota(space: SpaceReport) -> Step:
+    """A quota that fits every disk, or else the disk space that one needs."""
+    sizes = space.sizes
+    if not sizes:
+        return Step(f"{_RAISE} a larger --quota-backend-bytes", condition="if the disks have room")
+    least = max(min(each.quota for each in sizes), *(each.in_use for each in sizes))
+    for factor in _QUOTA_FACTORS:
+        quota = math.ceil(factor * least / (1 << 20)) << 20
+        needed = quota + reserve_bytes(quota)
+        flag = f"--quota-backend-bytes={quota >> 20}MiB"
+        if any(each.quota > quota for each in sizes):
+            flag += " (except those with more)"
+        # A snapshot takes as much as the store has now, so the rest is for the whole larger store.
+        if all(_fits(each, needed) for each in sizes):
+            return Step(f"to keep all data, {_RAISE} {flag}")
+    free = format_size(needed + NEARLY_FULL_BYTES)
+    return Step(
+        f"to keep all data, first make sure that every member runs and has {free} of free disk "
+        f"space, and only then {_RAISE} {flag}"
     )
-    if culprit.finalizers and all(map(_is_third_party, culprit.finalizers)):
-        deleted = _manifests(objects, "deletionTimestamp")
-        steps.append(
-            f"if no controller removes their finalizers ({', '.join(culprit.finalizers)}), skip "
-            f"that cleanup for the deleted ones with `{deleted} | kubectl patch -f - --type=merge "
-            f"-p {shell(_NO_FINALIZERS)}`"
-        )
-    return [*steps, "if space runs out or the list expires, repeat these commands after 30 s"]
 
 
-def _includes_system_objects(culprit: Culprit) -> bool:
-    """True if no label tells the runaway from Kubernetes' own roles, Secrets and the like."""
-    if culprit.selector:
-        return False
-    is_built_in = "." not in culprit.resource
-    is_needed = is_built_in and culprit.resource not in _REPLACEABLE
-    return is_needed and culprit.namespace in ("", "kube-system")
+def _fits(size: StoreSize, more_bytes: int) -> bool:
+    return size.disk_spare is not None and more_bytes <= size.disk_spare
 
 
-def _manifests(objects: str, field: str) -> str:
-    """A command that prints a minimal manifest for each object that has a field of metadata.
-
-    `kubectl delete` with a selector would list a whole store in one response. `kubectl get` uses
-    pages, which spares the API server, although kubectl holds them all.
-    """
-    columns = f":apiVersion,:kind,:metadata.namespace,:metadata.name,:metadata.{field}"
-    return f"kubectl get {objects} -o custom-columns={columns} | awk {shell(_TO_MANIFESTS)}"
-
-
-def _is_third_party(finalizer: str) -> bool:
-    """Kubernetes' own finalizers protect data, and its controllers remove them."""
-    domain = finalizer.partition("/")[0]
-    return "." in domain and not domain.endswith(("kubernetes.io", "k8s.io"))
+def _snapshot(space: SpaceReport, revision: int) -> list[Step]:
+    """The member needs room for a temporary copy too. A later snapshot gets another name."""
+    known = [each for each in space.sizes if each.disk_spare is not None]
+    if not (known and all(_fits(each, 2 * each.in_use) for each in known)):
+        return []
+    file = os.path.join(space.machine.data_dir, f"saved-at-{revision}.snapshot")
+    command = space.machine.etcdctl("snapshot", "save", file)
+    text = "before you remove anything, save a snapshot"
+    return [Step(text, command, space.machine, needs=Needs.RUNNING_NODE)]
 
 
-def _scope(culprit: Culprit) -> list[str]:
-    """Kubernetes itself keeps objects of built-in resources, so only a label widens their scope."""
-    flags = []
-    may_widen = culprit.selector or "." in culprit.resource or culprit.resource == "events"
-    if culprit.is_spread and may_widen:
-        flags.append("--all-namespaces")
-    elif culprit.namespace:
-        flags.append(f"--namespace={culprit.namespace}")
-    if culprit.selector:
-        flags.append(f"--selector={culprit.selector}")
-    if culprit.field_selector:
-        flags.append(f"--field-selector={culprit.field_selector}")
-    return flags
+def _free_space(space: SpaceReport, revision: int) -> list[Step]:
+    group, compact = space.largest[0] if space.largest else None, _compact(space, revision)
+    if group is None:
+        return [
+            _kvshim(space, "on a node, see what takes the space", "du"),
+            Step("choose what to delete, if anything, as docs/full-store.md describes"),
+            *under("if old versions take the space", [compact]),
+        ]
+    steps = under("if that growth is not intended", [_stop(group)] if group.is_runaway else [])
+    if group.is_history and not space.is_compacted:
+        text = "turn on automatic compaction: give every member --auto-compaction-retention=1h"
+        return [*steps, Step(text, loses="versions older than an hour"), compact]
+    if group.is_history and group.compactor_revision is None:
+        return [*steps, Step("lower --auto-compaction-retention", loses="older versions"), compact]
+    if group.is_history:
+        return [*steps, Step("delete nothing: compaction frees old versions within ten minutes")]
+    if not group.resource:
+        text = "delete keys of your choice, and compact at the newest revision"
+        delete = Step(text, condition="if some are not needed", loses="them, and all old versions")
+        return [*steps, _kvshim(space, "see the largest keys", "du", "--by", "key"), delete]
+    tenant = [f"--etcd-prefix={group.etcd_prefix}"] if group.etcd_prefix else []
+    look = _kvshim(space, "see their groups, and how to choose", "select", group.resource, *tenant)
+    return [*steps, *under(f"if some {group.resource} are not needed", [look])]
+
+
+def _kvshim(space: SpaceReport, text: str, *words: str) -> Step:
+    return Step(text, space.machine.kvshim(*words), space.machine, needs=Needs.RUNNING_NODE)
+
+
+def _compact(space: SpaceReport, revision: int) -> Step:
+    return Step(
+        "compact the store",
+        space.machine.etcdctl("compact", str(revision)) if revision else "",
+        space.machine,
+        loses="the old versions of all keys, unless backups hold them",
+        needs=Needs.RUNNING_NODE,
+    )
+
+
+def _stop(group: KeyGroup) -> Step:
+    if not group.writer:
+        return Step("stop or fix the program that causes it")
+    if group.writer.startswith(("kube-", "kubelet", "kubelite", "k3s")):  # it must keep running
+        return Step(f"fix the workload for which {group.writer} writes")
+    return Step(f"stop or fix {group.writer}")

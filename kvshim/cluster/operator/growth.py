@@ -44,10 +44,10 @@ class Growth:
         back = seconds // SAMPLE_SECONDS + 1
         return self._revisions[-back] if back <= len(self._revisions) else 0
 
-    def revision_below(self, size: int) -> int:
-        """The last revision at which the store was smaller than this; 0 if it is unknown."""
+    def last_below(self, size: int) -> tuple[int, int] | None:
+        """The size and the revision of the last sample that is smaller than this."""
         samples = zip(reversed(self._sizes), reversed(self._revisions), strict=True)
-        return next((revision for sampled, revision in samples if sampled < size), 0)
+        return next((sample for sample in samples if sample[0] < size), None)
 
     def forecast(self, quota: int) -> Forecast | None:
         """None unless steady growth reaches the quota within a day."""

@@ -6,12 +6,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from kvshim.admin.space import SpaceReport
+from kvshim.admin.space import SpaceReport, StoreSize
 from kvshim.admin.status import Cause, Severity
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import Step
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, StoreFacts, is_near_quota
-from kvshim.cluster.operator.culprit_advice import compact_advice, cure, deletion_steps, describe
-from kvshim.cluster.upkeep.disk_space import is_nearly_full
+from kvshim.cluster.operator.culprit_advice import cure, cure_under_alarm, describe
+from kvshim.cluster.upkeep.disk_space import is_nearly_full, spare_bytes
 from kvshim.cluster.upkeep.usage import name_list
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
@@ -29,7 +30,7 @@ def store_causes(facts: ClusterFacts) -> Iterator[Cause]:
         if store.space.disk_is_low:
             text = (
                 f"the disk of {store.member} is nearly full, and only Leases, deletes and "
-                "some small updates are allowed"
+                "some updates are allowed; as it fills further, `kubectl delete` is refused too"
             )
             yield StatusCode.NOSPACE.cause(text, _FREE_DISK, store.member_id)
         elif store.disk is not None and is_nearly_full(store.disk):
@@ -45,33 +46,28 @@ def space_of(facts: ClusterFacts, member_id: int) -> SpaceReport:
     """A member's report. All have the same keys, and the observer's search is the newest."""
     reports = {store.member_id: store.space for store in facts.stores}
     own = reports.get(member_id, SpaceReport())
-    for report in (reports.get(facts.observer_id, own), own, *reports.values()):
-        if report.culprit is not None:
-            return replace(own, culprit=report.culprit, is_compacted=report.is_compacted)
-    return own
+    here = reports.get(facts.observer_id, own)
+    searched = next((each for each in (here, own, *reports.values()) if each.largest), own)
+    sizes = [
+        StoreSize(each.in_use, each.quota, None if each.disk is None else spare_bytes(each.disk))
+        for each in facts.stores
+        if each.quota > 0
+    ]
+    if sizes and any(m.id not in reports and not m.is_spare for m in facts.members):
+        sizes.append(replace(sizes[0], disk_spare=None))
+    return replace(
+        own,
+        largest=searched.largest,
+        is_compacted=searched.is_compacted,
+        machine=here.machine,
+        sizes=sizes,
+    )
 
 
 def full_quota(member: str, member_id: int, revision: int, space: SpaceReport) -> Cause:
     """A store has used up its quota and any reserve, which raises the alarm NOSPACE."""
     text = f"NOSPACE: the store of {member} has reached its quota, and {_STILL_SERVED}"
-    culprit = space.culprit
-    # Under the alarm, Kubernetes cannot delete most objects: it updates them first.
-    needs_writes = culprit is not None and culprit.resource and not culprit.is_history
-    if space.reserve_bytes or needs_writes:
-        advice = (
-            "restart the members one at a time with a larger --quota-backend-bytes; the alarm "
-            "then clears automatically, and `kvshim status` says how to free the space"
-        )
-    elif culprit is not None and culprit.resource and space.is_compacted:
-        advice = (
-            f"stop what rewrites them, and {compact_advice(revision)}; the alarm then clears "
-            "automatically"
-        )
-    else:
-        advice = (
-            f"{_advice(space, revision)}. The alarm clears automatically once 10% of the quota is "
-            "free"
-        )
+    advice = cure_under_alarm(space, revision)
     return StatusCode.NOSPACE.cause(_named(text, space), advice, member_id)
 
 
@@ -126,7 +122,7 @@ def _near(stores: Sequence[StoreFacts], revision: int) -> Iterator[Cause]:
         if store is stores[0]:
             yield _with_cure(cause, store.space, revision)
         else:
-            yield replace(cause, advice=f"follow the advice about the store of {stores[0].member}")
+            yield cause.with_advice(f"follow the advice about the store of {stores[0].member}")
 
 
 def _forecast(store: StoreFacts, seconds: int, revision: int) -> Cause:
@@ -138,16 +134,12 @@ def _forecast(store: StoreFacts, seconds: int, revision: int) -> Cause:
 
 
 def _with_cure(cause: Cause, space: SpaceReport, revision: int) -> Cause:
-    """The cause with what fills the store, and how to remove it."""
-    cause = replace(cause, text=_named(cause.text, space), advice=_advice(space, revision))
-    if steps := deletion_steps(space.culprit):
-        return replace(cause, steps=(*steps, "to keep more data, raise --quota-backend-bytes"))
-    return cause
+    """The cause with what fills the store, and how to get space."""
+    steps = cure(space, revision)
+    if space.disk_is_low:
+        steps.insert(0, Step("free up disk space first, or `kubectl delete` may be refused"))
+    return replace(cause, text=_named(cause.text, space)).with_advice(steps)
 
 
 def _named(text: str, space: SpaceReport) -> str:
-    return text if space.culprit is None else f"{text}: {describe(space.culprit)}"
-
-
-def _advice(space: SpaceReport, revision: int) -> str:
-    return f"{cure(space, revision)}. To keep more data, raise --quota-backend-bytes"
+    return f"{text}. {describe(space)}" if space.largest else text

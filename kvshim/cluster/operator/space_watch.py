@@ -1,4 +1,4 @@
-"""Watches this member's store fill up, and has a child process find the culprit. Event loop.
+"""Watches this member's store fill up, and has a child process find what fills it. Event loop.
 
 A store below the warning that does not grow steadily costs one sample a minute.
 """
@@ -13,13 +13,14 @@ from contextlib import suppress
 from typing import Final
 
 from kvshim.admin.calls import StatusRequest
-from kvshim.admin.space import Culprit, CulpritQuery, SpaceReport, plain_name
+from kvshim.admin.space import Culprit, CulpritQuery, KeyGroup, SpaceReport, plain_name
 from kvshim.base.child import running_child
 from kvshim.base.child_process import python_command
 from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.base.json_values import from_json, to_json
 from kvshim.base.periodic import run_periodically
+from kvshim.base.runner import own_machine
 from kvshim.cluster.operator.cluster_facts import is_near_quota
 from kvshim.cluster.operator.growth import SAMPLE_SECONDS, Forecast, Growth
 from kvshim.cluster.upkeep.compactor import INTERVAL_SECONDS_MAX
@@ -53,9 +54,11 @@ class SpaceWatch:
         self._store = store
         self._reserve = reserve
         self._now = asyncio.get_running_loop().time
+        self._database = store.backend.path
         self._growth = Growth()
         self._forecast: Forecast | None = None
-        self._culprit: Culprit | None = None
+        self._largest: list[KeyGroup] = []
+        self._machine = own_machine(config.data_dir)
         self._searched_at = -math.inf
         self._searched_bytes = 0
         self._wanted = asyncio.Event()
@@ -72,10 +75,10 @@ class SpaceWatch:
     async def _refresh(self, age_seconds_max: float) -> None:
         """Search again if the store is filling up, and the last result is outdated."""
         if not self._is_filling:
-            self._culprit, self._searched_at = None, -math.inf
+            self._largest, self._searched_at = [], -math.inf
             return
         change = abs(self._store.backend.bytes_in_use - self._searched_bytes)
-        if self._culprit is None or change > CHANGED_SHARE * self._quota:
+        if not self._largest or change > CHANGED_SHARE * self._quota:
             age_seconds_max = min(age_seconds_max, SAMPLE_SECONDS)
         if self._now() - self._searched_at > age_seconds_max:
             self._finished.clear()
@@ -100,7 +103,9 @@ class SpaceWatch:
             disk_is_low=state.disk_is_low,
             full_in_seconds=self._full_in_seconds(),
             is_compacted=self._is_compacted(),
-            culprit=self._culprit,
+            culprit=Culprit.among(self._largest),
+            largest=self._largest,
+            machine=self._machine,
         )
 
     @property
@@ -109,21 +114,23 @@ class SpaceWatch:
         return is_near or self._forecast is not None
 
     def _full_in_seconds(self) -> int | None:
-        if self._forecast is None or self._culprit is None:
+        if self._forecast is None or not self._largest:
             return None
         seconds = self._forecast.full_in_seconds
-        if self._culprit.is_history and self._compaction is not None:
+        if self._largest[0].is_history and self._compaction is not None:
             grows_for_seconds = self._compaction.period_s + INTERVAL_SECONDS_MAX
             return seconds if seconds <= grows_for_seconds else None
         return seconds
 
     def _is_compacted(self) -> bool:
-        if self._compaction is not None or self._culprit is None:
+        if self._compaction is not None or not self._largest:
             return True
-        last = self._culprit.compactor_revision
+        last = self._largest[0].compactor_revision
         return last is not None and last >= self._growth.revision_before(COMPACTOR_SECONDS_MAX)
 
     async def _sample(self) -> None:
+        if self._database is not self._store.backend.path:  # a received store has not grown here
+            self._database, self._growth = self._store.backend.path, Growth()
         self._growth.add(self._store.backend.bytes_in_use, self._store.revision)
         self._forecast = self._growth.forecast(self._quota)
         await self._refresh(REUSE_SECONDS)
@@ -133,23 +140,27 @@ class SpaceWatch:
             await self._wanted.wait()
             self._searched_bytes = self._store.backend.bytes_in_use
             try:
-                self._culprit = await self._search()
+                self._largest = await self._search()
             except (OSError, ValueError, KvshimError):
-                self._culprit = None  # the advice is then `kvshim du`, which shows such an error
+                self._largest = []  # the advice is then `kvshim du`, which shows such an error
             self._searched_at = self._now()
             self._wanted.clear()
             self._finished.set()
 
     def _query(self) -> CulpritQuery:
         backend, forecast = self._store.backend, self._forecast
-        path = str(backend.path)
-        if forecast is None or is_near_quota(backend.bytes_in_use, self._quota):
-            grown = backend.bytes_in_use // 4
-            since = self._growth.revision_below(backend.bytes_in_use - grown)
-            return CulpritQuery(path, since, grown)
-        return CulpritQuery(path, forecast.since_revision, forecast.grown_bytes, is_forecast=True)
+        path, size = str(backend.path), backend.bytes_in_use
+        if self._database is not backend.path:
+            return CulpritQuery(path)
+        before = self._growth.last_below(size - size // 4)
+        if before is not None and is_near_quota(size, self._quota):
+            return CulpritQuery(path, before[1], 1 - before[0] / size)
+        if forecast is None:
+            return CulpritQuery(path)
+        share = forecast.grown_bytes / size
+        return CulpritQuery(path, forecast.since_revision, share, is_forecast=True)
 
-    async def _search(self) -> Culprit:
+    async def _search(self) -> list[KeyGroup]:
         self._store.commit_pending()
         query = json.dumps(to_json(self._query()))
         command = python_command("kvshim.inspection.culprit")
@@ -157,4 +168,4 @@ class SpaceWatch:
             running_child(command, f"{query}\n".encode()) as child,
             asyncio.timeout(SEARCH_SECONDS_MAX),
         ):
-            return from_json(Culprit, json.loads(await child.stdout.readline()))
+            return [from_json(KeyGroup, each) for each in json.loads(await child.stdout.readline())]

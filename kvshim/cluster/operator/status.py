@@ -230,7 +230,9 @@ class ClusterStatus:
 
     async def handle(self, request: str) -> PeerReport:
         """Answer another member."""
-        status = PeerReport(self._view(), self._reported())
+        view = self._view()
+        view = replace(view, space=view.space.for_peers() if view.space else None)
+        status = PeerReport(view, self._reported())
         if request != TRY:
             return status
         reads, writes = await asyncio.gather(

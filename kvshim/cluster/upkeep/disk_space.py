@@ -32,7 +32,12 @@ CHECK_SECONDS: Final = 1.0
 
 def is_nearly_full(usage: DiskUsage) -> bool:
     """True if the operator has to be warned about this disk."""
-    return usage.free < min(NEARLY_FULL_BYTES, usage.total // 4)
+    return spare_bytes(usage) < 0
+
+
+def spare_bytes(usage: DiskUsage) -> int:
+    """What a disk can take before it is nearly full."""
+    return usage.free - min(NEARLY_FULL_BYTES, usage.total // 4)
 
 
 def is_critical(usage: DiskUsage) -> bool:

@@ -27,6 +27,11 @@ class LabelSelector:
             wanted = bool(term["absent"]) or (term["sign"] or term["word"]) in ("=", "==", "in")
             self._terms.append((term["absent"] or term["key"], [*values], wanted))
 
+    @property
+    def requires_a_label(self) -> bool:
+        """False for a selector that only excludes, such as `tier!=db`."""
+        return not self.matches({})
+
     def matches(self, content: object) -> bool:
         return all(
             (lookup(content, ("metadata", "labels", key)) in values) == wanted

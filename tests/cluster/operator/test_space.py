@@ -19,16 +19,18 @@ from kvshim.notifications.problems import observation_of
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
 from tests.store.exchange.support import change, open_store
+from tests.support.messages import says, wording
 
 MIB = 1 << 20
+PODS = Culprit(resource="pods", keys=9, live_bytes=80 * MIB, history_bytes=0, is_history=False)
 
 
-def diagnosis(in_use, space, **facts):
+def diagnosis(in_use, space, free=9000, answering=3, **facts):
     """Of three members with a quota of 100 MiB."""
     members = [MemberFacts(number, str(number), True, True) for number in (1, 2, 3)]
-    disk = DiskUsage(9000 * MIB, 9000 * MIB)
+    disk = DiskUsage(free * MIB, 9000 * MIB)
     stores = [StoreFacts(m.id, m.name, in_use * MIB, 100 * MIB, disk, space) for m in members]
-    return diagnose(ClusterFacts(members, 1, True, True, stores=stores, **facts))
+    return diagnose(ClusterFacts(members, 1, True, True, stores=stores[:answering], **facts))
 
 
 def observed(health):
@@ -60,7 +62,7 @@ def test_only_steady_growth_raises_a_forecast(mib_at, first_minute):
 @pytest.mark.parametrize(
     ("key", "flags", "advised"),
     [
-        ("/registry/pods/shop/{}", [], "kubectl get pods --namespace=shop"),
+        ("/registry/pods/shop/{}", [], "kvshim select pods"),
         ("/registry/pods/shop/web", [], "--auto-compaction-retention=1h"),
         ("/service/db/leader", [], "--auto-compaction-retention=1h"),
         ("/service/db/leader", ["--auto-compaction-retention=1h"], None),
@@ -115,16 +117,31 @@ def test_forecast_that_comes_true_is_not_resolved():
 
 
 def test_long_advice_is_sent_as_steps_with_the_same_commands():
-    culprit = Culprit(
-        resource="widgets.example.com",
-        keys=9,
-        live_bytes=200 * MIB,
-        history_bytes=0,
-        is_history=False,
-        finalizers=("example.com/keep",),
-    )
-    cause = diagnosis(90, SpaceReport(culprit=culprit)).causes[0]
+    cause = diagnosis(90, SpaceReport(largest=[PODS])).causes[0]
     lines = compose(Occasion.PROBLEM, [cause], "", "").body.splitlines()
     commands = [line.split("`")[1::2] for line in lines if "`" in line]
     assert commands == [[command] for command in cause.advice.split("`")[1::2]]
-    assert len(commands) == 3
+    assert len(commands) == 2
+
+
+@pytest.mark.parametrize(
+    ("free", "answering", "quota", "has_snapshot"),
+    [
+        (9000, 3, 200, True),
+        (750, 3, 150, True),
+        (700, 3, 0, True),
+        (600, 3, 0, False),
+        (9000, 2, 0, True),
+    ],
+)
+def test_quota_and_snapshot_come_first_where_they_fit(free, answering, quota, has_snapshot):
+    first, second, *_ = diagnosis(90, SpaceReport(largest=[PODS]), free, answering).causes[0].plan
+    assert says(first.text, wording("diagnosis.quota_needs_disk")) == (not quota)
+    assert first.text.endswith(f"={quota or 150}MiB")
+    assert ("snapshot" in second.command) == has_snapshot
+
+
+def test_guess_of_an_older_member_is_ignored_and_it_gets_no_culprit():
+    report = SpaceReport(culprit=PODS)
+    assert diagnosis(90, report).causes == diagnosis(90, SpaceReport()).causes
+    assert report.for_peers().culprit is None

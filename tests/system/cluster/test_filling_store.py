@@ -1,14 +1,16 @@
 """`kvshim status` on a node whose store fills up, and its advice."""
 
 import json
+import os
 import re
 from contextlib import closing
 
 import grpc
 import pytest
 
-from tests.support.datastore import Datastore, Kind
+from tests.support.datastore import ETCDCTL, Datastore, Kind
 from tests.support.grpc_client import EtcdClient
+from tests.support.terminal import paste, steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.joined_nodes import run
 
@@ -48,3 +50,27 @@ def test_refused_resource_is_a_warning_on_the_node_and_from_elsewhere(tmp_path):
         assert cause_naming(node, "shop")["code"] == "quota-refusing"
         run("status", "--check", f"--data-dir={node.data_dir}", code=5)
         run("status", "--check", f"--endpoints={node.target}", code=5)
+
+
+@pytest.mark.skipif(not ETCDCTL.exists(), reason="needs etcdctl")
+def test_store_that_is_rightly_full_has_no_runaway_and_is_cured_by_a_larger_quota(tmp_path):
+    metadata = {"finalizers": ["resources-finalizer.argocd.argoproj.io"]}
+    value = json.dumps({"metadata": metadata, "spec": "x" * 100_000}).encode()
+    with Datastore(Kind.KVSHIM, tmp_path, [QUOTA]) as node:
+        with closing(EtcdClient(node.target)) as etcd:
+            for number in range(34):
+                etcd.put(b"/registry/argoproj.io/applications/argocd/%d" % number, value)
+        node.restart()
+        cause = cause_naming(node, "34 applications.argoproj.io")
+        assert "kubectl" not in cause["advice"]
+        status = json.loads(run("status", "-o", "json", f"--data-dir={node.data_dir}").stdout)
+        assert status["space"]["culprit"] is None
+
+        quota, snapshot, look = steps_in(cause)
+        path = f"{ETCDCTL.parent}{os.pathsep}{os.environ['PATH']}"
+        paste(snapshot.command, env={"PATH": path, "ETCDCTL_ENDPOINTS": node.client_url})
+        assert "argocd" in paste(look.command).stdout
+        node.flags = [quota.line.split()[-1]]
+        node.restart()
+        run("status", "--check", f"--data-dir={node.data_dir}")
+        assert "applications" in run("du", "--from", snapshot.command.split()[-1]).stdout
