@@ -499,7 +499,7 @@ class UnusableStore(StartupError):
 
 
 class MemberRetired(StartupError):
-    """This data can never rejoin its cluster.
+    """This data cannot rejoin its cluster, however often the node is restarted.
 
     The exit code tells a systemd unit not to restart.
     """

@@ -129,6 +129,7 @@ class LogEvent(StrEnum):
     FOLLOWING = "holds no data, so members that do serve its clients"
     MEMBER_MOVED = "updated member"
     RUNS_TWICE = "a member runs on two machines"
+    REFUSED_RUN_RETURNS = "the members hold the history of this refused node, so it starts again"
     MEMBER_REMOVED = "the member has been permanently removed from the cluster"
     JOIN_ADMITTED = "node joined"
     JOIN_REFUSED = "refused a joining node"

@@ -27,7 +27,7 @@ from kvshim.base.errors import (
 from kvshim.base.shortage import is_shortage
 from kvshim.base.spawner import start_spawner
 from kvshim.base.threads import start_pool
-from kvshim.cluster.membership.duplicate_member import refuse_copy
+from kvshim.cluster.membership.duplicate_member import RunRefused, was_refused
 from kvshim.cluster.membership.removal import refuse_removed
 from kvshim.config import Config
 from kvshim.logs import LogEvent, Logger, NodeLog
@@ -79,7 +79,10 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
         _warn_of_foreign_files(data_dir, log.logger)
         repair_files(data_dir, config, log.logger)
         refuse_removed(data_dir.path)
-        refuse_copy(data_dir.path)
+        if was_refused(data_dir.path):
+            from kvshim.node.startup.refused_run import return_on_proof
+
+            return_on_proof(data_dir, config, log.logger)
         with counted_run(data_dir.path, log.logger):
             continues = True
             while continues:
@@ -87,6 +90,11 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
                     continues = runner.run(_Run(config, data_dir, log, on_ready, shutdown).run())
                 gc.unfreeze()
         return 0
+    except RunRefused as refusal:
+        from kvshim.node.startup.refused_run import SURVEY_SECONDS_MAX, explained_refusal
+
+        shutdown.allow(SURVEY_SECONDS_MAX)
+        raise (refusal if refusal.steps else explained_refusal(data_dir, config)) from None
     except DataLost as finding:
         from kvshim.node.startup.data_survey import advised
 

@@ -64,7 +64,11 @@ class Shutdown:
 
     def allow_notification(self) -> None:
         """The node has stopped in time; let the process send its error before it exits."""
-        self._extra_seconds = _NOTIFY_SECONDS
+        self.allow(_NOTIFY_SECONDS)
+
+    def allow(self, seconds: float) -> None:
+        """The node has stopped in time; give the process this much longer to exit."""
+        self._extra_seconds += seconds
 
     def abort(self, error: Exception) -> NoReturn:
         """Exit at once after the event loop has failed: an orderly stop needs it. Any thread."""

@@ -16,7 +16,10 @@ from raft.interface import Term
 TERM_MARGIN: Final = 10
 """A candidate that did not answer may be some terms ahead, and hold a forgotten vote."""
 
-REJOIN_ADVICE: Final = "remove it from the cluster, empty its data directory and add it again"
+REJOIN_ADVICE: Final = (
+    "put its newest files back; if they are lost and the other members have a quorum, remove it "
+    "from the cluster, move its data directory aside and add it again"
+)
 
 
 def on_detected(r: Replica, evidence: str) -> None:

@@ -2,15 +2,15 @@
 
 The transport decides which of the two processes this member talks to (`raft.transport.runs`), and
 refuses the other one. This member reports it in its log and in `kvshim status`, and warns the
-accepted process that a copy of it was started. The refused process exits. Its directory is out of
-date from then on: votes and acknowledgements from it could lose acknowledged writes. So it never
-starts again, even if the first machine is gone. Event loop.
+accepted process. The refused process marks its directory and exits. Either of the two may have the
+newer data, but the accepted one may have voted, so a marked directory starts again only on proof
+(`kvshim.node.startup.refused_run`). Event loop.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -29,7 +29,7 @@ SHOWN_SECONDS: Final = 600.0
 ADDRESS_CHARACTERS_MAX: Final = 300
 
 NotifyMember = Callable[[int, str], Awaitable[None]]
-"""Tells a member that a second process runs on a copy of its data, at this address.
+"""Tells a member that a second process runs in its name, at this address.
 
 Raises `OSError`, `CallRefused`, `LogError`.
 """
@@ -37,26 +37,28 @@ Raises `OSError`, `CallRefused`, `LogError`.
 
 @dataclass(frozen=True, slots=True)
 class SeenTwice:
-    """Where a member runs, and where the process with a copy of its data was seen, and when."""
+    """Where a member runs, and where its refused process was seen, and when."""
 
     first: str
     second: str
     at: float
 
 
-def refuse_copy(data_dir: Path) -> None:
-    """Raise `MemberRetired` if the member has continued elsewhere, on a copy of this directory."""
+class RunRefused(MemberRetired):
+    """The members have accepted another process of this member."""
+
+    def __init__(self, data_dir: Path, comparison: Iterable[str] = ()) -> None:
+        finding = (
+            "this member was also started on another machine, whose process connected first, so "
+            f"this node stays stopped and keeps its data in {data_dir}"
+        )
+        super().__init__(". ".join([finding, *comparison]))
+
+
+def was_refused(data_dir: Path) -> bool:
+    """Was a process on this directory refused? Raises `StartupError`."""
     note = read_member(data_dir)
-    if note is not None and note.overtaken:
-        raise _retired(data_dir, note.member_id)
-
-
-def _retired(data_dir: Path, member_id: int) -> MemberRetired:
-    return MemberRetired(
-        f"member {member_id:x} is also running on another machine, and {data_dir} is an outdated "
-        "copy of its data. To move a member, stop it before copying its data directory; to add a "
-        "member, empty this directory and add the node as a new member"
-    )
+    return note is not None and note.overtaken
 
 
 class DuplicateMember:
@@ -86,13 +88,13 @@ class DuplicateMember:
         self._is_second.set()
 
     async def run(self) -> None:
-        """Wait until cancelled. Raises `MemberRetired` if this process is the refused one."""
+        """Wait until cancelled. Raises `RunRefused` if this process is the refused one."""
         await self._is_second.wait()
         self._logger.error(LogEvent.RUNS_TWICE, member_id=f"{self._registry.own_id:x}")
         await asyncio.to_thread(
             change_member, self._data_dir, lambda note: replace(note, overtaken=True)
         )
-        raise _retired(self._data_dir, self._registry.own_id)
+        raise RunRefused(self._data_dir)
 
     async def handle(self, second: str) -> None:
         """Answer `RUNS_TWICE`: another member has seen a second process of this one."""

@@ -221,7 +221,35 @@ FOLLOW: Final = MemberCall(
 """A spare asks for the member list; a long poll."""
 
 RUNS_TWICE: Final = MemberCall("runs-twice", TEXT, NOTHING)
-"""A second process runs on a copy of the called member's data, at this address."""
+"""A second process runs as the called member, at this address."""
+
+
+@dataclass(frozen=True, slots=True)
+class OtherRunRequest:
+    """The question of a process that was refused as the second one of this member."""
+
+    member_id: int
+    marks: Sequence[Sequence[int]] = ()
+    """(index, term, crc) of the entry to compare, and of earlier ones back to one with data."""
+
+
+@dataclass(frozen=True, slots=True)
+class OtherRunReply:
+    """What a member knows of the accepted process, and its verdict on the marks, if it has one."""
+
+    urls: Sequence[str] = ()
+    is_connected: bool = False
+    has_leader: bool = False
+    fork_index: int = 0
+    """With a fork recorded against that member: the entry that a leader must have. Otherwise 0."""
+    is_same: bool = False
+    differs: bool = False
+
+
+OTHER_RUN: Final = MemberCall(
+    "other-run", _report(OtherRunRequest), _report(OtherRunReply), Callers.ANYBODY
+)
+"""The caller may not use its identity (docs/adr/0056). Unknown to 0.5.0."""
 
 STATUS: Final = MemberCall("status", TEXT, _report(PeerReport))
 """What `kvshim status` shows, as the called member sees it."""

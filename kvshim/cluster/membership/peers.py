@@ -14,8 +14,9 @@ from kvshim.base.component import first_of
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.duplicate_member import DuplicateMember
 from kvshim.cluster.membership.log_handle import LogLink
-from kvshim.cluster.membership.member_calls import CLUSTER_INFO, RUNS_TWICE, MemberCalls
+from kvshim.cluster.membership.member_calls import CLUSTER_INFO, OTHER_RUN, RUNS_TWICE, MemberCalls
 from kvshim.cluster.membership.newer_members import NewerMembers
+from kvshim.cluster.membership.other_run import OtherRunAnswers
 from kvshim.cluster.membership.own_address import OwnAddress
 from kvshim.cluster.membership.peer_addresses import PeerAddresses
 from kvshim.cluster.membership.peer_events import PeerEvents
@@ -93,6 +94,8 @@ class Peers:
         self.calls = MemberCalls(self.transport, registry.own_id, self.leader_id)
         self.calls.answer(CLUSTER_INFO, self._cluster_info)
         self.calls.answer(RUNS_TWICE, self.duplicates.handle)
+        other_run = OtherRunAnswers(context, self.transport, self._addresses)
+        self.calls.answer(OTHER_RUN, other_run.answer)
         self._newer = NewerMembers(context, self, self._addresses, removal)
         registry.listeners.append(self.set_members)
         registry.connections = self.connections

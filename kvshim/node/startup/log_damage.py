@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvshim.base.errors import DataLost, StorageError
+from kvshim.base.text import shell
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
 from kvshim.node.startup.start_check import check_start, refuse_damaged_log
@@ -29,7 +30,6 @@ from kvshim.store.backend.repairs import (
 )
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
-from raft.core.rollback import REJOIN_ADVICE
 from raft.core.types import UNKNOWN_TERM
 from raft.interface import Index, LogError, Term
 from raft.options import NodeHooks
@@ -171,8 +171,12 @@ class LogRepair:
         return replace(hooks, on_rollback=self._on_rollback, on_refilled=on_refilled)
 
     def _on_rollback(self, finding: str) -> LogError | None:
-        obstacle = self._begin(finding)
-        return LogError(f"{finding}: {REJOIN_ADVICE} ({obstacle})") if obstacle else None
+        if not (obstacle := self._begin(finding)):
+            return None
+        return LogError(
+            f"{finding} ({obstacle}). Keep its files, and compare them with the other members: "
+            f"`kvshim recover --data-dir {shell(self.log.path.parent.absolute())}`"
+        )
 
     def _begin(self, finding: str) -> str:
         """Begin the refill after a rollback, or return why that is not allowed."""

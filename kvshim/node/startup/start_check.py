@@ -183,7 +183,7 @@ def _check_without_log(facts: DataDirFacts) -> DataDirContents:
     if facts.join_unfinished:
         raise StartupError(
             f"`kvshim join` was interrupted in {facts.path}: run it again to finish joining, or "
-            "empty the directory; if this node has joined before, mount its disk"
+            "move the directory's files aside; if this node has joined before, mount its disk"
         )
     return DataDirContents.NOTHING if facts.joined is None else DataDirContents.JOINED
 

@@ -77,7 +77,7 @@ class MemberNote:
     them.
     """
     overtaken: bool = False
-    """The member has since run elsewhere, on a copy of this directory, which is now outdated."""
+    """This node was refused, because another process of its member had connected first."""
     setup: Mapping[str, str] = field(default_factory=dict)
     """See `kvshim.cluster.operator.node_setup`."""
     move: str = ""

@@ -10,6 +10,7 @@ from typing import Any
 from kvshim.logs import LogEvent
 from tests.support.messages import says, wording
 from tests.support.program import KVSHIM
+from tests.support.terminal import command_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.addresses import change_addresses, put
 from tests.system.cluster.checks import exit_code_of
@@ -52,7 +53,7 @@ def test_copied_data_directory_is_refused_while_its_member_runs(form: FormCluste
 
     cluster.restart(copy)
     assert exit_code_of(copy) == 4
-    assert says(copy.tail().splitlines()[-1], wording("peer.old_copy_of_member"))
+    assert says(copy.tail(), wording("peer.run_refused"))
     for member in (copy, original, *cluster.members):
         wait_until(lambda member=member: duplicate_warning(member), SECONDS_MAX, member.tail)
     assert "runs-twice" in status_causes(other)
@@ -76,5 +77,7 @@ def test_copied_data_directory_replaces_a_stopped_member(form: FormCluster) -> N
     change_addresses(original)
     cluster.restart(original)
     assert exit_code_of(original) == 4
+    addition = command_in(original.log.read_text(), "member", "add")
+    assert original.peer_url in addition
     put(copy)
     copy.stop()

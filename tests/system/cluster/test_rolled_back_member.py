@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 import time
@@ -19,6 +20,7 @@ from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.program import KVSHIM
+from tests.support.terminal import command_in, paste
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
@@ -97,7 +99,10 @@ def test_member_that_may_not_repair_itself_remembers_the_rollback(form: FormClus
     roll_back(member, image)
     usual = member.flags[:-1]
     member.flags = (*usual, "--self-repair=false")
-    assert says(refusal_of(cluster, member), wording("raft_log.committed_entries_lost"))
+    refusal = refusal_of(cluster, member)
+    assert says(refusal, wording("raft_log.committed_entries_lost"))
+    (comparison,) = re.findall("`(kvshim recover .*?)`", refusal)
+    assert command_in(paste(comparison).stdout, "member", "remove")
     leader.kill()
     other.kill()
     assert "--self-repair=false" in refusal_of(cluster, member)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -209,6 +210,10 @@ def _restore_objection(site: Site, new: Machine, stored: Listing) -> str:
     new.erase()
     line = f"kvshim restore --rehearse --from {site.share.path} --data-dir {new.data}"
     output = new.run(line)
+    histories = re.findall(r"--cluster (\S+): \S+ to (\S+),", output.refusal)
+    if histories and "copy-boots-first" in site.taken:  # the operator knows that the copy is off
+        label, _ = max(histories, key=lambda history: history[1])
+        output = new.run(f"{line} --cluster {label}")
     if output.refusal:
         return output.refusal
     new.supervise()

@@ -29,6 +29,9 @@ from tests.system.real_cuts.disk import LoopDisk
 from tests.system.weeks.network import Link
 
 NAMES = "abcdefg"
+COPY = "z"
+"""The machine that boots from an image of another one."""
+
 RESTART_SECONDS = 5.0
 NEVER_AGAIN = 4
 """The exit code after which the service is not restarted."""
@@ -54,7 +57,7 @@ class Machine(Server):
         self.name, self.program, self.home = name, program, memory / name
         self.disk = LoopDisk(self.home, "ext4")
         self.data = self.disk.root / "data"
-        self.link = Link(self.home / "network", NAMES.index(name) + 1)
+        self.link = Link(self.home / "network", (NAMES + COPY).index(name) + 1)
         self.target = f"{self.link.client_host}:2379"
         self.flags: list[str] = []
         self.is_enabled = False

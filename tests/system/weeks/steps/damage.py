@@ -5,6 +5,7 @@ import shutil
 import signal
 import time
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 
 from kvshim.logs import LogEvent
 from kvshim.node.startup.set_aside import copies_in
@@ -12,8 +13,9 @@ from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import REVISIONS_SKIPPED
 from raft.storage.log_storage import LogStorage
 from tests.support.waiting import wait_until
+from tests.system.weeks import membership
 from tests.system.weeks.client import KEPT
-from tests.system.weeks.machine import EXISTING
+from tests.system.weeks.machine import COPY, EXISTING, NEVER_AGAIN, Machine
 from tests.system.weeks.model import BACKUPS, EVERYONE, Effect, Harm, Witness
 from tests.system.weeks.network import run
 from tests.system.weeks.site import say
@@ -147,6 +149,50 @@ def live_image(site, machine):
         image = _take_image(machine)
         machine.send_signal(signal.SIGCONT)
         yield from _put_back_later(site, machine, image)
+
+
+@step(Effect.BREAKS, "past of {}", needs=FILES, lasts=False, weight=0.5, members_min=2)
+def copy_boots_first(site, machine):
+    """The real machine is refused. A sole voter then returns by itself; any other is replaced."""
+    model, name = site.model, machine.name
+    others = model.members - {name}
+    is_plain = not (site.by_flags or model.had_previous_release or model.is_pair or model.harms)
+    is_sole_voter = model.voters == {name}
+    can_return = is_sole_voter or model.margin(model.voters) >= 0
+    if not (is_plain and can_return and others <= model.healthy) or (site.memory / COPY).exists():
+        return
+    copy, other = Machine(COPY, site.memory, site.logs, machine.program), site.named(others)[0]
+    copy.flags, own_flags = machine.flags, copy.flags
+    copy.set_flags(*own_flags, f"--name={name}")
+    machine.stop()
+    shutil.move(_take_image(machine), copy.data)
+    machine.start()
+    for member in (name, *sorted(others)):
+        site.patience.require(Broken.NO_WRITES, 60, partial(site.write_error, member))
+    machine.crash()
+    copy.start()
+
+    def is_unnoticed():
+        sign = "refuses-leader" if is_sole_voter else f"//{copy.link.peer_host}:"
+        return "" if sign in str(other.status()) else f"{other.name} has not met the copy"
+
+    def is_not_refused():
+        ended = machine.last_exit
+        return "" if ended and ended.code == NEVER_AGAIN else f"{name} runs beside its copy"
+
+    site.patience.require(Broken.STATUS, 60, is_unnoticed, 1)
+    machine.start()
+    site.patience.require(Broken.NOT_REFUSED, 60, is_not_refused, 1)
+    copy.crash()
+    if is_sole_voter:
+        machine.start()
+    else:
+        membership.admit(site, machine)
+    site.patience.require(Broken.NO_WRITES, 60, partial(site.write_error, name))
+    for member in site.members:
+        if "backup dismiss" in str(member.status()):  # the copy has sent its history too
+            member.run("kvshim backup dismiss")
+    yield
 
 
 @step(Effect.WARNS, needs=FILES, hits=EVERYONE, lasts=False, seconds=4, members_min=3, weight=0.3)
