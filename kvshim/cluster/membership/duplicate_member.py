@@ -100,10 +100,14 @@ class DuplicateMember:
         """Answer `RUNS_TWICE`: another member has seen a second process of this one."""
         self._report(self._registry.own_id, "this machine", second[:ADDRESS_CHARACTERS_MAX])
 
-    def shown(self) -> Mapping[int, SeenTwice]:
-        """By member, what `kvshim status` shows."""
+    def shown(self, connected_since: Mapping[int, float]) -> Mapping[int, SeenTwice]:
+        """By member, what `kvshim status` shows. A later connection may be the refused node's."""
         since = self._now() - SHOWN_SECONDS
-        return {member: seen for member, seen in self._seen.items() if seen.at > since}
+        return {
+            member: seen
+            for member, seen in self._seen.items()
+            if seen.at > max(since, connected_since.get(member, since))
+        }
 
     def _report(self, member_id: int, first: str, second: str) -> None:
         self._seen[member_id] = SeenTwice(first, second, self._now())

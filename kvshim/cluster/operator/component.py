@@ -134,9 +134,10 @@ class Operator:
 
     def _duplicates(self) -> list[Cause]:
         names = self._names()
+        shown = self._peers.duplicates.shown(self._peers.connections().since)
         return [
             runs_twice(names[member] or f"{member:x}", member, seen.first, seen.second)
-            for member, seen in self._peers.duplicates.shown().items()
+            for member, seen in shown.items()
             if member in names
         ]
 

@@ -77,6 +77,7 @@ def test_real_voter_returns_on_the_proof_of_its_standby(machine):
     wait_whole(real, standby)
     assert has_all_keys(real)
     assert real.log.read_text().count(LogEvent.REFUSED_RUN_RETURNS) == 1
+    assert "runs-twice" not in {cause["code"] for cause in standby.status()["causes"]}
     assert says(beside_copy, wording("peer.runs_differ"))
     refusal_of(copy)
     real.kill()
