@@ -61,7 +61,7 @@ def ask_cluster(
     # The usual advice for this cause is to pass --cluster.
     advice = "they advertise no client URL of their own: add theirs to --endpoints"
     causes = [
-        replace(cause, advice=advice) if cause.code == StatusCode.NOT_ASKED else cause
+        cause.with_advice(advice) if cause.code == StatusCode.NOT_ASKED else cause
         for cause in found.health.causes
     ]
     return replace(found, health=replace(found.health, causes=causes))
