@@ -110,6 +110,14 @@ def lenient_file_tests(node: ast.AST) -> Iterator[str]:
                 yield ast.unparse(node)
 
 
+def edited_advice(node: ast.AST) -> Iterator[str]:
+    match node:
+        case ast.Call(ast.Name("replace"), _, keywords) if "advice" in [k.arg for k in keywords]:
+            yield ast.unparse(node)
+        case ast.Call(ast.Attribute(ast.Attribute(attr="advice"), "replace")):
+            yield ast.unparse(node)
+
+
 def assert_none(rule: Rule, advice: str, *, except_in: str = "") -> None:
     offenders = [
         f"{name}:{node.lineno}: {what}"
@@ -123,6 +131,10 @@ def assert_none(rule: Rule, advice: str, *, except_in: str = "") -> None:
 
 def test_constructors_take_at_most_two_callables_besides_a_clock():
     assert_none(many_callables, "take the context, one Protocol, or a dataclass of hooks:")
+
+
+def test_advice_is_changed_only_as_steps():
+    assert_none(edited_advice, "use Cause.with_advice:", except_in="kvshim.admin.status")
 
 
 def test_hooks_are_not_public_attributes():
@@ -157,6 +169,8 @@ def test_free_space_is_measured_by_one_module():
         (renames, "old.rename(new)"),
         (renames, "self._draft.replace(new)"),
         (lenient_file_tests, "pki.ca_file.exists()"),
+        (edited_advice, "replace(cause, advice=a)"),
+        (edited_advice, "cause.advice.replace(a, b)"),
         (shields, "asyncio.shield(a)"),
         (space_checks, "shutil.disk_usage(a)"),
     ],
