@@ -39,7 +39,7 @@ _CHECK_READABLE: Final = partial(read_store_state, inside=is_readable)
 
 
 @dataclass(frozen=True, slots=True)
-class Rebuilt:
+class CacheOutcome:
     """What a start has done about its cache."""
 
     is_replaced: bool = False
@@ -49,14 +49,14 @@ class Rebuilt:
 
 async def rebuild_cache(
     data_dir: DataDir, options: BackendOptions, database: Database, logger: Logger
-) -> Rebuilt:
+) -> CacheOutcome:
     """Call it before `Cache.open`, which removes a cache that is still unusable.
 
     Raises `KvshimError`, `LogError`, `OSError`; the cache is then kept.
     """
     old = store_to_replace(data_dir, options, database.log_id) if database.begun else None
     if old is None:
-        return Rebuilt()
+        return CacheOutcome()
     draft = data_dir.path / _DRAFT
     remove_database(draft)
     try:
@@ -76,7 +76,7 @@ class _Rebuild:
     old: Path
     draft: Path
 
-    async def run(self) -> Rebuilt:
+    async def run(self) -> CacheOutcome:
         kept = await self.database.kept_snapshots()
         newest, problems = kept[0], []
         log_begins = kept[-1].meta.index  # the log replaces a store that is no further than this
@@ -89,12 +89,12 @@ class _Rebuild:
                 problems.append(problem)
             elif snapshot.meta.index > log_begins:
                 replace_cache(self.data_dir, self.draft)
-                return Rebuilt(is_replaced=True)
+                return CacheOutcome(is_replaced=True)
             else:
-                return Rebuilt()
+                return CacheOutcome()
         obstacle = f"no snapshot in PostgreSQL passes its check ({problems[0]})"
         if await self._keep_old():
-            return Rebuilt(obstacle=obstacle)
+            return CacheOutcome(obstacle=obstacle)
         if newest.meta.index > log_begins and await self._load_readable(newest):
             return self._use_damaged_snapshot(obstacle)
         raise self._refusal(obstacle)
@@ -135,27 +135,27 @@ class _Rebuild:
         keep_cache(self.data_dir)
         return True
 
-    async def _without_space(self, missing_bytes: int) -> Rebuilt:
+    async def _without_space(self, missing_bytes: int) -> CacheOutcome:
         """A cache that cannot be served makes room, or a small disk would never get a new one."""
         obstacle = (
             f"a snapshot needs {1 + (missing_bytes >> 20)} MiB more free space in"
             f" {self.data_dir.path}"
         )
         if await self._keep_old():
-            return Rebuilt(obstacle=obstacle)
+            return CacheOutcome(obstacle=obstacle)
         files = filter(exists, (self.old, wal_of(self.old)))
         if sum(file.stat().st_size for file in files) < missing_bytes:
             raise StartupError(f"cannot rebuild the cache: {obstacle}")
-        return Rebuilt()
+        return CacheOutcome()
 
-    def _use_damaged_snapshot(self, obstacle: str) -> Rebuilt:
+    def _use_damaged_snapshot(self, obstacle: str) -> CacheOutcome:
         if self._old_has_data():  # it may have the values that the snapshot has lost
             folder = keep_damaged(self.data_dir.path, Part.STORE, (self.old, wal_of(self.old)))
             if folder is None:
                 raise self._refusal(f"{obstacle}, and the disk has no room to keep both")
             obstacle += f"; the previous cache is in {folder}"
         replace_cache(self.data_dir, self.draft)
-        return Rebuilt(is_replaced=True, obstacle=obstacle)
+        return CacheOutcome(is_replaced=True, obstacle=obstacle)
 
     def _old_has_data(self) -> bool:
         try:
