@@ -207,7 +207,11 @@ def all_images(site, _machine):
     for machine in machines:
         machine.start()
     wait_until(site.write_anywhere, 60)
-    model.witness, highest = _write_witness(site), site.ledger.revision
+    for _ in range(10):  # after a start, it takes a while until a member sends backups
+        model.witness = _write_witness(site)
+        if is_backed_up := model.witness and BACKUPS in model.witness.holders:
+            break
+    highest = site.ledger.revision
     site.exceed(Limit.ROLLBACK)
     site.ledger.allows_loss = True
     with ExitStack() as stopped:
@@ -218,9 +222,9 @@ def all_images(site, _machine):
 
     def objection():
         is_raised = site.ledger.revision > highest + REVISIONS_SKIPPED
-        return None if is_raised else f"the revisions up to {highest} are used again"
+        return "" if is_raised else f"the revisions up to {highest} are used again"
 
-    if model.witness and BACKUPS in model.witness.holders and highest < REVISIONS_SKIPPED:
+    if is_backed_up and highest < REVISIONS_SKIPPED:
         site.patience.require(Broken.FORKED, 90, objection)
     yield
 
