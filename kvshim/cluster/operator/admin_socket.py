@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from kvshim.admin.calls import AdminCall, AdminHandler
+from kvshim.base.advice import Step, lines
 from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, RequestError, StorageError
 from kvshim.base.json_values import JsonObject, from_json, to_json
@@ -199,7 +200,7 @@ class AdminServer:
         try:
             return {"result": to_json(await handler.answer(values))}
         except (KvshimError, RequestError) as error:
-            return {"error": str(error)}
+            return _refusal_of(error)
         except Exception as error:
             if is_shortage(error):
                 return {"error": f"the node cannot do this right now: {error}"}
@@ -295,11 +296,19 @@ def _result(line: bytes) -> JsonObject:
     return result
 
 
+def _refusal_of(error: KvshimError | RequestError) -> JsonObject:
+    """Commands before 0.6.0 read only `error`, so that includes the steps."""
+    if isinstance(error, KvshimError) and error.steps:
+        return {"error": str(error), "finding": error.finding, "steps": lines(error.steps)}
+    return {"error": str(error)}
+
+
 def _error(answer: JsonObject) -> AdminError:
     message = str(answer["error"])
     if answer.get("code") == NOT_BEGUN_CODE or message.startswith(NOT_BEGUN):
         return NotBegun(message)
-    return AdminError(message)
+    steps = [Step(str(line)) for line in answer.get("steps", ())]
+    return AdminError(str(answer.get("finding", message))).with_advice(steps)
 
 
 def _line(value: JsonObject) -> bytes:

@@ -20,9 +20,12 @@ from kvshim.admin.calls import (
     RemoveNodeReply,
     RolesRequest,
 )
+from kvshim.base.advice import Machine
 from kvshim.base.errors import Code, KvshimError, RequestError
+from kvshim.base.runner import own_runner
 from kvshim.cluster.joining.admission import AdmissionRefused, find_member
 from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.cluster.operator.member_steps import MemberReplacement
 from kvshim.cluster.operator.status import ClusterStatus
 
 _CLUSTER_ERRORS: Final = frozenset({Code.UNAVAILABLE, Code.DATA_LOSS, Code.RESOURCE_EXHAUSTED})
@@ -43,17 +46,17 @@ def _explained(handler: AdminHandler, causes: ClusterStatus) -> AdminHandler:
         proposes = handler.call.needs is CallNeeds.OWN_LOG
         cause = None if only_reads else await causes.obstacle(proposes=proposes)
         if cause is not None:
-            raise KvshimError(f"nothing was changed: {cause.sentence}")
+            raise KvshimError(f"nothing was changed: {cause.text}").with_advice(cause.plan)
         try:
             return await handler.answer(request)
         except RequestError as error:
             if error.code not in _CLUSTER_ERRORS:
                 raise
             found = await causes.worst_cause()
-            reason = (
-                f": {found.sentence}" if found is not None else ": run `kvshim status` for details"
-            )
-            raise KvshimError(error.message.removeprefix("etcdserver: ") + reason) from None
+            failure = error.message.removeprefix("etcdserver: ")
+            if found is None:
+                raise KvshimError(f"{failure}: run `kvshim status` for details") from None
+            raise KvshimError(f"{failure}: {found.text}").with_advice(found.plan) from None
 
     return handler.call.answered_by(answer)
 
@@ -64,12 +67,12 @@ def handlers_without_ca(registry: MemberRegistry) -> list[AdminHandler]:
     async def add_node(request: AddNodeRequest) -> AddNodeReply:
         if request.replace:
             old = find_member(registry.members, request.replace)
+            runner = own_runner()
+            there = Machine(runner=runner, name=old.name or f"{old.id:x}")
+            replacement = MemberReplacement(old.id, old.name, there, Machine(runner=runner))
             raise AdmissionRefused(
-                "this cluster was bootstrapped with peer flags, so it does not use join tokens: "
-                f"run `etcdctl member remove {old.id:x}` and `etcdctl member add NAME "
-                "--peer-urls=URL`, and start the node on an empty data directory with the flags "
-                "that it prints"
-            )
+                "this cluster was bootstrapped with peer flags, so it does not use join tokens"
+            ).with_advice([there.stop(), *replacement.by_etcdctl(old.peer_urls)])
         raise AdmissionRefused(
             "this cluster was bootstrapped with peer flags such as --initial-cluster, so it does "
             "not use join tokens: run `etcdctl member add NAME --peer-urls=URL`, and start the new "

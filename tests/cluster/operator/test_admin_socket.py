@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.admin.calls import AdminCall, Empty
+from kvshim.base.advice import Step, lines
 from kvshim.base.errors import ClusterHasNoLeader, KvshimError
 from kvshim.cluster.operator.abstract_socket import AbstractSocket
 from kvshim.cluster.operator.admin_socket import (
@@ -55,6 +56,13 @@ async def refuse(_):
     raise KvshimError("the cat sits on it")
 
 
+STEPS = [Step("wait"), Step("push the cat", "push", condition="if it stays", loses="its trust")]
+
+
+async def advise(_):
+    raise KvshimError("the cat sits on it").with_advice(STEPS)
+
+
 async def no_leader(_):
     raise ClusterHasNoLeader
 
@@ -66,6 +74,7 @@ async def broken(_):
 HANDLERS = [
     ECHO.answered_by(echo),
     AdminCall("refuse", Empty, Empty).answered_by(refuse),
+    AdminCall("advise", Empty, Empty).answered_by(advise),
     AdminCall("no-leader", Empty, Empty).answered_by(no_leader),
     AdminCall("broken", Empty, Empty).answered_by(broken),
 ]
@@ -103,6 +112,13 @@ async def test_waiting_member_is_known_by_its_code_or_its_old_text(tmp_path, tex
     finally:
         await server.stop()
     assert (refused.type, str(refused.value)) == (expected, text)
+
+
+async def test_refusal_reaches_the_command_with_its_steps(node):
+    with pytest.raises(AdminError) as refused:
+        await call(node[0], "advise")
+    assert refused.value.finding == "the cat sits on it"
+    assert lines(refused.value.steps) == lines(STEPS)
 
 
 async def test_admin_socket_answers_calls_and_has_mode_0600(node):
