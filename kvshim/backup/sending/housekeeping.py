@@ -13,7 +13,7 @@ from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.names import PREDECESSOR, cluster_folder
 from kvshim.backup.layout.position import Position
 from kvshim.backup.sending.host import NotCaughtUp
-from kvshim.backup.sending.left_behind import OtherHistory, left_behind
+from kvshim.backup.sending.left_behind import LeftBehind, left_behind
 from kvshim.backup.sending.old_ballots import delete_old_ballots
 from kvshim.backup.sending.progress import (
     RETRY_SECONDS,
@@ -72,7 +72,7 @@ class Housekeeping:
         self._failure = ""
         self.other_clusters: Sequence[str] = ()
         """Labels of other histories with this cluster's id."""
-        self.left_behind: Sequence[OtherHistory] = ()
+        self.left_behind: Sequence[LeftBehind] = ()
         """The histories with writes that this cluster lacks."""
         self._reads_all_clusters = True
         self._recheck_seconds = RECHECK_SECONDS / 2

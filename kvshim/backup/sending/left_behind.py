@@ -41,7 +41,7 @@ class Relation(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class OtherHistory:
+class LeftBehind:
     """A history that calls for a warning."""
 
     head: Restorable
@@ -51,7 +51,7 @@ class OtherHistory:
 
 def left_behind(
     heads: Sequence[Restorable], host: BackupHost, own: Resumed, now_ms: int
-) -> Iterator[OtherHistory]:
+) -> Iterator[LeftBehind]:
     """Those of the histories that nothing has replaced which call for a warning."""
     begun_ms = now_ms if own.found is None else own.found.begun_ms
     if begun_ms < CLOCK_MS_MIN:  # it began before its clock was set
@@ -69,7 +69,7 @@ def left_behind(
             ran_since = begun_ms < head.time_ms <= now_ms + CLOCK_MS_MAX
             relation = _of_other_cluster(head, host, ran_since=ran_since)
         if relation is not None:
-            yield OtherHistory(head, relation, begun_ms)
+            yield LeftBehind(head, relation, begun_ms)
 
 
 def _is_fork(other: Restorable, host: BackupHost) -> bool:
@@ -98,9 +98,7 @@ def _includes(links: Sequence[Predecessor], cluster_id: int, founding: int) -> b
     return any((link.cluster_id, link.founding) == (cluster_id, founding) for link in links)
 
 
-def warning(
-    other: OtherHistory, host: BackupHost, machine: Machine, options: Sequence[str]
-) -> Cause:
+def warning(other: LeftBehind, host: BackupHost, machine: Machine, options: Sequence[str]) -> Cause:
     """The warning about another history. `options` are those of `NodeSetup.restore_options`."""
     if other.relation in (Relation.SUCCESSOR, Relation.PREDECESSOR):
         code = StatusCode.RECOVERED
@@ -111,7 +109,7 @@ def warning(
     return code.cause(_finding(other), _advice(other, machine, options), host.member_id)
 
 
-def _finding(other: OtherHistory) -> str:
+def _finding(other: LeftBehind) -> str:
     head = other.head
     period = f"from {format_time(head.begun_ms)} to {format_time(head.time_ms)}"
     period += f" ({head.contents})" if head.contents else ""
@@ -133,7 +131,7 @@ def _finding(other: OtherHistory) -> str:
     )
 
 
-def _advice(other: OtherHistory, machine: Machine, options: Sequence[str]) -> list[Step]:
+def _advice(other: LeftBehind, machine: Machine, options: Sequence[str]) -> list[Step]:
     """Only a cluster that started without what was already backed up is offered a restore."""
     backups, needs = other.head.candidate(machine, options, is_fork=True), Needs.RUNNING_NODE
     dismiss = Step(

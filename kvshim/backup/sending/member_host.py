@@ -15,7 +15,7 @@ from kvshim.backup.layout.markers import Predecessor
 from kvshim.backup.layout.names import REHEARSAL
 from kvshim.backup.layout.predecessors import predecessors_of, restored_from
 from kvshim.backup.sending.host import NotCaughtUp, SystemClock
-from kvshim.backup.sending.left_behind import OtherHistory, warning
+from kvshim.backup.sending.left_behind import LeftBehind, warning
 from kvshim.backup.sending.resuming import LEADER_SECONDS_MAX
 from kvshim.backup.sending.sender import BackupSender
 from kvshim.backup.sending.sender_assignment import Assignment, AssignmentRequest, SenderAssignment
@@ -178,7 +178,7 @@ class MemberHost:
             raise NotCaughtUp(f"cannot raise the revision after a rollback: {error}") from None
         self.logger.error(LogEvent.ROLLED_BACK, old_revision=present, revision=revision)
 
-    def warning(self, other: OtherHistory) -> Cause:
+    def warning(self, other: LeftBehind) -> Cause:
         """The warning about backups that this cluster has left behind."""
         context, members = self._context, self._context.registry.members
         setup = NodeSetup.of(context.config)
