@@ -126,8 +126,8 @@ def test_advice_for_blank_files_keeps_every_write(nodes: list[Node], nas: Path) 
     write_and_stop(node, b"late")
 
     blank(node.data)
-    _, restore = commands_in(refusal(node))
-    paste(restore.replace("BACKUPS", f"'{nas}' --address=127.0.0.1:{node.peer}"))
+    for command in restore_in(refusal(node)):
+        paste(command.replace("BACKUPS", f"'{nas}' --address=127.0.0.1:{node.peer}"))
     start(node)
     assert count(node, b"early") == count(node, b"late") == WRITES
 
@@ -159,8 +159,7 @@ def test_empty_member_whose_cluster_is_gone_is_sent_to_the_backups(
         f"--initial-advertise-peer-urls={own}",
         f"--initial-cluster=one={own},two={other}",
     )
-    (command,) = commands_in(refusal(node))
-    paste(command)
+    paste(*restore_in(refusal(node)))
     start(node)
     assert count(node, b"late") == WRITES
 
