@@ -61,7 +61,8 @@ class ReplacementLoss:
     own_revision: int
     new_revision: int
     effects: dict[Effect, AffectedKeys]
-    """Empty if the new store has this node's keys, or had them before its later writes."""
+    is_continued: bool
+    """The new store had this node's keys before its later writes. Added keys are not counted."""
     doubt: str
     """Why the node may have writes that were not compared; empty if it has none."""
 
@@ -86,15 +87,17 @@ def _compare(data_dir: Path, new_store: Path) -> ReplacementLoss:
                 doubt = str(error).replace(f"{scratch}/", f"{data_dir}/")
         (_, revision), (oldest, newest) = own.revisions(), new.revisions()
         state = StoreState(own, revision)
-        if oldest <= revision < newest and not any(_differences(state, StoreState(new, revision))):
-            return ReplacementLoss(revision, newest, {}, doubt)
+        has_revision = oldest <= revision < newest
+        is_continued = has_revision and not any(_differences(state, StoreState(new, revision)))
         effects: dict[Effect, AffectedKeys] = {}
         for key, effect in _differences(state, StoreState(new, newest)):
+            if is_continued and effect is Effect.ADDED:
+                continue
             affected = effects.setdefault(effect, AffectedKeys())
             affected.count += 1
             if affected.count <= EXAMPLES_MAX:
                 affected.examples.append(key)
-        return ReplacementLoss(revision, newest, effects, doubt)
+        return ReplacementLoss(revision, newest, effects, is_continued, doubt)
 
 
 def _commit_if_following(data_dir: Path) -> bool:

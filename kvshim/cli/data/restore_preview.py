@@ -27,6 +27,10 @@ _TITLES: Final = {
     Effect.CHANGED: "Keys whose value on this node would be replaced",
     Effect.ADDED: "Keys that this node has deleted or never had, which would be added",
 }
+_TITLES_IF_CONTINUED: Final = {
+    Effect.REMOVED: "Keys of this node that those later writes delete",
+    Effect.CHANGED: "Keys of this node that those later writes change",
+}
 
 
 def preview_backups(source: str, choice: Choice, data_dir: Path) -> None:
@@ -99,13 +103,15 @@ def _loss_lines(loss: ReplacementLoss) -> Iterator[str]:
         f"This node is at revision {loss.own_revision}, and the data to restore at revision"
         f" {loss.new_revision}."
     )
-    for effect, title in _TITLES.items():
+    if loss.is_continued and loss.effects:
+        yield "The data to restore has this node's writes, followed by later ones."
+    for effect, title in (_TITLES_IF_CONTINUED if loss.is_continued else _TITLES).items():
         if keys := loss.effects.get(effect):
             yield f"{title}: {keys.count}"
             yield from (f"  {key.decode(errors='backslashreplace')}" for key in keys.examples)
             if more := keys.count - len(keys.examples):
                 yield f"  and {more} more"
-    if loss.effects and loss.new_revision > loss.own_revision:
+    if loss.effects and not loss.is_continued and loss.new_revision > loss.own_revision:
         yield "A higher revision does not prove that the data to restore has this node's writes."
     if loss.doubt:
         yield f"This node may lose writes that could not be compared: {loss.doubt}."

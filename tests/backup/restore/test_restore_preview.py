@@ -77,9 +77,18 @@ def test_dry_run_names_each_kind_of_lost_write(tmp_path, preview):
     assert not says(said, NO_LOSS)
 
 
-@pytest.mark.parametrize("later", [[], [put(b"a", b"new"), delete(b"b")]])
+@pytest.mark.parametrize("later", [[], [put(b"c")]])
 def test_backups_that_equal_or_continue_the_node_lose_nothing(tmp_path, preview, later):
     assert says(preview(*site(tmp_path, later, [])), NO_LOSS)
+
+
+def test_dry_run_names_the_keys_that_later_writes_take(tmp_path, preview):
+    """Those may be the writes of a test copy, or the very mistake that is to be undone."""
+    said = preview(*site(tmp_path, [put(b"a", b"new"), delete(b"b")], []))
+    assert not says(said, NO_LOSS)
+    assert says(said, wording("restore.continues"))
+    assert lists(said, wording("restore.keys_deleted_later"), 1, "b")
+    assert lists(said, wording("restore.keys_changed_later"), 1, "a")
 
 
 def test_longer_history_with_the_same_revisions_is_not_a_continuation(tmp_path, preview):
@@ -119,6 +128,11 @@ def test_dry_run_promises_nothing_without_the_whole_log(made, preview, lost):
     said = preview(made.killed / "kv-1.db", made.killed)
     assert says(said, wording("restore.not_compared"))
     assert not says(said, NO_LOSS)
+
+
+def test_dry_run_does_not_promise_writes_from_a_missing_log(made, preview):
+    (made.killed / "raft.db").unlink()
+    assert not says(preview(made.killed / "kv-1.db", made.killed), wording("inspect.crashed"))
 
 
 def test_dry_run_says_that_it_cannot_read_the_node(made, tmp_path, preview):
