@@ -18,8 +18,9 @@ from kvshim.backup.layout.histories import read_histories
 from kvshim.backup.layout.markers import Mark
 from kvshim.backup.restore.candidates import OwnHistory, related_to
 from kvshim.backup.restore.restore_selection import named
-from kvshim.base.advice import Step, under
+from kvshim.base.advice import Machine, Step, under
 from kvshim.base.errors import KvshimError
+from kvshim.cluster.operator.member_steps import compare_steps
 from kvshim.cluster.operator.newest_data import DataComparison, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.node.startup.data_dir_facts import gather
@@ -51,15 +52,34 @@ def refuse_beside_writer(
         local = read_local(gather(directory))
     compared = compare_now(local, setup)
     if signs := signs_of_life(local, compared, on_step, source):
-        advice = compared.advice()
-        if compared.rejoin:  # unlike `recover`, this has not checked whether the node can start
-            advice = [setup.machine(local.path).start(), *under("if that fails", advice)]
-        raise still_running(signs, compared, advice)
+        raise _refusal_of_restore(signs, compared, setup.machine(local.path))
+    for clause in compared.unchecked:
+        on_step(f"Warning: {clause}.")
     if compared.silent:
         on_step(
             f"Warning: no answer from {', '.join(compared.silent)}. Make sure that all old members"
             " are stopped, and never start them with their old data."
         )
+
+
+def _refusal_of_restore(
+    signs: Sequence[str], compared: DataComparison, here: Machine
+) -> KvshimError:
+    """The operator may want older data, so the way to the newest data is only one choice."""
+    keep = compare_steps(here)  # only `recover` checks whether the node can start
+    if compared.rejoin:
+        keep = [here.start(), *under("if the start fails", compared.advice())]
+    error = still_running(signs, compared, under("if you want to keep that cluster's data", keep))
+    drill = Step(
+        "restore into a new directory, with --rehearse instead of --replace",
+        condition="if this is a restore drill",
+    )
+    repeat = Step(
+        "stop all its members, and repeat this command",
+        condition="if you want to replace that cluster",
+        loses="its writes that the restored data lacks",
+    )
+    return error.with_advice([drill, *error.steps, repeat])
 
 
 def signs_of_life(
@@ -100,7 +120,7 @@ def still_running(
             Step("check the network, name resolution, clocks and certificates of this machine"),
             Step(
                 "keep it, and follow the advice of `kvshim status` on one of its members",
-                condition="if the cluster is running",
+                condition="if the cluster is running, and has the data that you want",
             ),
         ]
     )

@@ -114,6 +114,20 @@ def test_refused_restore_advises_a_start_before_a_replacement(member, monkeypatc
         run_restore(member[0])
 
 
+def test_refused_restore_is_not_turned_into_a_recovery(member, monkeypatch):
+    """That would keep the state which the operator wants to leave, and compact its history."""
+    here = NodeSetup().machine(member[0].clean)
+    own = Candidate(Origin.THIS_NODE, "a", End(2, 5), here)
+    compared = DataComparison([own], running=["b"], signs_of_life={2: "SIGN"})
+    monkeypatch.setattr(second_writer, "compare_now", lambda *_: compared)
+    with pytest.raises(RecoverError) as refused:
+        run_restore(member[0])
+    steps = refused.value.steps
+    assert [step.command for step in steps if step.command] == [here.kvshim("recover")]
+    assert all(step.condition for step in steps)
+    assert steps[-1].loses
+
+
 @pytest.fixture
 async def source(tmp_path):
     """A stopped member in `source` that knows no others, with backups in `nas`."""
@@ -151,6 +165,11 @@ async def test_idle_cluster_that_sends_backups_prevents_a_restore(source, tmp_pa
         watch(tmp_path / directory, lambda: send_idle_marker(source))
 
 
+async def test_drill_beside_a_running_cluster_is_pointed_to_a_rehearsal(source, tmp_path):
+    with pytest.raises(RecoverError, match="--rehearse"):
+        watch(tmp_path / "empty", lambda: send_idle_marker(source))
+
+
 async def test_separate_cluster_is_refreshed_from_a_running_one(source, tmp_path):
     staging = await data_dirs.plain(tmp_path / "staging")
     assert not watch(staging.clean, lambda: send_idle_marker(source))
@@ -162,3 +181,11 @@ async def test_unreachable_backups_are_named_and_block_nothing(source, tmp_path)
         (tmp_path / "nas").symlink_to("nas")
 
     assert says(watch(source.directory, unplug)[-1], wording("recover.not_watched"))
+
+
+@pytest.mark.parametrize("run", [run_recover, run_restore])
+def test_unmounted_backups_are_named_and_block_nothing(member, tmp_path, capsys, run):
+    (nas := tmp_path / "nas").mkdir()
+    NodeSetup(str(nas)).record(member[0].clean)
+    assert run(member[0]) == 0
+    assert says(capsys.readouterr().out, wording("recover.unchecked", url=nas))
