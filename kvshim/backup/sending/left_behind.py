@@ -120,7 +120,10 @@ def _finding(other: LeftBehind) -> str:
                 f"cluster {head.label}, {period}"
             )
         case Relation.SUCCESSOR:
-            opening = "split brain: another cluster was recovered or restored from this one"
+            opening = (
+                "another cluster was recovered or restored from this one, which is a split brain "
+                "unless that was a test"
+            )
         case Relation.PREDECESSOR:
             opening = "split brain: the cluster that this one replaced has run again"
         case Relation.EARLIER_FORK | Relation.LATER_FORK:
@@ -137,21 +140,22 @@ def _advice(other: LeftBehind, machine: Machine, options: Sequence[str]) -> list
     dismiss = Step(
         "dismiss this warning", machine.kvshim("backup", "dismiss"), machine, needs=needs
     )
-    steps = under("to keep the present data", [dismiss])
-    if other.relation is not Relation.BEFORE_EMPTY_START:
-        dry_run, _ = machine.restore(backups.source, "", "")
-        steps = [
-            Step("list the keys that each side lacks", dry_run.command, machine, needs=needs),
-            Step(
-                "stop the nodes that your clients should not use, and keep their data",
-                condition="if both sides are running",
-            ),
-            *steps,
+    restore = backups.steps("the writes that only this cluster has", running=["all other members"])
+    if other.relation is Relation.BEFORE_EMPTY_START:
+        return [
+            *under("if you do not need the data in those backups", [dismiss]),
+            *under("if you want that data back, and its cluster has stopped", restore),
         ]
-    if other.relation in (Relation.EARLIER_FORK, Relation.BEFORE_EMPTY_START):
-        restore = backups.steps(
-            "the writes that only this cluster has", running=["all other members"]
-        )
+    dry_run, _ = machine.restore(backups.source, "", "")
+    steps = [
+        Step("list the keys that each side lacks", dry_run.command, machine, needs=needs),
+        Step(
+            "stop the nodes that your clients should not use, and keep their data",
+            condition="if both sides are running",
+        ),
+        *under("if you keep this side's data, and need none of the other's", [dismiss]),
+    ]
+    if other.relation is Relation.EARLIER_FORK:
         return [*steps, *under("if the other side has stopped, and you want its data", restore)]
     manual = "see docs/backups.md#two-histories"
-    return [*steps, Step(manual, condition="to keep the other side's data instead")]
+    return [*steps, Step(manual, condition="if you want the other side's data")]

@@ -244,7 +244,7 @@ class DataComparison:
     def _what_this_node_lacks(self) -> list[Step]:
         """The voter of a pair looks intact, so it is tempting to recover it."""
         return [
-            Step(f"do not recover from {each.title}, which lacks {self.loss(each)}")
+            Step(f"note that recovering from {each.title} would lose {self.loss(each)}")
             for each in self.candidates
             if self.is_pair and each.origin is Origin.THIS_NODE and each not in self.choices
         ]

@@ -219,6 +219,7 @@ def test_empty_node_beside_its_backups_warns(node: Node, answer: str) -> None:
     problem = wait_problem(node, "started-empty")
     assert says(problem, wording("recover.backup_contents", keys=0))
     dismiss, *restore = commands_in(problem)
+    assert advised(node, "started-empty")[0].line.startswith("if ")  # or it would be taken first
     if answer == "dismiss":
         paste(dismiss)
         assert not problems(node, "started-empty")
