@@ -44,6 +44,7 @@ class DamagedCache(CacheDiscard):
         self._obstacle = obstacle
         self._checked_compaction: int | None = None
         self._has_resigned = False
+        self._owes_snapshot = True
         self.is_damaged = self.has_failed = True
 
     def on_corrupt(self, error: CorruptStore) -> bool:
@@ -85,6 +86,10 @@ class DamagedCache(CacheDiscard):
     async def _step(self) -> None:
         context = self._context
         if not self.has_failed:
+            # Only the writer can take one, and a front end that has just started is not yet that.
+            if self._owes_snapshot and context.leadership.leads:
+                self._owes_snapshot = False
+                self._log.request_snapshot()
             return
         # Only a compaction removes a damaged version.
         if (compacted := context.store.physically_compacted) != self._checked_compaction:
@@ -98,7 +103,6 @@ class DamagedCache(CacheDiscard):
         with suppress(StorageError):  # a shortage: the next step tries again
             if not await check_store(self._context):
                 self.is_damaged = self.has_failed = False
-                self._log.request_snapshot()
             self._checked_compaction = compacted
         await asyncio.sleep(PAUSE_FACTOR * (clock() - began))
 

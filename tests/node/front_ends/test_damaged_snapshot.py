@@ -166,3 +166,23 @@ def test_damaged_cache_is_replaced_by_the_snapshot_that_was_checked(
     end.start()
     assert [kv.value for kv in end.client.range(b"a", b"z").kvs] == [b"right"] * 2
     assert damage_reported(end) is None
+
+
+def test_intact_cache_replaces_bad_snapshots_once_it_is_the_writer(
+    start: Start, postgres: Postgres
+) -> None:
+    writer = start()
+    writer.client.put(b"key", b"value")
+    end = start()
+    postgres.sql("update kvshim.pieces set body = substring(body for 100)")
+    paste(f"kvshim repair --data-dir {end.data_dir}")
+    assert end.wait_exit(30) == 1
+    end.start()
+    wait_until(lambda: damage_reported(end) is None, 30, end.tail)
+    count = "select count(*) from kvshim.snapshots where complete"
+    before = postgres.sql(count)
+
+    writer.stop()
+
+    wait_until(lambda: postgres.sql(count) != before, 30, end.tail)
+    assert start().client.range(b"key").kvs[0].value == b"value"
