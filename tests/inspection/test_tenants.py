@@ -70,3 +70,9 @@ def test_all_keys_and_raw_keys_are_read_with_a_note(kvshim, tmp_path, command):
     assert done.code == 0
     assert password("/beta") not in done.out
     assert says(done.err, wording("inspect.other_prefixes", used="/alpha", others="/beta"))
+
+
+@pytest.mark.parametrize("command", ["undo", "show", "history"])
+def test_missing_object_may_be_another_tenants(kvshim, tmp_path, command):
+    done = kvshim(command, "secrets/shop/other", store_of(tmp_path, "/beta", "/registry"))
+    assert says(done.err, wording("inspect.other_prefixes", used="/registry", others="/beta"))

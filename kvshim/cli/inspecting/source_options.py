@@ -31,6 +31,7 @@ from kvshim.cli.backup_source import (
     key_file_option,
     refuse_backup_file,
 )
+from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
 from kvshim.cli.time_option import parse_time
 from kvshim.inspection.inspector import Decoding, Inspector, Target
@@ -106,7 +107,14 @@ class Where:
             if data_dir is not None:
                 store = open_store(data_dir)
                 further = functools.partial(open_data_dir, data_dir, backups)
-            yield stack.enter_context(closing(Inspector(store, further, decoding, progress)))
+            inspector = stack.enter_context(closing(Inspector(store, further, decoding, progress)))
+            try:
+                yield inspector
+            except KvshimError as error:
+                if "--etcd-prefix" not in str(error):  # the object may be another API server's
+                    for note in inspector.prefix_notes():
+                        say(f"Note: {note}", file=sys.stderr)
+                raise
 
 
 def source_options(command: Callable[..., int]) -> Callable[..., int]:
