@@ -12,6 +12,7 @@ from kvshim.inspection.choice import NEVER_IN_BULK, Chosen, Exclusion
 from kvshim.inspection.kubernetes.table import table
 from tests.inspection.kubernetes.stored import as_json
 from tests.inspection.support import k8s, write_store
+from tests.support.messages import says, wording
 from tests.support.terminal import steps_in
 
 SEALED = b"k8s:enc:aesgcm:v1:key1:unreadable"
@@ -67,6 +68,8 @@ def test_objects_must_match_every_option(fill, kvshim, options, chosen):
     (deletion,) = [step for step in steps_in(done.err) if step.command]
     assert deletion.loses
     assert "--interactive" in deletion.command
+    assert says(deletion.line, wording("inspect.answer_kubectl"))
+    assert says(done.err, wording("inspect.space_returns_later"))
 
 
 @pytest.mark.parametrize(

@@ -304,10 +304,11 @@ def _next_steps(
         Step("save a snapshot", condition="if no backup or snapshot holds them yet"),
         Step(f"check that kubectl talks to {cluster}"),
         Step(
-            "delete them; kubectl asks first",
+            "delete them; kubectl asks first, and accepts only y",
             shell("kubectl", "delete", "-f", output.absolute(), *options),
             loses=f"{total.keys:,} {choice.resource}, and whatever they own or manage",
         ),
         Step("repeat that after 30 s", condition="if some are refused for lack of space"),
         Step("see docs/full-store.md#choose-what-to-delete", condition="if some still remain"),
+        Step("wait up to ten minutes before you choose more: only a compaction frees their space"),
     ]
