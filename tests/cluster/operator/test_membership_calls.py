@@ -96,7 +96,7 @@ async def test_operator_reads_are_answered_without_a_leader() -> None:
         (
             CorruptCluster(),
             None,
-            "corrupt cluster" + wording("command.see_status", "kvshim status"),
+            wording("command.see_status", "kvshim status", failure="corrupt cluster"),
         ),
     ],
 )
