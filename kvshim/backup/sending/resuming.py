@@ -18,9 +18,9 @@ from kvshim.backup.work.job_reports import (
     FoundHistory,
 )
 from raft.core.types import Compacted
-from raft.history import HistoryVerdict
+from raft.history import Evidence, HistoryVerdict, compare_histories
 from raft.interface import Index, ProposalDropped
-from raft.storage.log_reader import read_after
+from raft.storage.log_reader import marks_in, read_after
 
 LEADER_SECONDS_MAX: Final = 5.0
 
@@ -73,6 +73,8 @@ async def resume(
     for stored in (*own, *old):
         verdicts.append(verdict := await _compare(host, stored.position))
         has_forked = _Log.DIFFERS in verdicts[: len(own)]
+        if verdict is _Log.MAY_HOLD and await _has_last_command(host, stored):
+            verdict = _Log.HOLDS
         if verdict is _Log.HOLDS or (verdict is _Log.MAY_HOLD and not has_forked):
             history = stored.history or known
             if history is None:  # 0.2.0 wrote it, and the first id may be taken
@@ -120,6 +122,16 @@ def _successor(lost: FoundHistory) -> HistoryId:
 
 def _fork(founding: int) -> HistoryId:
     return HistoryId(founding, secrets.randbits(32) or 1)
+
+
+async def _has_last_command(host: BackupHost, stored: FoundHistory) -> bool:
+    """Does the log provably have a history's last command, and all empty entries after it?"""
+    if stored.position is None or not stored.preceding:
+        return False
+    end = stored.position.at
+    sent = Evidence([entry.mark for entry in (end, *stored.preceding)])
+    logged = Evidence(await asyncio.to_thread(marks_in, host.log_path, end.index))
+    return compare_histories(sent, logged).is_same_through(end.index)
 
 
 async def _compare(host: BackupHost, position: Position | None) -> _Log:

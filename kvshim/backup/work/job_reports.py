@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Annotated, Final, TypeAlias, TypeVar
 
 from kvshim.backup.layout.markers import HistoryId
+from kvshim.backup.layout.names import EntryName
 from kvshim.backup.layout.position import Position
 from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.work.pruning import Pruned
@@ -52,6 +53,8 @@ class FoundHistory:
     revision_max: int = 0
     """An upper bound on its revisions."""
     is_dismissed: bool = False
+    preceding: Sequence[EntryName] = ()
+    """The entries before an empty last one, while a member must choose among several histories."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from kvshim.backup.layout.encryption import KeyFileError, Keyring
 from kvshim.backup.layout.histories import History, group, not_replaced, read_histories, replaced_by
 from kvshim.backup.layout.manifest import manifest_of
 from kvshim.backup.layout.markers import HistoryId, TimelineOwner
-from kvshim.backup.layout.names import MANIFEST
+from kvshim.backup.layout.names import MANIFEST, EntryName
 from kvshim.backup.layout.position import Position
 from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.restore.restore_selection import contents_of, highest_revision
@@ -32,6 +32,7 @@ from kvshim.backup.work.jobs import SurveyJob
 from kvshim.backup.work.pruning import Pruner
 from kvshim.backup.work.retention import Deletable, Retention, expiry, newest_uptime
 from kvshim.base.errors import StorageError
+from raft.history import MARKS_MAX, EntryMark
 
 
 async def survey(
@@ -46,7 +47,15 @@ async def survey(
     if own is not None and keep is not None:
         expired = expiry(own, job.job.uptime.now_ms(newest_uptime(own), now()), keep)
     next_number = max((timeline.name.number for timeline in timelines), default=0) + 1
-    described = [await _describe(destination, history, histories, expired) for history in histories]
+    described = []
+    for history in histories:
+        found = await _describe(destination, history, histories, expired)
+        if own is None and len(histories) > 1 and found.position is not None:
+            timeline, keys = history.restorable_timelines[-1], Keyring(job.job.secrets)
+            with suppress(DestinationError, KeyFileError):  # then nothing is proved
+                preceding = await _back_to_command(destination, timeline, found.position.at, keys)
+                found = replace(found, preceding=preceding)
+        described.append(found)
     report(Surveyed(next_number, described, await _heads(job, destination, histories)))
     if own is None or keep is None:
         return
@@ -155,6 +164,24 @@ async def _up_to_last_change(
     at, time_ms = before.name.at, before.name.time_ms
     end = (chain[-1].last, max(time_ms, chain[-1].time_ms)) if chain else (at, time_ms)
     return replace(earlier, end=TimelineEnd(*end))
+
+
+async def _back_to_command(
+    destination: Destination, timeline: Timeline, end: EntryName, keys: Keyring
+) -> list[EntryName]:
+    """The entries before an empty `end`, newest first, as far as the window of changes has them."""
+    from kvshim.backup.layout.changes import decode_changes
+
+    files, names = {file.last: file for file in timeline.changes}, [end]
+    while len(names) < MARKS_MAX and not names[-1].mark.has_data and names[-1] in files:
+        file = files[names[-1]]
+        data = await destination.get(timeline.folder + file.file)
+        changes = decode_changes(file, data, timeline.cipher(keys))
+        for mark in (*map(EntryMark.of, changes.entries[-2::-1]), changes.previous.mark):
+            names.append(EntryName(mark.index, mark.term, mark.crc))
+            if mark.has_data:
+                break
+    return names[1:MARKS_MAX]
 
 
 def _recorded_ms(timeline: Timeline) -> int:

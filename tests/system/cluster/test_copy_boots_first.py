@@ -4,14 +4,17 @@ import base64
 import json
 import shlex
 import shutil
+import time
 
 import pytest
+from pyrage.x25519 import Identity
 
 from kvshim.logs import LogEvent
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES
 from tests.support.terminal import command_in, paste, steps_in
 from tests.system.cluster import dhcp, versions
+from tests.system.cluster.backup_checks import wait_sender
 from tests.system.cluster.dhcp import SECONDS_MAX, form, wait_whole
 
 machine, previous = dhcp.machine, versions.previous
@@ -82,6 +85,36 @@ def test_real_voter_returns_on_the_proof_of_its_standby(machine):
     refusal_of(copy)
     real.kill()
     refusal_of(copy)  # nobody holds its history
+
+
+@NIGHTLY
+def test_real_voter_continues_its_own_backups(machine, tmp_path):
+    (nas := tmp_path / "nas").mkdir()
+    (key := tmp_path / "key").write_text(f"{Identity.generate()}\n")
+    backups = [f"--backup-to={nas}", f"--backup-key-file={key}"]
+    form(real := machine(1), standby := machine(2))
+    real.flags += backups
+    copy_then_write(real, copy := machine(3))
+    copy.flags += backups
+    assert has_all_keys(standby)
+    wait_sender(real.data, after=time.time())
+    real.stop()
+    real.start()  # its election adds an empty entry
+    wait_sender(real.data, after=time.time())
+    real.kill()
+    copy.start()
+    standby.wait(lambda status: "refuses-leader" in {cause["code"] for cause in status["causes"]})
+    wait_sender(copy.data, after=time.time())
+    refusal_of(real)
+    copy.kill()
+
+    real.start()
+
+    wait_whole(real, standby)
+    wait_sender(real.data, after=time.time())
+    (warning,) = [cause for cause in real.status()["causes"] if cause["code"] == "backup-shared"]
+    assert not any(step.loses for step in steps_in(warning))
+    assert LogEvent.ROLLED_BACK not in real.log.read_text()
 
 
 @NIGHTLY
