@@ -36,7 +36,7 @@ from kvshim.cluster.operator.member_steps import (
 )
 from kvshim.cluster.operator.pair_causes import one_copy, tie_breaker_causes, why_no_leader
 from kvshim.cluster.operator.space_causes import store_causes
-from kvshim.cluster.operator.tls_causes import tls_causes
+from kvshim.cluster.operator.tls_causes import has_other_ca, tls_causes
 
 _CHECK_MEMBER: Final = "check that it is running and that its peer address is reachable"
 
@@ -303,7 +303,8 @@ def _is_missing(member: MemberFacts) -> bool:
 
 def _may_be_lost(member: MemberFacts) -> bool:
     """Is it unreachable, without a known reason?"""
-    return member.reached is False and not member.recovered_into and not member.is_apart
+    has_reason = member.recovered_into or member.is_apart or has_other_ca(member)
+    return member.reached is False and not has_reason
 
 
 def _missing_advice(facts: ClusterFacts) -> list[Step]:

@@ -29,6 +29,11 @@ def tls_verdict(failure: str) -> TlsVerdict | None:
     return TlsVerdict(failed=False)
 
 
+def has_other_ca(member: MemberFacts) -> bool:
+    """Does a process with a certificate of another CA answer at the member's address?"""
+    return bool(_OTHER_CA.search(member.failure))
+
+
 def tls_causes(members: Iterable[MemberFacts]) -> Iterator[Cause]:
     """A cause for each member that is unreachable for such a reason."""
     for member in members:
@@ -44,7 +49,7 @@ def tls_causes(members: Iterable[MemberFacts]) -> Iterator[Cause]:
                 "command on that member"
             )
         text = f"TLS with {member.display_name} fails: {reason}"
-        if _OTHER_CA.search(reason):
+        if has_other_ca(member):
             text += (
                 f". {member.display_name} has another CA, so it may have been recovered or "
                 "restored into a new cluster (split brain)"

@@ -85,3 +85,15 @@ def test_handshake_that_just_ends_is_not_blamed_on_tls(received, is_tls):
     with pytest.raises(ssl.SSLError) as failed:
         client.do_handshake()
     assert bool(advice_for(describe(failed.value))) == is_tls
+
+
+@pytest.mark.parametrize("votes", [False, True])
+def test_member_that_answers_with_another_ca_is_not_given_up(votes):
+    def losing_steps(reason):
+        members = [MemberFacts(n, f"m{n}", votes=n < 3, reached=True) for n in (1, 2, 3)]
+        members.append(MemberFacts(4, "m4", votes=votes, reached=False, failure=f"url: {reason}"))
+        found = diagnose(ClusterFacts(members, 1, reads=True, writes=True, has_own_ca=True))
+        return [step for cause in found.causes for step in cause.plan if step.loses]
+
+    assert losing_steps("Connection refused")
+    assert not losing_steps("self-signed certificate in certificate chain")

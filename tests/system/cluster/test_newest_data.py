@@ -346,6 +346,7 @@ def test_voter_that_returns_after_a_recovery_is_reported_on_both_sides(nodes: li
     assert_dry_run_loses(advised(old, "recovered")[0], WRITES)
     other_ca = wording("recover.other_ca", member="two")
     wait_on_nodes(lambda: says(problems(old, "peer-tls"), other_ca), old.tail)
+    assert "add-node" not in problems(old, "not-reached")
 
     wait_sender(old.data, after=time.time())
     kvshim("backup", "prune", "--dry-run", f"--data-dir={new.data}")  # the next survey
