@@ -10,6 +10,7 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import click
@@ -136,6 +137,8 @@ def run(
         compared = compare_now(local, setup)
         if not accept_data_loss or isinstance(found, DataLost):
             compared = with_tried_backups(compared, setup)
+        folder = str(backup_dir.absolute()) if backup_dir else ""
+        compared = replace(compared, new_ca=new_ca, backup_dir=folder)
         if not from_this_node:
             _show(facts, found, compared)
             return

@@ -79,9 +79,17 @@ class Candidate:
         return self.title + end
 
     def steps(
-        self, loses: str, *, accepts_loss: bool = False, running: Sequence[str] = ()
+        self,
+        loses: str,
+        *,
+        accepts_loss: bool = False,
+        running: Sequence[str] = (),
+        options: Sequence[str] = (),
     ) -> list[Step]:
-        """Make a new cluster from this data, once the `running` members are stopped."""
+        """Make a new cluster from this data, once the `running` members are stopped.
+
+        `options` are for `kvshim recover`.
+        """
         machine, text = self.machine, f"continue from {self.title}"
         steps = [machine.stop()]
         if others := [name for name in running if name != machine.name]:
@@ -89,7 +97,7 @@ class Candidate:
         if self.source:
             steps += machine.restore(self.source, text, loses)
         else:
-            command = machine.kvshim("recover", "--from-this-node")
+            command = machine.kvshim("recover", "--from-this-node", *options)
             command += f" {ACCEPT_LOSS}" if accepts_loss else ""
             steps.append(Step(text, command, machine, loses=loses, needs=Needs.STOPPED_NODE))
         if machine.runner is Runner.SERVICE and not self.needs_new_flags:
@@ -125,6 +133,9 @@ class DataComparison:
     """This node has recorded that another history exists, even if no candidate shows it."""
     signs_of_life: Mapping[int, str] = field(default_factory=dict)
     """By id, a clause for each member that may be running, even as a spare or elsewhere."""
+    new_ca: bool = False
+    backup_dir: str = ""
+    """These two are options of the operator's `kvshim recover`, which the advice repeats."""
 
     @property
     def choices(self) -> list[Candidate]:
@@ -174,10 +185,12 @@ class DataComparison:
         """What to do on a stopped node."""
         if rivals := self._rivals():
             return self._end_fork([each for each in self.choices if each not in rivals])
+        new_ca = under("if you want a new CA instead", self._new_cluster() if self.new_ca else [])
         if self.can_start and (self.rejoin or self._start_loses_nothing()):
-            return [*self._doubts(), self._start("start this node, which needs no recovery")]
+            start = self._start("start this node, which needs no recovery")
+            return [*self._doubts(), start, *new_ca]
         if self.rejoin:
-            return list(self.rejoin)
+            return [*self.rejoin, *new_ca]
         attempts, procedure = self._doubts(), self._new_cluster()
         if self.silent:
             names = ", ".join(self.silent)
@@ -266,7 +279,10 @@ class DataComparison:
     def _steps(self, one: Candidate) -> list[Step]:
         is_refused = self.is_pair or self.has_fork or bool(self.unverified or self.ahead_of(one))
         running = [*self.running, *self.unverified]
-        return one.steps(self.loss(one), accepts_loss=is_refused, running=running)
+        options = ["--new-ca"] if self.new_ca else []
+        if self.backup_dir and one.origin is Origin.THIS_NODE:
+            options += ["--backup-dir", self.backup_dir]
+        return one.steps(self.loss(one), accepts_loss=is_refused, running=running, options=options)
 
     def _doubts(self) -> list[Step]:
         """What the operator must check or know before any choice."""

@@ -10,7 +10,7 @@ import pytest
 
 from kvshim.backup.destination.folder import Folder
 from kvshim.backup.layout.markers import Mark
-from kvshim.base.advice import Step
+from kvshim.base.advice import Machine, Step
 from kvshim.cli.data import recover, restore
 from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, Candidate, DataComparison, End, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
@@ -22,6 +22,7 @@ from kvshim.store.backend.datadir import DataDir
 from tests.node.startup import data_dirs
 from tests.support.backups import Source
 from tests.support.messages import pattern, says, wording
+from tests.support.terminal import paste
 
 
 @pytest.fixture(autouse=True)
@@ -105,6 +106,33 @@ def test_running_member_with_newer_data_is_named_and_not_overridden(member, monk
         run_recover(member[0])
     with pytest.raises(RecoverError, match=ACCEPT_LOSS):
         run_recover(member[0], ALLOW_RUNNING)
+
+
+@pytest.mark.parametrize("signs", [{}, {2: "SIGN"}])
+def test_advice_of_a_refused_recovery_keeps_its_options(member, monkeypatch, tmp_path, signs):
+    own = Candidate(Origin.THIS_NODE, "a", End(2, 5), NodeSetup().machine(member[0].clean))
+    other = Candidate(Origin.MEMBER, "b", End(2, 9), Machine(name="b"), is_fork=True)
+    compared = DataComparison([own, other], running=["b"], signs_of_life=signs)
+    monkeypatch.setattr(recover, "compare_now", lambda *_: compared)
+    with pytest.raises(RecoverError) as refused:
+        run_recover(member[0], "--new-ca", f"--backup-dir={tmp_path}/old data")
+    here, on_other = [step.command for step in refused.value.steps if step.command]
+    assert "--new-ca" in here
+    assert "--new-ca" in on_other
+    assert "--backup-dir" not in on_other
+    paste(here)
+    assert list(tmp_path.glob("old data/*/raft.db"))
+
+
+def test_new_ca_is_still_advised_for_a_node_that_needs_no_recovery(member, monkeypatch):
+    own = Candidate(Origin.THIS_NODE, "a", End(2, 5), NodeSetup().machine(member[0].clean))
+    compared = DataComparison([own], running=["b"], can_start=True, signs_of_life={2: "SIGN"})
+    monkeypatch.setattr(recover, "compare_now", lambda *_: compared)
+    with pytest.raises(RecoverError) as refused:
+        run_recover(member[0], "--new-ca")
+    (step,) = [step for step in refused.value.steps if step.command]
+    assert "--new-ca" in step.command
+    assert step.condition
 
 
 def test_refused_restore_advises_a_start_before_a_replacement(member, monkeypatch):
