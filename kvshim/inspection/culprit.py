@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -109,7 +110,24 @@ class _Search:
             for key, size in self._store.old_versions(Selection(), self._query.grown_since):
                 added[self._group(key)[0]] -= size
         explaining = [group for group, size in added.items() if 2 * size > grown]
-        return explaining[0] if len(explaining) == 1 else None
+        if len(explaining) != 1:
+            return None
+        (group,) = explaining
+        lacking = grown / 2 - self._counts[group].new
+        return group if lacking < 0 or self._rewritten_bytes(group) > lacking else None
+
+    def _rewritten_bytes(self, group: _Group) -> int:
+        """The growth in old versions of existing keys. Deleted ones say nothing about the rest."""
+
+        @lru_cache(maxsize=PARTS_MAX)
+        def counts(key: bytes) -> bool:
+            return self._group(key)[0] == group and any(self._state.entries(Selection.of_key(key)))
+
+        def replaced_up_to(revision: int) -> int:
+            versions = self._store.old_versions(Selection(), revision)
+            return sum(size for key, size in versions if counts(key))
+
+        return replaced_up_to(self._revision) - replaced_up_to(self._query.grown_since)
 
     def _describe(self, group: _Group) -> KeyGroup:
         count = self._counts[group]

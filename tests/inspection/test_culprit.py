@@ -83,6 +83,15 @@ def test_runaway_is_the_only_group_that_explains_the_growth(find, since, share, 
     assert commands(groups) == [f"kvshim select {first}"]
 
 
+@pytest.mark.parametrize(
+    ("last", "is_runaway"), [(report(), True), (None, False)], ids=["kept", "deleted"]
+)
+def test_old_versions_make_a_runaway_until_their_objects_are_deleted(find, last, is_runaway):
+    grown = [*many("pods/test", report()) * 3, *many("pods/test", last)]
+    (group,) = find([*many("pods/shop", report(), 5), *grown], grown_since=6, grown_share=0.9)
+    assert group.is_runaway == is_runaway
+
+
 def test_history_from_before_the_growth_does_not_explain_it(find):
     changes = [*many("leases/shop", report(), 1) * 50, *many("events/shop", report(), 20)]
     groups = find(changes, grown_since=51, grown_share=0.25)
