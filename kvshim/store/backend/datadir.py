@@ -17,6 +17,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import re
 import stat
 from collections.abc import Sequence
 from contextlib import suppress
@@ -33,8 +34,8 @@ from raft.storage.entry_file import entries_path
 RAFT_NAME: Final = "raft.db"
 FIRST_GENERATION: Final = 1
 
-_HARMLESS: Final = {"lost+found"}
-"""What a directory that is the root of a mounted file system contains from the start."""
+_HARMLESS: Final = re.compile(r"lost\+found|saved-at-[0-9]+\.snapshot")
+"""Not kvshim's, but expected: from a new file system, and from the advice for a full store."""
 
 
 class InUse(StartupError):
@@ -161,7 +162,7 @@ def unrelated_files(path: Path, logs: Sequence[str] = ()) -> list[str]:
     return [
         name
         for name in refuse_conflicts(path).foreign
-        if name not in _HARMLESS and name not in logged and not name.startswith(rotated)
+        if not _HARMLESS.fullmatch(name) and name not in logged and not name.startswith(rotated)
     ]
 
 

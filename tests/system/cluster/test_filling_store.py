@@ -8,6 +8,7 @@ from contextlib import closing
 import grpc
 import pytest
 
+from kvshim.logs import LogEvent
 from tests.support.datastore import ETCDCTL, Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.terminal import paste, steps_in
@@ -74,3 +75,4 @@ def test_store_that_is_rightly_full_has_no_runaway_and_is_cured_by_a_larger_quot
         node.restart()
         run("status", "--check", f"--data-dir={node.data_dir}")
         assert "applications" in run("du", "--from", snapshot.command.split()[-1]).stdout
+        assert LogEvent.FOREIGN_FILES not in node.log.read_text()
