@@ -1,4 +1,4 @@
-"""What the operator can do about a damaged store that kvshim cannot replace. Pure."""
+"""What the operator can do about lost or damaged data that kvshim cannot replace. Pure."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ GIVE_UP_VALUE: Final = Step(
 
 def find_newest_data(machine: Machine) -> list[Step]:
     """Compare the members and the backups, which changes nothing."""
-    command = machine.kvshim("recover")
-    compare = Step("see where the newest data is", command, machine, needs=Needs.STOPPED_NODE)
+    text = "find the newest data, and follow the advice that this prints"
+    compare = Step(text, machine.kvshim("recover"), machine, needs=Needs.STOPPED_NODE)
     return [machine.stop(), compare]
 
 

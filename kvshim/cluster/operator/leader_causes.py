@@ -9,6 +9,7 @@ from typing import Final
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Machine, Step, under
+from kvshim.base.damage_steps import find_newest_data
 from kvshim.base.text import shell
 from kvshim.cluster.operator.cluster_facts import (
     ClusterFacts,
@@ -16,7 +17,6 @@ from kvshim.cluster.operator.cluster_facts import (
     Quorum,
 )
 from kvshim.cluster.operator.member_steps import (
-    compare_steps,
     only_on,
 )
 from kvshim.cluster.operator.tls_causes import tls_causes
@@ -43,7 +43,7 @@ def recovery_steps(facts: ClusterFacts, reported: Iterable[Cause]) -> Sequence[S
         if has_no_data and member.id in results:
             text = "follow the advice of kvshim status, which has found the newest data"
             return [Step(text, machine=Machine(name=member.display_name))]
-    return compare_steps(facts.machine)
+    return find_newest_data(facts.machine)
 
 
 def no_leader(

@@ -9,9 +9,9 @@ from typing import Final
 from kvshim.admin.status import Cause, Severity
 from kvshim.admin.status_codes import StatusCode, Trait, codes_with
 from kvshim.base.advice import Machine, Step, under
+from kvshim.base.damage_steps import find_newest_data
 from kvshim.cluster.operator.member_steps import (
     IF_COPY,
-    compare_steps,
 )
 
 OLD_CLUSTERS_DATA: Final = "the data of the old cluster"
@@ -64,7 +64,7 @@ def refuses_leader(
     advice = choice or [
         Step("keep all data directories"),
         IF_COPY,
-        *under("otherwise", compare_steps(member)),
+        *under("otherwise", find_newest_data(member)),
     ]
     return StatusCode.REFUSES_LEADER.cause(text, advice, member_id)
 

@@ -1,4 +1,4 @@
-"""The steps that compare a member's data with that of the others, or replace the member. Pure."""
+"""The steps that remove or replace a member. Pure."""
 
 from __future__ import annotations
 
@@ -16,13 +16,6 @@ IF_COPY: Final = Step(
     condition="if a member runs on a copy of its machine or disk",
 )
 """The only end of a fork that discards neither data directory."""
-
-
-def compare_steps(machine: Machine) -> list[Step]:
-    """Run `kvshim recover` without options, which changes nothing."""
-    text = "find the newest data, and follow the advice that this prints"
-    compare = Step(text, machine.kvshim("recover"), machine, needs=Needs.STOPPED_NODE)
-    return [machine.stop(), compare]
 
 
 def only_on(name: str) -> str:

@@ -27,6 +27,7 @@ from kvshim.admin.status import (
 )
 from kvshim.admin.status_codes import FAULTY_LINK_CODES, LINK_CODES
 from kvshim.base.advice import Machine
+from kvshim.base.damage_steps import find_newest_data
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts, Quorum, StoreFacts
 from kvshim.cluster.operator.diagnosis import (
     diagnose,
@@ -35,9 +36,6 @@ from kvshim.cluster.operator.diagnosis import (
 )
 from kvshim.cluster.operator.disk_causes import with_disk_state
 from kvshim.cluster.operator.member_causes import impairments
-from kvshim.cluster.operator.member_steps import (
-    compare_steps,
-)
 from kvshim.cluster.operator.pair_causes import why_no_leader
 from kvshim.cluster.tie_breaker.reports import PairState
 from kvshim.cluster.upkeep.alarms import alarm_name
@@ -123,7 +121,7 @@ def reaches_majority(members: Iterable[MemberSummary]) -> bool:
 
 def why_leaderless(members: Iterable[MemberSummary], pair: PairState, here: Machine) -> Cause:
     """Why these members have no leader."""
-    return why_no_leader([_member(member) for member in members], pair, compare_steps(here))
+    return why_no_leader([_member(member) for member in members], pair, find_newest_data(here))
 
 
 def _quorum(facts: ClusterFacts, explanations: Sequence[Cause] = ()) -> QuorumStatus:

@@ -19,8 +19,8 @@ from kvshim.backup.layout.markers import Mark
 from kvshim.backup.restore.candidates import OwnHistory, related_to
 from kvshim.backup.restore.restore_selection import named
 from kvshim.base.advice import Machine, Step, under
+from kvshim.base.damage_steps import find_newest_data
 from kvshim.base.errors import KvshimError
-from kvshim.cluster.operator.member_steps import compare_steps
 from kvshim.cluster.operator.newest_data import DataComparison, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.node.startup.data_dir_facts import gather
@@ -66,7 +66,7 @@ def _refusal_of_restore(
     signs: Sequence[str], compared: DataComparison, here: Machine
 ) -> KvshimError:
     """The operator may want older data, so the way to the newest data is only one choice."""
-    keep = compare_steps(here)  # only `recover` checks whether the node can start
+    keep = find_newest_data(here)  # only `recover` checks whether the node can start
     if compared.rejoin:
         keep = [here.start(), *under("if the start fails", compared.advice())]
     error = still_running(signs, compared, under("if you want to keep that cluster's data", keep))
