@@ -202,6 +202,36 @@ def printed(steps: Sequence[Step]) -> list[str]:
     return [STEP_PREFIX + line for line in numbered(lines(steps))]
 
 
+class AdvisedText(str):
+    """A warning with steps, among plain ones. As a string it is one line, for JSON and the UI."""
+
+    finding: str
+    steps: Sequence[Step]
+
+
+def with_steps(finding: str, steps: Sequence[Step]) -> str:
+    """A warning that ends with a full stop if its finding does."""
+    if not steps:
+        return finding
+    stop = "." if finding.endswith(".") else ""
+    text = AdvisedText(f"{finding.removesuffix('.')}; {one_line(steps)}{stop}")
+    text.finding, text.steps = finding, steps
+    return text
+
+
+def finding_and_steps(text: str) -> tuple[str, Sequence[Step]]:
+    """The parts of any warning."""
+    return (text.finding, text.steps) if isinstance(text, AdvisedText) else (text, ())
+
+
+def labelled(template: str, texts: Iterable[str]) -> list[str]:
+    """For a terminal: each finding in a template such as "Note: {}", and then its steps."""
+    result = []
+    for finding, steps in map(finding_and_steps, texts):
+        result += [template.format(finding), *printed(steps)]
+    return result
+
+
 def last_error(output: Sequence[str]) -> tuple[str, list[Step]]:
     """The finding and the steps that a program printed last; empty if it printed no error."""
     finding, steps = "", list[Step]()

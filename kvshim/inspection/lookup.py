@@ -41,7 +41,7 @@ def look_up(inspector: Inspector, target: Target, when: When) -> Found:
         stored = source.state(moment.revision).get(key)
         if stored is None:
             advice = _advice(inspector, target, moment)
-            raise NotFound(reach.with_notes(f"{target.name} does not exist at {moment}: {advice}"))
+            raise reach.error(NotFound, f"{target.name} does not exist at {moment}: {advice}")
         value = inspector.decoder.decode(key, stored.value)
         return Found(reach, moment, target.name, stored, value)
 

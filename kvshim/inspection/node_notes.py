@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import COMMIT, Empty
+from kvshim.base.advice import with_steps
 from kvshim.base.errors import KvshimError, StartupError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
 from kvshim.cluster.operator.missing_writes import missing_writes
@@ -90,4 +91,4 @@ def file_notes(path: Path) -> Callable[[], list[str]]:
 def _of_unused_file(path: Path) -> list[str]:
     with closing(PagedReader(path)) as store:
         missing = missing_writes(path, store, *store.applied())
-    return [] if missing is None else [f"{missing}."]
+    return [] if missing is None else [with_steps(f"{missing.finding}.", missing.steps)]

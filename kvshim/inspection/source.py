@@ -13,6 +13,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from kvshim.backup.layout.times import format_start, format_time
+from kvshim.base.advice import finding_and_steps
 from kvshim.base.errors import KvshimError
 from kvshim.base.errors import Outdated as Outdated  # noqa: PLC0414 - part of this interface
 from kvshim.base.types import KeyRange, KeyValue
@@ -82,9 +83,14 @@ class Reach:
         """The last moment before each gap, and the first one after it."""
         return [(older.last, newer.first) for older, newer in pairwise(self.periods)]
 
-    def with_notes(self, error: str) -> str:
-        """For an error that the notes may explain: the source may lack the newest changes."""
-        return " ".join([f"{error}.", *self.notes]) if self.notes else error
+    def error(self, kind: type[KvshimError], problem: str) -> KvshimError:
+        """An error that the notes may explain: the source may lack the newest changes."""
+        if not self.notes:
+            return kind(problem)
+        notes = list(map(finding_and_steps, self.notes))
+        text = " ".join([f"{problem.removesuffix('.')}.", *(finding for finding, _ in notes)])
+        advice = [step for _, steps in notes for step in steps]
+        return kind(text.removesuffix(".") if advice else text).with_advice(advice)
 
     def has(self, revision: int) -> bool:
         """Whether the state at this revision can be read."""

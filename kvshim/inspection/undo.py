@@ -134,7 +134,7 @@ class _Planner:
                 f"{name} did not exist at {moment}: look for it with"
                 f" `kvshim history {shell(words[0] if words else '-A')}`"
             )
-            raise CannotUndo(reach.with_notes(problem))
+            raise reach.error(CannotUndo, problem)
         incident = self._incident(source, moment, past, selected)
         plan = plan_incident(incident, cluster)
         self._report_doubts(plan, incident, past)

@@ -86,7 +86,7 @@ class OnsetSearch:
         reach = source.reach()  # the search may have found gaps
         text = problem(f"since {reach.oldest}, as far as {reach.origin} can tell")
         gaps = (f"History has a gap from {last} to {first}." for last, first in reach.gaps)
-        raise CannotUndo(" ".join([f"{text}.", *gaps, *reach.notes]))
+        raise reach.error(CannotUndo, " ".join([f"{text}.", *gaps]))
 
     def _of_object(self, name: Name) -> Onset:
         key = make_key(name, self.inspector.prefix)

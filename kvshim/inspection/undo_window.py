@@ -101,7 +101,7 @@ def _refuse_gaps(window: Window, reach: Reach) -> None:
             f"cannot undo this period, since the changes {' and '.join(unknown)} are not known:"
             f" pass --since-revision {start.revision} to undo only the later ones"
         )
-        raise CannotUndo(reach.with_notes(problem))
+        raise reach.error(CannotUndo, problem)
 
 
 def _changed_later(changes: list[NetChange], present: Objects) -> set[Name]:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from kvshim.base.advice import Machine
+from kvshim.base.advice import Machine, labelled
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli import kubeadm
@@ -215,8 +215,8 @@ def _print_report(report: ImportReport) -> None:
 
 
 def _print_warnings(warnings: Iterable[str]) -> None:
-    for warning in warnings:
-        say(f"Warning: {warning}.", file=sys.stderr)
+    for line in labelled("Warning: {}.", warnings):
+        say(line, file=sys.stderr)
 
 
 def _report_lines(report: ImportReport) -> Iterator[str]:

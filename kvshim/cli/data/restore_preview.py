@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.backup.restore.restore_plan import RestorePlan
+from kvshim.base.advice import labelled
 from kvshim.base.errors import KvshimError
 from kvshim.cli.admin_options import refuse_unreadable
 from kvshim.cli.cancellation import run_cancellable
@@ -48,7 +49,7 @@ def preview_file(file: Path, choice: Choice, data_dir: Path) -> None:
     refuse_unreadable(file)
     say(WOULD_RESTORE, f"  {file}")
     if is_store(file):
-        say(*(f"Warning: {note}" for note in file_notes(file)()))
+        say(*labelled("Warning: {}", file_notes(file)()))
         _say_loss(data_dir, file.resolve())
         return
     options = ImportOptions(
@@ -60,7 +61,7 @@ def preview_file(file: Path, choice: Choice, data_dir: Path) -> None:
     with ExitStack() as stack:
         if scratch := _scratch_for(file.stat().st_size, stack):
             report = import_files([file], scratch / "data", options)
-            say(*(f"Warning: {warning}." for warning in report.warnings))
+            say(*labelled("Warning: {}.", report.warnings))
             _say_loss(data_dir, scratch / "data" / "kv-1.db")
 
 

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterator
 
 from kvshim.backup.layout.times import format_start
+from kvshim.base.advice import labelled
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.inspecting.source_options import Where
 from kvshim.cli.output import say
@@ -23,7 +24,7 @@ def say_reach(where: Where, inspector: Inspector, reach: Reach, subject: str, *m
         assert data_dir is not None  # only a node has a second source
         lines.append(describe_backups(data_dir, where.backups))
     lines += (f"Note: history has a gap from {last} to {first}." for last, first in reach.gaps)
-    lines += (f"Note: {note}" for note in (*reach.notes, *inspector.prefix_notes()))
+    lines += labelled("Note: {}", (*reach.notes, *inspector.prefix_notes()))
     say(*lines, *more, file=sys.stderr)
 
 

@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 import click
 
 from kvshim.backup.layout.times import format_time
+from kvshim.base.advice import finding_and_steps, with_steps
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress, no_progress
 from kvshim.cli.admin_options import (
@@ -378,5 +379,6 @@ def _open_file(path: Path, stack: ExitStack) -> StoreSource:
         progress=_progress(stack),
     )
     report = import_files([path], data_dir, options)
-    notes = [*report.notes, *(f"Warning: {warning}." for warning in report.warnings)]
+    warnings = map(finding_and_steps, report.warnings)
+    notes = [*report.notes, *(with_steps(f"Warning: {text}.", steps) for text, steps in warnings)]
     return StoreSource(data_dir / "kv-1.db", origin="the snapshot", notes=lambda: notes)

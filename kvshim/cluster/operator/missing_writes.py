@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from kvshim.base.advice import Needs, Step, one_line, under
+from kvshim.base.advice import Needs, Step, under
 from kvshim.base.errors import StartupError
 from kvshim.cluster.operator.newest_data import PARTNER_MAY_BE_AHEAD
 from kvshim.cluster.operator.node_setup import NodeSetup
@@ -39,9 +39,6 @@ class MissingWrites:
     def finding(self) -> str:
         """The warning without its steps."""
         return f"{self.path} may lack acknowledged writes: {self.reason}"
-
-    def __str__(self) -> str:
-        return f"{self.finding}; {one_line(self.steps)}"
 
 
 def missing_writes(path: Path, store: ReadsMeta, applied: int, term: int) -> MissingWrites | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
+from kvshim.base.advice import finding_and_steps
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress, no_progress
 from kvshim.store.exchange.load import LoadedStore
@@ -35,9 +36,10 @@ class ImportOptions:
     def tolerate(self, warning: str) -> str:
         """Return the warning, or raise it as a `KvshimError` if the import is strict."""
         if self.checks is ImportChecks.STRICT:
+            finding, steps = finding_and_steps(warning)
             raise KvshimError(
-                f"{warning}. Nothing was imported; to accept this risk, omit --strict"
-            )
+                f"{finding}. Nothing was imported; to accept this risk, omit --strict"
+            ).with_advice(steps)
         return warning
 
 

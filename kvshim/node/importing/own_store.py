@@ -10,6 +10,8 @@ from typing import Final
 
 from kvshim.admin.calls import COMMIT, Empty
 from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
+from kvshim.base.advice import under, with_steps
+from kvshim.base.damage_steps import find_newest_data
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
 from kvshim.cluster.operator.missing_writes import missing_writes
@@ -92,11 +94,11 @@ def _check_complete(source: Path, name: Path, importer: Importer) -> None:
         missing = missing_writes(source, view, store.applied_index, store.applied_term)
     if missing is None:
         return
-    missing = replace(missing, path=name)
+    warning = with_steps(replace(missing, path=name).finding, missing.steps)
     if accepts_loss:
-        importer.warnings.append(str(missing))
+        importer.warnings.append(warning)
     else:
-        importer.warn(str(missing))
+        importer.warn(warning)
 
 
 def newer_data_warnings(source: Path) -> list[str]:
@@ -110,9 +112,7 @@ def newer_data_warnings(source: Path) -> list[str]:
             found = compare_now(read_local(gather(directory)), NodeSetup.recorded(source.parent))
         own = [each for each in found.candidates if each.origin in (Origin.THIS_NODE, Origin.STORE)]
         if newer := [other.title for each in own for other in found.ahead_of(each)]:
-            return [
-                f"{source} lacks data of {' and '.join(newer)}: to continue from the newest data"
-                f" instead, run `{own[0].machine.kvshim('recover')}`, and follow its advice"
-            ]
+            steps = under("if you want that data too", find_newest_data(own[0].machine))
+            return [with_steps(f"{source} lacks data of {' and '.join(newer)}", steps)]
         return [*found.unchecked, *[PARTNER_MAY_BE_AHEAD] * found.is_pair]
     return []

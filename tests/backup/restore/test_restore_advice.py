@@ -16,13 +16,17 @@ from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config import service_variables
 from kvshim.node.startup import second_writer
 from kvshim.node.startup.data_dir_facts import gather
+from kvshim.node.startup.offline_member import opened_store
 from kvshim.node.startup.start_check import DataDirContents, check_start
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.apply.members import store_members
 from kvshim.store.backend import own_files
 from kvshim.store.backend.datadir import DataDir
 from tests.node.startup.starting import contents
-from tests.support.advice import commands_in
-from tests.support.backups import Source
+from tests.support.advice import commands_in, paste, restore_in
+from tests.support.backups import Source, content
 from tests.support.messages import pattern, wording
+from tests.support.terminal import command_in
 
 
 @pytest.fixture
@@ -32,6 +36,8 @@ def nas(tmp_path, monkeypatch):
 
     async def make():
         with closing(Source(tmp_path / "source", await Folder.open(path))) as source:
+            with source.store.write() as batch:
+                store_members(batch, [Member(id=7, name="a", peer_urls=["http://127.0.0.1:1"])])
             source.write(5)
             await source.copy()
             source.store.commit_pending()
@@ -47,6 +53,11 @@ def nas(tmp_path, monkeypatch):
 
 def restore_into(path, source):
     restore.run([f"--from={source}", f"--data-dir={path}", "--address=127.0.0.1", "--replace"])
+
+
+def keys_in(path):
+    with opened_store(path / "kv-1.db") as store:
+        return content(store)
 
 
 def start(path):
@@ -75,8 +86,13 @@ def test_import_of_a_stale_store_names_the_newer_backups(nas, tmp_path, capsys):
     with pytest.raises(KvshimError, match="--strict"):
         import_data.run(["--strict", f"{tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
     import_data.run([f"{tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
-    (command,) = commands_in(capsys.readouterr().err)
-    assert command.startswith(f"kvshim restore --from {nas} ")
+    written = keys_in(tmp_path / "source")
+    assert keys_in(tmp_path / "data") != written
+
+    compared = paste(command_in(capsys.readouterr().err, "recover"))
+    paste(*restore_in(compared))
+
+    assert keys_in(tmp_path / "stale") == written
 
 
 def test_replacement_remembers_which_problems_were_sent(nas, tmp_path):

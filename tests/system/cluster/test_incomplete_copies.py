@@ -9,6 +9,7 @@ from kvshim.serving.transport.client.grpcio_client import Credentials, EtcdSourc
 from tests.support.advice import commands_in
 from tests.support.importing import try_import
 from tests.support.messages import says, wording
+from tests.support.terminal import steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import error_of, run
@@ -92,11 +93,20 @@ def test_store_warns_without_its_log_and_not_after_a_clean_stop(form, tmp_path):
         shutil.copy(file, tmp_path)
     alone, store = tmp_path / "kv-1.db", node.data_dir / "kv-1.db"
     for command in (["du"], ["restore", f"--data-dir={tmp_path}/short"]):
-        assert says(run(*command, f"--from={alone}").stderr, wording("copy.without_log"))
-    assert try_import(tmp_path / "strict", alone, "--strict").keys is None
+        warning = run(*command, f"--from={alone}").stderr
+        assert says(warning, wording("copy.without_log"))
+        assert len(steps := steps_in(warning)) == 2
+    (note,) = json.loads(run("du", f"--from={alone}", "-o", "json").stdout)["kept"]["notes"]
+    assert all(step.line in note for step in steps)
+    assert steps_in(run("show", "/absent", f"--from={alone}", code=None).stderr) == steps
+    dry_run = "restore", f"--from={alone}", f"--data-dir={tmp_path}/short", "--replace", "--dry-run"
+    assert steps_in(run(*dry_run).stdout) == steps
+    refused = try_import(tmp_path / "strict", alone, "--strict")
+    assert (refused.keys, steps_in(refused.stderr)) == (None, steps)
     accepted = try_import(tmp_path / "accepted", alone, "--strict", "--accept-lost-entries")
     assert accepted.keys not in (None, WRITES)
     assert says(accepted.stderr, MAY_LACK)
+    assert steps_in(accepted.stderr) == steps
     assert says(run("du", f"--from={store}").stderr, wording("inspect.crashed"))
 
     cluster.restart(node)
