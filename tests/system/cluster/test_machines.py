@@ -117,7 +117,7 @@ def old_first(make: NodeMaker, version: Previous) -> Node:
     """A first node of an earlier version."""
     old = make("a", "--replace-after=30s")
     spawn = old.spawn
-    old.spawn = lambda words: spawn([*version.program, *words[1:]], version.environment)
+    old.spawn = lambda words, _: spawn([*version.program, *words[1:]], version.environment)
     old.start()
     wait_on_nodes(lambda: old.voters() == 1 and old.status(), "the first node does not come up")
     return old

@@ -248,7 +248,7 @@ def test_status_warns_of_a_joiner_with_a_bare_mount_point(share, new_node, monke
     script = f'mount --move {share.path} {elsewhere} && exec "$0" "$@"'
     spawn = second.spawn
     monkeypatch.setattr(
-        second, "spawn", lambda line: spawn(["unshare", "-m", "sh", "-c", script, *line])
+        second, "spawn", lambda line, env: spawn(["unshare", "-m", "sh", "-c", script, *line], env)
     )
     second.join(first.join_line())
 
