@@ -79,9 +79,7 @@ class Node:
         """Run a command on a terminal, and answer yes if it asks."""
         __tracebackhide__ = True
         on_terminal = f"SHELL=/bin/bash script -qec {shlex.quote(command)} /dev/null"
-        return self.run(f"{on_terminal} < <(echo yes; exec sleep {seconds} 2>&-)", seconds).replace(
-            "\r", ""
-        )
+        return self.run(on_terminal, seconds, input="yes\n").replace("\r", "")
 
     def succeeds(self, script: str) -> bool:
         return self._execute(script, 60, None)[0] == 0
