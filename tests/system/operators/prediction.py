@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tests.support.advice import commands_in, placed_commands, restore_in
+from tests.support.messages import says
 from tests.support.receiver import Received
 from tests.support.waiting import wait_until
 from tests.system.operators.bad_days import BadDay
@@ -72,7 +73,10 @@ def _wait_for_advice(fleet: Fleet, harmed: Sequence[Service]) -> Received:
     def advice() -> Received | None:
         if status := _boldest_status(fleet):
             check_prediction(fleet, status, harmed)
-        return next((m for m in fleet.inbox.of("problem") if cures_in(m.body)), None)
+        # The last message of a machine that has burnt may arrive late.
+        signatures = [f"\nFrom {node.name} on " for node in fleet.nodes]
+        current = (m for m in fleet.inbox.of("problem") if says(m.body, *signatures))
+        return next((m for m in current if cures_in(m.body)), None)
 
     fleet.inbox.messages.clear()  # of machines that were switched off to harm them
     return wait_until(

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.support.messages import pattern, wording
+from tests.support.messages import pattern, says, wording
 from tests.support.process import http_get
 from tests.system.weeks.machine import Machine
 from tests.system.weeks.model import Condition, Effect, Harm
@@ -218,6 +218,9 @@ def _check_forgetful(site: Site) -> None:
 def _check_way_back(machine: Machine) -> None:
     if (ended := machine.last_exit) and not (ended.code and WAY_BACK.search(ended.stderr)):
         raise Violation(Broken.ADVICE, f"{machine.name} has lost its log, and says only {ended}")
+    if ended and says(ended.stderr, wording("raft_log.committed_entries_lost")):
+        # Only a leader can tell it that, so it could have voted before.
+        raise Violation(Broken.NOT_REFUSED, f"{machine.name} took part in Raft without its log")
 
 
 def _check_readiness(site: Site) -> None:
