@@ -72,7 +72,7 @@ func start(t *testing.T, directory string, flags ...string) *server {
 	if program == "" {
 		t.Fatal("DATASTORE names no program: run this by pytest conformance/storage")
 	}
-	client, peer := freeURL(t), freeURL(t)
+	client, peer := freeURLs(t)
 	arguments := []string{
 		"--name=m1", "--data-dir=" + filepath.Join(directory, "data"),
 		"--listen-client-urls=" + client, "--advertise-client-urls=" + client,
@@ -139,14 +139,19 @@ func (s *server) connect(t *testing.T) *kubernetes.Client {
 	return client
 }
 
-func freeURL(t *testing.T) string {
+// freeURLs holds the first port while it takes the second, or the kernel could give out one twice.
+func freeURLs(t *testing.T) (client, peer string) {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	var urls [2]string
+	for i := range urls {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer listener.Close()
+		urls[i] = "http://" + listener.Addr().String()
 	}
-	defer listener.Close()
-	return "http://" + listener.Addr().String()
+	return urls[0], urls[1]
 }
 
 var sharedDirectory string
