@@ -9,6 +9,7 @@ that safe.
 from __future__ import annotations
 
 import ssl
+from pathlib import Path
 from typing import Final, cast
 
 from kvshim.pki.certificates import PkiError, fingerprint
@@ -45,6 +46,15 @@ class PeerContexts:
         for context in (self.server, self.client):
             _load_node(context, self._pki)
         self.certificate = certificate
+
+
+def trust_file(context: ssl.SSLContext, ca_file: Path | str) -> None:
+    """Trust each certificate in a user's CA file, as etcd does, even without its root.
+
+    Raises `OSError`.
+    """
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.load_verify_locations(cafile=ca_file)
 
 
 def probe_context() -> ssl.SSLContext:

@@ -28,7 +28,7 @@ from kvshim.config.url import parse_url
 from kvshim.node.startup.cluster_info import NoReceiver
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest
 from kvshim.pki.files import Pki
-from kvshim.pki.tls_contexts import probe_context, survey_context
+from kvshim.pki.tls_contexts import probe_context, survey_context, trust_file
 from raft.interface import LogError
 from raft.transport import CallRefused, Formats, Identity, PeerTransport, TransportOptions
 from raft.transport.failures import ConnectionEnded
@@ -153,7 +153,7 @@ def _client_tls(directory: Path, setup: NodeSetup) -> ssl.SSLContext | None:
         context = probe_context()  # as with --peer-auto-tls
         if setup.peer_ca_file:
             context.verify_mode = ssl.CERT_REQUIRED
-            context.load_verify_locations(setup.peer_ca_file)
+            trust_file(context, setup.peer_ca_file)
         if setup.peer_cert_file:
             context.load_cert_chain(setup.peer_cert_file, setup.peer_key_file, password="")
     except (OSError, KvshimError):

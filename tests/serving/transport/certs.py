@@ -48,14 +48,21 @@ class Issued:
 class Authority:
     """Signs certificates into `directory`."""
 
-    def __init__(self, directory: Path, name: str = "ca", *, has_key_usage: bool = True) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        name: str = "ca",
+        *,
+        has_key_usage: bool = True,
+        parent: "Authority | None" = None,
+    ) -> None:
         self._directory = directory
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = _name(name)
         builder = (
             x509.CertificateBuilder()
             .subject_name(self._name)
-            .issuer_name(self._name)
+            .issuer_name((parent or self)._name)
             .public_key(self._key.public_key())
             .serial_number(x509.random_serial_number())
             .not_valid_before(datetime.now(UTC) - DAY)
@@ -67,7 +74,7 @@ class Authority:
         )
         if has_key_usage:  # which `openssl req -x509` leaves out
             builder = builder.add_extension(_usage(sign_certificates=True), critical=True)
-        self.certificate = builder.sign(self._key, hashes.SHA256())
+        self.certificate = builder.sign((parent or self)._key, hashes.SHA256())
         self.ca_file = directory / f"{name}.pem"
         self.ca_file.write_bytes(self.certificate.public_bytes(Encoding.PEM))
 

@@ -73,6 +73,17 @@ def test_members_of_one_authority_see_each_others_certificates(tmp_path: Path) -
     assert dialled.getpeercert(binary_form=True)
 
 
+def test_an_intermediate_is_trusted_without_its_root_but_its_sibling_is_not(tmp_path: Path) -> None:
+    root = Authority(tmp_path, "root")
+    own, sibling = (Authority(tmp_path, name, parent=root) for name in ("own", "sibling"))
+    member = _of(_mutual(own, "one"), tmp_path)
+    assert all(side.getpeercert() for side in _shake_hands(member.server, member.client))
+    stranger = _of(replace(_mutual(sibling, "two"), trusted_ca_file=own.ca_file), tmp_path)
+    for server, client in ((member, stranger), (stranger, member)):
+        with pytest.raises(ssl.SSLCertVerificationError):
+            _shake_hands(server.server, client.client)
+
+
 def test_a_member_of_another_authority_is_refused(tmp_path: Path) -> None:
     member = _of(_mutual(Authority(tmp_path), "one"), tmp_path)
     stranger = _of(_mutual(Authority(tmp_path, "other"), "two"), tmp_path)

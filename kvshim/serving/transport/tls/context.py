@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from kvshim.base.errors import StartupError
 from kvshim.config import TlsVersion
+from kvshim.pki.tls_contexts import trust_file
 from kvshim.serving.transport.tls.options import (
     CurrentKeyPair,
     KeyPair,
@@ -55,7 +56,7 @@ def _fixed_context(options: TlsOptions, pair: KeyPair, alpn: Sequence[str]) -> s
             context.verify_mode = ssl.CERT_REQUIRED
             if options.trusted_ca_file is not None:
                 if pair.client_ca:  # without a CA no certificate is valid
-                    context.load_verify_locations(cafile=options.trusted_ca_file)
+                    trust_file(context, options.trusted_ca_file)
             else:
                 context.load_default_certs(ssl.Purpose.CLIENT_AUTH)
     except (OSError, ssl.SSLError) as error:

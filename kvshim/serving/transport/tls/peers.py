@@ -13,6 +13,7 @@ from pathlib import Path
 from kvshim.base.errors import StartupError
 from kvshim.config import PeerTls
 from kvshim.pki.served import ServedCertificates
+from kvshim.pki.tls_contexts import trust_file
 from kvshim.serving.transport.tls.client_certs import CertificateRefused, ClientCertificatePolicy
 from kvshim.serving.transport.tls.context import VERSIONS, server_context
 from kvshim.serving.transport.tls.options import CurrentKeyPair, KeyPair, TlsOptions, Warn
@@ -103,7 +104,7 @@ def _client_context(options: TlsOptions, *, verify: bool) -> ssl.SSLContext:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     elif options.trusted_ca_file is not None:
-        context.load_verify_locations(cafile=options.trusted_ca_file)
+        trust_file(context, options.trusted_ca_file)
     else:
         context.load_default_certs(ssl.Purpose.SERVER_AUTH)
     context.load_cert_chain(options.cert_file, options.key_file)
