@@ -20,6 +20,21 @@ def find_newest_data(machine: Machine) -> list[Step]:
     return [machine.stop(), compare]
 
 
+def salvage_store(machine: Machine, loses: str) -> list[Step]:
+    """Build a new store from the readable rows. The command shows what is lost, and asks.
+
+    It overrides newer data, so with other members or backups advise `find_newest_data` first.
+    """
+    recover = Step(
+        "rebuild the store from its readable rows",
+        machine.kvshim("recover", "--from-this-node", "--accept-data-loss"),
+        machine,
+        loses=loses,
+        needs=Needs.STOPPED_NODE,
+    )
+    return [machine.stop(), recover, machine.start()]
+
+
 def discard_write(machine: Machine) -> list[Step]:
     """Drop a logged write whose effect cannot be told without the damaged value."""
     recover = Step(
