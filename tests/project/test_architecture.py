@@ -42,7 +42,7 @@ LAYERS = [
     "cluster.reads",
     "cluster.proposals cluster.upkeep",
     "store",
-    "store.exchange",
+    "store.exchange store.salvage",
     "store.apply store.watch",
     "store.mvcc",
     "store.backend",

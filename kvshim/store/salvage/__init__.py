@@ -1,0 +1,1 @@
+"""Builds a new store from the readable rows of a damaged one (docs/adr/0060)."""
