@@ -18,6 +18,7 @@ from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, owner
 from kvshim.cluster.operator.local_nodes import main_process_data_dir, running_data_dirs
 from kvshim.config.normalize import expand_path, resolve_data_dir
 from kvshim.config.service_variables import SERVICE_DATA_DIR, service_data_dir
+from kvshim.store.backend.own_files import OF_A_MEMBER, own_files
 from raft.paths import exists, is_dir
 
 _Command = TypeVar("_Command", bound=Callable[..., object])
@@ -98,20 +99,35 @@ class DataDirPath(FilePath):
 def _default_data_dir() -> Path:
     """The data directory of a command without --data-dir.
 
-    In order: that of the container's main process; ./NAME.kvshim, which a manually started node
-    creates; that of the systemd service.
+    In order: that of the container's main process; ./NAME.kvshim or ./NAME.etcd of a manually
+    started node; that of the systemd service. A NAME.etcd without kvshim's files may be left from
+    etcd or etcdutl, so it must not hide any node.
     """
     if (in_container := main_process_data_dir()) is not None:
         return in_container
-    default = Path("default.kvshim")
+    of_etcd = _folders("*.etcd")
+    used = _folders("*.kvshim") or [path for path in of_etcd if _has_own_files(path)]
+    if found := _default_or_only(used):
+        return found
+    if exists(of_service := service_data_dir()):
+        return of_service
+    if not used and (found := _default_or_only(of_etcd)) and not running_data_dirs():
+        return found
+    return Path("default.kvshim")
+
+
+def _folders(pattern: str) -> list[Path]:
     with suppress(PermissionError):  # as with `sudo -u kvshim` in /root
-        if exists(default):
-            return default
-        named = [path for path in Path().glob("*.kvshim") if is_dir(path)]
-        if len(named) == 1:
-            return named[0]
-    of_service = service_data_dir()
-    return of_service if exists(of_service) else default
+        return [path for path in Path().glob(pattern) if is_dir(path)]
+    return []
+
+
+def _default_or_only(paths: Sequence[Path]) -> Path | None:
+    return next((path for path in paths if path.stem == "default" or len(paths) == 1), None)
+
+
+def _has_own_files(directory: Path) -> bool:
+    return _may_read(directory) and bool(own_files(directory, *OF_A_MEMBER))
 
 
 def data_dir_unless(other: str) -> Callable[[_Command], _Command]:
@@ -129,8 +145,8 @@ def data_dir_unless(other: str) -> Callable[[_Command], _Command]:
         callback=check,
         default=_default_data_dir,
         metavar="DIR",
-        show_default="ETCD_DATA_DIR, the container's data directory, ./NAME.kvshim, or the"
-        f" service's ({SERVICE_DATA_DIR})",
+        show_default="ETCD_DATA_DIR, the container's data directory, ./NAME.kvshim, ./NAME.etcd,"
+        f" or the service's ({SERVICE_DATA_DIR})",
         help="Data directory of the local node.",
     )
 

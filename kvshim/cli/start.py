@@ -28,8 +28,8 @@ from kvshim.config import (
     VersionWanted,
     load,
 )
-from kvshim.config.build import build_data_dir
 from kvshim.config.build_notify import build_notify
+from kvshim.config.data_dir import build_data_dir
 from kvshim.config.load import unchecked_settings
 from kvshim.config.model import NotifyConfig
 from kvshim.logs import LogEvent, NodeLog

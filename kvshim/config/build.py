@@ -15,6 +15,7 @@ from kvshim.config.build_auth import build_auth
 from kvshim.config.build_datastore import build_accept_server, build_endpoint, build_schema
 from kvshim.config.build_logs import build_logs
 from kvshim.config.build_notify import build_notify
+from kvshim.config.data_dir import build_data_dir
 from kvshim.config.errors import ConfigError
 from kvshim.config.flag_tables import BY_NAME
 from kvshim.config.joiner_flags import flag_texts
@@ -35,7 +36,7 @@ from kvshim.config.model import (
     TransportKind,
     WithoutQuorum,
 )
-from kvshim.config.normalize import expand_path, resolve_data_dir
+from kvshim.config.normalize import expand_path
 from kvshim.config.own_host import own_host
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.config.settings import NoticeKind, Settings, SettingSource, SettingWarning
@@ -339,16 +340,6 @@ def _validity_years(settings: Settings) -> int:
     if years == 0 and settings.sources["self-signed-cert-validity"] is SettingSource.FILE:
         return 1
     return years
-
-
-def build_data_dir(settings: Settings) -> Path:
-    """The given data directory, or the default for the node's name."""
-    if value := settings.text("data-dir"):
-        given = settings.as_given.get("data-dir", value)
-        return resolve_data_dir(settings.spelled("data-dir"), given, value)
-    value = settings.text("name")
-    given = settings.as_given.get("name", value)
-    return resolve_data_dir(settings.spelled("name"), f"{given}.kvshim", f"{value}.kvshim")
 
 
 def _path(settings: Settings, name: str) -> Path | None:

@@ -22,7 +22,7 @@ MEMBER: tuple[Flag, ...] = (
     Flag(_M, "name", Kind.STRING, "default", _O, Passing.MACHINE, "Name of this member."),
     Flag(
         _M, "data-dir", Kind.STRING, "", _O, Passing.MACHINE,
-        "Path to the data directory. Default <name>.kvshim.",
+        "Path to the data directory. Default <name>.kvshim, or <name>.etcd if only that exists.",
     ),
     Flag(
         _M, "wal-dir", Kind.STRING, "", _A, Passing.NEVER, "Directory of etcd's write-ahead log.",

@@ -13,6 +13,7 @@ from kvshim.config.arguments import parse_arguments
 from kvshim.config.build import build
 from kvshim.config.checks import check
 from kvshim.config.config_file import load_config_file
+from kvshim.config.data_dir import unused_data_notices
 from kvshim.config.dispositions import resolve_flags
 from kvshim.config.environment import CONFIG_FILE_VARIABLE, apply_environment, given_variables
 from kvshim.config.flag import SIZES
@@ -60,6 +61,7 @@ def load(argv: Sequence[str], environ: Mapping[str, str], *, joins: bool = False
     notices += resolve_flags(settings)
     config = build(settings, notices)
     notices += check(config, settings, joins=joins)
+    notices += unused_data_notices(settings, config.data_dir)
     return LoadedConfig(config, tuple(notices), settings.for_log())
 
 

@@ -72,6 +72,41 @@ def test_commands_find_the_data_directory_in_the_working_directory(
     )
 
 
+@pytest.mark.parametrize(
+    ("there", "meant"),
+    [
+        ("a.etcd/member", "a.etcd"),
+        ("a.etcd/member default.etcd/member", "default.etcd"),
+        ("a.etcd/raft.db default.etcd/member service/raft.db", "a.etcd"),
+        ("default.etcd/member service/raft.db", "service"),
+        ("a.etcd/raft.db a.kvshim/raft.db", "a.kvshim"),
+        ("a.etcd/raft.db a.kvshim/raft.db b.kvshim/raft.db", "default.kvshim"),
+        ("a.etcd/raft.db b.etcd/raft.db default.etcd/member", "default.kvshim"),
+    ],
+)
+def test_commands_find_the_default_directory_of_etcd(there, meant, tmp_path, start, asked):
+    for path in map(tmp_path.joinpath, there.split()):
+        path.parent.mkdir()
+        path.touch()
+        path.with_name("lock").touch()
+    main(["status"])
+    assert asked == [tmp_path / meant]
+
+
+def test_folder_that_etcdutl_left_does_not_hide_a_running_node(tmp_path, start, asked):
+    (tmp_path / "default.etcd/member").mkdir(parents=True)
+    node = start(20)
+    main(["status"])
+    assert asked == [node]
+
+
+@pytest.mark.parametrize("command", [*READ_ONLY, *CHANGING])
+def test_no_command_creates_a_directory_that_would_win_at_the_next_start(command, tmp_path, start):
+    (tmp_path / "default.etcd").mkdir()
+    main(command.split())
+    assert not list(tmp_path.glob("*.kvshim"))
+
+
 @pytest.mark.parametrize("command", READ_ONLY)
 def test_read_only_commands_use_the_one_running_node_and_say_so(command, start, asked, capsys):
     node = start(20)

@@ -1,0 +1,60 @@
+"""The data directory of a node without --data-dir."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.config.helpers import config_of, loaded
+from tests.support.messages import says, wording
+
+
+@pytest.fixture(autouse=True)
+def working_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def make(folders):
+    for folder in folders.split():
+        Path(folder).mkdir(parents=True)
+
+
+@pytest.mark.parametrize(
+    ("there", "used"),
+    [
+        ("a.etcd/member", "a.etcd"),
+        ("a.etcd", "a.etcd"),
+        ("a.etcd b.kvshim", "a.etcd"),
+        ("a.etcd a.kvshim", "a.kvshim"),
+        ("default.etcd/member", "a.kvshim"),
+    ],
+)
+def test_default_directory_of_etcd_is_used_unless_kvshim_has_its_own(there, used):
+    make(there)
+    found = loaded(["--name=a"])
+    assert (found.config.data_dir, found.notices) == (Path(used), ())
+
+
+def test_link_to_an_unmounted_disk_is_not_passed_over():
+    for name in ("default.etcd", "default.kvshim"):
+        Path(name).symlink_to("unmounted")
+        assert config_of([]).data_dir == Path(name)
+
+
+def test_file_with_the_name_of_the_directory_is_ignored():
+    Path("default.etcd").touch()
+    assert config_of([]).data_dir == Path("default.kvshim")
+
+
+@pytest.mark.parametrize("folder", ['"a".etcd', "a.etcd"])
+def test_directory_is_found_for_a_name_in_quotes(folder):
+    make(folder)
+    assert config_of([], {"ETCD_NAME": '"a"'}).data_dir == Path(folder)
+
+
+def test_ignored_data_is_named_until_a_directory_is_chosen():
+    make("default.kvshim default.etcd/member")
+    (notice,) = loaded([]).notices
+    expected = wording("flags.ignored_data", used="default.kvshim", other="default.etcd")
+    assert says(notice.reason, expected)
+    options = [word for word in notice.reason.split() if word.startswith("--data-dir=")]
+    assert [loaded([option]).notices for option in options] == [(), ()]
