@@ -29,6 +29,7 @@ from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refus
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.backup_url import check_backup_url
+from kvshim.config.normalize import normalize_variable
 from kvshim.config.service_variables import service_data_dir, service_variables
 from raft.paths import exists, is_dir
 
@@ -41,8 +42,8 @@ _CLUSTER: Final = re.compile(r"[0-9a-f]{1,16}(-[0-9a-f]{8})?")
 
 class _KeyFilePath(FilePath):
     def split_envvar_value(self, rv: str) -> Sequence[str]:
-        """Treat the variable as one path, even if it contains a separator."""
-        return [rv]
+        """Read the variable as the node does: one path, even if it contains a separator."""
+        return [path] if (path := normalize_variable(rv)) else []
 
 
 key_file_option = click.option(

@@ -33,16 +33,16 @@ from kvshim.config import ClusterState, LoadedConfig, UsageError, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.backup_url import absolute_destination
 from kvshim.config.build_datastore import checked_endpoint
-from kvshim.config.decoding import decoded
 from kvshim.config.environment import CONFIG_FILE_VARIABLE, as_flags
 from kvshim.config.flag_tables import BY_NAME, env_name
-from kvshim.config.normalize import expand_path
+from kvshim.config.normalize import expand_path, normalize_variable
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
     SERVICE_DATA_DIR,
     VARIABLES,
-    service_data_dir,
+    data_dir_of_variables,
     service_variables,
+    variables_text,
     with_variables,
 )
 from kvshim.config.values import parse_strings
@@ -112,7 +112,7 @@ def with_service_settings(flags: Sequence[str]) -> list[str]:
     """The flags, with the service's current settings, so that all are validated together."""
     kept = service_variables()
     given = parse_arguments(flags).settings
-    file = kept.get(CONFIG_FILE_VARIABLE)
+    file = normalize_variable(kept.get(CONFIG_FILE_VARIABLE, ""))
     if file and given.texts and not given.given("config-file"):
         raise UsageError(f"the service reads all its settings from {file}: change them there")
     for name in given.texts:
@@ -163,7 +163,7 @@ def _check_data_dir(data_dir: Path) -> None:
             f"the service cannot access {data_dir}: omit --data-dir to use {SERVICE_DATA_DIR}, or"
             " pass a directory outside /home, /root and /tmp"
         )
-    before = service_data_dir()
+    before = data_dir_of_variables()
     if before != data_dir and _holds_data(before) and not _holds_data(data_dir):
         raise ServiceError(
             f"the service has its data in {before}: to move it, stop the service, move the"
@@ -328,7 +328,7 @@ def _save_settings(texts: Mapping[str, str]) -> None:
     """Write settings, named like their flags, to the service's variables."""
     variables = {env_name(BY_NAME[name]): text for name, text in texts.items()}
     before = VARIABLES.read_bytes() if exists(VARIABLES) else b""
-    systemd.write(VARIABLES, with_variables(decoded(before), variables), mode=0o600)
+    systemd.write(VARIABLES, with_variables(variables_text(before), variables), mode=0o600)
 
 
 def _holds_data(directory: Path) -> bool:

@@ -127,7 +127,7 @@ def quoted(path: Path) -> str:
 def write(path: Path, text: str, mode: int = 0o644) -> None:
     """Replace a system file. Other users cannot read it until it has its mode."""
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-    write_atomically(path, text.encode())
+    write_atomically(path, text.encode(errors="surrogateescape"))
     path.chmod(mode)
 
 

@@ -7,10 +7,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kvshim.config.config_file import load_config_file
 from kvshim.config.decoding import decoded
+from kvshim.config.environment import CONFIG_FILE_VARIABLE
+from kvshim.config.errors import ConfigError
+from kvshim.config.flag_tables import BY_NAME, env_name
+from kvshim.config.normalize import normalize_variable, resolve_data_dir
 
 VARIABLES: Final = Path("/etc/default/kvshim")
 
@@ -36,14 +42,47 @@ _BARE_ESCAPE: Final = re.compile(r"\\\n|\\(.)|[ \t]+\Z")
 def service_variables() -> dict[str, str]:
     """The service's variables; empty without a service, or if the file cannot be read."""
     try:
-        return variables_in(decoded(VARIABLES.read_bytes()))
-    except (OSError, ValueError):
+        return variables_in(variables_text(VARIABLES.read_bytes()))
+    except OSError:
         return {}
+
+
+def variables_text(data: bytes) -> str:
+    """Decode a file of variables. systemd accepts any bytes in a comment, so those are kept."""
+    try:
+        return decoded(data)
+    except ValueError:
+        return data.decode(errors="surrogateescape")
+
+
+def service_setting(flag: str) -> str:
+    """A setting as the service's node reads it; empty if it is not given."""
+    variable = service_variables().get(env_name(BY_NAME[flag]), "")
+    return _in_config_file(flag) or normalize_variable(variable)
 
 
 def service_data_dir() -> Path:
     """The service's data directory."""
-    return Path(service_variables().get("ETCD_DATA_DIR") or SERVICE_DATA_DIR)
+    return Path(_in_config_file("data-dir") or data_dir_of_variables())
+
+
+def data_dir_of_variables() -> Path:
+    """The directory that the service uses, or used, without a config file."""
+    given = service_variables().get("ETCD_DATA_DIR", "")
+    if not (value := normalize_variable(given)):
+        return SERVICE_DATA_DIR
+    try:
+        return resolve_data_dir("ETCD_DATA_DIR", given, value)
+    except (ConfigError, OSError):  # the node reports that; a command may be about another node
+        return Path(value)
+
+
+def _in_config_file(flag: str) -> str:
+    if path := normalize_variable(service_variables().get(CONFIG_FILE_VARIABLE, "")):
+        with suppress(ConfigError):
+            settings, _ = load_config_file(Path(path))
+            return settings.texts.get(flag, "")
+    return ""
 
 
 def variables_in(text: str) -> dict[str, str]:

@@ -37,7 +37,7 @@ from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
 from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, AFTER_A_PAIR, DataComparison, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
-from kvshim.config.service_variables import service_data_dir, service_variables
+from kvshim.config.service_variables import service_data_dir, service_setting, service_variables
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.data_survey import compare_now
 from kvshim.node.startup.local_data import LocalData
@@ -207,15 +207,14 @@ def _warn_of_life(signs: Iterable[str]) -> None:
 
 def _if_service_lost(data_dir: Path) -> str:
     """Advice for the service's empty directory. Only its settings are left to name the backups."""
-    variables = service_variables()
-    if not variables or data_dir.resolve() != service_data_dir().resolve():
+    if not service_variables() or data_dir.resolve() != service_data_dir().resolve():
         return ""
     advice = (
         ". If the data is lost, replace this member with kvshim add-node --replace NAME on a voter"
     )
-    if not (url := variables.get("KVSHIM_BACKUP_TO")):
+    if not (url := service_setting("backup-to")):
         return advice
-    setup = NodeSetup(url, variables.get("KVSHIM_BACKUP_KEY_FILE", ""))
+    setup = NodeSetup(url, service_setting("backup-key-file"))
     here = setup.machine(data_dir)
     restore = here.kvshim("restore", *setup.restore_options(data_dir, ()))
     return f"{advice}. If no other member is left, run `{restore}`"

@@ -162,7 +162,7 @@ async def test_only_own_files_get_another_owner(tmp_path: Path, giver: str) -> N
 
 
 def test_service_does_not_take_over_a_system_folder(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "service_data_dir", lambda: Path("/usr"))
+    monkeypatch.setattr(service, "data_dir_of_variables", lambda: Path("/usr"))
     with pytest.raises(KvshimError, match="--data-dir=/usr/kvshim"):
         service._check_data_dir(Path("/usr"))
 
