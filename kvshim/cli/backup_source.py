@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -22,10 +23,12 @@ from kvshim.backup.destination.destinations import (
 from kvshim.backup.destination.folder import ID_NAME
 from kvshim.backup.destination.opening import open_destination, open_to_read
 from kvshim.backup.layout.catalog import clusters
+from kvshim.backup.layout.encryption import Keyring, keys_in
 from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.names import PIN_NAME, cluster_named
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refuse_unreadable
+from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.backup_url import check_backup_url
@@ -104,6 +107,14 @@ class BackupSource:
             and (each.id is None or each.id.founding == self.founding)
         ]
         return sorted(own, key=lambda each: (each.id is not None, each.timelines[-1].name))[-1:]
+
+
+def read_keys(key_files: Sequence[Path]) -> Keyring:
+    """The keys in the files, with a warning if one is ambiguous. Raises `KeyFileError`."""
+    keys = keys_in(key_files)
+    for warning in keys.warnings:
+        say(f"Warning: {warning}.", file=sys.stderr)
+    return keys
 
 
 def folder_of(url: str) -> Path | None:

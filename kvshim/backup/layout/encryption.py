@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, Protocol
 
 from kvshim.backup.layout.names import cluster_folder
+from kvshim.backup.layout.passphrase_doubts import doubt_about
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import LazyModule, install_advice
@@ -134,14 +135,18 @@ class _Files:
 
 def keys_in(key_files: Iterable[Path]) -> Keyring:
     """The keys that decrypt backups. Raises `KeyFileError`."""
-    return Keyring(secret for file in key_files for secret in read_secrets(file))
+    found = list(map(read_keyring, key_files))
+    return Keyring(
+        (secret for keys in found for secret in keys.secrets),
+        (warning for keys in found for warning in keys.warnings),
+    )
 
 
-async def read_key_file(path: Path) -> tuple[list[str], int]:
-    """`read_secrets` with a deadline, and the file's mode. Raises `KeyFileError`, `OSError`."""
+async def read_key_file(path: Path) -> tuple[Keyring, int]:
+    """`read_keyring` with a deadline, and the file's mode. Raises `KeyFileError`, `OSError`."""
     try:
         return await BlockingCalls("backup key", path).run(
-            lambda: (read_secrets(path), path.stat().st_mode), _FILE_SECONDS_MAX
+            lambda: (read_keyring(path), path.stat().st_mode), _FILE_SECONDS_MAX
         )
     except CallTimeout:
         raise KeyFileError(
@@ -153,11 +158,11 @@ async def keyring_in(key_file: str) -> Keyring:
     """The keys of `read_key_file`; none without a file."""
     if not key_file:
         return Keyring(())
-    secrets, _ = await read_key_file(Path(key_file))
-    return Keyring(secrets)
+    keys, _ = await read_key_file(Path(key_file))
+    return keys
 
 
-def read_secrets(path: Path) -> list[str]:
+def read_keyring(path: Path) -> Keyring:
     """Read a key file, in any common encoding. Raises `KeyFileError`.
 
     Returns its keys, and then its other lines as one passphrase. The first secret is used for new
@@ -169,8 +174,13 @@ def read_secrets(path: Path) -> list[str]:
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or error
         raise KeyFileError(f"cannot read the backup key file {path}: {reason}") from None
-    lines = [normalize_value(line) for line in text.splitlines()]
-    lines = [line for line in lines if line and not line.startswith("#")]
+    stripped = enumerate(map(normalize_value, text.splitlines()), 1)
+    lines = {number: line for number, line in stripped if line and not line.startswith("#")}
+    secrets = _secrets(path, list(lines.values()))
+    return Keyring(secrets, (f"in the backup key file {path}, {each}" for each in _doubts(lines)))
+
+
+def _secrets(path: Path, lines: list[str]) -> list[str]:
     if any(line.startswith(PUBLIC_PREFIX) for line in lines) and len(lines) == 1:
         raise KeyFileError(
             f"{path} contains only a public key: kvshim needs the secret key (the line that begins "
@@ -191,6 +201,25 @@ def read_secrets(path: Path) -> list[str]:
     return [secret for secret in secrets if secret not in keys or _is_key(secret)]
 
 
+def _doubts(lines: dict[int, str]) -> Iterator[str]:
+    """Where the file may not mean what its author thinks. Names lines only by their numbers."""
+    keys = [number for number, line in lines.items() if line.upper().startswith(KEY_PREFIX)]
+    others = {number: line for number, line in lines.items() if number not in keys}
+    if not keys and (doubt := doubt_about(others)):
+        yield (
+            f"{doubt}: to change that, put a key from age-keygen at the top, and keep the other"
+            " lines while backups need them"
+        )
+    if keys and others and min(others) < keys[0]:
+        yield (
+            f"the key in line {keys[0]} encrypts, and line {min(others)} does not: move the key to"
+            " the top, and keep a copy of it"
+        )
+    for number in keys:
+        if not _is_key(lines[number]):
+            yield f"line {number} is not a valid key, and is ignored: copy that key again"
+
+
 def _is_key(line: str) -> bool:
     """Check the checksum. A damaged older key must not block backups with the current one."""
     values = [_ALPHABET.find(letter) for letter in line.lower().removeprefix(f"{_HUMAN_PART}1")]
@@ -200,8 +229,10 @@ def _is_key(line: str) -> bool:
 class Keyring:
     """Secrets that may decrypt backups."""
 
-    def __init__(self, secrets: Iterable[str] = ()) -> None:
+    def __init__(self, secrets: Iterable[str] = (), warnings: Iterable[str] = ()) -> None:
         self.secrets = tuple(dict.fromkeys(secrets))
+        self.warnings = tuple(dict.fromkeys(warnings))
+        """About ambiguous key files."""
         self._ciphers: dict[tuple[str, int], AgeCipher] = {}
 
     def ciphers(self, cluster_id: int) -> Iterator[AgeCipher]:

@@ -14,7 +14,7 @@ from kvshim.backup.destination.destinations import (
 )
 from kvshim.backup.destination.folder import SECONDS_MAX
 from kvshim.backup.destination.opening import open_destination
-from kvshim.backup.layout.encryption import AgeCipher, Cipher, KeyFileError, Keyring, read_key_file
+from kvshim.backup.layout.encryption import AgeCipher, Cipher, KeyFileError, read_key_file
 from kvshim.backup.sending.host import BackupHost
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.config import BackupConfig
@@ -29,6 +29,7 @@ class ConfiguredDestination:
         self._host = host
         self._destination: Destination | None = None
         self._checked_id = ""
+        self._warned: tuple[str, ...] = ()
         self._calls = BlockingCalls("backup folder", *local_paths(config.url))
         self.url = config.url
         self.shown = redacted_url(config.url)
@@ -86,23 +87,25 @@ class ConfiguredDestination:
         if self._key_file is None:
             return
         try:
-            secrets, mode = await read_key_file(self._key_file)
-            keys = Keyring(secrets)
+            keys, mode = await read_key_file(self._key_file)
             if keys.secrets != self.secrets:
                 ciphers: list[AgeCipher] = await asyncio.to_thread(
                     list, keys.ciphers(self._host.cluster_id)
                 )
                 self.secrets, self.ciphers = keys.secrets, ciphers
-                if mode & 0o077:
-                    self._host.logger.warn(
-                        LogEvent.SETTING_ADVICE,
-                        name="--backup-key-file",
-                        reason=(
-                            f"{self._key_file} is accessible to other users: run chmod 600 on it"
-                        ),
-                    )
+            self._warn_once(keys.warnings, mode)
             self.key_error = ""
         except KeyFileError as error:
             if not self.ciphers:
                 raise
             self.key_error = str(error)
+
+    def _warn_once(self, reasons: tuple[str, ...], mode: int) -> None:
+        if mode & 0o077:
+            reasons += (f"{self._key_file} is accessible to other users: run chmod 600 on it",)
+        for reason in reasons:
+            if reason not in self._warned:
+                self._host.logger.warn(
+                    LogEvent.SETTING_ADVICE, name="--backup-key-file", reason=reason
+                )
+        self._warned = reasons

@@ -17,7 +17,6 @@ from kvshim.admin.calls import (
     Empty,
     PruneRequest,
 )
-from kvshim.backup.layout.encryption import keys_in
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import (
     CommandUsageError,
@@ -29,7 +28,13 @@ from kvshim.cli.admin_options import (
     output_option,
     run_command,
 )
-from kvshim.cli.backup_source import BackupSource, check_pin, cluster_option, key_file_option
+from kvshim.cli.backup_source import (
+    BackupSource,
+    check_pin,
+    cluster_option,
+    key_file_option,
+    read_keys,
+)
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.data import backup_list, backup_prune
 from kvshim.cli.output import say
@@ -102,7 +107,7 @@ def _verify(
     max_age_ms = None if max_age is None else _duration_ms(max_age)
     source = BackupSource.of(url, key_files, lambda: data_dir_to_read(data_dir))
     options = backup_verify.VerifyOptions(cluster, every, max_age_ms, output)
-    return run_cancellable(backup_verify.verify(source, keys_in(source.key_files), options))
+    return run_cancellable(backup_verify.verify(source, read_keys(source.key_files), options))
 
 
 @_backup.command("now")

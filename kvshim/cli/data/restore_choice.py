@@ -13,7 +13,6 @@ from typing import Final
 
 import click
 
-from kvshim.backup.layout.encryption import keys_in
 from kvshim.backup.layout.times import format_moment
 from kvshim.backup.restore.restore_plan import RebuiltStore, RestorePlan, RestorePoint, plan_restore
 from kvshim.backup.restore.restore_selection import BackupNotFound, SeveralClusters
@@ -25,6 +24,7 @@ from kvshim.cli.backup_source import (
     key_file_option,
     nearby_backups,
     open_backups,
+    read_keys,
 )
 from kvshim.cli.output import say
 from kvshim.cli.time_option import format_age, parse_time
@@ -55,7 +55,7 @@ class Choice:
 
     async def plan(self, source: str) -> RestorePlan:
         """Find the files to restore in the destination `source`. Raises `KvshimError`."""
-        keys = keys_in(self.key_files)
+        keys = read_keys(self.key_files)
         try:
             return await plan_restore(await open_backups(source), self.point, keys)
         except (SeveralClusters, TimeSeenTwice) as error:

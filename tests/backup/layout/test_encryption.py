@@ -12,12 +12,12 @@ import pytest
 from kvshim.backup.layout.encryption import (
     AgeCipher,
     KeyFileError,
-    Keyring,
     cipher_for,
     key_of,
-    read_secrets,
+    read_keyring,
 )
-from tests.support.messages import pattern, wording
+from kvshim.cli.main import main
+from tests.support.messages import pattern, says, wording
 from tests.support.seeds import seeds
 
 IDENTITY = pyrage.x25519.Identity.generate()
@@ -46,7 +46,7 @@ KEY_OF_7 = "AGE-SECRET-KEY-1EG7S7XNZT7UG6WZKEZSC0VJNEDP30J2HHHA856LQVCFZD0ZGPN3Q
 def test_key_file_is_read_in_every_form_people_save_it(text: str, tmp_path: Path):
     file = tmp_path / "my key.txt"
     file.write_text(text, newline="")
-    cipher = cipher_for(read_secrets(file)[0], 1)
+    cipher = cipher_for(read_keyring(file).secrets[0], 1)
     assert pyrage.decrypt(cipher.encrypt(DATA), [IDENTITY]) == DATA
     assert cipher.decrypt(pyrage.encrypt(DATA, [IDENTITY.to_public()])) == DATA
 
@@ -54,7 +54,7 @@ def test_key_file_is_read_in_every_form_people_save_it(text: str, tmp_path: Path
 def test_key_file_may_be_utf_16(tmp_path: Path):
     file = tmp_path / "key.txt"
     file.write_text(KEYGEN, encoding="utf-16")
-    assert read_secrets(file) == [KEY]
+    assert read_keyring(file).secrets == (KEY,)
 
 
 @pytest.mark.parametrize(
@@ -71,7 +71,7 @@ def test_key_file_may_be_utf_16(tmp_path: Path):
 def test_passphrase_ignores_white_space_around_it(text: str, tmp_path: Path):
     file = tmp_path / "passphrase"
     file.write_text(text, newline="")
-    assert read_secrets(file) == [PASSPHRASE]
+    assert read_keyring(file).secrets == (PASSPHRASE,)
 
 
 @pytest.mark.parametrize("text", ["", "\n", "# a comment alone, long enough\n", "short", '""'])
@@ -79,17 +79,17 @@ def test_key_file_without_a_secret_is_refused(text: str, tmp_path: Path):
     file = tmp_path / "key"
     file.write_text(text)
     with pytest.raises(KeyFileError, match=pattern(wording("backup_key.too_short", least=12))):
-        read_secrets(file)
+        read_keyring(file)
 
 
 def test_unreadable_key_file_is_named(tmp_path: Path):
     with pytest.raises(KeyFileError, match="missing: No such file"):
-        read_secrets(tmp_path / "missing")
+        read_keyring(tmp_path / "missing")
     with pytest.raises(KeyFileError, match="Is a directory"):
-        read_secrets(tmp_path)
+        read_keyring(tmp_path)
     (tmp_path / "binary").write_bytes(b"\xff\xd8\xff\xe0" * 10)
     with pytest.raises(KeyFileError, match=pattern(wording("config_file.bad_encoding"))):
-        read_secrets(tmp_path / "binary")
+        read_keyring(tmp_path / "binary")
 
 
 @pytest.mark.parametrize(
@@ -160,13 +160,13 @@ def test_public_key_is_refused_as_key_file(tmp_path: Path):
     public = pyrage.x25519.Identity.from_str(KEY).to_public()
     (tmp_path / "key").write_text(f"{public}\n")
     with pytest.raises(KeyFileError, match=pattern(wording("backup_key.public_only"))):
-        read_secrets(tmp_path / "key")
+        read_keyring(tmp_path / "key")
 
 
 def test_key_file_may_hold_older_keys_after_the_one_that_encrypts(tmp_path):
     other = key_of("another passphrase", 1)
     (tmp_path / "key").write_text(f"# new\n{KEY}\n# old\n{other}\n{PASSPHRASE}\n")
-    keys = Keyring(read_secrets(tmp_path / "key"))
+    keys = read_keyring(tmp_path / "key")
     assert keys.secrets == (KEY, other, PASSPHRASE)
     assert keys.named("", 1).name == AgeCipher(KEY).name
     assert keys.named(AgeCipher(other).name, 1).decrypt(AgeCipher(other).encrypt(b"x")) == b"x"
@@ -178,6 +178,61 @@ def test_incomplete_key_is_refused_with_its_file_unless_it_is_an_older_one(tmp_p
     file = tmp_path / "key"
     file.write_text(f"{KEY[:-1]}\n{KEY}\n")
     with pytest.raises(KeyFileError, match=pattern(wording("backup_key.incomplete", path=file))):
-        read_secrets(file)
+        read_keyring(file)
     file.write_text(f"{KEY}\n{KEY[:-1]}\n")
-    assert read_secrets(file) == [KEY]
+    assert read_keyring(file).secrets == (KEY,)
+
+
+PUBLIC = pyrage.x25519.Identity.from_str(KEY_OF_7).to_public()
+AMBIGUOUS = {
+    "printed by age-keygen": (f"Public key: {PUBLIC}", "public"),
+    "two recipients": (f"{PUBLIC}\n{PUBLIC}", "public"),
+    "ssh": ("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIG root@node-1", "public"),
+    "public PEM": ("-----BEGIN PUBLIC KEY-----\nMCow\n-----END PUBLIC KEY-----", "public"),
+    "certificate": ("-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----", "public"),
+    "two passphrases": (f"a newer passphrase\n{PASSPHRASE}", "joined"),
+    "title": (f"Our backups\n{PASSPHRASE}", "joined"),
+    "key in a list": (f"- {KEY_OF_7}", "literal"),
+    "plugin": ("AGE-PLUGIN-YUBIKEY-1QQQQQQQQ", "literal"),
+    "variable": (f"export BACKUP_PASSPHRASE={PASSPHRASE}", "literal"),
+    "path": ("/etc/kvshim/backup.key", "literal"),
+    "comment": (f"{PASSPHRASE} # since May", "literal"),
+    "from a web page": (PASSPHRASE.replace(" ", "\xa0"), "invisible"),
+    "decomposed accent": (f"{PASSPHRASE} cafe\u0301", "invisible"),
+}
+
+
+@pytest.mark.parametrize(("text", "cause"), AMBIGUOUS.values(), ids=AMBIGUOUS)
+def test_ambiguous_passphrase_keeps_its_meaning_and_gets_a_warning(text, cause, tmp_path):
+    file = tmp_path / "key"
+    file.write_text(f"# kvshim\n{text}\n")
+    keys = read_keyring(file)
+    assert keys.secrets == (text,)
+    (warning,) = keys.warnings
+    assert says(warning, wording(f"backup_key.{cause}", line=2))
+    assert not any(line in warning for line in text.splitlines())
+
+    file.write_text(KEYGEN + file.read_text())  # as advised
+    keys = read_keyring(file)
+    assert (keys.secrets, keys.warnings) == ((KEY, text), ())
+
+
+def test_lines_beside_a_key_that_have_no_effect_on_new_backups_are_named(tmp_path):
+    (file := tmp_path / "key").write_text(f"{PASSPHRASE}\n{KEY}\n{KEY_OF_7} # old\n")
+    above, ignored = read_keyring(file).warnings
+    assert says(above, wording("backup_key.above_key", key=2, line=1))
+    assert says(ignored, wording("backup_key.ignored", line=3))
+
+
+@pytest.mark.parametrize("text", [PASSPHRASE, "/9j+4AAQSkZJRgAB/w==", "c2VjcmV0c2VjcmV0key="])
+def test_ordinary_passphrase_gets_no_warning(text, tmp_path):
+    (tmp_path / "key").write_text(f"# kvshim\n\n{text}\n")
+    assert read_keyring(tmp_path / "key").warnings == ()
+
+
+@pytest.mark.parametrize("command", ["backup verify", "restore --dry-run --from"])
+def test_commands_warn_of_an_ambiguous_key_file(command, tmp_path, capsys):
+    (file := tmp_path / "key").write_text(AMBIGUOUS["two passphrases"][0])
+    (tmp_path / "backups" / f"{1:016x}").mkdir(parents=True)
+    main([*command.split(), str(tmp_path / "backups"), f"--key-file={file}"])
+    assert says(capsys.readouterr().err, wording("backup_key.joined", line=1, last=2))

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from kvshim.backup.destination.destinations import DeleteRefused, DestinationError
-from kvshim.backup.layout.encryption import AgeCipher, Keyring, key_of, read_secrets
+from kvshim.backup.layout.encryption import AgeCipher, Keyring, key_of, read_keyring
 from kvshim.backup.layout.histories import read_histories
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.sending.host import NotCaughtUp
@@ -123,7 +123,7 @@ async def test_replaced_key_file_is_used_and_reported_until_it_holds_both_keys(p
     await pair.write()
     pair.key_file(second)
     assert (await pair.member.sender.back_up_now()).verified
-    await plan_restore(pair.source.place, RestorePoint(), Keyring(read_secrets(key_file)))
+    await plan_restore(pair.source.place, RestorePoint(), read_keyring(key_file))
     lacking = wording("backup_sender.key_lacking", key=AgeCipher(first).name)
     assert await reported(pair.member, "key_problem") == lacking
 

@@ -10,7 +10,7 @@ import pytest
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.destination.folder import ID_NAME
 from kvshim.backup.layout import catalog
-from kvshim.backup.layout.encryption import AgeCipher, KeyFileError, Keyring, read_secrets
+from kvshim.backup.layout.encryption import AgeCipher, KeyFileError, Keyring, read_keyring
 from kvshim.backup.layout.names import TimelineName
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.sending import full_backups, housekeeping, sender
@@ -180,6 +180,21 @@ async def test_sender_gives_a_single_write_its_own_moment(pair):
         assert timeline.end[1] == pair.source.time_ms
 
 
+async def test_sender_warns_once_of_an_ambiguous_key_file_and_still_uses_it(pair, tmp_path):
+    text = "the new passphrase\nthe old passphrase"
+    await pair.write()
+    await pair.member.kill()
+    pair.member.key_file = tmp_path / "key"
+    pair.member.key_file.write_text(text)
+    pair.member.start()
+    await pair.write()
+    await pair.member.sender.progress.destination.read_keys()
+    warning = wording("backup_key.joined", line=1, last=2)
+    assert sum(says(str(line), warning) for line in pair.member.logger.lines) == 1
+    *_, timeline = await pair.timelines()
+    assert timeline.key == Keyring([text]).named("", timeline.cluster_id).name
+
+
 async def test_sender_begins_a_timeline_for_another_key(pair, tmp_path):
     """The key was changed, or members have different keys."""
     await pair.write()
@@ -192,7 +207,7 @@ async def test_sender_begins_a_timeline_for_another_key(pair, tmp_path):
         pair.member.key_file = key_file
         pair.member.start()
         await pair.write()
-        sealed_with.append(Keyring(read_secrets(key_file)))
+        sealed_with.append(read_keyring(key_file))
     plain, first, second = await pair.timelines()
     assert not plain.key
     assert len({first.key, second.key}) == 2
