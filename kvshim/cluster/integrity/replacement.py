@@ -34,6 +34,7 @@ from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.removed_alarms import clear_removed_alarms
 from kvshim.cluster.integrity.repair import Repair
+from kvshim.cluster.integrity.repair_states import UNREPAIRED, RepairState
 from kvshim.cluster.integrity.resync import Resync
 from kvshim.cluster.integrity.self_repair import SelfRepair
 from kvshim.cluster.integrity.store_sharing import StoreSharing
@@ -80,6 +81,10 @@ class StoreReplacement(CorruptionHandler):
     def replaced_total(self) -> int:
         return self._resync.resyncs_total
 
+    @property
+    def _is_unrepaired(self) -> bool:
+        return self._self_repair.state in UNREPAIRED
+
     def serve(self, divergence: Divergence) -> None:
         context, calls = self._context, self._calls
         repair = Repair(self._resync, divergence, context.registry, context.leadership, calls)
@@ -101,7 +106,7 @@ class StoreReplacement(CorruptionHandler):
 
     async def on_scrub_damage(self, _reason: str) -> None:
         self._self_repair.report_scrub()
-        while self.is_damaged and not self._self_repair.problem:  # noqa: ASYNC110 - it is rare
+        while self.is_damaged and not self._is_unrepaired:  # noqa: ASYNC110 - it is rare
             await asyncio.sleep(IDLE_POLL_SECONDS)
 
     def causes(self) -> Iterable[Cause]:
@@ -111,16 +116,17 @@ class StoreReplacement(CorruptionHandler):
         registry = self._context.registry
         name = (registry.own.name if registry.own else "") or f"{registry.own_id:x}"
         text = f"the store of {name} is damaged ({self._key_to_give_up() or finding})"
-        if problem:
+        advice = [Step("wait while kvshim replaces it")]
+        if self._is_unrepaired:
             text += f", and has not been replaced: {problem}"
-        advice = self._advice(name) if problem else "wait while kvshim replaces it"
+            advice = self._advice(name)
         return (StatusCode.STORE_DAMAGED.cause(text, advice, registry.own_id),)
 
     def _key_to_give_up(self) -> str:
         """The damaged key, if no good copy was found. Otherwise it stays out of notifications."""
         context, repair = self._context, self._self_repair
-        no_other_voter_has_it = context.registry.is_sole_voter or repair.is_shared
-        if repair.problem and no_other_voter_has_it:
+        no_other_voter_has_it = context.registry.is_sole_voter or repair.state is RepairState.SHARED
+        if self._is_unrepaired and no_other_voter_has_it:
             return context.damaged_key.description(context.store.backend.path)
         return ""
 
@@ -130,10 +136,10 @@ class StoreReplacement(CorruptionHandler):
             return under("since all writes wait for a damaged key", discard_write(machine))
         if not self._resync.has_source:
             return [*find_newest_data(machine), GIVE_UP_VALUE]
-        if self._self_repair.is_blocked:
+        if self._self_repair.state is RepairState.BLOCKED:
             command = machine.kvshim("repair")
             return [Step("replace it anyway", command, machine, needs=Needs.RUNNING_NODE)]
-        if self._self_repair.is_shared:
+        if self._self_repair.state is RepairState.SHARED:
             return shared_damage(machine)
         retry = [
             Step("fix that, and kvshim tries again"),

@@ -4,7 +4,8 @@
     a repair is unfinished               have the leader compare the store, and clear the alarm
     this member's alarm is active        replace the store if a majority of all voters outvotes it
 
-docs/adr/0011 gives the reasons. Event loop; damage may be reported on any thread.
+`repair_states` has the states, and docs/adr/0011 the reasons. Event loop; damage may be reported on
+any thread.
 """
 
 from __future__ import annotations
@@ -12,7 +13,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
 from kvshim.base.errors import DataLost, KvshimError, RequestError
@@ -20,11 +20,11 @@ from kvshim.base.periodic import run_periodically
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.majority import Outvote
 from kvshim.cluster.integrity.repair import Repair
+from kvshim.cluster.integrity.repair_states import KnownDamage, RepairScope, RepairState
 from kvshim.cluster.integrity.resync import RepairError, Resync, SharedDamage, refuse_if_forked
 from kvshim.cluster.integrity.store_check import ROWS_DAMAGED, check_store
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.logs import LogEvent
-from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.repairs import (
     Part,
@@ -50,12 +50,14 @@ SHARED_ADVICE: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class _Damage:
-    """A finding, which holds for as long as the store uses this database."""
+class _Blocked(RepairError):
+    """Automatic repairs are turned off, or have reached their limit."""
 
-    backend: Backend
-    finding: str
+
+def _state_after(error: KvshimError) -> RepairState:
+    if isinstance(error, _Blocked):
+        return RepairState.BLOCKED
+    return RepairState.SHARED if isinstance(error, SharedDamage) else RepairState.NO_COPY
 
 
 class SelfRepair:
@@ -68,47 +70,53 @@ class SelfRepair:
         self._resync, self._repair, self._divergence = resync, repair, divergence
         self._loop = asyncio.get_running_loop()
         self._found = asyncio.Event()
-        self._damage: _Damage | None = None
-        self._unrepaired: _Damage | None = None
+        self._last_damage: KnownDamage | None = None
         self._is_unfinished = has_unfinished_repair(context.data_dir, Part.STORE)
         self._is_checked = False
         self._is_old_lost = False
-        self._needs_alarm = False
-        """The alarm is raised once for each finding, so the operator can disarm it."""
         self._due = 0.0
         self._check_due = 0.0
         self._pause_seconds = 0.0
         self.problem = ""
-        """Why the store has not been replaced; empty before the first attempt has ended."""
-        self.is_blocked = False
-        """True if the reason is that automatic repairs are turned off, or have stopped."""
-        self.is_shared = False
-        """True if one reason is that another member's store is damaged too."""
+        """Why the last attempt has failed."""
+
+    @property
+    def _damage(self) -> KnownDamage | None:
+        damage = self._last_damage
+        return damage if damage and damage.backend is self._context.store.backend else None
+
+    @property
+    def _scope(self) -> RepairScope:
+        return RepairScope.of(self._context)
+
+    @property
+    def state(self) -> RepairState:
+        """Any thread."""
+        return damage.state if (damage := self._damage) else RepairState.INTACT
 
     @property
     def finding(self) -> str:
         """The known damage of the store in use; empty if there is none. Any thread."""
-        damage = self._damage
-        return damage.finding if damage and damage.backend is self._context.store.backend else ""
+        return damage.finding if (damage := self._damage) else ""
 
     @property
     def has_failed(self) -> bool:
         """True once an attempt to repair that damage has failed. Any thread."""
-        return bool(self.finding) and self._unrepaired is self._damage
+        return self.state not in (RepairState.INTACT, RepairState.FOUND)
 
     def report(self, finding: str) -> None:
         """The store is damaged. Any thread."""
-        if not self.finding:
-            context = self._context
-            self._needs_alarm = context.config.self_repair or not context.registry.is_sole_voter
-            self._damage = _Damage(context.store.backend, finding)
+        if self.state is RepairState.INTACT:
+            needs_alarm = self._scope is not RepairScope.NOTHING
+            self._last_damage = KnownDamage(self._context.store.backend, finding, needs_alarm)
             with suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._found.set)
 
     def report_scrub(self) -> None:
         """The scrub has found damage."""
         self.report(ROWS_DAMAGED)
-        self._needs_alarm = True
+        if damage := self._damage:
+            damage.needs_alarm = True
 
     async def run(self) -> None:
         """Repair until cancelled."""
@@ -132,13 +140,13 @@ class SelfRepair:
                 await self._failed_while_starting(error)
 
     async def _failed_while_starting(self, error: RepairError) -> None:
-        is_alone = self._context.registry.is_sole_voter or self.is_blocked
+        is_alone = self._context.registry.is_sole_voter or isinstance(error, _Blocked)
         if is_alone and self.has_failed:
             raise DataLost(f"{self.finding}; {error}") from error
         is_shared = isinstance(error, SharedDamage)
         reason = f"{error}. {SHARED_ADVICE}" if is_shared else str(error)
         self._context.logger.error(LogEvent.RESYNC_FAILED, reason=reason)
-        self._continue_unrepaired()
+        self._continue_unrepaired(RepairState.POSTPONED)
         if is_shared and not is_alone:
             await asyncio.sleep(SHARED_PAUSE_SECONDS)
 
@@ -160,12 +168,12 @@ class SelfRepair:
         except KvshimError as error:
             if self.problem != str(error):
                 self._context.logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
-            self.problem, self.is_shared = str(error), isinstance(error, SharedDamage)
-            self._continue_unrepaired()
+            self.problem = str(error)
+            self._continue_unrepaired(_state_after(error))
             with suppress(RequestError):
                 await self._contain()
-        if self.finding and not self._context.registry.is_sole_voter:
-            if self.problem and self.is_shared and not self._needs_alarm:
+        if (damage := self._damage) and not self._context.registry.is_sole_voter:
+            if damage.state is RepairState.SHARED and not damage.needs_alarm:
                 self._due = began + SHARED_PAUSE_SECONDS
             return  # otherwise asking the leader again is cheap
         now = self._loop.time()
@@ -173,16 +181,17 @@ class SelfRepair:
         self._pause_seconds = min(2 * self._pause_seconds + 1, longest)
         self._due = now + self._pause_seconds
 
-    def _continue_unrepaired(self) -> None:
+    def _continue_unrepaired(self, state: RepairState) -> None:
         """Apply what needs no damaged value: the sources may never return."""
-        self._unrepaired = self._damage
+        if damage := self._damage:
+            damage.become(state)
         self._resync.resume()
 
     async def _attempt(self) -> None:
         if self._needs_check():
             backend, began = self._context.store.backend, self._loop.time()
             if not (finding := await check_store(self._context)):
-                self._damage = None
+                self._last_damage = None
             elif backend is self._context.store.backend:
                 self.report(finding)
                 self._found.clear()
@@ -201,17 +210,17 @@ class SelfRepair:
 
         A restart forgets a finding. Accepted damage may be removed by a compaction.
         """
-        context = self._context
-        if not self.finding:
-            return not self._is_checked and (self._is_unfinished or context.config.self_repair)
-        is_accepted = not self._needs_alarm and not context.alarms.own_corrupt
+        if (damage := self._damage) is None:
+            may_check = self._is_unfinished or self._scope is RepairScope.EVERYTHING
+            return may_check and not self._is_checked
+        is_accepted = not damage.needs_alarm and not self._context.alarms.own_corrupt
         return is_accepted and self._loop.time() >= self._check_due and not self._resync.is_held
 
     async def _outvoted_at(self) -> Outvote | None:
         context = self._context
         if context.registry.is_sole_voter:
             return None
-        if not context.config.self_repair or not context.alarms.own_corrupt:
+        if self._scope is not RepairScope.EVERYTHING or not context.alarms.own_corrupt:
             return None
         await context.proposals.list_alarms()  # fails unless this member follows the leader
         return await self._divergence.outvoted_at()
@@ -219,16 +228,14 @@ class SelfRepair:
     async def _replace(self, finding: str, majority: AbstractSet[int] = frozenset()) -> None:
         context = self._context
         self._resync.require_source()
-        self.is_blocked = False
         refuse_if_forked(context)
-        enabled = context.config.self_repair or not context.registry.is_sole_voter
+        enabled = self._scope is not RepairScope.NOTHING
         if obstacle := repair_obstacle(context.data_dir, Part.STORE, enabled=enabled):
-            self.is_blocked = True
-            raise RepairError(obstacle)
+            raise _Blocked(obstacle)
         self._is_unfinished = True
         await asyncio.to_thread(self._begin, finding)
         # A store that only differs gives way only to the majority, which includes the leader.
-        any_source = context.config.self_repair and bool(self.finding)
+        any_source = self._scope is RepairScope.EVERYTHING and bool(self.finding)
         await self._resync.run(finding, any_source=any_source, majority=majority)
         self._is_checked, self.problem = True, ""
 
@@ -259,11 +266,11 @@ class SelfRepair:
     async def _contain(self) -> None:
         """Limit the harm of damage that could not be repaired."""
         context = self._context
-        if not self.finding:
+        if (damage := self._damage) is None:
             return
-        if self.is_blocked and not context.registry.is_sole_voter:
+        if damage.state is RepairState.BLOCKED and not context.registry.is_sole_voter:
             await context.log.resign()  # an alarm would stop the healthy voters too
-        elif self._needs_alarm:
+        elif damage.needs_alarm:
             if not context.alarms.own_corrupt:
                 await context.proposals.raise_corrupt()
-            self._needs_alarm = False
+            damage.needs_alarm = False

@@ -1,0 +1,75 @@
+"""The states of a store's repair, their transitions, and what `--self-repair` allows.
+
+    INTACT --> FOUND --> POSTPONED --> NO_COPY <--> BLOCKED <--> SHARED
+                 +---------------------^
+
+Every state ends in INTACT when the store is replaced, or passes a check. Any thread may find
+damage, and read the state; the event loop makes all other transitions.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from kvshim.cluster.membership.context import MemberContext
+from kvshim.store.backend.backend import Backend
+
+
+class RepairState(Enum):
+    """What is known about the store in use."""
+
+    INTACT = auto()
+    """No damage is known."""
+    FOUND = auto()
+    """It is damaged, and no attempt to replace it has ended."""
+    POSTPONED = auto()
+    """An attempt has failed during the start. The running node tries again before it advises."""
+    NO_COPY = auto()
+    """There is no source, or every source has failed."""
+    BLOCKED = auto()
+    """Automatic repairs are turned off, or have reached their limit."""
+    SHARED = auto()
+    """Every source has failed, and another member's store is damaged too."""
+
+
+UNREPAIRED: Final = frozenset({RepairState.NO_COPY, RepairState.BLOCKED, RepairState.SHARED})
+"""The states in which the operator gets a reason and advice."""
+
+TRANSITIONS: Final = {
+    RepairState.FOUND: UNREPAIRED | {RepairState.POSTPONED},
+    RepairState.POSTPONED: UNREPAIRED | {RepairState.POSTPONED},
+    **dict.fromkeys(UNREPAIRED, UNREPAIRED),
+}
+
+
+@dataclass(slots=True)
+class KnownDamage:
+    """A finding, which holds for as long as the store uses this database."""
+
+    backend: Backend
+    finding: str
+    needs_alarm: bool
+    """The alarm is raised once for each finding, so the operator can disarm it."""
+    state: RepairState = RepairState.FOUND
+
+    def become(self, state: RepairState) -> None:
+        assert state in TRANSITIONS[self.state], (self.state, state)
+        self.state = state
+
+
+class RepairScope(Enum):
+    """What a member may do by itself."""
+
+    NOTHING = auto()
+    FROM_LEADER = auto()
+    """Replace a damaged store with the leader's."""
+    EVERYTHING = auto()
+    """Also use the other sources, look into its own alarm, and replace a store that differs."""
+
+    @classmethod
+    def of(cls, context: MemberContext) -> RepairScope:
+        if context.config.self_repair:
+            return cls.EVERYTHING
+        return cls.NOTHING if context.registry.is_sole_voter else cls.FROM_LEADER
