@@ -28,6 +28,7 @@ from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config import Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.data_dir_facts import gather
+from kvshim.node.startup.data_survey import run_survey
 from kvshim.node.startup.local_data import LocalData, read_local
 from kvshim.node.startup.member_survey import MemberAnswer, ask_members, outside_caller
 from kvshim.node.startup.two_runs import ComparedLog, TwoRuns
@@ -99,7 +100,7 @@ def _survey(data_dir: DataDir, config: Config, linger_seconds: float) -> tuple[L
     with suppress(KvshimError, LogError, OSError):
         if (facts := gather(data_dir)).log_exists:
             local = read_local(facts)
-            return local, asyncio.run(ask(local))
+            return local, run_survey(ask(local))
     return LocalData(data_dir.path), TwoRuns()
 
 

@@ -14,11 +14,12 @@ from kvshim.base.advice import Machine, Step
 from kvshim.cli.data import recover, restore
 from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, Candidate, DataComparison, End, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
-from kvshim.node.startup import data_survey, second_writer
+from kvshim.node.startup import data_survey, refused_run, second_writer
 from kvshim.node.startup.member_survey import Sign
 from kvshim.node.startup.offline_member import RecoverError
 from kvshim.node.startup.second_writer import ALLOW_RUNNING, RestoreSource, refuse_beside_writer
 from kvshim.store.backend.datadir import DataDir
+from tests.config.helpers import config_of
 from tests.node.startup import data_dirs
 from tests.support.backups import Source
 from tests.support.messages import pattern, says, wording
@@ -79,6 +80,22 @@ def test_slow_lookup_prevents_a_recovery(member, monkeypatch):
     break_dns(monkeypatch, socket.EAI_NONAME, lambda: answer.wait(5))
     with pytest.raises(RecoverError, match=Sign.NOT_RESOLVED):
         run_recover(member[0])
+    answer.set()
+
+
+def test_hanging_lookup_does_not_delay_the_refusal_of_a_second_run(member, monkeypatch):
+    answer, lookups = threading.Event(), []
+
+    def hang():
+        lookups.append("begun")
+        answer.wait(20)
+        lookups.append("ended")
+
+    break_dns(monkeypatch, socket.EAI_AGAIN, hang)
+    monkeypatch.setattr(refused_run, "CALL_SECONDS", 0.5)
+    with closing(DataDir.open(member[0].clean)) as directory:
+        refused_run.explained_refusal(directory, config_of([]))
+    assert set(lookups) == {"begun"}
     answer.set()
 
 
