@@ -46,6 +46,10 @@ class MemberReplacement:
     machine: Machine
     voter: Machine
 
+    def steps(self, peer_urls: Sequence[str], *, has_own_ca: bool) -> list[Step]:
+        """For a stopped member, in either kind of cluster."""
+        return [self.by_token()] if has_own_ca else self.by_etcdctl(peer_urls)
+
     def by_token(self) -> Step:
         """In a cluster with its own CA. `kvshim join` moves the member's old files aside."""
         where = self.machine.name or "this machine"

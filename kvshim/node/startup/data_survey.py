@@ -242,9 +242,7 @@ def _rejoin(local: LocalData, members: Sequence[Peer], voter: Machine, here: Mac
         text = "move the data directory aside, and add the machine as a new node"
         return [stop, Step(text, machine=here, loses=only_on("that directory"))]
     replacement = MemberReplacement(own.id, own.name, here, voter)
-    if Pki.of(local.path).exists():
-        return [stop, replacement.by_token()]
-    return [stop, *replacement.by_etcdctl(own.peer_urls)]
+    return [stop, *replacement.steps(own.peer_urls, has_own_ca=Pki.of(local.path).exists())]
 
 
 # -- backups

@@ -11,7 +11,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from kvshim.base.advice import Machine, Step
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.duplicate_member import RunRefused
 from kvshim.cluster.membership.joined import Peer
@@ -69,18 +68,14 @@ def explained_refusal(data_dir: DataDir, config: Config) -> RunRefused:
 
 def _refusal(local: LocalData, runs: TwoRuns, config: Config) -> RunRefused:
     here, voter = NodeSetup.of(config).machine(local.path), runs.working_voter
-    rejoin = _rejoin(local, config, here, voter) if voter is not None else []
+    rejoin = []
+    if voter is not None:
+        # A new id ends the other process's vote. The cluster may list that process's address.
+        name = next((peer.name for peer in local.members if peer.id == local.member_id), "")
+        urls = [str(url) for url in config.initial_advertise_peer_urls]
+        replacement = MemberReplacement(local.member_id, name, here, voter)
+        rejoin = [here.stop(), *replacement.steps(urls, has_own_ca=Pki.of(local.path).exists())]
     return RunRefused(local.path, runs.sentences()).with_advice(runs.steps(here, rejoin))
-
-
-def _rejoin(local: LocalData, config: Config, here: Machine, voter: Machine) -> list[Step]:
-    """A new id ends the other process's vote. The cluster may list that process's address."""
-    own = next((peer for peer in local.members if peer.id == local.member_id), None)
-    replacement = MemberReplacement(local.member_id, own.name if own else "", here, voter)
-    if Pki.of(local.path).exists():
-        return [here.stop(), replacement.by_token()]
-    urls = [str(url) for url in config.initial_advertise_peer_urls]
-    return [here.stop(), *replacement.by_etcdctl(urls)]
 
 
 def _survey(data_dir: DataDir, config: Config, linger_seconds: float) -> tuple[LocalData, TwoRuns]:
