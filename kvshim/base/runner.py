@@ -23,9 +23,14 @@ def own_machine(data_dir: Path, name: str = "") -> Machine:
     return Machine(str(data_dir.absolute()), own_runner(), name)
 
 
+def in_container() -> bool:
+    """A container counts only if kvshim is its main process."""
+    return os.getpid() == 1 or _read(_FIRST_PROCESS) in PROGRAM_NAMES
+
+
 def container_or_shell() -> Runner:
-    """Where this process runs. A container counts only if kvshim is its main process."""
-    if _read(_FIRST_PROCESS) not in PROGRAM_NAMES:
+    """Where this process runs."""
+    if not in_container():
         return Runner.SHELL
     return Runner.KUBEADM if os.path.exists(KUBEADM_CA) else Runner.CONTAINER
 

@@ -23,6 +23,7 @@ from kvshim.base.errors import (
     MemberRetired,
     StorageError,
 )
+from kvshim.base.runner import in_container
 from kvshim.base.text import shell
 from kvshim.config.model import NotifyConfig
 from kvshim.logs import LogEvent, Logger
@@ -47,11 +48,7 @@ _CONTAINER_START_SECONDS: Final = 120.0
 
 def start_delay(config: NotifyConfig) -> float:
     """The delay for a node that has not served since its start."""
-    return min(config.delay_s, _CONTAINER_START_SECONDS) if _is_container() else config.delay_s
-
-
-def _is_container() -> bool:
-    return os.getpid() == 1
+    return min(config.delay_s, _CONTAINER_START_SECONDS) if in_container() else config.delay_s
 
 
 def _key_of_exit(reason: str) -> str:
@@ -83,7 +80,7 @@ class LoneSender:
             text, action = f"{self.name} refuses to start", "it exited without serving clients"
         reason = error.finding
         advice = "do what the error says, then start the node; its log has the details"
-        if _is_container():
+        if in_container():
             advice += "; to run commands, see docs/containers.md or docs/kubeadm-recovery.md"
         problem = StatusCode.NOT_SERVING.cause(f"{text}: {reason}", error.steps or advice)
         try:
@@ -111,7 +108,7 @@ class LoneSender:
 
     def _restarts_during_boot(self) -> bool:
         """A service or a container is started again, and its address or disk may only be late."""
-        is_supervised = "NOTIFY_SOCKET" in os.environ or _is_container()
+        is_supervised = "NOTIFY_SOCKET" in os.environ or in_container()
         return is_supervised and time.monotonic() < self.config.delay_s  # counts from the boot
 
     async def _send(self, key: str, problem: Cause, action: str) -> Sequence[str]:
