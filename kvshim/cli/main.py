@@ -16,7 +16,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final, cast
 
-from kvshim.base.advice import printed
+from kvshim.base.advice import ERROR_PREFIX, printed
 from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import collector_paused
 from kvshim.cli.output import say
@@ -88,7 +88,7 @@ def _run_command(arguments: Sequence[str], *, is_program: bool) -> int:
         sys.stdout.flush()
         return code
     except KvshimError as error:
-        say(f"kvshim: {error.finding}", *printed(error.steps), file=sys.stderr)
+        say(f"{ERROR_PREFIX}{error.finding}", *printed(error.steps), file=sys.stderr)
         return cast(int, getattr(error, "exit_code", 1))
     except BrokenPipeError:  # the reader closed the pipe, as in `kvshim --help | head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -105,9 +105,9 @@ def _run_command(arguments: Sequence[str], *, is_program: bool) -> int:
         ):
             # Otherwise the interpreter's exit would try to write the rest, and fail again.
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-            say(f"kvshim: {_DISK_FULL}", file=sys.stderr)
+            say(f"{ERROR_PREFIX}{_DISK_FULL}", file=sys.stderr)
         else:
-            say(f"kvshim: {_describe_bug(error)}", file=sys.stderr)
+            say(f"{ERROR_PREFIX}{_describe_bug(error)}", file=sys.stderr)
         return 1
 
 
@@ -147,7 +147,7 @@ def _dispatch(arguments: Sequence[str], *, is_program: bool) -> int:
     if first[:1] in ("", "-"):
         return _load("start")(arguments)
     if first in _UNSUPPORTED_COMMANDS:
-        say(f"kvshim: {first}: {_UNSUPPORTED_COMMANDS[first]}", file=sys.stderr)
+        say(f"{ERROR_PREFIX}{first}: {_UNSUPPORTED_COMMANDS[first]}", file=sys.stderr)
         return 1
     from kvshim.cli import commands
 

@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NoReturn
 
+from kvshim.base.advice import ERROR_PREFIX
 from kvshim.base.errors import KvshimError
 from kvshim.cli.commands import Syntax
 from kvshim.cli.output import say
@@ -64,7 +65,7 @@ def run(arguments: Sequence[str]) -> int:
             etcd.stop()  # a failing server has logged its reason by then
             etcd.check()
     except ServerError as error:  # it may quote several lines of the server's log
-        say(*f"kvshim: {error}".splitlines(), file=sys.stderr)
+        say(*f"{ERROR_PREFIX}{error}".splitlines(), file=sys.stderr)
     return code
 
 

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable
 from typing import Final, NoReturn
 
+from kvshim.base.advice import ERROR_PREFIX
 from kvshim.logs import LogEvent, NodeLog
 
 STOP_SECONDS_MAX: Final = 10.0
@@ -88,7 +89,7 @@ class Shutdown:
 
     def _exit(self, reason: str) -> NoReturn:
         try:
-            self._log.say_last(f"kvshim: {reason}")
+            self._log.say_last(f"{ERROR_PREFIX}{reason}")
             self._log.finish()
         finally:
             os._exit(1)
