@@ -184,6 +184,12 @@ def test_incomplete_key_is_refused_with_its_file_unless_it_is_an_older_one(tmp_p
 
 
 PUBLIC = pyrage.x25519.Identity.from_str(KEY_OF_7).to_public()
+CAUSES = {
+    "public": wording("backup_key.public", line=2),
+    "joined": wording("backup_key.joined", line=2),
+    "literal": wording("backup_key.literal", line=2),
+    "invisible": wording("backup_key.invisible", line=2),
+}
 AMBIGUOUS = {
     "printed by age-keygen": (f"Public key: {PUBLIC}", "public"),
     "two recipients": (f"{PUBLIC}\n{PUBLIC}", "public"),
@@ -209,7 +215,7 @@ def test_ambiguous_passphrase_keeps_its_meaning_and_gets_a_warning(text, cause, 
     keys = read_keyring(file)
     assert keys.secrets == (text,)
     (warning,) = keys.warnings
-    assert says(warning, wording(f"backup_key.{cause}", line=2))
+    assert says(warning, CAUSES[cause])
     assert not any(line in warning for line in text.splitlines())
 
     file.write_text(KEYGEN + file.read_text())  # as advised
