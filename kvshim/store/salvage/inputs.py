@@ -10,6 +10,7 @@ from typing import NamedTuple, Protocol
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.salvage.report import Loss
+from raft.interface import Entry
 from raft.storage.database import LogOptions
 
 
@@ -19,6 +20,8 @@ class LogTail:
 
     path: Path
     last: int
+    entries: Sequence[Entry] | None = None
+    """For a damaged log, which is then not read: its intact entries after the store's last."""
 
 
 class Version(NamedTuple):

@@ -1,0 +1,44 @@
+"""Reports how far a salvage is, and ends it when its caller cancels."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final, TypeVar
+
+from kvshim.store.salvage.inputs import Hooks
+from kvshim.store.salvage.report import Interrupted
+
+_T = TypeVar("_T")
+
+_PHASE_UNITS: Final = 100
+
+
+class SalvageProgress:
+    """Each phase counts the same."""
+
+    def __init__(self, hooks: Hooks, phases: int) -> None:
+        self._hooks = hooks
+        self._total = phases * _PHASE_UNITS
+        self._finished = self._reported = 0
+
+    def watched(self, items: Iterable[_T]) -> Iterator[_T]:
+        """The items. Raises `Interrupted`."""
+        for item in items:
+            self._raise_if_cancelled()
+            yield item
+
+    def at(self, done: int, total: int) -> None:
+        """Report the position within the current phase. Raises `Interrupted`."""
+        self._raise_if_cancelled()
+        units = self._finished + _PHASE_UNITS * min(done, total) // max(total, 1)
+        if units > self._reported:
+            self._reported = units
+            self._hooks.on_progress(units, self._total)
+
+    def end_phase(self) -> None:
+        self.at(1, 1)
+        self._finished += _PHASE_UNITS
+
+    def _raise_if_cancelled(self) -> None:
+        if self._hooks.is_cancelled():
+            raise Interrupted("rebuilding the store was cancelled")
