@@ -6,6 +6,8 @@ from typing import Final
 
 from kvshim.base.advice import Machine, Needs, Step, under
 
+DAMAGED_ROWS: Final = "old revisions, and any damaged keys, which the command lists before it asks"
+
 GIVE_UP_VALUE: Final = Step(
     "follow docs/self-repair.md#a-damaged-value",
     condition="if there is no intact copy",
@@ -41,7 +43,7 @@ def discard_write(machine: Machine) -> list[Step]:
         "make a new cluster of this node",
         machine.kvshim("recover", "--from-this-node", "--accept-data-loss"),
         machine,
-        loses="the write that needs the damaged key, and any writes that this node lacks",
+        loses="the damaged key, the write that needs it, and any writes that this node lacks",
         needs=Needs.STOPPED_NODE,
     )
     return [machine.stop(), recover, machine.start()]

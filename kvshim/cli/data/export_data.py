@@ -11,9 +11,12 @@ import click
 from kvshim.base.advice import printed
 from kvshim.base.errors import os_errors_as
 from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_change
+from kvshim.cli.data.damaged_source import naming_the_way_out
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
 from kvshim.cluster.operator.missing_writes import missing_writes
+from kvshim.node.startup.damaged_store import own_generation
+from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.offline_export import ExportError, store_to_export, write_snapshot
 from kvshim.store.backend.datadir import DataDir, InUse
 from raft.paths import exists, is_dir
@@ -38,6 +41,7 @@ def run(file: Path, data_dir: Path) -> None:
     with (
         closing(directory),
         os_errors_as(ExportError, f"cannot write {file}"),
+        naming_the_way_out(directory.generation_path(own_generation(gather(directory)))),
         store_to_export(directory) as store,
         progress_bar("Writing") as advance,
     ):

@@ -20,6 +20,7 @@ from kvshim.cli.admin_options import (
     run_command,
 )
 from kvshim.cli.backup_source import destination_above, holds_backups, use_service_credentials
+from kvshim.cli.data.damaged_source import naming_the_way_out
 from kvshim.cli.data.import_url import is_url, url_argument, url_from_file, url_from_variable
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
@@ -170,7 +171,8 @@ def _import_paths(sources: Sequence[Path], data_dir: Path, options: ImportOption
         _check_source(source)
         use_service_credentials(source.parent)
         _print_warnings(map(options.tolerate, newer_data_warnings(source)))
-    return import_files(sources, data_dir, options)
+    with naming_the_way_out(sources[0], data_dir):
+        return import_files(sources, data_dir, options)
 
 
 def import_file(

@@ -1,4 +1,4 @@
-"""`kvshim recover --from-this-node`: makes a new cluster after quorum is permanently lost.
+"""`kvshim recover --from-this-node`: makes a new cluster after a lost quorum or a damaged store.
 
 The command runs on a stopped member. It prints the member's state and what may be lost, asks for
 confirmation, and makes a new single-member cluster (`node.startup.recovery`). Without the flag it
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -32,12 +32,21 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.data.backup_trial import with_tried_backups
 from kvshim.cli.data.rejoin_steps import rejoin_by_flags, rejoin_by_token
+from kvshim.cli.data.salvage_price import (
+    advising_on_space,
+    name_losses,
+    salvaged_member,
+    say_access,
+    say_estimate,
+    say_price,
+)
 from kvshim.cli.distributions import added_node_lines, new_certificate_lines
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
 from kvshim.cluster.operator.newest_data import ACCEPT_LOSS, AFTER_A_PAIR, DataComparison, Origin
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config.service_variables import service_data_dir, service_setting, service_variables
+from kvshim.node.startup.damaged_store import DamagedStore
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.data_survey import compare_now
 from kvshim.node.startup.local_data import LocalData
@@ -53,8 +62,8 @@ from kvshim.node.startup.recovery import (
 from kvshim.node.startup.recovery_checks import (
     inspect_member,
     is_sole_member,
-    may_be_stuck,
     refuse_if_behind,
+    refuse_if_damaged,
 )
 from kvshim.node.startup.recovery_plan import RecoveryPlan
 from kvshim.node.startup.second_writer import (
@@ -68,6 +77,7 @@ from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir, InUse
 from kvshim.store.backend.member_file import MEMBER_NAME
+from kvshim.store.salvage.report import NoRoom, Report
 from raft.paths import exists
 
 
@@ -89,7 +99,9 @@ from raft.paths import exists
     " compromised.",
 )
 @click.option(
-    ACCEPT_LOSS, is_flag=True, help="Recover even if newer data exists, or the cluster still runs."
+    ACCEPT_LOSS,
+    is_flag=True,
+    help="Recover even if the store is damaged, newer data exists, or the cluster still runs.",
 )
 @click.option(
     ALLOW_RUNNING,
@@ -112,6 +124,9 @@ def run(
     Without --from-this-node, only compare this node, the members that answer and the backups, and
     show what each would lose, with its command.
 
+    A damaged store is rebuilt from its readable rows. The command first lists the keys that this
+    loses.
+
     If a majority of the voters can still be started, start them instead. Stop this node first. An
     interrupted recovery can safely be run again.
     """
@@ -127,26 +142,26 @@ def run(
             f"{_if_service_lost(data_dir)}"
         )
     use_service_credentials(data_dir)
-    with closing(_open_stopped(data_dir)) as directory:
+    with closing(_open_stopped(data_dir)) as directory, ExitStack() as drafts:
         facts = gather(directory)
         if (plan := unfinished(facts)) is not None:
             _resume(directory, plan, finishes=from_this_node)
             return
-        found, local = inspect_member(directory, facts, accepts_loss=accept_data_loss)
-        setup = NodeSetup.recorded(data_dir)
-        compared = compare_now(local, setup)
-        if not accept_data_loss or isinstance(found, DataLost):
-            compared = with_tried_backups(compared, setup)
+        with advising_on_space(NoRoom):
+            found, local = inspect_member(directory, facts)
+        compared = _compare(
+            local, tries_backups=not accept_data_loss or isinstance(found, DataLost)
+        )
         folder = str(backup_dir.absolute()) if backup_dir else ""
         compared = replace(compared, new_ca=new_ca, backup_dir=folder)
         if not from_this_node:
-            _show(facts, found, compared)
+            _show(facts, found, compared, local.damaged)
             return
         if isinstance(found, DataLost):
             raise RecoverError(found.finding).with_advice(compared.refusal_advice(found))
-        keeps_cluster = (
-            is_sole_member(facts, found) and not new_ca and not may_be_stuck(directory, found)
-        )
+        if not accept_data_loss:
+            refuse_if_damaged(local, compared)
+        keeps_cluster = is_sole_member(facts, found) and not new_ca and not local.damaged
         is_allowed = allow_running or accept_data_loss
         signs = [] if keeps_cluster else _signs(local, compared, is_allowed=is_allowed, yes=yes)
         if not accept_data_loss:
@@ -157,16 +172,29 @@ def run(
             _recover_sole_member(directory, facts, found, yes=yes)
             return
         ca = why_new_ca(Pki.of(data_dir), requested=new_ca) if found.has_own_ca else ""
+        backups, draft = backup_dir or data_dir / BACKUPS_NAME, None
+        if local.damaged:
+            draft = drafts.enter_context(salvaged_member(directory, found, local.damaged, backups))
         _show_plan(facts, found, compared, ca, signs)
+        if draft:
+            say_price(draft.report, draft.losses())
         if not yes:
             confirm()
-        backups = backup_dir or data_dir / BACKUPS_NAME
-        recover(directory, found, backups, _print_wrapped, new_ca=new_ca)
+        if draft:
+            say_access(draft, NodeSetup.recorded(data_dir).machine(data_dir))
+        plan = recover(directory, found, backups, _print_wrapped, new_ca=new_ca, salvaged=draft)
+    name_losses(plan)
     if compared.is_pair or found.has_tie_breaker:
         say(*AFTER_A_PAIR)
     _print_next_steps(data_dir, has_own_ca=found.has_own_ca, others=bool(found.others))
     if ca:
         _print_client_steps(data_dir)
+
+
+def _compare(local: LocalData, *, tries_backups: bool) -> DataComparison:
+    setup = NodeSetup.recorded(local.path)
+    compared = compare_now(local, setup)
+    return with_tried_backups(compared, setup) if tries_backups else compared
 
 
 def _signs(local: LocalData, compared: DataComparison, *, is_allowed: bool, yes: bool) -> list[str]:
@@ -194,6 +222,8 @@ def _show_plan(
         _print_wrapped(line)
     if any(c.origin is Origin.THIS_NODE and compared.ahead_of(c) for c in compared.candidates):
         say("Warning: newer data exists.", *compared.lines())
+    elif len(compared.candidates) > 1 and any(each.damage for each in compared.candidates):
+        say("Warning: other data exists, which may be intact.", *compared.lines())
     _warn_of_life(signs)
 
 
@@ -226,17 +256,26 @@ def _resume(directory: DataDir, plan: RecoveryPlan, *, finishes: bool) -> None:
         return
     say("Resuming an interrupted recovery; the new cluster is already committed.")
     finish(directory, plan, _print_wrapped)
+    name_losses(plan)
     _print_next_steps(directory.path, has_own_ca=Pki.of(directory.path).exists())
     if plan.new_ca:
         _print_client_steps(directory.path)
 
 
-def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: DataComparison) -> None:
+def _show(
+    facts: DataDirFacts,
+    found: OfflineMember | DataLost,
+    compared: DataComparison,
+    damaged: DamagedStore | None,
+) -> None:
     if isinstance(found, DataLost):
         say(f"Found: {found}.")
     else:
         for line in (*_description(found, compared), *_loss_lines(facts)):
             _print_wrapped(line)
+    if damaged and isinstance(damaged.survey, Report):
+        say(f"Found: {damaged.finding}.")
+        say_estimate(damaged.survey)
     if compared.candidates:
         say("Candidates:", *compared.lines())
     _warn_of_life(compared.signs_of_life.values())
@@ -247,6 +286,8 @@ def _show(facts: DataDirFacts, found: OfflineMember | DataLost, compared: DataCo
         say("Only if the advised data is unusable:", *printed(alternatives))
     if isinstance(found, DataLost):
         raise RecoverError("this node's own data cannot be recovered; nothing was changed")
+    if damaged:
+        raise RecoverError("this node's store is damaged; nothing was changed")
 
 
 def _recover_sole_member(

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from pathlib import Path
 
 import click
@@ -25,6 +26,7 @@ from kvshim.cli.backup_source import (
 from kvshim.cli.become_node import become_node
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.data import import_data
+from kvshim.cli.data.damaged_source import naming_the_way_out, restore_file
 from kvshim.cli.data.restore_choice import (
     Choice,
     choice_options,
@@ -121,6 +123,11 @@ from raft.paths import exists, is_file
     help="Restore a test cluster on unused loopback ports. It never sends or deletes backups.",
 )
 @click.option("--start", is_flag=True, help="Start the node after the restore.")
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Do not ask before restoring a damaged kv-*.db with --allow-missing.",
+)
 @click.argument("flags", nargs=-1, metavar="[-- flags]", type=click.UNPROCESSED)
 def run(
     *,
@@ -133,6 +140,7 @@ def run(
     dry_run: bool,
     rehearse: bool,
     start: bool,
+    yes: bool,
     flags: tuple[str, ...],
 ) -> int:
     """Restore a backup as the first member of a new cluster, and print the next steps.
@@ -189,7 +197,9 @@ def run(
     )
     if file is not None:
         with target as path:
-            import_data.import_file(file, path, accepts_loss=choice.point.allow_missing)
+            lossy = choice.point.allow_missing
+            load = partial(import_data.import_file, data_dir=path, accepts_loss=lossy)
+            restore_file(file, node.config.data_dir, path, load, accepts_loss=lossy, yes=yes)
         _say_snapshot_steps(node, starts=start)
     else:
         node = _restore_backup(source, choice, own_address, node, target, starts=start)
@@ -255,7 +265,8 @@ def _rehearse(
     """Restore a rehearsal, and return the node's complete flags."""
     node, (client_port, peer_port) = as_sole_member(node), unused_ports(2)
     if file is not None:
-        import_data.import_file(file, node.config.data_dir, finish=mark_rehearsal)
+        with naming_the_way_out(file, node.config.data_dir):
+            import_data.import_file(file, node.config.data_dir, finish=mark_rehearsal)
         return with_rehearsal_ports(node, OldCluster(), client_port)
     address = _peer_address(node, address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
     new = NewMember(address, needs_own_ca(node.config), rehearsal=True)

@@ -92,7 +92,8 @@ def choice_options(command: Callable[..., int]) -> Callable[..., int]:
         "--allow-missing",
         is_flag=True,
         help="Restore what is left if the backups are incomplete: an older state, or damaged data."
-        " Also accept a kv-*.db without the writes that are only in its log.",
+        " Also accept a kv-*.db without the writes that are only in its log, or without its"
+        " damaged rows.",
     )
     @key_file_option
     @functools.wraps(command)

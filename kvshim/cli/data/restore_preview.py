@@ -12,6 +12,7 @@ from kvshim.base.advice import labelled
 from kvshim.base.errors import KvshimError
 from kvshim.cli.admin_options import refuse_unreadable
 from kvshim.cli.cancellation import run_cancellable
+from kvshim.cli.data.damaged_source import preview_damage
 from kvshim.cli.data.restore_choice import WOULD_RESTORE, Choice, say_damage, say_plan
 from kvshim.cli.output import say
 from kvshim.cli.progress import SuccessiveBars, progress_bar
@@ -48,6 +49,9 @@ def preview_file(file: Path, choice: Choice, data_dir: Path) -> None:
     """Raises `KvshimError` if a snapshot cannot be restored."""
     refuse_unreadable(file)
     say(WOULD_RESTORE, f"  {file}")
+    is_damaged = preview_damage(file, data_dir, accepts_loss=choice.point.allow_missing)
+    if is_damaged and file.resolve().parent == data_dir.resolve():
+        return
     if is_store(file):
         say(*labelled("Warning: {}", file_notes(file)()))
         _say_loss(data_dir, file.resolve())

@@ -32,6 +32,7 @@ AFTER_A_PAIR: Final = (
 )
 
 _CHOOSE: Final = Step("choose one of the following histories, which differ")
+_WEIGH: Final = Step("choose between older data that is intact, and newer data that is damaged")
 
 
 class End(NamedTuple):
@@ -71,6 +72,8 @@ class Candidate:
     """What it has beyond this node's data, in revisions and time; empty if that is unknown."""
     label: str = ""
     """For backups, their value of `--cluster`."""
+    damage: str = ""
+    """For a store that fails the check, what a salvage loses."""
 
     @property
     def extent(self) -> str:
@@ -139,10 +142,10 @@ class DataComparison:
 
     @property
     def choices(self) -> list[Candidate]:
-        """The newest candidate of this node's history, and every fork."""
+        """The newest candidate of this node's history, intact if possible, and every fork."""
         own = [each for each in self.candidates if not each.is_fork]
         # An unknown end comes first: its command compares again, and refuses if it is behind.
-        own.sort(key=lambda each: (each.end is None, each.end, each.origin))
+        own.sort(key=lambda each: (not each.damage, each.end is None, each.end, each.origin))
         return [*own[-1:], *(each for each in self.candidates if each.is_fork)]
 
     def ahead_of(self, one: Candidate) -> list[Candidate]:
@@ -173,6 +176,8 @@ class DataComparison:
             parts.append("what only the other histories have")
         if unknown := [*self.silent, *self.unverified]:
             parts.append(only_on(" or ".join(unknown)))
+        if one.damage:
+            parts.append(one.damage)
         return ", and ".join(parts) or "no write that is known here"
 
     def lines(self) -> Iterator[str]:
@@ -218,7 +223,8 @@ class DataComparison:
 
     def alternatives(self) -> list[Step]:
         """How to continue from older data, for an operator who does not trust the newest."""
-        older = [each for each in self.candidates if each not in self.choices]
+        advised = [*self.choices, *self._damaged_but_newer()]
+        older = [each for each in self.candidates if each not in advised]
         return [] if self.rejoin else self._one_of(older)
 
     def last_resort(self) -> list[Step]:
@@ -229,6 +235,15 @@ class DataComparison:
         """How to keep either side of a running member's fork; empty unless both are known."""
         own = [each for each in self.candidates if each.origin is Origin.THIS_NODE]
         return self._end_fork(own) if own and self._rivals() else []
+
+    def _damaged_but_newer(self) -> list[Candidate]:
+        """Lost keys cannot be ranked against lost writes, so the operator sees both prices."""
+        intact = self.choices[0].end if self.choices else None
+        return [
+            each
+            for each in self.candidates
+            if each.damage and intact and each.end and each.end > intact
+        ]
 
     def _rivals(self) -> list[Candidate]:
         return [each for each in self.candidates if each.is_fork and each.origin is Origin.MEMBER]
@@ -246,10 +261,12 @@ class DataComparison:
             case []:
                 text = "find a backup or a snapshot for kvshim restore: no usable data was found"
                 steps = [Step(text)]
+            case [intact] if damaged := self._damaged_but_newer():
+                steps = [_WEIGH, *self._one_of([intact, *damaged])]
             case [newest]:
                 steps = [*self._what_this_node_lacks(), *self._steps(newest)]
             case several:
-                steps = [_CHOOSE, *self._one_of(several)]
+                steps = [_CHOOSE, *self._one_of([*several, *self._damaged_but_newer()])]
         if self.unverified:
             return under(f"if you give up the data of {', '.join(self.unverified)}", steps)
         return steps
@@ -277,7 +294,8 @@ class DataComparison:
         )
 
     def _steps(self, one: Candidate) -> list[Step]:
-        is_refused = self.is_pair or self.has_fork or bool(self.unverified or self.ahead_of(one))
+        may_lack_data = bool(one.damage or self.unverified or self.ahead_of(one))
+        is_refused = self.is_pair or self.has_fork or may_lack_data
         running = [*self.running, *self.unverified]
         options = ["--new-ca"] if self.new_ca else []
         if self.backup_dir and one.origin is Origin.THIS_NODE:

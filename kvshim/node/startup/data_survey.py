@@ -137,19 +137,21 @@ def _is_majority(members: set[int], voters: set[int]) -> bool:
 
 
 def _own(local: LocalData, here: Machine) -> Iterator[Candidate]:
+    damage = local.damaged.loses if local.damaged else ""
+    rows = "the readable rows of " if damage else ""
     if local.is_recoverable:
-        yield Candidate(
-            Origin.THIS_NODE, f"member {here.name}" if here.name else "this node", local.end, here
-        )
+        title = rows + (f"member {here.name}" if here.name else "this node")
+        yield Candidate(Origin.THIS_NODE, title, local.end, here, damage=damage)
     elif local.store is not None:
         source = ("--from", str(local.store.absolute()), "--allow-missing")
         yield Candidate(
             origin=Origin.STORE,
-            title="this node's store without its log",
+            title=f"{rows}this node's store without its log",
             end=local.end,
             machine=here,
             source=source,
             needs_new_flags=len(local.members) > 1,
+            damage=damage,
         )
 
 

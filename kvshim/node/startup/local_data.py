@@ -12,15 +12,21 @@ from pathlib import Path
 
 from kvshim.backup.restore.candidates import OwnHistory
 from kvshim.base.errors import KvshimError
-from kvshim.cluster.membership.joined import Joined, Peer
+from kvshim.cluster.membership.joined import Peer
 from kvshim.cluster.operator.newest_data import End
+from kvshim.node.startup.damaged_store import (
+    DamagedStore,
+    failed_check,
+    find_damaged_store,
+    own_generation,
+    remembered_members,
+)
 from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
 from kvshim.store.apply.members import founding_of, members_of
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.opening import read_existing, read_untouched
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.backend.session import Session
-from kvshim.store.mvcc.scrub import first_damage
 from kvshim.store.mvcc.store import read_store_state
 from raft.interface import Index, LogError, Term
 from raft.storage.salvage import find_salvage
@@ -43,7 +49,9 @@ class LocalData:
     is_recoverable: bool = False
     """Can `kvshim recover` use it?"""
     store: Path | None = None
-    """An intact store, which is used if the log is not."""
+    """The store, which is used alone if the log is not usable."""
+    damaged: DamagedStore | None = None
+    """Set if only the readable rows of that store can be used."""
     can_start: bool = False
     is_pair: bool = False
     """May one of two voters have continued alone?"""
@@ -51,6 +59,14 @@ class LocalData:
 
 def read_local(facts: DataDirFacts) -> LocalData:
     """Find out what is usable. Reads the whole log and the whole store."""
+    try:
+        return usable_data(facts, find_damaged_store(facts))
+    except KvshimError:  # an unchecked store is not offered
+        return replace(usable_data(facts, None), end=None, store=None, is_recoverable=False)
+
+
+def usable_data(facts: DataDirFacts, damaged: DamagedStore | None) -> LocalData:
+    """`read_local`, for a caller that has checked the store."""
     note = facts.note
     log = facts.log if facts.log and facts.log.member_id else None
     owner = log or facts.certificate or note
@@ -59,7 +75,7 @@ def read_local(facts: DataDirFacts) -> LocalData:
         path=facts.path,
         member_id=owner.member_id,
         history=OwnHistory(owner.cluster_id),
-        members=_remembered_members(facts),
+        members=remembered_members(facts),
         reached=max(note.commit_index, log.commit_index if log else 0),
         knows_end=not note.running or is_log_whole,
         is_pair=facts.is_pair,
@@ -71,10 +87,25 @@ def read_local(facts: DataDirFacts) -> LocalData:
     }
     if stores:
         generation = log.generation if log and log.generation in stores else max(stores)
-        local = _with_store(local, facts.path / f"kv-{generation}.db", stores[generation])
+        path, store = facts.path / f"kv-{generation}.db", stores[generation]
+        local = _with_cluster(local, path, store)
+        if damaged is None if generation == own_generation(facts) else _is_intact(path):
+            local = replace(local, store=path, end=End(store.applied_term, store.applied_index))
+    if damaged is not None and damaged.members:
+        local = replace(local, members=[Peer.of(member) for member in damaged.members])
     if facts.lost_wal is not None:  # opening its database would hide the loss
-        return replace(local, end=None, store=None, is_recoverable=_survives_lost_wal(facts))
-    return local if log is None or facts.log_damage else _with_log(local, facts)
+        survives = damaged is None and _survives_lost_wal(facts)
+        local = replace(local, end=None, store=None, is_recoverable=survives)
+    elif log is not None and not facts.log_damage:
+        local = _with_log(local, facts)
+    return _with_damaged(local, facts, damaged) if damaged and damaged.is_usable else local
+
+
+def _with_damaged(local: LocalData, facts: DataDirFacts, damaged: DamagedStore) -> LocalData:
+    is_log_unread = facts.lost_wal is not None and facts.log is None and facts.log_exists
+    has_log = damaged.source.log is not None or (is_log_unread and not facts.log_damage)
+    path = damaged.source.path
+    return replace(local, store=path, damaged=damaged, end=damaged.end, is_recoverable=has_log)
 
 
 def _may_hold_data_of(store: StoreSummary, cluster_id: int) -> bool:
@@ -84,12 +115,12 @@ def _may_hold_data_of(store: StoreSummary, cluster_id: int) -> bool:
 
 
 def _survives_lost_wal(facts: DataDirFacts) -> bool:
-    """Is the store intact, and does the log continue it? `kvshim recover` needs both."""
+    """Does the log continue the intact store? `kvshim recover` needs that."""
     log = facts.log
 
     def is_usable(session: Session) -> bool:
-        applied, _, damage = read_store_state(session, first_damage)
-        return damage is None and (log is None or log.compacted_index <= applied)
+        applied, *_ = read_store_state(session, lambda _: None)
+        return log is None or log.compacted_index <= applied
 
     if facts.log_exists and not facts.log_damage:
         with suppress(KvshimError):
@@ -97,21 +128,8 @@ def _survives_lost_wal(facts: DataDirFacts) -> bool:
     return False
 
 
-def _remembered_members(facts: DataDirFacts) -> Sequence[Peer]:
-    peers: dict[int, Peer] = {}
-    with suppress(KvshimError):
-        if (joined := Joined.load(facts.path)) is not None:
-            peers = {peer.id: peer for peer in joined.members}
-    if (note := facts.note).peers is None:
-        return list(peers.values())
-    return [
-        Peer(member, peers[member].name if member in peers else "", tuple(urls), learner=False)
-        for member, urls in {**note.peers, note.member_id: note.peer_urls}.items()
-    ]
-
-
-def _with_store(local: LocalData, path: Path, store: StoreSummary) -> LocalData:
-    """Add what a store knows of its cluster, and the store itself if it is intact."""
+def _with_cluster(local: LocalData, path: Path, store: StoreSummary) -> LocalData:
+    """Add what a store knows of its cluster."""
 
     def read(session: Session) -> LocalData:
         *_, (members, founding) = read_store_state(
@@ -122,13 +140,13 @@ def _with_store(local: LocalData, path: Path, store: StoreSummary) -> LocalData:
 
     with suppress(KvshimError):
         local = read_existing(path, BackendOptions(), read) or local
-        if read_existing(path, BackendOptions(), _is_intact):
-            return replace(local, store=path, end=End(store.applied_term, store.applied_index))
     return local
 
 
-def _is_intact(session: Session) -> bool:
-    return bool(session.db.pragma("quick_check", 1) == "ok")
+def _is_intact(path: Path) -> bool:
+    with suppress(KvshimError):
+        return not failed_check(path)
+    return False
 
 
 def _with_log(local: LocalData, facts: DataDirFacts) -> LocalData:

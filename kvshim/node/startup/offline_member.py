@@ -10,9 +10,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Final
 
 from kvshim.base.errors import DataLost, KvshimError, StartupError
 from kvshim.cluster.operator.missing_writes import way_to_all_writes
+from kvshim.node.startup.damaged_store import DamagedStore
 from kvshim.node.startup.log_damage import salvage_for
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
@@ -22,11 +24,14 @@ from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MemberNote, read_member
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
-from raft.interface import LogDamaged, LogError
+from kvshim.store.salvage.report import Report
+from raft.interface import Index, LogDamaged, LogError, Term
 from raft.paths import exists
 from raft.storage.extents import EntriesDamaged
 from raft.storage.log_storage import LogStorage
 from raft.storage.summary import LogSummary, summarize, term_in
+
+_NOT_REFILLED: Final = "The log was damaged, and has not been restored from a leader"
 
 
 class RecoverError(KvshimError):
@@ -80,30 +85,46 @@ def read_offline_member(data_dir: DataDir) -> OfflineMember:
                 left = salvage_for(store, data_dir.raft_path)
             log = replace(log, last_index=left.last_index, last_term=left.last_term)
         elif log.awaits_refill:
-            damage = "The log was damaged, and has not been restored from a leader"
+            damage = _NOT_REFILLED
         check_log_matches_store(data_dir.raft_path, log.first_index, log.last_index, store)
         with store.read() as view:
             members, tie_breaker = members_of(view), tie_breaker_of(view)
-        own = next((member for member in members if member.id == log.member_id), None)
-        if own is None:
-            raise RecoverError(
-                f"{data_dir.path} belongs to a member that has no data yet or was removed: recover "
-                "from a different member"
-            )
-        return OfflineMember(
-            cluster_id=log.cluster_id,
-            member=own,
-            others=[member for member in members if member.id != log.member_id],
-            last_index=log.last_index,
-            last_term=log.last_term,
-            committed_index=max(min(log.commit_index, log.last_index), store.applied_index),
-            applied_index=store.applied_index,
-            revision=store.revision,
-            generation=log.generation,
-            has_own_ca=Pki.of(data_dir.path).exists(),
-            damage=damage,
-            has_tie_breaker=tie_breaker.enabled,
+        found = _member_of(data_dir, log, members, store.applied_index, store.revision)
+    return replace(found, damage=damage, has_tie_breaker=tie_breaker.enabled)
+
+
+def read_damaged_member(data_dir: DataDir, damaged: DamagedStore, survey: Report) -> OfflineMember:
+    """Like `read_offline_member`, without opening the store."""
+    if damaged.source.log is None or damaged.end is None:
+        raise DataLost(f"{damaged.finding}, and the log does not continue it")
+    log = summary_of(data_dir)
+    damage = find_log_damage(data_dir) or (_NOT_REFILLED if log.awaits_refill else "")
+    log = replace(log, last_index=Index(damaged.end.entry), last_term=Term(damaged.end.term))
+    found = _member_of(data_dir, log, damaged.members, survey.index, survey.revision)
+    return replace(found, damage=damage)
+
+
+def _member_of(
+    data_dir: DataDir, log: LogSummary, members: Sequence[Member], applied: int, revision: int
+) -> OfflineMember:
+    own = next((member for member in members if member.id == log.member_id), None)
+    if own is None:
+        raise RecoverError(
+            f"{data_dir.path} belongs to a member that has no data yet or was removed: recover "
+            "from a different member"
         )
+    return OfflineMember(
+        cluster_id=log.cluster_id,
+        member=own,
+        others=[member for member in members if member.id != log.member_id],
+        last_index=log.last_index,
+        last_term=log.last_term,
+        committed_index=max(min(log.commit_index, log.last_index), applied),
+        applied_index=applied,
+        revision=revision,
+        generation=log.generation,
+        has_own_ca=Pki.of(data_dir.path).exists(),
+    )
 
 
 def find_log_damage(data_dir: DataDir) -> str:

@@ -4,7 +4,8 @@ The steps are idempotent. One transaction of raft.db is the *commit point*: befo
 belongs to the old cluster, after it to the new one. `recover.json` in the data directory shows that
 a recovery is in progress. If it is interrupted before the commit point, nothing has changed; after
 that it must be finished before the node starts. The old store is never written to: the rest of the
-log is applied to a copy, the next generation.
+log is applied to a copy, the next generation. For a damaged store, the caller brings a salvaged
+draft instead. Either must pass the whole check before the commit point.
 
 All entries of the log are kept, including those that are not known to be committed: the lost
 majority may have acknowledged them. The calling thread owns everything; the data directory is
@@ -18,14 +19,12 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeAlias
 
 from kvshim.backup.layout.predecessors import predecessors_after, store_predecessors
 from kvshim.base.errors import (
-    CorruptStore,
-    DamagedRow,
-    DataLost,
     KvshimError,
     MemberNotFound,
     os_errors_as,
@@ -45,24 +44,32 @@ from kvshim.node.startup.offline_member import (
     store_in_use,
 )
 from kvshim.node.startup.recovery_plan import RecoveryPlan, forget_plan
+from kvshim.node.startup.salvage_draft import SalvageDraft
+from kvshim.pb.etcd.rpc_pb2 import CORRUPT
 from kvshim.pki.certificates import key_pem, make_csr, new_key
 from kvshim.pki.files import Pki
 from kvshim.store.apply.join_tokens import forget_tokens
 from kvshim.store.apply.log_move import forget_log_move
 from kvshim.store.apply.members import keep_only, members_of, store_cluster
 from kvshim.store.apply.replay import Replay
-from kvshim.store.backend.datadir import RAFT_NAME, DataDir
+from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.disk_reserve import existing, require_space
 from kvshim.store.backend.files import remove_database, side_files, wal_of
 from kvshim.store.backend.last_backup import BackupRecord, record_backup
 from kvshim.store.backend.member_file import MEMBER_NAME, RECOVERED, MemberNote, change_member
-from kvshim.store.backend.own_files import NEW_PKI, UNFINISHED_RECOVERY, list_files, remove_own
+from kvshim.store.backend.own_files import (
+    NEW_PKI,
+    REBUILD_DRAFT,
+    UNFINISHED_RECOVERY,
+    list_files,
+    remove_own,
+)
 from kvshim.store.backend.repairs import Part, end_repair
 from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.revision_jump import first_revision
 from kvshim.store.mvcc.store import Store
-from raft.interface import Entry, Index, LogError
+from raft.interface import Index, LogError
 from raft.paths import exists
 from raft.storage.entry_file import entries_path
 from raft.storage.log_storage import LogStorage
@@ -75,6 +82,7 @@ _BACKED_UP: Final = (JOINED_NAME, MEMBER_NAME, "pki/ca.crt", "pki/node.pem")
 """Files in the backup besides the databases. No backup contains the CA key."""
 
 OnStep: TypeAlias = Callable[[str], None]
+_Step: TypeAlias = Callable[[DataDir, RecoveryPlan, OnStep], None]
 
 
 def unfinished(facts: DataDirFacts) -> RecoveryPlan | None:
@@ -92,24 +100,18 @@ def record_lost_wal(data_dir: DataDir, facts: DataDirFacts) -> None:
 
 
 def accept_lost_wal(data_dir: DataDir) -> None:
-    """Accept the loss of a sole member's WAL, after `check_store_intact`. Raises `KvshimError`."""
+    """Accept the loss of a sole member's WAL, if its store is intact. Raises `KvshimError`."""
     change_member(data_dir.path, lambda note: replace(note, lost_wal="", running=False))
 
 
-def check_store_intact(data_dir: DataDir) -> None:
-    """Raise `DataLost` if the store is damaged without its WAL."""
-    path = store_in_use(data_dir)
-    if damage := store_damage(path):
-        raise DataLost(f"{path} is damaged without its WAL ({damage})")
-
-
-def store_damage(path: Path) -> str:
-    """Read all of a store, and return its first problem; empty without one."""
-    try:
-        with opened_store(path) as store:
-            return find_damage(store)
-    except CorruptStore as error:
-        return str(error)
+def make_room(data_dir: DataDir, offline: OfflineMember, backups: Path) -> None:
+    """Remove the drafts of an interrupted recovery. Raises `StorageError` without enough space."""
+    earlier = RecoveryPlan.load(data_dir.path)  # interrupted before its commit point
+    with os_errors_as(RecoverError, f"cannot write {data_dir.path}"):
+        if earlier is not None and earlier.generation != offline.generation:
+            remove_database(data_dir.generation_path(earlier.generation))
+        remove_own(data_dir.path, UNFINISHED_RECOVERY, REBUILD_DRAFT)
+    _check_free_space(data_dir, offline.generation, backups)
 
 
 def recover(
@@ -119,12 +121,11 @@ def recover(
     on_step: OnStep,
     *,
     new_ca: bool = False,
+    salvaged: SalvageDraft | None = None,
 ) -> RecoveryPlan:
     """Run all steps. Raises `KvshimError`; before the commit point the data is then unchanged."""
-    earlier = RecoveryPlan.load(data_dir.path)  # interrupted before its commit point
-    if earlier is not None and earlier.generation != offline.generation:
-        remove_database(data_dir.generation_path(earlier.generation))
-    _check_free_space(data_dir, offline.generation, backups)
+    if salvaged is None:  # otherwise that came before the draft
+        make_room(data_dir, offline, backups)
     plan = RecoveryPlan(
         old_cluster_id=offline.cluster_id,
         cluster_id=new_cluster_id(),
@@ -133,8 +134,11 @@ def recover(
         backup=str(backup_name(backups)),
         new_ca=new_ca,
     )
+    with_draft: dict[_Step, _Step] = {
+        step: partial(step, salvaged=salvaged) for step in (back_up, build_store)
+    }
     for step in STEPS:
-        step(data_dir, plan, on_step)
+        with_draft.get(step, step)(data_dir, plan, on_step)
     return plan
 
 
@@ -147,24 +151,30 @@ def finish(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
 # -- the steps, in order
 
 
-def back_up(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
+def back_up(
+    data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep, salvaged: SalvageDraft | None = None
+) -> None:
     """Copy the databases. Nothing writes to them while the directory is locked."""
     target = Path(plan.backup)
     draft = target.with_name(target.name + ".unfinished")
     store_path = store_in_use(data_dir)
-    with opened_store(store_path) as store:
-        revision = store.revision
     names = [*data_dir.log_files(), store_path, *side_files(store_path)]
+    may_be_unreadable = [entries_path(data_dir.raft_path)]
+    if salvaged is not None:
+        may_be_unreadable += [store_path, wal_of(store_path)]
     unused_stores = _unused_stores(data_dir, store_path)
     try:
         target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        remove_own(data_dir.path, UNFINISHED_RECOVERY)
+        sync(data_dir.path)
         draft.mkdir(mode=0o700)
         for file in (*names, *(data_dir.path / name for name in _BACKED_UP)):
             if exists(file) and not file.name.endswith("-shm"):
-                _copy(file, draft / file.relative_to(data_dir.path))
+                copy = _copy_readable if file in may_be_unreadable else _copy
+                copy(file, draft / file.relative_to(data_dir.path))
         for unused in unused_stores:
             _copy_unused_store(unused, draft)
+        if salvaged is not None:
+            salvaged.save_losses(draft)
         publish(draft, target)
     except OSError as error:
         raise RecoverError(
@@ -172,8 +182,10 @@ def back_up(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
         ) from error
     finally:
         shutil.rmtree(draft, ignore_errors=True)
-    record = BackupRecord(time.time(), "recover", str(target.absolute()), revision)
-    record_backup(data_dir.path, record)
+    if salvaged is None:  # a damaged copy does not count as the last backup
+        with opened_store(store_path) as store:
+            record = BackupRecord(time.time(), "recover", str(target.absolute()), store.revision)
+        record_backup(data_dir.path, record)
     on_step(f"Saved a copy of the original data in {target}.")
     for unused in unused_stores:
         on_step(f"That copy includes {unused.name}, which the new cluster does not use.")
@@ -194,22 +206,34 @@ def drop_damage(data_dir: DataDir, _plan: RecoveryPlan, on_step: OnStep) -> None
         on_step("Discarded the damaged part of the log.")
 
 
-def build_store(data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep) -> None:
+def build_store(
+    data_dir: DataDir, plan: RecoveryPlan, on_step: OnStep, salvaged: SalvageDraft | None = None
+) -> None:
     """Build the next generation: a copy with all of the log applied, and one member."""
     path = data_dir.generation_path(plan.generation)
     try:
         with opened_log(data_dir) as log:
-            with opened_store(data_dir.generation_path(log.generation)) as old:
-                check_log_matches_store(log.path, log.first_index, log.last_index, old)
-                old.copy(path, lambda _: None)
+            if salvaged is None:
+                with opened_store(data_dir.generation_path(log.generation)) as old:
+                    old.copy(path, lambda _: None)
                 sync(path)
                 sync(path.parent)
+            else:
+                _rename(salvaged.path, path)
             with opened_store(path) as store:
-                # A damaged store gets here only with --accept-data-loss.
-                replay(log, store, on_discarded=on_step)
+                check_log_matches_store(log.path, log.first_index, log.last_index, store)
+                replay(log, store)
                 skipped_from = store.revision
                 _start_new_cluster(store, plan)
                 revision = store.revision
+                if salvaged is not None:
+                    with store.write() as batch:
+                        batch.alarm_delete(plan.member_id, CORRUPT)
+                if damage := find_damage(store):
+                    raise RecoverError(
+                        f"the new store fails the check ({damage}), so it was not used: check this"
+                        " machine's disk and memory, and try again"
+                    )
                 if not store.backend.checkpointer.truncate():
                     raise RecoverError(f"another process is reading {path}: stop it and try again")
     except BaseException:
@@ -304,7 +328,7 @@ def end(data_dir: DataDir, plan: RecoveryPlan, _on_step: OnStep) -> None:
     forget_plan(data_dir.path)
 
 
-STEPS: Sequence[Callable[[DataDir, RecoveryPlan, OnStep], None]] = (
+STEPS: Sequence[_Step] = (
     back_up,
     write_plan,
     drop_damage,
@@ -319,31 +343,14 @@ STEPS_AFTER_COMMIT: Final = STEPS[STEPS.index(commit) + 1 :]
 # -- helpers
 
 
-def replay(log: LogStorage, store: Store, on_discarded: OnStep | None = None) -> None:
-    """Apply the entries that the store lacks, as a running node does. Raises `KvshimError`.
-
-    With `on_discarded`, it skips a write whose effect is unknown because of a damaged value.
-    """
+def replay(log: LogStorage, store: Store) -> None:
+    """Apply the entries that the store lacks, as a running node does. Raises `KvshimError`."""
     while store.applied_index < log.last_index:
         entries = log.entries(Index(store.applied_index + 1), log.last_index, _CHUNK_BYTES)
-        _apply_or_discard(store, entries, on_discarded)
-
-
-def _apply_or_discard(store: Store, entries: Sequence[Entry], on_discarded: OnStep | None) -> None:
-    """Apply entries. A batch fails as a whole, so it is halved until the bad entry is found."""
-    try:
-        Replay(store).apply(entries)
-    except KvshimError as error:
-        row = error.__cause__
-        if on_discarded is None or not isinstance(row, DamagedRow):
+        try:
+            Replay(store).apply(entries)
+        except KvshimError as error:
             raise RecoverError(f"cannot apply the log: {error}") from error
-        if half := len(entries) // 2:
-            _apply_or_discard(store, entries[:half], on_discarded)
-            _apply_or_discard(store, entries[half:], on_discarded)
-        else:
-            (entry,) = entries
-            Replay(store).apply([Entry(entry.index, entry.term, b"")])
-            on_discarded(f"Discarded the write in entry {entry.index}: {row.location} is damaged.")
 
 
 def _start_new_cluster(store: Store, plan: RecoveryPlan) -> None:
@@ -419,13 +426,15 @@ def _copy_unused_store(store: Path, folder: Path) -> None:
 def _copy(source: Path, target: Path) -> None:
     target.parent.mkdir(mode=0o700, exist_ok=True)
     create_private(target).close()
-    if source == entries_path(source.with_name(RAFT_NAME)):  # it may have unreadable sectors
-        with target.open("wb") as copy:
-            copy.writelines(readable_content(source))
-    else:
-        shutil.copyfile(source, target)
+    shutil.copyfile(source, target)
     sync(target)
     sync(target.parent)
+
+
+def _copy_readable(source: Path, target: Path) -> None:
+    with create_private(target) as copy:
+        copy.writelines(readable_content(source))
+    sync(target)
 
 
 def _rename(old: Path, new: Path) -> None:

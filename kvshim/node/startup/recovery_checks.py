@@ -12,54 +12,77 @@ from kvshim.cluster.operator.newest_data import (
     End,
     Origin,
 )
+from kvshim.node.startup.damaged_store import DamagedStore, find_damaged_store
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.file_access import access_problem
-from kvshim.node.startup.local_data import LocalData, read_local
-from kvshim.node.startup.offline_member import OfflineMember, RecoverError, read_offline_member
-from kvshim.node.startup.recovery import check_store_intact, record_lost_wal, store_damage
+from kvshim.node.startup.local_data import LocalData, usable_data
+from kvshim.node.startup.offline_member import (
+    OfflineMember,
+    RecoverError,
+    find_log_damage,
+    read_damaged_member,
+    read_offline_member,
+)
+from kvshim.node.startup.recovery import record_lost_wal
 from kvshim.node.startup.start_check import check_start
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.member_file import CACHE
+from kvshim.store.salvage.report import Report
+from raft.storage.extents import EntriesDamaged
 
 
 def inspect_member(
-    directory: DataDir, facts: DataDirFacts, *, accepts_loss: bool
+    directory: DataDir, facts: DataDirFacts
 ) -> tuple[OfflineMember | DataLost, LocalData]:
     """The member's state, or why it cannot be recovered; and what is usable of its data."""
+    if facts.note.began == CACHE:
+        raise RecoverError(f"{facts.path} is the cache of a front end: see docs/front-ends.md")
     record_lost_wal(directory, facts)
+    damaged = find_damaged_store(_with_whole_log(directory, facts))
     offline: OfflineMember | DataLost
     try:
-        offline = _read_member(directory, facts)
+        offline = _read_member(directory, facts, damaged)
     except DataLost as finding:
         with os_errors_as(RecoverError, f"cannot read {directory.path}"):
             if problem := access_problem(directory):
                 raise RecoverError(problem) from None
         offline = finding
-    local = read_local(replace(gather(directory), lost_wal=None))  # the loss is recorded now
+    local = usable_data(replace(gather(directory), lost_wal=None), damaged)  # the loss is recorded
     if isinstance(offline, DataLost):
         return offline, replace(local, is_recoverable=False)
-    path = directory.generation_path(offline.generation)
-    if not accepts_loss and (damage := store_damage(path)):
-        offline = DataLost(f"{path} is corrupt ({damage}), and is used only with {ACCEPT_LOSS}")
-        return offline, replace(local, end=None, store=None, is_recoverable=False)
     end = End(offline.last_term, offline.last_index)
-    is_log_in_doubt = bool(offline.damage or facts.note.move or local.history.has_fork)
-    can_start = not is_log_in_doubt and not facts.note.overtaken and _may_start(facts)
+    is_in_doubt = bool(damaged or offline.damage or facts.note.move or local.history.has_fork)
+    can_start = not is_in_doubt and not facts.note.overtaken and _may_start(facts)
     return offline, replace(local, end=end, is_recoverable=True, can_start=can_start)
 
 
-def _read_member(directory: DataDir, facts: DataDirFacts) -> OfflineMember:
+def _with_whole_log(directory: DataDir, facts: DataDirFacts) -> DataDirFacts:
+    """The facts after the log was opened, even without its WAL, and all entries were read."""
+    if not facts.log_exists or facts.log_damage:
+        return facts
+    try:
+        damage = find_log_damage(directory)
+    except DataLost as lost:
+        return replace(facts, log_damage=lost.finding)
+    facts = gather(directory)
+    return facts.with_damage(EntriesDamaged(damage)) if damage else facts
+
+
+def _read_member(
+    directory: DataDir, facts: DataDirFacts, damaged: DamagedStore | None
+) -> OfflineMember:
     """Raises `DataLost` if the member cannot be recovered."""
-    if facts.note.began == CACHE:
-        raise RecoverError(f"{facts.path} is the cache of a front end: see docs/front-ends.md")
     if facts.log_damage or not facts.log_exists:
         raise DataLost(facts.log_damage or f"{directory.raft_path} is missing")
+    if damaged is not None:
+        if isinstance(damaged.survey, Report):
+            return read_damaged_member(directory, damaged, damaged.survey)
+        if damaged.is_usable:
+            raise damaged.survey
+        raise DataLost(f"{damaged.finding}; {damaged.survey}")
     if facts.log and isinstance(store := facts.stores.get(facts.log.generation), str):
         raise DataLost(store)
-    offline = read_offline_member(directory)
-    if facts.lost_wal is not None:
-        check_store_intact(directory)
-    return offline
+    return read_offline_member(directory)
 
 
 def _may_start(facts: DataDirFacts) -> bool:
@@ -70,6 +93,13 @@ def _may_start(facts: DataDirFacts) -> bool:
     except StartupError:
         pass  # no data is lost, and the start says what to do
     return True
+
+
+def refuse_if_damaged(local: LocalData, compared: DataComparison) -> None:
+    """Raise `RecoverError` if a recovery would keep only the readable rows of the store."""
+    if local.damaged is not None:
+        finding = f"{local.damaged.finding}. A damaged store is used only with {ACCEPT_LOSS}"
+        raise RecoverError(finding).with_advice(compared.advice())
 
 
 def refuse_if_behind(compared: DataComparison) -> None:
@@ -101,9 +131,3 @@ def is_sole_member(facts: DataDirFacts, offline: OfflineMember) -> bool:
         return False  # only a new cluster ends the record
     has_others = offline.others or facts.is_pair
     return not has_others and not offline.member.learner and not facts.note.move
-
-
-def may_be_stuck(directory: DataDir, offline: OfflineMember) -> bool:
-    """True if the store is damaged and lacks entries of the log, which may need what is damaged."""
-    lacks_entries = offline.applied_index < offline.last_index
-    return lacks_entries and bool(store_damage(directory.generation_path(offline.generation)))

@@ -66,7 +66,7 @@ def replacing(
 def _swap(path: Path, new: Path, old: Path) -> None:
     if not exists(path / SOURCE_NAME):
         create_private(path / SOURCE_NAME).close()
-    old.mkdir(mode=0o700)
+    old.mkdir(mode=0o700, exist_ok=True)  # it may hold a list of losses
     sync(old.parent)
     sync(path)
     move_member(path, old)

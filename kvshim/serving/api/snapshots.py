@@ -105,7 +105,7 @@ class Snapshots:
                 "the revision was compacted while the snapshot was being written: try again"
             ) from None
         except CorruptStore as error:
-            raise SnapshotFailed(str(error)) from error
+            raise SnapshotFailed(f"{error}: follow docs/damaged-store.md") from error
         except OSError as error:
             raise SnapshotFailed(error.strerror or str(error)) from error
         except ImportError as error:

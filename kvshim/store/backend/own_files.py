@@ -75,6 +75,7 @@ _FILE_NAMES: Final = (
     rf"({_PKI_FOLDER}|{_DAMAGED})/(ca\.crt|ca\.key|node\.pem|client-ca\.crt|joining\.key)(\.tmp)?",
     rf"{SET_ASIDE_FOLDER}/({SET_ASIDE}|cache\.tmp){_SQLITE}",
     rf"{_DAMAGED}/copy\.tmp",
+    rf"{_RECOVERY}(\.unfinished)?/lost\.txt",
     r"fixtures/(client|peer)/(cert|key)\.(pem|tmp)",
 )
 _FILE: Final = re.compile(f"({_OLD_DATA}/)?({'|'.join(_FILE_NAMES)})")

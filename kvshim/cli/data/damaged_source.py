@@ -1,0 +1,147 @@
+"""What `export`, `import` and `restore` do about a damaged kv-N.db.
+
+They look for damage only after they have failed, so a healthy store is not read once more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
+from pathlib import Path
+
+from google.protobuf.message import DecodeError
+
+from kvshim.base.advice import Needs, Step, under
+from kvshim.base.damage_steps import DAMAGED_ROWS, find_newest_data, salvage_store
+from kvshim.base.errors import KvshimError, StorageError, os_errors_as
+from kvshim.base.files import sync
+from kvshim.cli.data.salvage_price import say_access, say_estimate, say_price
+from kvshim.cli.output import say
+from kvshim.cli.progress import progress_bar
+from kvshim.cli.prompts import confirm
+from kvshim.cluster.operator.node_setup import NodeSetup
+from kvshim.inspection.scratch import remove_leftovers, scratch_dir
+from kvshim.node.startup.damaged_store import failed_check
+from kvshim.node.startup.recovery import BACKUPS_NAME, backup_name
+from kvshim.node.startup.salvage_draft import LOST_NAME, salvage_draft
+from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.member_file import MEMBER_NAME, read_member
+from kvshim.store.backend.own_files import STORE
+from kvshim.store.backend.saved_store import is_store
+from kvshim.store.salvage.inputs import SalvageSource
+from raft.paths import exists
+
+
+class DamagedSource(KvshimError):
+    """A command has failed on a store that does not pass the check."""
+
+
+@contextmanager
+def naming_the_way_out(file: Path, target: Path | None = None) -> Iterator[None]:
+    """Raise `DamagedSource` if the block fails, and `file` is a damaged store.
+
+    `target` is the data directory that was to be made of the file.
+    """
+    try:
+        yield
+    except (KvshimError, DecodeError) as error:
+        if not (finding := _damage_of(file)):
+            raise
+        raise DamagedSource(finding).with_advice(_way_out(file.absolute(), target)) from error
+
+
+def _damage_of(file: Path) -> str:
+    with suppress(KvshimError):  # the command's own error says why it cannot be read
+        if is_store(file) or STORE.fullmatch(file.name):
+            return failed_check(file.resolve())
+    return ""
+
+
+def _way_out(file: Path, target: Path | None) -> list[Step]:
+    """A node's own store is better rebuilt in place, where its log continues it."""
+    if target is None or target.resolve() == file.parent.resolve():
+        return _recover_in_place(file.parent)
+    there = NodeSetup.recorded(target).machine(target)
+    options, text = ("--from", str(file), "--allow-missing"), "restore its readable rows"
+    command = there.kvshim("restore", *options)
+    restore = [Step(text, command, there, loses=DAMAGED_ROWS, needs=Needs.STOPPED_NODE)]
+    if exists(target / MEMBER_NAME) or exists(target / RAFT_NAME):
+        restore = there.restore(options, text, f"the node's data, and {DAMAGED_ROWS}")
+    if STORE.fullmatch(file.name) and exists(file.with_name(RAFT_NAME)):
+        own = under(f"if you want to repair the node in {file.parent}", _way_out(file, None))
+        return [*own, *under("if you want only this file's data", restore)]
+    again = Step(
+        "copy it again from a stopped node, along with its -wal file", condition="if it is a copy"
+    )
+    return [again, *under("if there is no intact copy", restore)]
+
+
+def _recover_in_place(data_dir: Path) -> list[Step]:
+    setup, note = NodeSetup.recorded(data_dir), read_member(data_dir)
+    is_alone = note is not None and note.peers is not None and not note.peers
+    if is_alone and not setup.backup_to:
+        return salvage_store(setup.machine(data_dir), DAMAGED_ROWS)
+    return find_newest_data(setup.machine(data_dir))
+
+
+def preview_damage(file: Path, data_dir: Path, *, accepts_loss: bool) -> bool:
+    """Print the price of a store, if it is damaged. Raises `KvshimError` as the restore would."""
+    if not (finding := _damage_of(file)):
+        return False
+    if not accepts_loss:
+        raise DamagedSource(finding).with_advice(_way_out(file.absolute(), data_dir))
+    from kvshim.store.salvage.rebuild import survey
+
+    _say_found(finding)
+    remove_leftovers()
+    with scratch_dir() as scratch:
+        say_estimate(survey(SalvageSource(file.resolve(), None), scratch))
+    return True
+
+
+def restore_file(
+    file: Path,
+    data_dir: Path,
+    staged: Path,
+    load: Callable[[Path], None],
+    *,
+    accepts_loss: bool,
+    yes: bool,
+) -> None:
+    """`load` a file into `staged`; or a damaged store's readable rows, if the operator agrees.
+
+    With --replace, `staged` is a folder inside `data_dir`, which is locked. Otherwise they are one.
+    """
+    try:
+        with naming_the_way_out(file, data_dir):
+            return load(file)
+    except DamagedSource as damage:
+        if not accepts_loss:
+            raise
+        _say_found(damage.finding)
+    replaces = staged != data_dir
+    remove_leftovers()
+    with nullcontext(data_dir) if replaces else scratch_dir() as folder:
+        instead = ", or restore into a new --data-dir" if replaces else ", or set TMPDIR"
+        require_space(folder, file.stat().st_size * (2 if replaces else 1), instead=instead)
+        with salvage_draft(SalvageSource(file.resolve(), None), folder, progress_bar) as draft:
+            say_price(draft.report, draft.losses())
+            if not yes:
+                confirm()
+            say_access(draft, NodeSetup.recorded(data_dir).machine(data_dir))
+            load(draft.path)
+            kept = staged.with_suffix("") if replaces else backup_name(data_dir / BACKUPS_NAME)
+            with os_errors_as(StorageError, f"cannot write {kept}"):
+                for new in (kept.parent, kept):
+                    new.mkdir(mode=0o700, exist_ok=True)
+                    sync(new.parent)
+                draft.save_losses(kept)
+    return say(f"The list of losses is in {kept / LOST_NAME}.")
+
+
+def _say_found(finding: str) -> None:
+    say(
+        f"Found: {finding}.",
+        "A restore takes its readable rows, without any writes that only the node's log has.",
+    )
