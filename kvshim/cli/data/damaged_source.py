@@ -26,6 +26,7 @@ from kvshim.node.startup.recovery import BACKUPS_NAME, backup_name
 from kvshim.node.startup.salvage_draft import LOST_NAME, salvage_draft
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.kine import is_sqlite
 from kvshim.store.backend.member_file import MEMBER_NAME, read_member
 from kvshim.store.backend.own_files import STORE
 from kvshim.store.backend.saved_store import is_store
@@ -60,7 +61,7 @@ def _damage_of(file: Path) -> str:
 
 def _way_out(file: Path, target: Path | None) -> list[Step]:
     """A node's own store is better rebuilt in place, where its log continues it."""
-    if target is None or target.resolve() == file.parent.resolve():
+    if target is None:
         return _recover_in_place(file.parent)
     there = NodeSetup.recorded(target).machine(target)
     options, text = ("--from", str(file), "--allow-missing"), "restore its readable rows"
@@ -68,7 +69,7 @@ def _way_out(file: Path, target: Path | None) -> list[Step]:
     restore = [Step(text, command, there, loses=DAMAGED_ROWS, needs=Needs.STOPPED_NODE)]
     if exists(target / MEMBER_NAME) or exists(target / RAFT_NAME):
         restore = there.restore(options, text, f"the node's data, and {DAMAGED_ROWS}")
-    if STORE.fullmatch(file.name) and exists(file.with_name(RAFT_NAME)):
+    if STORE.fullmatch(file.name) and is_sqlite(file.with_name(RAFT_NAME)):
         own = under(f"if you want to repair the node in {file.parent}", _way_out(file, None))
         return [*own, *under("if you want only this file's data", restore)]
     again = Step(
@@ -80,7 +81,7 @@ def _way_out(file: Path, target: Path | None) -> list[Step]:
 def _recover_in_place(data_dir: Path) -> list[Step]:
     setup, note = NodeSetup.recorded(data_dir), read_member(data_dir)
     is_alone = note is not None and note.peers is not None and not note.peers
-    if is_alone and not setup.backup_to:
+    if is_alone and not setup.backup_to and is_sqlite(data_dir / RAFT_NAME):
         return salvage_store(setup.machine(data_dir), DAMAGED_ROWS)
     return find_newest_data(setup.machine(data_dir))
 

@@ -163,7 +163,7 @@ class DataComparison:
             return "what only the other histories have"
         parts = []
         if one.end is not None:
-            newest = self.choices[0].end or one.end
+            newest = (self._damaged_but_newer() or self.choices)[0].end or one.end
             if (count := max(self.reached, newest.entry) - one.end.entry) > 0:
                 parts.append(f"the last {count} log entries" if count > 1 else "the last log entry")
             elif newest > one.end:

@@ -120,3 +120,15 @@ def test_new_cluster_follows_a_stop_and_a_preview_and_names_its_loss(other, is_f
             if is_fork or facts.keys() & {"silent", "unverified"}:
                 assert step.condition
                 assert not steps[0].loses
+
+
+@pytest.mark.parametrize("entry", [19, 20, 21])
+def test_damaged_store_is_advised_beside_intact_data_only_if_it_is_newer(entry):
+    damaged = replace(OWN, end=End(2, entry), damage="3 keys")
+    salvage = f"{HERE} --accept-data-loss"
+    assert advised(damaged) == [salvage]
+    assert advised(damaged, BACKUPS) == ([*RESTORE, salvage] if entry > 20 else RESTORE)
+    found = DataComparison([damaged, BACKUPS])
+    (step,) = (each for each in (*found.advice(), *found.alternatives()) if each.command == salvage)
+    assert damaged.damage in step.loses
+    assert (found.loss(BACKUPS) != DataComparison([BACKUPS]).loss(BACKUPS)) == (entry > 20)

@@ -52,8 +52,9 @@ async def test_recovery_refuses_a_store_with_a_changed_value(tmp_path: Path) -> 
     store = (await formed(tmp_path / "data")).clean / "kv-1.db"
     store.write_bytes(store.read_bytes().replace(b"value of", b"VALUE of"))
     said = refused(store.parent, RecoverError)
-    assert "--accept-data-loss" in said
-    assert "--from-this-node" not in said
+    assert says(said, wording("recover.damaged", flag="--accept-data-loss"))
+    first, _ = said.split("--from-this-node")
+    assert says(first, wording("recover.start_others"))
 
 
 async def test_recovery_refuses_a_removed_member(tmp_path: Path) -> None:

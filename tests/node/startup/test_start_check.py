@@ -390,7 +390,7 @@ async def test_lost_wal_of_an_inconsistent_store_is_not_accepted(
     half = len(early) // 2 & ~4095
     (path / "kv-1.db").write_bytes(early[:half] + late[half:])
     (path / "kv-1.db-wal").unlink()
-    with pytest.raises(KvshimError, match=pattern(wording("recover.damaged_without_wal"))):
+    with pytest.raises(KvshimError, match=pattern(wording("recover.damaged"))):
         recover(["--from-this-node", "--yes", "--data-dir", str(path)])
     with pytest.raises(StartupError, match=pattern(LOST_WAL)):
         await Life.begin(path)
@@ -414,12 +414,13 @@ async def test_recover_is_advised_after_a_lost_wal_only_if_it_works(
             file.seek(8192 if store == "zeroed page" else 0)
             file.write(bytes(8192))
     with closing(DataDir.open(path)) as directory:
-        is_advised = read_local(gather(directory)).is_recoverable
+        local = read_local(gather(directory))
     assert not (path / wal).exists()
-    works = False
+    assert (local.damaged is not None) == (store == "zeroed page")
+    works, flags = False, ["--accept-data-loss"] if local.damaged else []
     with suppress(KvshimError):
-        works = recover(["--from-this-node", "--yes", "--data-dir", str(path)]) == 0
-    assert is_advised == works == (store == "intact")
+        works = recover(["--from-this-node", "--yes", "--data-dir", str(path), *flags]) == 0
+    assert local.is_recoverable == works == (store in ("intact", "zeroed page"))
 
 
 async def test_unfinished_join_begins_no_cluster(tmp_path: Path) -> None:

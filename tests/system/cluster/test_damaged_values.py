@@ -202,9 +202,10 @@ def test_sole_member_keeps_running_at_a_write_that_it_cannot_apply(form: FormClu
 
     assert "victim" in paste(command)
     cluster.restart(member)
-    give_up_the_value(cluster)
+    put(member.target, b"later", b"")
     with client(member.target) as etcd:
         assert etcd.range(b"after").kvs
+        assert not etcd.range(b"victim").kvs
 
 
 def test_recovery_discards_a_logged_write_that_needs_a_damaged_value(form: FormCluster) -> None:
@@ -221,8 +222,10 @@ def test_recovery_discards_a_logged_write_that_needs_a_damaged_value(form: FormC
     assert (done.returncode, "victim" in done.stdout) == (0, True), done.stderr
 
     cluster.restart(leader)
-    give_up_the_value(cluster)
+    cluster.wait_leader()
     with client(leader.target) as etcd:
+        assert not etcd.range(b"victim").kvs
+        etcd.put(b"victim", b"new")
         values = [etcd.range(key).kvs[0].value for key in (b"before", b"victim", b"after")]
     assert values == [b"", b"new", b""]
 
