@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from kvshim.base.advice import Machine, Needs, Step, under
@@ -12,6 +13,11 @@ GIVE_UP_VALUE: Final = Step(
     "follow docs/self-repair.md#a-damaged-value",
     condition="if there is no intact copy",
     loses="the damaged value, and all earlier revisions",
+)
+
+MAKE_SPACE: Final = (
+    Step("make space (docs/damaged-store.md#not-enough-space), and repeat this command"),
+    replace(GIVE_UP_VALUE, condition="if there is none, and the running node names a damaged key"),
 )
 
 

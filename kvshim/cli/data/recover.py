@@ -33,7 +33,6 @@ from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.data.backup_trial import with_tried_backups
 from kvshim.cli.data.rejoin_steps import rejoin_by_flags, rejoin_by_token
 from kvshim.cli.data.salvage_price import (
-    advising_on_space,
     name_losses,
     salvaged_member,
     say_access,
@@ -77,7 +76,7 @@ from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir, InUse
 from kvshim.store.backend.member_file import MEMBER_NAME
-from kvshim.store.salvage.report import NoRoom, Report
+from kvshim.store.salvage.report import Report
 from raft.paths import exists
 
 
@@ -147,8 +146,7 @@ def run(
         if (plan := unfinished(facts)) is not None:
             _resume(directory, plan, finishes=from_this_node)
             return
-        with advising_on_space(NoRoom):
-            found, local = inspect_member(directory, facts)
+        found, local = inspect_member(directory, facts)
         compared = _compare(
             local, tries_backups=not accept_data_loss or isinstance(found, DataLost)
         )

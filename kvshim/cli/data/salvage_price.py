@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 
 from kvshim.base.advice import Machine, Needs, Step, printed
-from kvshim.base.damage_steps import GIVE_UP_VALUE
+from kvshim.base.damage_steps import MAKE_SPACE
 from kvshim.base.errors import StorageError
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
@@ -28,25 +27,22 @@ def salvaged_member(
 ) -> Iterator[SalvageDraft]:
     """The draft comes before the question, since only the replay of the log shows the price."""
     say(f"Found: {damaged.finding}.")
-    with advising_on_space(StorageError):
+    with _advising_on_space(StorageError):
         make_room(directory, found, backups)
     with (
-        advising_on_space(NoRoom),
+        _advising_on_space(NoRoom),
         salvage_draft(damaged.source, directory.path, progress_bar) as draft,
     ):
         yield draft
 
 
 @contextmanager
-def advising_on_space(lack: type[StorageError]) -> Iterator[None]:
+def _advising_on_space(lack: type[StorageError]) -> Iterator[None]:
     """Add the ways out of a full disk to errors of this kind."""
     try:
         yield
     except lack as error:
-        retry = Step("make space (docs/damaged-store.md#not-enough-space), and repeat this command")
-        condition = "if that is not possible, and the node starts and names a damaged key"
-        steps = [retry, replace(GIVE_UP_VALUE, condition=condition)]
-        raise RecoverError(error.finding).with_advice(steps) from error
+        raise RecoverError(error.finding).with_advice(MAKE_SPACE) from error
 
 
 def name_losses(plan: RecoveryPlan) -> None:

@@ -28,7 +28,7 @@ from kvshim.store.mvcc.scrub import first_damage
 from kvshim.store.mvcc.store import read_store_state
 from kvshim.store.mvcc.view import ReadView
 from kvshim.store.salvage.inputs import LogTail, SalvageSource
-from kvshim.store.salvage.report import Report, Unsalvageable
+from kvshim.store.salvage.report import NoRoom, Report, Unsalvageable
 from raft.interface import Index, LogError, Term
 from raft.storage.database import has_content
 from raft.storage.salvage import find_salvage
@@ -49,7 +49,7 @@ class DamagedStore:
     @property
     def is_usable(self) -> bool:
         """A lack of space, unlike a lost first page, can be fixed."""
-        return not isinstance(self.survey, Unsalvageable)
+        return isinstance(self.survey, Report | NoRoom)
 
     @property
     def loses(self) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from kvshim.base.damage_steps import MAKE_SPACE
 from kvshim.base.errors import DataLost, StartupError, os_errors_as
 from kvshim.cluster.operator.newest_data import (
     ACCEPT_LOSS,
@@ -27,7 +28,7 @@ from kvshim.node.startup.recovery import record_lost_wal
 from kvshim.node.startup.start_check import check_start
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.member_file import CACHE
-from kvshim.store.salvage.report import Report
+from kvshim.store.salvage.report import NoRoom, Report
 from raft.storage.extents import EntriesDamaged
 
 
@@ -49,6 +50,8 @@ def inspect_member(
         offline = finding
     local = usable_data(replace(gather(directory), lost_wal=None), damaged)  # the loss is recorded
     if isinstance(offline, DataLost):
+        if local.damaged and isinstance(local.damaged.survey, NoRoom):  # a restore needs it too
+            local = replace(local, store=None)
         return offline, replace(local, is_recoverable=False)
     end = End(offline.last_term, offline.last_index)
     is_in_doubt = bool(damaged or offline.damage or facts.note.move or local.history.has_fork)
@@ -77,9 +80,8 @@ def _read_member(
     if damaged is not None:
         if isinstance(damaged.survey, Report):
             return read_damaged_member(directory, damaged, damaged.survey)
-        if damaged.is_usable:
-            raise damaged.survey
-        raise DataLost(f"{damaged.finding}; {damaged.survey}")
+        steps = MAKE_SPACE if isinstance(damaged.survey, NoRoom) else ()
+        raise DataLost(f"{damaged.finding}; {damaged.survey}").with_advice(steps)
     if facts.log and isinstance(store := facts.stores.get(facts.log.generation), str):
         raise DataLost(store)
     return read_offline_member(directory)

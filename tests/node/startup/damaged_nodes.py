@@ -55,7 +55,8 @@ async def keys_after_rebuild(path: Path) -> set[str]:
         life.write("later")
         assert life.storage.store.revision > REVISIONS_SKIPPED
         assert find_damage(life.storage.store) == ""
-        assert "later" in life.keys()
-        return life.keys() - {"later"}
+        keys = life.keys()
+        assert "later" in keys
+        return keys - {"later"}
     finally:
         life.stop()

@@ -26,6 +26,7 @@ from kvshim.store.backend.last_backup import last_backup
 from kvshim.store.backend.member_file import read_member
 from kvshim.store.backend.own_files import list_files
 from kvshim.store.mvcc.offline import opened_store
+from kvshim.store.salvage import rebuild
 from kvshim.store.salvage.report import Loss, LossKind
 from tests.node.startup.damaged_nodes import (
     SALVAGE,
@@ -246,10 +247,10 @@ async def test_unreadable_sector_does_not_prevent_the_copy(path, monkeypatch):
     assert (kept.stat().st_size, b"Value of" in kept.read_bytes()) == (len(image), False)
 
 
-async def test_disk_without_room_changes_nothing(path, monkeypatch):
-    monkeypatch.setattr(
-        disk_reserve, "disk_usage", lambda _: disk_reserve.DiskUsage(1 << 20, 1 << 20)
-    )
+@pytest.mark.parametrize("free", [16 << 10, 1 << 20], ids=["for the survey", "for the stores"])
+async def test_disk_without_room_changes_nothing(path, monkeypatch, free):
+    for module in (disk_reserve, rebuild):
+        monkeypatch.setattr(module, "disk_usage", lambda _: disk_reserve.DiskUsage(free, free))
     said = refused(recover, path, *SALVAGE, "--yes")
     assert says(said, wording("salvage_price.make_space"))
     assert "self-repair.md#a-damaged-value" in said

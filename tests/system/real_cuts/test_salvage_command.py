@@ -1,5 +1,6 @@
 """The power fails while a command rebuilds a damaged store. Running it again ends the same way."""
 
+import asyncio
 import random
 import shutil
 import signal
@@ -42,10 +43,10 @@ sys.exit(run(sys.argv[1:]))
 
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
-async def test_power_cut_before_any_sync_of_a_salvage_loses_nothing_more(tmp_path, seed):
+def test_power_cut_before_any_sync_of_a_salvage_loses_nothing_more(tmp_path, seed):
     if reason := why_unavailable("ext4"):
         pytest.skip(reason)
-    original, choices = await single_node(tmp_path / "data"), random.Random(seed)
+    original, choices = asyncio.run(single_node(tmp_path / "data")), random.Random(seed)
     flip(original / "kv-1.db")
     with closing(LoopDisk(tmp_path, "ext4")) as disk:
         for syncs in count(1):
@@ -62,7 +63,7 @@ async def test_power_cut_before_any_sync_of_a_salvage_loses_nothing_more(tmp_pat
             if done.returncode:
                 salvage(path)
 
-            assert await keys_after_rebuild(path) == KEYS - {VICTIM}, syncs
+            assert asyncio.run(keys_after_rebuild(path)) == KEYS - {VICTIM}, syncs
             assert VICTIM in listed_losses(path)[0], syncs
             kept = {file.read_bytes() for file in path.glob("backups/*/kv-1.db")}
             assert kept == {(original / "kv-1.db").read_bytes()}, syncs
