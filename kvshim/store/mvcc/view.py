@@ -484,7 +484,8 @@ class ReadView:
         if self._session.one(schema.HAS_AUTH) is None:
             return None
         row = self._session.one(schema.GET_AUTH)
-        assert row is not None
+        if row is None:
+            raise CorruptStore("the authentication setting is missing")
         users = [user for (user,) in self._session.all(schema.ALL_USERS)]
         roles = [role for (role,) in self._session.all(schema.ALL_ROLES)]
         return AuthRecords(bool(row[0]), row[1], users, roles)
