@@ -43,6 +43,16 @@ def salvage_store(machine: Machine, loses: str) -> list[Step]:
     return [machine.stop(), recover, machine.start()]
 
 
+def give_up_history(machine: Machine, revision: int) -> list[Step]:
+    """Remove damaged versions that were replaced up to `revision`. This needs no free space."""
+    disarm, compact = machine.etcdctl("alarm", "disarm"), machine.etcdctl("compact", str(revision))
+    loses, needs = "earlier revisions, but no current value", Needs.RUNNING_NODE
+    return [
+        Step("clear the alarm", disarm, machine, needs=needs),
+        Step("remove the damaged old version", compact, machine, loses=loses, needs=needs),
+    ]
+
+
 def discard_write(machine: Machine) -> list[Step]:
     """Drop a logged write whose effect cannot be told without the damaged value."""
     recover = Step(

@@ -18,17 +18,22 @@ class DamagedKey:
     """A finding holds for one file of the store, so a replacement ends it."""
 
     def __init__(self) -> None:
-        self._finding: tuple[Path | None, str] = None, ""
+        self._finding: tuple[Path | None, DamagedRow | None] = None, None
 
     def record(self, store_file: Path, rows: Iterable[DamagedRow | None]) -> None:
         """Remember the first of these rows. Without one, the earlier finding is forgotten."""
         row = next(filter(None, rows), None)
-        self._finding = store_file, _describe(row) if row else ""
+        # A copy, since a traceback would keep whole responses in memory.
+        self._finding = store_file, DamagedRow(row.key, row.revision) if row else None
+
+    def row(self, store_file: Path) -> DamagedRow | None:
+        """The version that was found last in this file."""
+        found_in, row = self._finding
+        return row if found_in == store_file else None
 
     def description(self, store_file: Path) -> str:
         """The key and its revision, as a phrase; empty if none is known in this file."""
-        found_in, description = self._finding
-        return description if found_in == store_file else ""
+        return _describe(row) if (row := self.row(store_file)) else ""
 
 
 def _describe(row: DamagedRow) -> str:

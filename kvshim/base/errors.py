@@ -498,6 +498,10 @@ class UnusableStore(StartupError):
     """A store cannot be opened because its file is damaged."""
 
 
+class RebuildNeeded(StartupError):
+    """The only copy of the store cannot be opened. The node waits until the operator stops it."""
+
+
 class MemberRetired(StartupError):
     """This data cannot rejoin its cluster, however often the node is restarted.
 

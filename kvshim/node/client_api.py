@@ -116,6 +116,7 @@ class ClientApi:
             sizes=lambda: store.backend.sizes(),  # noqa: PLW0108 - snapshots replace it
             quota_bytes=config.quota_backend_bytes,
             reserve=self._parts.upkeep.reserve,
+            physical=self._parts.delivery.physical,
             metrics=metrics.mvcc,
         )
 

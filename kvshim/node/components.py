@@ -465,6 +465,7 @@ def _assemble(core: _Core) -> Components:
     peers.connect(machine)
     membership = ClusterMembership(context, peers)
     corruption_handler: CorruptionHandler = core.own_log.corruption_handler(context, peers, machine)
+    delivery.physical.is_stuck = lambda: machine.is_upkeep_stuck and corruption_handler.has_failed
     hooks = tie_breaker_hooks(context, core.own_log, core.disk, corruption_handler)
     tie_breaker = TieBreaker(context, peers, hooks)
     backups = Backups(context, peers, corruption_handler, core.storage)
@@ -483,7 +484,7 @@ def _assemble(core: _Core) -> Components:
         context,
         peers.calls,
         lambda: operator.status.admin(periodic),
-        second_cluster.is_sent_by_others,
+        lambda cause: second_cluster.is_sent_by_others(cause) or corruption_handler.will_end(cause),
     )
     operator: Operator = Operator(
         context,

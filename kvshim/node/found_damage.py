@@ -29,10 +29,9 @@ class FoundDamage:
     def on_corrupt(self, error: CorruptStore) -> bool:
         """Report damage, and return whether the node can continue.
 
-        One damaged row stops no Raft member: without a source, it waits for the operator.
+        Damage stops no Raft member: without a source, it waits for the operator.
         """
-        has_source = self._report(error)
-        return has_source or (isinstance(error, DamagedRow) and not self._is_front_end)
+        return self._report(error) or not self._is_front_end
 
     def may_withhold(self, error: DamagedRow) -> bool:
         """A front end exits for a replacement instead, unless its start has found none."""

@@ -20,6 +20,7 @@ from kvshim.base.errors import (
     DataLost,
     KvshimError,
     MemberRetired,
+    RebuildNeeded,
     RequestError,
     StartupError,
     StorageError,
@@ -198,9 +199,7 @@ class _Run:
 
     async def _built(self) -> Components | None:
         """Build the node, which may wait long for other members; None if it is stopped first."""
-        building = asyncio.create_task(
-            build(self._config, self._data_dir, self._logger, self._fail)
-        )
+        building = asyncio.create_task(self._build())
         stop = asyncio.create_task(self._stop.wait())
         await asyncio.wait([building, stop], return_when=asyncio.FIRST_COMPLETED)
         stop.cancel()
@@ -208,6 +207,17 @@ class _Run:
             return building.result()
         await cancel_and_wait(building)
         return None
+
+    async def _build(self) -> Components | None:
+        try:
+            return await build(self._config, self._data_dir, self._logger, self._fail)
+        except RebuildNeeded as refusal:
+            from kvshim.node.startup.lone_store import WAITING, wait_for_operator
+
+            self._long_start.cancel()
+            self._progress.waits(WAITING)
+            await wait_for_operator(refusal, self._config, self._log)
+            return None
 
     async def _start_log(self, parts: Components) -> None:
         parts.machine.start()

@@ -34,7 +34,7 @@ class Notifications:
         status: Callable[[], Awaitable[NodeStatus]],
         is_sent_by_others: Callable[[Cause], bool],
     ) -> None:
-        """`is_sent_by_others` selects the problems that another cluster notifies of."""
+        """`is_sent_by_others` selects the problems that another cluster, or a repair, reports."""
         self._context = context
         self._starts = UncleanStarts(context)
         self._notifier: ClusterNotifier | None = None

@@ -12,9 +12,14 @@ from typing import Final
 
 from kvshim.admin.status import Cause, Health, Severity
 from kvshim.base.text import printable
+from kvshim.store.backend.repairs import REBUILT
 
 _SUMMARY_CHARACTERS_MAX: Final = 100
 _AFTER_A_REPAIR: Final = "nothing now; if it happens again, check that machine's disk"
+_AFTER_A_REBUILD: Final = (
+    "turn on backups with --backup-to, since the next damage may cost keys, and check that "
+    "machine's disk"
+)
 
 _EXCEPTION: Final = re.compile(r"(Error(?=\()|Exception(?=\()|unexpectedly(?=:)).*", re.DOTALL)
 """The details of an unexpected error, which may quote a stored key or value."""
@@ -51,14 +56,14 @@ def compose(
     worst, lines = ordered[0], []
     if event is Occasion.RESOLVED:
         kind = "success"
-        advice = _AFTER_A_REPAIR if repairs else "nothing more about this"
+        advice = _after(repairs) if repairs else "nothing more about this"
         lines += [f"No longer the case: {cause.text_with_code}" for cause in ordered]
         lines += [f"Repaired: {_redacted(repair).sentence}" for repair in repairs]
         lines += [f"What kvshim did: {action}", f"What to do: {advice}"]
     elif event is Occasion.REPAIRED:
         kind = "info"
         lines += [f"What happened: {worst.text_with_code}", f"What kvshim did: {worst.advice}"]
-        lines += [f"What to do: {_AFTER_A_REPAIR}"]
+        lines += [f"What to do: {_after(ordered)}"]
     else:
         kind = "failure" if worst.severity is Severity.CRITICAL else "warning"
         first = [cause for cause in ordered if cause.advice == worst.advice]
@@ -78,6 +83,11 @@ def _with_advice(label: str, cause: Cause) -> list[str]:
     if cause.steps:
         return [label, *cause.advice_lines]
     return [f"{label} {cause.advice or 'run `kvshim status`'}"]
+
+
+def _after(repairs: Collection[Cause]) -> str:
+    had_no_copy = any(REBUILT in repair.advice for repair in repairs)
+    return _AFTER_A_REBUILD if had_no_copy else _AFTER_A_REPAIR
 
 
 def _redacted(cause: Cause) -> Cause:

@@ -106,6 +106,16 @@ class LoneSender:
                 for failure in await self._send(f"{OWN}starting", problem, "it keeps waiting"):
                     logger.warn(LogEvent.NOTIFY_FAILED, error=failure)
 
+    async def report_waiting(self, error: KvshimError, logger: Logger) -> None:
+        """Send at once, and then daily, until cancelled. Event loop."""
+        text, key = f"{self.name} cannot start: {error.finding}", _key_of_exit(error.finding)
+        problem = StatusCode.NOT_SERVING.cause(text, error.steps)
+        while True:
+            with contained(logger):
+                for failure in await self._send(key, problem, "it waits, and serves no clients"):
+                    logger.warn(LogEvent.NOTIFY_FAILED, error=failure)
+            await asyncio.sleep(self.config.delay_s)
+
     def _restarts_during_boot(self) -> bool:
         """A service or a container is started again, and its address or disk may only be late."""
         is_supervised = "NOTIFY_SOCKET" in os.environ or in_container()

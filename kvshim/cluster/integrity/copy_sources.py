@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -15,13 +15,19 @@ from typing import Final, TypeAlias
 
 from kvshim.base.errors import KvshimError, StorageError
 from kvshim.cluster.integrity.log_replay import replay_log
+from kvshim.cluster.integrity.own_rows import require_alone, run_salvage
+from kvshim.cluster.integrity.store_check import ROWS_DAMAGED
 from kvshim.cluster.integrity.store_search import StoreSearch
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.integrity_messages import StoreRequest
 from kvshim.cluster.membership.peers import Peers
 from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.own_files import REBUILD_DRAFT, remove_own
+from kvshim.store.backend.repairs import Part, begin_repair, keep_damaged
+from kvshim.store.salvage.inputs import Donor, LogTail, SalvageSource
+from kvshim.store.salvage.report import Grade, Report
 from raft.interface import Index, LogError
 from raft.raft_log import RaftLog
 
@@ -37,12 +43,15 @@ PAUSE_SECONDS_MIN: Final = 30.0
 PAUSE_FACTOR: Final = 10
 """A leader is asked again every few seconds, but failing rebuilds take a tenth of the time."""
 
+WAL_ATTEMPTS: Final = 50
+"""Each waits a moment for the reads that keep the WAL from being emptied."""
+
 Rebuild: TypeAlias = Callable[[Path, int, int, Path], Awaitable[None]]
 """`kvshim.backup.work.store_source.rebuild_from_backups`, with this member's settings."""
 
 
 class CopySources:
-    """The other members, and the backups. `rebuild` is None without backups."""
+    """The other members, the backups, and the own rows. `rebuild` is None without backups."""
 
     def __init__(
         self,
@@ -66,6 +75,64 @@ class CopySources:
     def exist(self) -> bool:
         """True if there is a source to try. Any thread."""
         return self._rebuild is not None or bool(_other_holders(self._context))
+
+    @property
+    def has_only_own_rows(self) -> bool:
+        """True if no other copy can exist, not even an unreachable one."""
+        if self.exist or not self._context.registry.is_sole_voter:
+            return False
+        status = self._log.status()
+        return not (status.membership.ballots or status.refusal or self._machine.log_move)
+
+    @property
+    def has_applied_earlier_runs(self) -> bool:
+        """For a sole voter that leads, since each of its starts begins a new term."""
+        return self._context.store.applied_term == self._log.status().term
+
+    async def from_own_rows(
+        self, at_least: Grade, donors: Sequence[Donor] = (), finding: str = ROWS_DAMAGED
+    ) -> Report:
+        """Replace the store by one that is built from its readable rows, and begin the record.
+
+        Raises `KvshimError`, `LogError`. Nothing is changed before the new store exists.
+        """
+        from kvshim.store.salvage.rebuild import salvage
+
+        context, machine, may_compact = self._context, self._machine, at_least < Grade.WHOLE
+        acknowledged = await self._last_of_earlier_runs() if may_compact else 0
+        try:
+            async with _held(machine, self._log) as held_at:
+                source = await self._at_rest(max(held_at, acknowledged), donors)
+                built = await run_salvage(
+                    lambda hooks: salvage(source, context.data_dir, at_least=at_least, hooks=hooks)
+                )
+                if may_compact:
+                    require_alone(built.report)
+                generation = await asyncio.to_thread(machine.accept, built.path, built.snapshot)
+                await asyncio.to_thread(begin_replacing, context, finding)
+                await self._log.adopt_store(held_at, accepted=(built.snapshot, generation))
+        finally:
+            await asyncio.to_thread(remove_own, context.data_dir, REBUILD_DRAFT)
+        return built.report
+
+    async def _last_of_earlier_runs(self) -> int:
+        """Those entries are replayed first, since a compaction could change their outcome."""
+        await self._context.reader.leader_confirmed()
+        return 0 if self.has_applied_earlier_runs else await self._log.read_index()
+
+    async def _at_rest(self, last: int, donors: Sequence[Donor]) -> SalvageSource:
+        """The held store, with an empty WAL if possible: a checkpoint would interrupt a salvage."""
+        context, backend = self._context, self._context.store.backend
+        for _ in range(WAL_ATTEMPTS):
+            if await asyncio.to_thread(backend.checkpointer.truncate):
+                break
+        return SalvageSource(
+            backend.path,
+            LogTail(self._log_path, last),
+            cluster_id=context.cluster_id,
+            own=context.registry.own,
+            donors=donors,
+        )
 
     async def replace_store(self, *, any_source: bool, majority: AbstractSet[int]) -> str:
         """Replace the store, and return what was done. Raises `NoCopy`.
@@ -202,6 +269,13 @@ class _Search(StoreSearch[str]):
             await self._log.adopt_store(held_at)
         except LogError as error:
             raise StorageError(str(error)) from error
+
+
+def begin_replacing(context: MemberContext, finding: str) -> bool:
+    """Record a repair of the store, and return whether its files could be kept. Blocks."""
+    path = context.store.backend.path
+    begin_repair(context.data_dir, Part.STORE, finding)
+    return keep_damaged(context.data_dir, Part.STORE, (path, wal_of(path))) is not None
 
 
 def _other_holders(context: MemberContext) -> dict[int, str]:

@@ -32,6 +32,10 @@ class CorruptionHandler(CorruptMembers, Protocol):
         """The known damage, for `kvshim status`."""
         ...
 
+    def will_end(self, _problem: Cause, /) -> bool:
+        """Is a problem part of a repair in progress, whose own message is enough?"""
+        return False
+
     def jobs(self) -> Sequence[Job]:
         """The background work while the node serves."""
         ...

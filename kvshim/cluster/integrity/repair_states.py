@@ -27,7 +27,7 @@ class RepairState(Enum):
     POSTPONED = auto()
     """An attempt has failed during the start. The running node tries again before it advises."""
     NO_COPY = auto()
-    """There is no source, or every source has failed."""
+    """Every source has failed. Without any, the own rows did not suffice."""
     BLOCKED = auto()
     """Automatic repairs are turned off, or have reached their limit."""
     SHARED = auto()

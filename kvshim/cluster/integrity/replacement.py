@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 from collections.abc import Set as AbstractSet
+from dataclasses import replace
 from typing import Final
 
 from kvshim.admin import calls as admin
@@ -16,6 +17,7 @@ from kvshim.admin.calls import AdminHandler
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import (
+    Machine,
     Needs,
     Step,
     under,
@@ -23,15 +25,16 @@ from kvshim.base.advice import (
 from kvshim.base.component import Job
 from kvshim.base.damage_steps import (
     GIVE_UP_VALUE,
-    discard_write,
     find_newest_data,
+    give_up_history,
     shared_damage,
 )
-from kvshim.base.errors import CorruptStore
+from kvshim.base.errors import CorruptCluster, CorruptStore
 from kvshim.base.runner import own_machine
 from kvshim.cluster.integrity.copy_sources import CopySources
 from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.integrity.divergence import Divergence
+from kvshim.cluster.integrity.own_rows import is_overwritten, way_out
 from kvshim.cluster.integrity.removed_alarms import clear_removed_alarms
 from kvshim.cluster.integrity.repair import Repair
 from kvshim.cluster.integrity.repair_states import UNREPAIRED, RepairState
@@ -42,9 +45,16 @@ from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import REPAIR
 from kvshim.cluster.membership.peers import Peers
 from kvshim.store.apply.machine import ApplyMachine
+from kvshim.store.salvage.report import BelowGrade
 from raft.raft_log import RaftLog
 
 IDLE_POLL_SECONDS: Final = 0.5
+
+_PART_OF_A_REBUILD: Final = (
+    StatusCode.STORE_DAMAGED,
+    StatusCode.REPAIRING,
+    StatusCode.LEADER_SILENT,
+)
 
 
 class StoreReplacement(CorruptionHandler):
@@ -59,6 +69,7 @@ class StoreReplacement(CorruptionHandler):
         sources: CopySources,
     ) -> None:
         self._context = context
+        self._machine, self._sources = machine, sources
         self._calls = peers.calls
         self._sharing = StoreSharing(context, peers, machine, log, self)
         self._resync = Resync(context, machine, sources)
@@ -91,6 +102,21 @@ class StoreReplacement(CorruptionHandler):
         calls.answer(REPAIR, repair.handle)
         self._repair = repair
         self._self_repair = SelfRepair(context, self._resync, repair, divergence)
+        context.reader.needs_no_held_entry = self._needs_no_held_entry
+
+    def _is_stuck(self) -> bool:
+        """Does an entry wait for a repair that only the operator can bring about?"""
+        return self._machine.is_stuck and self.has_failed and not self._resync.has_source
+
+    def _needs_no_held_entry(self) -> bool:
+        """A member that is alone acknowledges only what it has applied, in this run or before."""
+        if not (self._machine.is_held or self._machine.is_stuck) or self._resync.has_source:
+            return False
+        if self._sources.has_applied_earlier_runs:
+            return True
+        if self._is_stuck():
+            raise CorruptCluster
+        return False
 
     def corrupt_members(self) -> AbstractSet[int]:
         return self._context.alarms.corrupt
@@ -101,6 +127,7 @@ class StoreReplacement(CorruptionHandler):
 
     def on_corrupt(self, error: CorruptStore) -> bool:
         self._self_repair.report(str(error))
+        self._context.proposer.is_stuck = self._is_stuck
         may_repair = self._context.config.self_repair or len(self._context.registry.holders) > 1
         return may_repair and self._resync.has_source
 
@@ -122,20 +149,47 @@ class StoreReplacement(CorruptionHandler):
             advice = self._advice(name)
         return (StatusCode.STORE_DAMAGED.cause(text, advice, registry.own_id),)
 
+    def will_end(self, problem: Cause, /) -> bool:
+        is_rebuilding = self._self_repair.is_in_progress and self._resync.may_salvage
+        return is_rebuilding and problem.code in _PART_OF_A_REBUILD
+
     def _key_to_give_up(self) -> str:
         """The damaged key, if no good copy was found. Otherwise it stays out of notifications."""
         context, repair = self._context, self._self_repair
         no_other_voter_has_it = context.registry.is_sole_voter or repair.state is RepairState.SHARED
-        if self._is_unrepaired and no_other_voter_has_it:
+        if self._is_unrepaired and no_other_voter_has_it and not self._is_old_version():
             return context.damaged_key.description(context.store.backend.path)
         return ""
 
+    def _is_old_version(self) -> bool:
+        """Has the key of the damaged version a later one, which is intact?"""
+        store = self._context.store
+        row = self._context.damaged_key.row(store.backend.path)
+        return row is not None and is_overwritten(store, row.key, row.revision)
+
+    def _give_up(self, machine: Machine) -> list[Step]:
+        """The steps that remove a damaged version in place. A broken page has none."""
+        if self._is_old_version():
+            steps = give_up_history(machine, self._context.store.revision)
+            return under(GIVE_UP_VALUE.condition, steps)
+        return [GIVE_UP_VALUE] if self._key_to_give_up() else []
+
+    def _advice_without_source(self, machine: Machine) -> list[Step]:
+        if not self._resync.may_salvage:
+            return find_newest_data(machine)
+        if (failed := self._resync.failed_rebuild) is None or not failed.would_repeat():
+            text = "rebuild the store, which is refused if it would lose a key"
+            return [Step(text, machine.kvshim("repair"), machine, needs=Needs.RUNNING_NODE)]
+        steps = way_out(failed.error, machine)
+        if isinstance(failed.error, BelowGrade) or self._machine.is_stuck:
+            return steps
+        in_place = self._give_up(machine)
+        return [*steps, *(replace(step, condition="if that is not possible") for step in in_place)]
+
     def _advice(self, name: str) -> list[Step]:
         machine = own_machine(self._context.data_dir, name)
-        if not self._resync.has_source and self._resync.is_held:
-            return under("since all writes wait for a damaged key", discard_write(machine))
         if not self._resync.has_source:
-            return [*find_newest_data(machine), GIVE_UP_VALUE]
+            return self._advice_without_source(machine)
         if self._self_repair.state is RepairState.BLOCKED:
             command = machine.kvshim("repair")
             return [Step("replace it anyway", command, machine, needs=Needs.RUNNING_NODE)]
@@ -145,7 +199,7 @@ class StoreReplacement(CorruptionHandler):
             Step("fix that, and kvshim tries again"),
             *under("if that is not possible", find_newest_data(machine)),
         ]
-        return [*retry, GIVE_UP_VALUE] if self._key_to_give_up() else retry
+        return [*retry, *self._give_up(machine)] if self._context.registry.is_sole_voter else retry
 
     def jobs(self) -> Sequence[Job]:
         return self._self_repair.run(), clear_removed_alarms(self._context)

@@ -10,15 +10,19 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 
 from kvshim.base.component import cancel_and_wait
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, RequestError
+from kvshim.base.runner import own_machine
 from kvshim.cluster.integrity.copy_sources import CopySources
+from kvshim.cluster.integrity.own_rows import FailedRebuild, way_out
 from kvshim.cluster.integrity.store_search import SourceDamaged
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.logs import LogEvent
 from kvshim.store.apply.machine import ApplyMachine
+from kvshim.store.salvage.report import Grade
 from raft.aio.futures import shielded
 
 
@@ -47,7 +51,11 @@ class Resync:
         self._running: asyncio.Task[None] | None = None
         self.resyncs_total = 0
         self.action = ""
-        """How the store was last replaced."""
+        """How the store was last replaced by a copy."""
+        self.failed_rebuild: FailedRebuild | None = None
+        """The last attempt to rebuild the store in use from its own rows."""
+        self.listeners: list[Callable[[], None]] = []
+        """Called when the store has been replaced."""
 
     @property
     def is_replacing(self) -> bool:
@@ -64,9 +72,14 @@ class Resync:
         """False for a sole voter with neither a standby nor backups. Any thread."""
         return not self._context.registry.is_sole_voter or self._sources.exist
 
+    @property
+    def may_salvage(self) -> bool:
+        """True if the store's own rows take the place of a source."""
+        return self._sources.has_only_own_rows
+
     def require_source(self) -> None:
-        """Raise `RepairError` unless `has_source`."""
-        if not self.has_source:
+        """Raise `RepairError` unless `has_source` or `may_salvage`."""
+        if not self.has_source and not self.may_salvage:
             raise RepairError(
                 "this is the only member, so there is no other store to copy: restore from a backup"
             )
@@ -103,6 +116,18 @@ class Resync:
         refuse_if_forked(self._context)
         began = time.monotonic()
         self._logger.warn(LogEvent.RESYNC_STARTED, reason=reason)
+        if self.may_salvage:
+            await self._rebuild(reason)
+        else:
+            await self._copy(any_source=any_source, majority=majority)
+        await asyncio.to_thread(self._machine.wait_installed)
+        self.resyncs_total += 1
+        self.failed_rebuild = None
+        for listener in self.listeners:
+            listener()
+        self._logger.info(LogEvent.RESYNC_DONE, took_seconds=round(time.monotonic() - began, 3))
+
+    async def _copy(self, *, any_source: bool, majority: AbstractSet[int]) -> None:
         try:
             self.action = await self._sources.replace_store(
                 any_source=any_source, majority=majority
@@ -110,6 +135,16 @@ class Resync:
         except KvshimError as error:
             failure = SharedDamage if isinstance(error, SourceDamaged) else RepairError
             raise failure(f"no copy of the store is available ({error})") from error
-        await asyncio.to_thread(self._machine.wait_installed)
-        self.resyncs_total += 1
-        self._logger.info(LogEvent.RESYNC_DONE, took_seconds=round(time.monotonic() - began, 3))
+
+    async def _rebuild(self, reason: str) -> None:
+        try:
+            await self._sources.from_own_rows(Grade.PROVEN, finding=reason)
+        except RequestError:  # this member does not lead yet
+            raise
+        except Exception as error:  # whatever the damage causes, the node must keep serving
+            self.failed_rebuild = FailedRebuild(error, self._context.store)
+            if not self.failed_rebuild.is_expected:
+                self._logger.error(LogEvent.FAULT, where="rebuilding the store", exc_info=error)
+            steps = way_out(error, own_machine(self._context.data_dir))
+            raise RepairError(self.failed_rebuild.reason).with_advice(steps) from error
+        self.action = ""

@@ -1,6 +1,6 @@
 """Decides when a running member replaces its store by itself, and reports the damage until then.
 
-    the store is known to be damaged     replace it
+    the store is known to be damaged     replace it; without any other copy, from its own rows
     a repair is unfinished               have the leader compare the store, and clear the alarm
     this member's alarm is active        replace the store if a majority of all voters outvotes it
 
@@ -17,6 +17,7 @@ from typing import Final
 
 from kvshim.base.errors import DataLost, KvshimError, RequestError
 from kvshim.base.periodic import run_periodically
+from kvshim.cluster.integrity.copy_sources import begin_replacing
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.majority import Outvote
 from kvshim.cluster.integrity.repair import Repair
@@ -25,13 +26,13 @@ from kvshim.cluster.integrity.resync import RepairError, Resync, SharedDamage, r
 from kvshim.cluster.integrity.store_check import ROWS_DAMAGED, check_store
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.logs import LogEvent
-from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.repairs import (
+    NOT_KEPT,
+    REBUILT,
     Part,
-    begin_repair,
     end_repair,
+    has_kept,
     has_unfinished_repair,
-    keep_damaged,
     repair_obstacle,
 )
 
@@ -79,6 +80,7 @@ class SelfRepair:
         self._pause_seconds = 0.0
         self.problem = ""
         """Why the last attempt has failed."""
+        resync.listeners.append(self._on_replaced)
 
     @property
     def _damage(self) -> KnownDamage | None:
@@ -104,6 +106,17 @@ class SelfRepair:
         """True once an attempt to repair that damage has failed. Any thread."""
         return self.state not in (RepairState.INTACT, RepairState.FOUND)
 
+    @property
+    def is_in_progress(self) -> bool:
+        """True from a finding to the end of its record, unless an attempt has failed."""
+        return not self.problem and (self.state is RepairState.FOUND or self._is_unfinished)
+
+    def _on_replaced(self) -> None:
+        """A rebuild begins its own record, also when the operator has asked for it."""
+        self._is_unfinished |= has_unfinished_repair(self._context.data_dir, Part.STORE)
+        self._is_checked = True
+        self._found.set()
+
     def report(self, finding: str) -> None:
         """The store is damaged. Any thread."""
         if self.state is RepairState.INTACT:
@@ -125,8 +138,8 @@ class SelfRepair:
     async def run_while_starting(self) -> None:
         """Repair damage that is found while the log is replayed.
 
-        Returns if an entry waits although there is no source: the node then starts, and reports
-        that. Raises `DataLost` if its sources have failed, and the replay cannot continue.
+        Returns if an entry waits although there is no source: the node then starts, and tries its
+        own rows. Raises `DataLost` if its sources have failed, and the replay cannot continue.
         """
         while True:
             await asyncio.sleep(STARTING_SECONDS)
@@ -166,9 +179,9 @@ class SelfRepair:
         except RequestError:  # no leader, or no majority
             return
         except KvshimError as error:
-            if self.problem != str(error):
+            if self.problem != error.finding:
                 self._context.logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
-            self.problem = str(error)
+            self.problem = error.finding
             self._continue_unrepaired(_state_after(error))
             with suppress(RequestError):
                 await self._contain()
@@ -191,7 +204,7 @@ class SelfRepair:
         if self._needs_check():
             backend, began = self._context.store.backend, self._loop.time()
             if not (finding := await check_store(self._context)):
-                self._last_damage = None
+                self._last_damage = self._resync.failed_rebuild = None
             elif backend is self._context.store.backend:
                 self.report(finding)
                 self._found.clear()
@@ -229,20 +242,19 @@ class SelfRepair:
         context = self._context
         self._resync.require_source()
         refuse_if_forked(context)
+        failed = self._resync.failed_rebuild if self._resync.may_salvage else None
+        if failed is not None and failed.would_repeat():
+            raise RepairError(failed.reason)
         enabled = self._scope is not RepairScope.NOTHING
         if obstacle := repair_obstacle(context.data_dir, Part.STORE, enabled=enabled):
             raise _Blocked(obstacle)
-        self._is_unfinished = True
-        await asyncio.to_thread(self._begin, finding)
+        if not self._resync.may_salvage:
+            self._is_unfinished = True
+            self._is_old_lost = not await asyncio.to_thread(begin_replacing, context, finding)
         # A store that only differs gives way only to the majority, which includes the leader.
         any_source = self._scope is RepairScope.EVERYTHING and bool(self.finding)
         await self._resync.run(finding, any_source=any_source, majority=majority)
         self._is_checked, self.problem = True, ""
-
-    def _begin(self, finding: str) -> None:
-        data_dir, path = self._context.data_dir, self._context.store.backend.path
-        begin_repair(data_dir, Part.STORE, finding)
-        self._is_old_lost = keep_damaged(data_dir, Part.STORE, (path, wal_of(path))) is None
 
     async def _finish(self) -> None:
         """Have the leader compare the store, and end the repair if that gives a verdict.
@@ -255,13 +267,17 @@ class SelfRepair:
         differs = f"{context.registry.own_id:x}" in compared.differing
         is_blamed_elsewhere = bool(compared.differing) and not context.alarms.own_corrupt
         if compared.equal or differs or is_blamed_elsewhere:
-            action = self._resync.action or "checked the store, and found no more damage"
-            if not compared.equal:
-                action += ", but the members still differ"
-            if self._is_old_lost:
-                action += "; the old store could not be kept"
+            action = self._action(is_equal=compared.equal)
             await asyncio.to_thread(end_repair, context.data_dir, Part.STORE, action)
             self._is_unfinished, self.problem = False, ""
+
+    def _action(self, *, is_equal: bool) -> str:
+        if self._resync.may_salvage and not self._resync.action:  # possibly before this start
+            return REBUILT + ("" if has_kept(self._context.data_dir, Part.STORE) else NOT_KEPT)
+        action = self._resync.action or "checked the store, and found no more damage"
+        if not is_equal:
+            action += ", but the members still differ"
+        return action + (NOT_KEPT if self._is_old_lost else "")
 
     async def _contain(self) -> None:
         """Limit the harm of damage that could not be repaired."""

@@ -76,7 +76,7 @@ class AdminServer:
         path: Path,
         handlers: Iterable[AdminHandler],
         log: Logger,
-        refusal: Callable[[], str] = _unknown_call,
+        refusal: Callable[[], str | KvshimError] = _unknown_call,
         *,
         refusal_code: str = "",
     ) -> None:
@@ -190,9 +190,8 @@ class AdminServer:
         if not isinstance(arguments, dict):
             return {"error": "invalid request: the arguments are not a JSON object"}
         if handler is None:
-            if self._refusal_code:
-                return {"error": self._refusal(), "code": self._refusal_code}
-            return {"error": self._refusal()}
+            code = {"code": self._refusal_code} if self._refusal_code else {}
+            return {**_refusal_of(self._refusal()), **code}
         try:
             values = from_json(handler.call.request, arguments)
         except ValueError as error:
@@ -296,7 +295,7 @@ def _result(line: bytes) -> JsonObject:
     return result
 
 
-def _refusal_of(error: KvshimError | RequestError) -> JsonObject:
+def _refusal_of(error: str | KvshimError | RequestError) -> JsonObject:
     """Commands before 0.6.0 read only `error`, so that includes the steps."""
     if isinstance(error, KvshimError) and error.steps:
         return {"error": str(error), "finding": error.finding, "steps": lines(error.steps)}

@@ -11,7 +11,6 @@ from kvshim.base.advice import (
     Step,
     under,
 )
-from kvshim.base.damage_steps import GIVE_UP_VALUE
 from kvshim.cluster.operator.cluster_facts import (
     ClusterFacts,
     MemberFacts,
@@ -97,12 +96,12 @@ def _corrupt(member: str, member_id: int, *, alone: bool) -> Cause:
     command = f"kvshim repair --member {member_argument(member, member_id)}"
     advice = [Step("replace its store", command)]
     if alone:
-        restore = Step(
-            "restore it as docs/restoring.md says",
-            condition="if you have only an earlier backup or snapshot",
-            loses="all later writes",
-        )
-        advice = [*under("if it has --backup-to", advice), GIVE_UP_VALUE, restore]
+        advice = [
+            Step(
+                "rebuild its store, or learn why that is not possible",
+                command if member_id else "kvshim repair",
+            )
+        ]
     elif not member_id:
         text = "CORRUPT: members have inconsistent data, and writes are rejected"
         advice = [

@@ -20,6 +20,7 @@ from google.protobuf.message import Message
 
 from kvshim.base.errors import (
     ClusterHasNoLeader,
+    CorruptCluster,
     DeadlineExceeded,
     RequestError,
     RequestTimedOut,
@@ -111,6 +112,8 @@ class Proposer:
         self.connected_since: Callable[[float], bool] = lambda _: True
         """Has this member been connected to its leader, or as leader to a majority, since a moment
         (the loop's clock)? The transport sets it."""
+        self.is_stuck: Callable[[], bool] | None = None
+        """Will no command be applied until the operator acts? Set once the store has had damage."""
         # Commands that the log did not accept, in order, and their total length.
         self._unsent: deque[tuple[int, bytes]] = deque()
         self._unsent_bytes = 0
@@ -148,6 +151,7 @@ class Proposer:
         """Replicate and apply `command`. Only while not `must_wait`. Raises `RequestError`."""
         if self._stopped:
             raise ServerStopped
+        self._refuse_if_stuck()
         command.id = command_id = self._new_number()
         data = command.encode()
         if len(data) > self._request_bytes_max:
@@ -180,6 +184,7 @@ class Proposer:
         """
         if self._stopped:
             raise ServerStopped
+        self._refuse_if_stuck()
         command_id = self._new_number()
         proposed = change(command_id)
         if len(proposed.context) > self._request_bytes_max:
@@ -215,6 +220,10 @@ class Proposer:
                 raise ClusterHasNoLeader from None
             return False
         return True
+
+    def _refuse_if_stuck(self) -> None:
+        if self.is_stuck is not None and self.is_stuck():
+            raise CorruptCluster
 
     def _term(self) -> int:
         return 0 if self._leadership is None else self._leadership.term

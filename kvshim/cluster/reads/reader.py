@@ -83,6 +83,8 @@ class Reader:
         self.failed_total = 0
         self.log_has_moved: Callable[[], bool] = _never
         """May another log have replaced this one? Only stale reads are answered then."""
+        self.needs_no_held_entry: Callable[[], bool] = _never
+        """Is apply held, at entries that were never acknowledged? May raise `RequestError`."""
 
     @property
     def slow_total(self) -> int:
@@ -155,6 +157,8 @@ class Reader:
             else:
                 if has_applied(index):
                     return  # nearly always; a timer would cost more than the read
+                if self.needs_no_held_entry():
+                    index = raft.Index(self._store.applied_index)
         leader = self._leader_and_term()
         deadline = self._now() + self._timeout_seconds
         try:

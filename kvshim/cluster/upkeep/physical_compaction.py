@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from typing import Final
 
+from kvshim.base.errors import CorruptCluster
 from kvshim.base.types import Revision
 from raft.waiters import IndexWaiters
+
+STUCK_POLL_SECONDS: Final = 0.5
 
 
 class PhysicalCompaction:
@@ -16,6 +21,8 @@ class PhysicalCompaction:
         self._finished = finished
         self._requested = requested
         self._waiters = IndexWaiters()
+        self.is_stuck: Callable[[], bool] = lambda: False
+        """Has upkeep met damage that could not be repaired?"""
 
     def observe(self, finished: Revision) -> None:
         """Called when the rows up to `finished` are removed."""
@@ -26,4 +33,14 @@ class PhysicalCompaction:
         """Wait until the rows of every compaction requested so far are removed."""
         revision = self._requested()
         if revision > self._finished:
-            await self._waiters.wait(revision)
+            await self.unless_stuck(self._waiters.wait(revision))
+
+    async def unless_stuck(self, upkeep: asyncio.Future[None]) -> None:
+        """Wait for work of the store's upkeep. Raises `CorruptCluster` if it cannot end."""
+        try:
+            while not upkeep.done():
+                if self.is_stuck():
+                    raise CorruptCluster
+                await asyncio.wait([upkeep], timeout=STUCK_POLL_SECONDS)
+        finally:
+            upkeep.cancel()

@@ -33,7 +33,7 @@ from kvshim.store.backend.backend import Backend, BackendOptions
 from kvshim.store.backend.datadir import DataDir, remove_other_generations
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import FOUNDED, IMPORTED, JOINED, MemberNote, change_member
-from kvshim.store.backend.own_files import PKI, remove_own
+from kvshim.store.backend.own_files import PKI, REBUILD_DRAFT, remove_own
 from kvshim.store.backend.repairs import Part, recorded_repairs
 from kvshim.store.mvcc.store import Store
 from kvshim.store.watch.stale_clients import RECONNECT_SECONDS
@@ -102,6 +102,8 @@ class Storage:
             if never_ran:
                 _forget_cluster(data_dir, log)
             removed = remove_other_generations(data_dir, log.generation) if log.member_id else []
+            with suppress(OSError):  # the next start tries again
+                remove_own(data_dir.path, REBUILD_DRAFT)
             if facts.plan is not None:  # last: the plan identifies the store that it created
                 forget_plan(data_dir.path)
             backend = Backend.open(data_dir.generation_path(log.generation), store_options)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Final
 
 from kvshim.base.errors import StartupError, StorageError
 from kvshim.base.files import rename_durably, sync
@@ -41,6 +42,9 @@ from raft.interface import Index, Membership, SnapshotMeta, Term
 from raft.storage.database import LogOptions
 from raft.storage.log_storage import LogStorage
 from raft.storage.summary import LogSummary, term_in
+
+OWN_ROWS: Final = "its own rows"
+"""The source of a store that was rebuilt. It inherits the alarms of the old one."""
 
 
 def store_damage(facts: DataDirFacts) -> str:
@@ -158,7 +162,7 @@ class LostStore:
         except BaseException:
             log.abandon()
             raise
-        if is_resumed and copy is not None:
+        if copy is not None and (is_resumed or copy.source == OWN_ROWS):
             return  # it may have raised an alarm: the running node clears that, and ends the record
         action = f"copied the store from {copy.source}" if copy else "created an empty store"
         end_repair(data_dir.path, Part.STORE, action)

@@ -1,4 +1,4 @@
-"""Replaces an unusable store at a start: from another member, or else from the backups.
+"""Replaces an unusable store at a start: from another member, the backups, or its own rows.
 
 Raft does not run meanwhile, and the log and the store are unchanged until a copy is verified
 (ADR 0043). Event loop.
@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Final
 
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, RebuildNeeded
 from kvshim.config import Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.data_dir_facts import gather
-from kvshim.node.startup.store_install import LostStore, StoreCopy, store_damage
+from kvshim.node.startup.lone_store import has_only_own_rows, rebuild_at_start
+from kvshim.node.startup.store_install import OWN_ROWS, LostStore, StoreCopy, store_damage
 from kvshim.node.startup.store_peers import REPAIRING, StorePeers
 from kvshim.node.startup.waiting import health_pages, refusing_socket
 from kvshim.store.backend.datadir import DataDir
@@ -39,18 +42,24 @@ class NotRepaired(KvshimError):
 async def repair_store(config: Config, data_dir: DataDir, logger: Logger) -> bool:
     """Replace the store, if only that prevents a start. False if there is nothing to try.
 
-    Raises `NotRepaired`.
+    Raises `NotRepaired`, `RebuildNeeded`.
     """
-    if not config.self_repair:
-        return False
     facts = gather(data_dir)
     if facts.log is None or not (finding := store_damage(facts)):
         return False
-    if obstacle := repair_obstacle(data_dir.path, Part.STORE, enabled=True):
+    is_alone = has_only_own_rows(facts, config) and facts.log.last_index > 0
+    if not config.self_repair and not is_alone:
+        return False
+    obstacle = repair_obstacle(data_dir.path, Part.STORE, enabled=config.self_repair)
+    if obstacle and not is_alone:
         raise NotRepaired(obstacle)
     lost, began = LostStore(data_dir, facts.log, facts.note, finding), time.monotonic()
     try:
-        if not lost.log.last_index:
+        if is_alone:
+            async with _repairing(lost, config, logger, lambda: f"it is reading {OWN_ROWS}"):
+                await rebuild_at_start(lost, obstacle)
+            source = OWN_ROWS
+        elif not lost.log.last_index:
             await asyncio.to_thread(lost.install, None)
             source = "none"
         else:
@@ -58,8 +67,9 @@ async def repair_store(config: Config, data_dir: DataDir, logger: Logger) -> boo
             may_have_peers = peers.has_candidates or peers.may_be_dialled
             if not may_have_peers and config.backup is None:
                 return False
-            logger.warn(LogEvent.STORE_UNUSABLE, reason=finding)
             source = await _replace(lost, peers, config, logger)
+    except RebuildNeeded:
+        raise
     except (KvshimError, LogError, OSError) as error:
         raise NotRepaired(str(error)) from error
     seconds = round(time.monotonic() - began, 3)
@@ -67,16 +77,26 @@ async def repair_store(config: Config, data_dir: DataDir, logger: Logger) -> boo
     return True
 
 
-async def _replace(lost: LostStore, peers: StorePeers, config: Config, logger: Logger) -> str:
-    """Install a copy, and return its source. Probes and `kvshim status` are answered meanwhile."""
+@asynccontextmanager
+async def _repairing(
+    lost: LostStore, config: Config, logger: Logger, progress: Callable[[], str]
+) -> AsyncIterator[None]:
+    """Answer probes and `kvshim status` inside the block."""
+    logger.warn(LogEvent.STORE_UNUSABLE, reason=lost.finding)
 
     def status() -> str:
-        return f"{REPAIRING}, because {lost.finding}: {peers.reasons}"
+        return f"{REPAIRING}, because {lost.finding}: {progress()}"
 
     async with (
         health_pages(config, lost.data_dir.path, logger, REPAIRING),
         refusing_socket(lost.data_dir.path, status, logger),
     ):
+        yield
+
+
+async def _replace(lost: LostStore, peers: StorePeers, config: Config, logger: Logger) -> str:
+    """Install a copy, and return its source."""
+    async with _repairing(lost, config, logger, lambda: peers.reasons):
         try:
             await peers.start()
             copy = await peers.find(

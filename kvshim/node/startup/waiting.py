@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from kvshim.base.errors import ClusterHasNoLeader
+from kvshim.base.errors import ClusterHasNoLeader, KvshimError
 from kvshim.cluster.operator.admin_socket import NOT_BEGUN, NOT_BEGUN_CODE, SOCKET_NAME, AdminServer
 from kvshim.config import Config
 from kvshim.logs import Logger
@@ -57,7 +57,7 @@ def admin_socket(
 
 @asynccontextmanager
 async def refusing_socket(
-    directory: Path, refusal: Callable[[], str], logger: Logger, *, code: str = ""
+    directory: Path, refusal: Callable[[], str | KvshimError], logger: Logger, *, code: str = ""
 ) -> AsyncIterator[None]:
     """Refuse every admin call inside the block."""
     server = AdminServer(directory / SOCKET_NAME, (), logger, refusal, refusal_code=code)

@@ -23,6 +23,7 @@ from kvshim.base.version import ETCD_VERSION, etcd_cluster_version
 from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.reads.reader import Reader
 from kvshim.cluster.upkeep.alarms import Alarms, alarm_name
+from kvshim.cluster.upkeep.physical_compaction import PhysicalCompaction
 from kvshim.cluster.upkeep.reserve import Reserve
 from kvshim.metrics.storage import MvccMetrics
 from kvshim.pb.etcd import rpc_pb2
@@ -64,6 +65,7 @@ class MaintenanceService:
         sizes: Callable[[], Sizes],
         quota_bytes: int,
         reserve: Reserve,
+        physical: PhysicalCompaction,
         metrics: MvccMetrics,
     ) -> None:
         self._store = store
@@ -77,6 +79,7 @@ class MaintenanceService:
         self._sizes = sizes
         self._quota_bytes = quota_bytes
         self._reserve = reserve
+        self._physical = physical
         self._metrics = metrics
 
     def methods(self) -> list[Method]:
@@ -122,7 +125,7 @@ class MaintenanceService:
 
     async def defragment(self, _request: rpc_pb2.DefragmentRequest, _call: Call) -> Reply:
         """Return all free pages to the disk. Requests are served meanwhile."""
-        await asyncio.wrap_future(self._store.vacuum.request(0))
+        await self._physical.unless_stuck(asyncio.wrap_future(self._store.vacuum.request(0)))
         return rpc_pb2.DefragmentResponse()
 
     async def hash(self, _request: rpc_pb2.HashRequest, _call: Call) -> Reply:

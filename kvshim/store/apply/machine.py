@@ -20,6 +20,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -118,6 +119,7 @@ class ApplyMachine:
         self.auth = AuthRegistry(AuthState())
         with store.read() as view:
             self._applier = Applier.of(view, self.auth)
+        self._is_applier_stale = False
         self._queue: deque[Entry] = deque()
         self._pending_bytes = 0
         self._installation: _Installation | None = None
@@ -130,6 +132,10 @@ class ApplyMachine:
         self._stop_at = 0.0
         self._woken = False
         self._held = False
+        self._stuck_after: int | None = None
+        """The last applied entry when a batch met damage in this store."""
+        self._upkeep_failed_at: int | None = None
+        """The compact revision when upkeep did."""
         self._batch_seconds = 0.0
         self.rolling = RollingHash(store.applied_index)
         self.puts_total = 0
@@ -180,6 +186,16 @@ class ApplyMachine:
     def is_held(self) -> bool:
         """True after `hold`, or after damage has stopped applying. Any thread."""
         return self._held
+
+    @property
+    def is_stuck(self) -> bool:
+        """True from a batch that met damage until it is applied, also after `release`."""
+        return self._stuck_after == self._store.applied_index
+
+    @property
+    def is_upkeep_stuck(self) -> bool:
+        """True from upkeep that met damage until the next compaction, or the next store."""
+        return self._upkeep_failed_at == self._store.compact_revision
 
     def release(self) -> None:
         """Resume applying."""
@@ -308,10 +324,11 @@ class ApplyMachine:
         if entries and not self.apply_now(entries):
             return True
         try:
-            return self._store.run_upkeep()
-        except CorruptStore as error:
-            self._hold_on_damage(error, [])
-            return True
+            return not self.is_upkeep_stuck and self._store.run_upkeep()
+        except CorruptStore as error:  # entries do not depend on upkeep, so they continue
+            self._upkeep_failed_at = self._store.compact_revision
+            self._report_damage(error)
+            return False
 
     def _try_batch(self, entries: Sequence[Entry], short: list[Command | None] | None) -> bool:
         """Apply the entries.
@@ -326,25 +343,38 @@ class ApplyMachine:
                 " Restart the node; if the error repeats, replace this member or restore a backup"
             )
         try:
+            if self._is_applier_stale:
+                self._reset_applier()
             self._apply_batch(entries, short or sharing_commands(entries, self._store))
         except CorruptStore as error:
             self._hold_on_damage(error, entries if self._store.applied_index == applied else [])
             return False
         return True
 
-    def _hold_on_damage(self, error: CorruptStore, unapplied: Sequence[Entry]) -> None:
-        """Stop using a damaged store. Entries that are not applied wait for its replacement."""
+    def _report_damage(self, error: CorruptStore) -> None:
         if not self._hooks.on_corrupt(error):
             raise StorageError(
                 f"{error}; there is no other member to repair it from: restore a backup"
             ) from error
+
+    def _hold_on_damage(self, error: CorruptStore, unapplied: Sequence[Entry]) -> None:
+        """Stop using a damaged store. Entries that are not applied wait for its replacement."""
+        self._report_damage(error)
         with self._lock:
             self._held = True
+            self._stuck_after = self._store.applied_index if unapplied else None
             self._queue.extendleft(reversed(unapplied))
             self._pending_bytes += data_bytes(unapplied)
+        self._is_applier_stale = True
+        with suppress(CorruptStore):  # the next batch tries again
+            self._reset_applier()
+        self.rolling.begin(self._store.applied_index)
+
+    def _reset_applier(self) -> None:
+        """Forget what a batch that was rolled back has changed in memory."""
         with self._store.read() as view:
             self._applier = Applier.of(view, self.auth)
-        self.rolling.begin(self._store.applied_index)
+        self._is_applier_stale = False
 
     def copy(self, path: Path) -> SnapshotMeta:
         """Write the store as of one moment to a new file. Any thread; raises `LogError`."""
@@ -437,6 +467,7 @@ class ApplyMachine:
         was_lost = store.revision <= store.lost_revision
         was_wrong = was_lost or installation.is_repair or self._hooks.is_damaged()
         self._outlast_shortage(partial(store.replace, backend))
+        self._stuck_after = self._upkeep_failed_at = None
         if (store.applied_index, store.applied_term) != (snapshot.index, snapshot.term):
             raise StorageError(
                 f"the snapshot for index {snapshot.index} contains a store at index"

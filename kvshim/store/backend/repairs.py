@@ -39,6 +39,10 @@ REPAIR_DAYS: Final = 7
 
 RECORDS_MAX: Final = 20
 
+REBUILT: Final = "rebuilt the store from its own readable rows, and lost no key"
+NOT_KEPT: Final = "; the old store could not be kept"
+"""Parts of a record's action."""
+
 _LOCK: Final = threading.Lock()
 
 
@@ -138,6 +142,11 @@ def keep_damaged(data_dir: Path, part: Part, files: Iterable[Path]) -> Path | No
     except (OSError, StorageError):
         return None
     return folder
+
+
+def has_kept(data_dir: Path, part: Part) -> bool:
+    """Are the files that the last repair of `part` replaced still there?"""
+    return any((data_dir / DAMAGED_FOLDER / part.value).glob("*"))
 
 
 def _copy(file: Path, copy: Path) -> None:

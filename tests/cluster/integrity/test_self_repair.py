@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 import pytest
 
 from kvshim.base.errors import RequestTimedOut
-from kvshim.cluster.integrity import self_repair
+from kvshim.cluster.integrity import copy_sources, self_repair
 from kvshim.cluster.integrity.divergence import Divergence, StoreComparison
 from kvshim.cluster.integrity.majority import Outvote
 from kvshim.cluster.integrity.resync import RepairError
@@ -46,7 +46,7 @@ class Node:
         self.outvoted_at = AsyncMock(return_value=None)
         self.repair = self_repair.SelfRepair(
             context,
-            Mock(run=self.replace, action="copied", is_held=False),
+            Mock(run=self.replace, action="copied", is_held=False, may_salvage=False),
             Mock(compare=self.compare),
             Mock(outvoted_at=self.outvoted_at),
         )
@@ -70,7 +70,7 @@ async def test_alarm_leads_to_a_repair_only_if_outvoted(tmp_path: Path, hindranc
 
 
 async def test_record_says_if_the_old_store_was_not_kept(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(self_repair, "keep_damaged", lambda *_: None)
+    monkeypatch.setattr(copy_sources, "keep_damaged", lambda *_: None)
     node = Node(tmp_path)
     node.repair.report("a bad page")
     await node.repair.step()
