@@ -97,10 +97,7 @@ def _corrupt(member: str, member_id: int, *, alone: bool) -> Cause:
     advice = [Step("replace its store", command)]
     if alone:
         advice = [
-            Step(
-                "rebuild its store, or learn why that is not possible",
-                command if member_id else "kvshim repair",
-            )
+            Step("rebuild its store, which is refused if it would lose a key", "kvshim repair")
         ]
     elif not member_id:
         text = "CORRUPT: members have inconsistent data, and writes are rejected"

@@ -236,7 +236,7 @@ def test_nearly_full_disk_is_a_warning_and_a_full_one_explains_the_alarm() -> No
     [
         ([True, True, True], 2, "kvshim repair --member b"),
         ([True, True, True], 0, wording("diagnosis.choose_wrong_store")),
-        ([True], 1, wording("diagnosis.restore_or_accept_loss")),
+        ([True], 1, "`kvshim repair`"),
     ],
 )
 def test_corrupt_alarm_refuses_writes_and_advises_to_repair(

@@ -53,7 +53,7 @@ def refusal(call: Callable[[], object]) -> str:
     return refused.value.details()
 
 
-def require_named(member: Member) -> None:
+def require_named(member: Member, way_out: str = "--accept-data-loss") -> None:
     """The status, and the message that is made from it, name the key but not its value."""
 
     def named() -> str:
@@ -66,7 +66,7 @@ def require_named(member: Member) -> None:
     message = wait_until(named, SECONDS_MAX, member.tail)
     assert "'victim'" in message
     assert "wrong" not in message
-    assert "#a-damaged-value" in message
+    assert way_out in message
 
 
 def test_sole_member_whose_backups_cannot_help_names_the_key(tmp_path: Path) -> None:
@@ -75,7 +75,7 @@ def test_sole_member_whose_backups_cannot_help_names_the_key(tmp_path: Path) -> 
         put(cluster.start().target, b"victim", b"right")
         (member,) = cluster.members
         change(member, CHANGE)
-        require_named(member)
+        require_named(member, "#a-damaged-value")
 
 
 def test_sole_member_names_the_key_that_its_scrub_finds_also_after_a_restart(

@@ -196,8 +196,13 @@ def test_damage_that_stops_apply_is_repaired_under_load(form: FormCluster, seed:
     assert alarms(cluster) == set()
 
 
-def test_repair_of_a_sole_member_is_refused(form: FormCluster) -> None:
+def test_repair_of_a_sole_member_under_load_loses_nothing(form: FormCluster, seed: int) -> None:
     cluster = form(1)
-    done = repair(cluster.members[0])
-    assert done.returncode == 1
-    assert done.stderr == ("kvshim: " + wording("repair.only_member") + "\n")
+    (member,) = cluster.members
+    with Traffic(cluster.targets(), seed) as traffic:
+        traffic.wait_writes(100, SECONDS_MAX)
+        done = repair(member)
+        assert done.returncode == 0, done.stderr + member.tail()
+        traffic.wait_writes(50, SECONDS_MAX)
+        check_when_whole(cluster, traffic)
+    assert (member.data_dir / "kv-2.db").exists()

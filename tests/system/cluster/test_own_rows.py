@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
@@ -55,6 +56,7 @@ from tests.system.cluster.repairs import (
     wait_repaired,
     writable,
 )
+from tests.system.cluster.small_disk import SmallDisk
 
 OLD = {b"key%02d" % number: b"old %02d " % number * 150 for number in range(40)}
 NEW = {key: value.replace(b"old", b"new") for key, value in OLD.items()}
@@ -330,3 +332,28 @@ def test_node_that_cannot_open_its_store_waits_with_advice(
         paste(command)
         start(cluster)
         require_healthy(cluster)
+
+
+@nightly
+def test_rebuild_waits_for_room_and_changes_nothing_meanwhile(
+    form: FormCluster, tmp_path: Path
+) -> None:
+    cluster, member = filled(form, SCRUB)
+    flip_an_old_value(store_of(member))
+    (member.data_dir / "reserve").unlink(missing_ok=True)
+    files, disk = member.data_dir.rename(tmp_path / "files"), SmallDisk(member.data_dir)
+    if not disk.mount(20 << 20):
+        pytest.skip("needs root")
+    try:
+        shutil.copytree(files, member.data_dir, dirs_exist_ok=True)
+        start(cluster)
+        cause = damage_cause(member)
+        assert command_in(to_json(cause), "compact")
+        assert "key20" not in cause.text
+        assert (store_of(member).name, recorded_repairs(member.data_dir)) == ("kv-1.db", [])
+        assert disk.mount(1 << 30)
+        wait_repaired(member)
+        assert len(lines(member, LogEvent.RESYNC_STARTED)) == 2
+        require_healthy(cluster)
+    finally:
+        disk.unmount()
