@@ -26,7 +26,8 @@ def run(member: str, data_dir: Path) -> None:
     """Replace a running member's store with the leader's, and compare it with the other members.
 
     If they match, the member's CORRUPT alarm is cleared. Repairing a healthy member is safe. A sole
-    voter takes its standby's store, or rebuilds its own from its backups and its log.
+    voter takes its standby's store, or rebuilds its own from its backups and its log. With
+    neither, it rebuilds the store from its readable rows, unless that would lose a key.
     """
     client = node_at(data_dir_to_change(data_dir), REPAIR_SECONDS_MAX)
     found = client.call(REPAIR, MemberRequest(member))

@@ -20,16 +20,16 @@ from kvshim.store.backend.member_file import change_member
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.backend.repairs import recorded_repairs
 from kvshim.store.salvage.inputs import Hooks
-from tests.node.startup.data_dirs import KEYS, Life, Made, age, config_of, flags_of
+from tests.node.startup.data_dirs import KEYS, Life, Made, age, config_of
 from tests.node.startup.lost_stores import STORE, lost_store
-from tests.system.cluster.page_damage import overstate_length
+from tests.support.page_damage import overstate_length
 from tests.system.powercut import file_operations
 from tests.system.powercut.vfs import Disk
 
 
 async def damaged(tmp_path: Path) -> Made:
     """`clean` has an early store that cannot be opened, and the log that continues it."""
-    made = await age(tmp_path / "a", flags_of("a"))
+    made = await age(tmp_path / "a")
     shutil.copy(made.early / STORE, made.clean)
     overstate_length(made.clean / STORE)
     return made

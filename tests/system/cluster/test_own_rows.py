@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 
 import grpc
@@ -30,14 +30,7 @@ from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 from raft.interface import Entry
 from raft.storage.log_storage import LogStorage
-from tests.support.receiver import Receiver
-from tests.support.terminal import command_in, paste
-from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
-from tests.system.cluster.cluster import Cluster
-from tests.system.cluster.conftest import FormCluster
-from tests.system.cluster.member import Member
-from tests.system.cluster.page_damage import (
+from tests.support.page_damage import (
     PAGE_BYTES,
     flip,
     overstate_length,
@@ -45,6 +38,13 @@ from tests.system.cluster.page_damage import (
     page_with,
     root_of,
 )
+from tests.support.receiver import Receiver
+from tests.support.terminal import command_in, paste
+from tests.support.waiting import wait_until
+from tests.system.cluster.clients import client
+from tests.system.cluster.cluster import Cluster
+from tests.system.cluster.conftest import FormCluster
+from tests.system.cluster.member import Member
 from tests.system.cluster.repairs import (
     SECONDS_MAX,
     alarms,
@@ -269,35 +269,6 @@ def test_node_at_its_limit_keeps_applying_when_a_compaction_fails(form: FormClus
     require_healthy(cluster)
 
 
-def test_node_serves_reads_while_a_write_waits_for_the_operator(form: FormCluster) -> None:
-    cluster, member = filled(form)
-    flip_a_present_value(store := store_of(member))
-    overwrite(store, root_of(store, "history_life"))
-    start(cluster)
-    with client(member.target) as etcd:
-        with suppress(grpc.RpcError):
-            etcd.put(b"key-waits", b"x")
-        cause, logged = damage_cause(member), member.status().raftIndex
-        require_data_loss(lambda: etcd.put(b"key-refused", b"x"))
-        assert etcd.range(b"key00").kvs[0].value == NEW[b"key00"]
-    assert (member.status().raftIndex, member.page("/livez")[0]) == (logged, 200)
-    assert len(lines(member, LogEvent.RESYNC_STARTED)) == 1
-    assert not recorded_repairs(member.data_dir)
-
-    member.stop()
-    start(cluster)
-    damage_cause(member)
-    with client(member.target) as etcd:  # now the write might have been acknowledged
-        require_data_loss(lambda: etcd.range(b"key00"))
-        assert etcd.range(b"key00", serializable=True).kvs
-
-    member.stop()
-    assert "key20" in paste(command_in(to_json(cause), "recover")).stdout
-    start(cluster)
-    kept = {key: value for key, value in NEW.items() if key != b"key20"}
-    require_healthy(cluster, kept | {b"key-waits": b"x"})
-
-
 @nightly
 def test_refused_rebuild_is_repeated_once_the_lost_key_is_overwritten(form: FormCluster) -> None:
     cluster, member = filled(form)
@@ -311,27 +282,6 @@ def test_refused_rebuild_is_repeated_once_the_lost_key_is_overwritten(form: Form
         etcd.put(b"key20", NEW[b"key20"])
     wait_repaired(member)
     require_healthy(cluster)
-
-
-def test_node_that_cannot_open_its_store_waits_with_advice(
-    form: FormCluster, tmp_path: Path
-) -> None:
-    with Receiver(tmp_path / "receiver") as receiver:
-        cluster, member = filled(form, *receiver.flags("10s"))
-        overwrite(store := store_of(member), root_of(store, "leases"))
-        damaged = store.read_bytes()
-        cluster.restart(member)
-        message = receiver.wait("problem")
-        assert [member.page(path)[0] for path in ("/livez", "/readyz")] == [200, 503]
-        status = paste(f"kvshim status --data-dir {member.data_dir}", check=False)
-        command = command_in(status.stdout + status.stderr, "recover")
-        assert status.returncode != 0
-        assert command in message.body
-        member.stop()
-        assert store.read_bytes() == damaged
-        paste(command)
-        start(cluster)
-        require_healthy(cluster)
 
 
 @nightly

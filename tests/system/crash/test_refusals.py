@@ -8,6 +8,7 @@ import socket
 import sqlite3
 import subprocess
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,8 @@ from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.program import KVSHIM
+from tests.support.terminal import paste
+from tests.support.waiting import wait_until
 from tests.system.crash.support import WITHOUT_ROOT, ProcessResult, contents, datastore, run_to_end
 
 pytestmark = pytest.mark.long
@@ -253,16 +256,53 @@ def refused_untouched(store: Datastore) -> ProcessResult:
     return ended
 
 
-@pytest.mark.parametrize("name", ["raft.db", "kv-1.db"])
+def require_advice_to_rebuild(store: Datastore) -> None:
+    """The node keeps running, and its status fails with the command."""
+
+    def is_advised() -> bool:
+        status = paste(f"kvshim status --check --data-dir {store.data_dir}", check=False)
+        return status.returncode != 0 and "--accept-data-loss" in status.stdout + status.stderr
+
+    store.spawn(store.command(), {})
+    try:
+        wait_until(is_advised, 60, store.tail, every=1)
+    finally:
+        store.stop()
+
+
+def test_start_rebuilds_a_store_that_has_lost_only_its_magic(store: Datastore) -> None:
+    flip(0)(store.data_dir / "kv-1.db")
+    with store, closing(EtcdClient(store.target)) as client:
+        assert [kv.value for kv in client.list_prefix(b"key-").kvs] == [b"v" * 500] * 200
+
+
+def test_start_waits_with_half_of_a_store(store: Datastore) -> None:
+    cut_short(store.data_dir / "kv-1.db")
+    before = contents(store.data_dir)
+
+    require_advice_to_rebuild(store)
+
+    assert before.items() <= contents(store.data_dir).items()
+
+
+UNUSABLE = {
+    "schema page": flip(100),
+    "text": replace_by_text,
+    "foreign database": replace_by_foreign_database,
+    "newer format": statement("PRAGMA user_version = 99"),
+}
+
+
 @pytest.mark.parametrize(
-    "damage",
+    ("name", "damage"),
     [
-        pytest.param(flip(0), id="magic"),
-        pytest.param(flip(100), id="schema page"),
-        pytest.param(cut_short, id="cut short"),
-        pytest.param(replace_by_text, id="text"),
-        pytest.param(replace_by_foreign_database, id="foreign database"),
-        pytest.param(statement("PRAGMA user_version = 99"), id="newer format"),
+        pytest.param("raft.db", flip(0), id="magic-raft.db"),
+        pytest.param("raft.db", cut_short, id="cut short-raft.db"),
+        *(
+            pytest.param(name, damage, id=f"{kind}-{name}")
+            for kind, damage in UNUSABLE.items()
+            for name in ("raft.db", "kv-1.db")
+        ),
     ],
 )
 def test_start_is_refused_with_a_damaged_or_foreign_database(
@@ -335,8 +375,8 @@ def test_lost_store_is_rebuilt_from_a_complete_log(store: Datastore) -> None:
         store.stop()
 
 
-def test_start_ends_if_replaying_the_log_finds_damage(store: Datastore) -> None:
-    """The node ends with a reason, instead of keeping its ports open without serving."""
+def test_node_advises_if_replaying_the_log_finds_damage(store: Datastore) -> None:
+    """The node gives a reason, instead of silently keeping its ports open without serving."""
     data = store.directory / "data"
     log = LogStorage.open(data / "raft.db")
     request = DeleteRangeRequest(key=b"key-", range_end=b"key.", prev_kv=True)
@@ -350,7 +390,4 @@ def test_start_ends_if_replaying_the_log_finds_damage(store: Datastore) -> None:
             content[page] = 0xEE  # not a valid type of page
     (data / "kv-1.db").write_bytes(content)
 
-    ended = run_to_end(store)
-
-    ended.assert_refused()
-    assert says(ended.sentence, wording("apply.restore_only_member"))
+    require_advice_to_rebuild(store)

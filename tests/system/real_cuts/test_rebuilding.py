@@ -8,8 +8,8 @@ import pytest
 from kvshim.base.files import sync
 from kvshim.logs import LogEvent
 from kvshim.store.backend.repairs import RECORD_NAME, recorded_repairs
+from tests.support.page_damage import overwrite, page_with
 from tests.system.cluster.clients import client
-from tests.system.cluster.page_damage import overwrite, page_with
 from tests.system.cluster.repairs import lines, store_of, wait_repaired
 from tests.system.real_cuts.disk import why_unavailable
 from tests.system.real_cuts.machines import Machine, Site
