@@ -93,6 +93,7 @@ class RaftLog:
         self._snapshots: SnapshotSender | None = None
         self._offered: set[MemberId] = set()
         self._sharers: set[int] = set()
+        self._lost_since_transfer: set[MemberId] = set()
         self._engine_or_none: RaftEngine | None = None
 
     @property
@@ -271,6 +272,7 @@ class RaftLog:
 
     async def _wait_for_transfer(self, to: MemberId) -> None:
         limits, term = self._options, self._status.term
+        self._lost_since_transfer.discard(to)
 
         async def transferred() -> None:
             while self._status.leader_id != to:
@@ -279,6 +281,8 @@ class RaftLog:
         for _ in range(limits.election_stretch_max):
             with suppress(TimeoutError):
                 return await asyncio.wait_for(transferred(), limits.election_seconds)
+            if to in self._lost_since_transfer:  # it has stopped too, so it waits for no disk
+                break
             if not self._engine.stalls.seconds(time.monotonic()):
                 core = await self.core_status()
                 is_electing = core.term > term and core.leader in (0, to)
@@ -425,6 +429,7 @@ class RaftLog:
 
     def unreachable(self, member: MemberId) -> None:
         """Messages to `member` were lost."""
+        self._lost_since_transfer.add(member)
         self._engine.mailbox.put(lambda: self._engine.member.core.report_unreachable(member))
 
     def snapshot_ready(self, message: InstallSnapshot, generation: int) -> None:

@@ -16,7 +16,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from raft.core.messages import AppendResponse, Forward, Message, TimeoutNow
+from raft.core.messages import AppendResponse, Forward, Message, TimeoutNow, VoteRequest
 from raft.interface import (
     ConfChange,
     ConfChangeRefused,
@@ -186,6 +186,30 @@ async def test_resign_passes_over_a_voter_that_has_just_stopped(
             leader.unreachable(MemberId(lost))
         await asyncio.wait_for(leader.resign(), 20)
         assert leader.status().leader_id not in (0, 3, lost)
+    finally:
+        await cluster.stop()
+
+
+async def test_resign_ends_if_the_successor_stops_during_its_election(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As when all members are stopped at once. Only a slow disk earns the longer wait."""
+    cluster = Cluster(tmp_path, (1, 2, 3), replace(QUICK, election_stretch_max=1_000_000))
+    for number in cluster.ids:
+        await cluster.start(number)
+    try:
+        leader = await cluster.leader()
+        receive = leader.received
+
+        def stop_others_at_the_vote(messages) -> None:
+            receive(messages)
+            if isinstance(messages[0], VoteRequest):
+                cluster.net.cut = set(cluster.ids)
+                leader.unreachable(messages[0].sender)
+
+        monkeypatch.setattr(leader, "received", stop_others_at_the_vote)
+        await asyncio.wait_for(leader.resign(), 20)
+        await async_wait_until(lambda: cluster.net.cut and not leader.status().leader_id)
     finally:
         await cluster.stop()
 
