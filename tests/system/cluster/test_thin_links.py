@@ -46,6 +46,7 @@ def causes(member: Member) -> dict[str, str]:
     return found
 
 
+@pytest.mark.alone  # every packet waits for the switch's process, and 0.5 s of that is an election
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("way", "size"),
@@ -80,7 +81,7 @@ def test_large_value_crosses_a_thin_line_once_without_an_election(
         )
 
         wait_writes(cluster.members, 10)
-        assert term(cluster) == before
+        assert term(cluster) == before, cluster.log_tails()
         assert max(map(received_bytes, cluster.members)) < 1.25 * size
 
 
@@ -104,7 +105,7 @@ def test_snapshot_fills_the_leaders_uplink_without_an_election(tmp_path: Path) -
 
         learner.start(cluster.initial_cluster(), "existing")
         wait_until(lambda: revision(learner) == goal, 300, cluster.log_tails, every=0.5)
-        assert term(cluster) == before
+        assert term(cluster) == before, cluster.log_tails()
         assert received_bytes(learner) < 1.25 * (1 << 20)
 
 
