@@ -138,7 +138,9 @@ async def test_advice_for_a_broken_log_and_a_flipped_bit_keeps_the_intact_keys(p
     assert commands_in(refused(recover, path, *SALVAGE, "--yes")) == commands
 
     for command in commands:  # the dry run, and the restore
-        assert says(paste(command).stdout, ONE_LOST)
+        done = paste(command)
+        assert says(done.stdout, ONE_LOST)
+        assert rebuild.DRAFT_NAME not in done.stdout + done.stderr
 
     assert await keys_after_rebuild(path) == INTACT
     (kept,) = (path / "backups").iterdir()
