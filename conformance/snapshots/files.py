@@ -22,14 +22,14 @@ def save(store: Datastore, path: Path, *flags: str) -> Path:
 
 def status(path: Path) -> dict[str, Any]:
     """Run `etcdutl snapshot status`, which checks every page and its order."""
-    found: dict[str, Any] = json.loads(_etcdutl("snapshot", "status", str(path), "-w", "json"))
+    found: dict[str, Any] = json.loads(etcdutl("snapshot", "status", str(path), "-w", "json"))
     return found
 
 
 def restored(path: Path, directory: Path, flags: Sequence[str] = ()) -> Datastore:
     """Run `etcdutl snapshot restore`; returns an etcd on the result, not yet started."""
     store = Datastore(Kind.ETCD, directory)
-    _etcdutl(
+    etcdutl(
         "snapshot",
         "restore",
         str(path),
@@ -52,7 +52,7 @@ def client(store: Datastore) -> Iterator[EtcdClient]:
         etcd.close()
 
 
-def _etcdutl(*arguments: str) -> str:
+def etcdutl(*arguments: str) -> str:
     done = subprocess.run(
         [str(ETCDUTL), *arguments],
         capture_output=True,

@@ -91,7 +91,9 @@ def test_import_lists_unapplied_entries_and_a_flag_accepts_them(members, tmp_pat
     assert refused.keys is None
     assert says(
         refused.stderr,
-        wording("import.entries_refused", "--accept-lost-entries", remedy="…--from-endpoint"),
+        wording(
+            "import.entries_refused", option="--accept-lost-entries", remedy="…--from-endpoint"
+        ),
     )
     done = try_import(tmp_path / "new", *given, ACCEPT)
     assert set(done.keys) == {EARLY, LATE}

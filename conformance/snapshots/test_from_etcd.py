@@ -262,12 +262,5 @@ def test_import_of_a_directory_restored_by_etcdutl(etcd: Datastore, tmp_path: Pa
         etcd.etcdctl("put", "a", "1")
         snapshot = save(etcd, tmp_path / "s.db")
     theirs = restored(snapshot, tmp_path / "restored").data_dir
-    command = [str(Kind.KVSHIM.binary), f"--data-dir={theirs}"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
-    assert done.returncode == 1
-    said = done.stderr.splitlines()[-1]
-    assert says(
-        said, wording("data_dir.holds_etcd_data", "kvshim import", "--data-dir", quoted=theirs)
-    )
     with imported(tmp_path / "kvshim", theirs) as store:
         assert store.etcdctl("get", "a").stdout == "a\n1\n"

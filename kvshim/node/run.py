@@ -45,6 +45,7 @@ from kvshim.node.startup.file_repair import repair_files
 from kvshim.node.startup.moved_log import follow_moved_log
 from kvshim.notifications.unclean_starts import counted_run
 from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.own_files import KEPT_ETCD_PREFIX, has_etcd_folder
 from raft.aio.loop import new_event_loop
 from raft.aio.scheduler import CALLBACK_FAILED
 from raft.interface import LogError, UnexpectedLogError
@@ -74,7 +75,7 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
     """
     raise_limit()
     shutdown = Shutdown(log)
-    data_dir = DataDir.open(config.data_dir, config.log.outputs)
+    data_dir = _open_data_dir(config, log.logger)
     try:
         start_spawner()
         _warn_of_foreign_files(data_dir, log.logger)
@@ -110,6 +111,18 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
         data_dir.close()
         if config.notify is not None:
             shutdown.allow_notification()
+
+
+def _open_data_dir(config: Config, logger: Logger) -> DataDir:
+    if has_etcd_folder(config.data_dir):
+        from kvshim.node.etcd_restore import convert_at_start
+
+        convert_at_start(config, logger)
+    data_dir = DataDir.open(config.data_dir, config.log.outputs)
+    kept = sorted(data_dir.path.glob(f"{KEPT_ETCD_PREFIX}*"))
+    if kept and not data_dir.generations():
+        logger.warn(LogEvent.ETCD_DATA_UNUSED, path=str(kept[-1]))
+    return data_dir
 
 
 @contextmanager

@@ -2,7 +2,7 @@
 
 With peer flags, the handshake shows that to both sides. Without them the node has a new CA and no
 peer port, so its former members ask it (`missing_member`). Anybody could, so that never stops
-it. Event loop.
+it. A node whose start has converted etcd's restore is treated alike (ADR 0062). Event loop.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Machine, Step
 from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
+from kvshim.base.etcd_steps import join_others
 from kvshim.base.periodic import next_tick
 from kvshim.base.runner import own_machine
 from kvshim.base.shortage import outlast_shortage
@@ -29,6 +30,7 @@ from kvshim.cluster.operator.member_causes import (
     OLD_CLUSTERS_DATA,
     other_cluster,
     started_empty,
+    started_restored,
     stopped_empty,
 )
 from kvshim.cluster.operator.member_steps import (
@@ -42,7 +44,13 @@ from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.serving.http.routes import HttpRequest, HttpResponse, Routes, error_text, ok_text
 from kvshim.store.apply.members import removed_of
-from kvshim.store.backend.member_file import FOUNDED, MemberNote, change_member, read_member
+from kvshim.store.backend.member_file import (
+    FOUNDED,
+    IMPORTED,
+    MemberNote,
+    change_member,
+    read_member,
+)
 from raft.transport.resolver import Resolver
 
 ASK_SECONDS: Final = 5.0
@@ -65,7 +73,8 @@ class SecondCluster:
         self._concede = concede
         self._now = asyncio.get_running_loop().time
         note = read_member(context.data_dir) or MemberNote()
-        self._began_empty = note.began == FOUNDED
+        self._was_converted = note.began == IMPORTED and note.converted_at_start
+        self._began_unasked = note.began == FOUNDED or self._was_converted
         is_first_run = max(note.commit_index, context.store.applied_index) <= FIRST_INDEX
         self._new_until = self._now() + NEW_SECONDS if is_first_run else -inf
         self._shown_until: dict[int, float] = {}
@@ -178,19 +187,22 @@ class SecondCluster:
         return fork is not None and fork.conceded
 
     def _own_causes(self, own: Member) -> Iterator[Cause]:
-        context = self._context
         has_stopped = self._has_stopped()
-        if (has_stopped or self._is_shown(own.id)) and self._is_lone_founder():
-            cause = started_empty(own_name(context), own.id, self._replacement(own))
-            if has_stopped:
-                here = replace(self._machine, name=own_name(context))
-                data = Candidate(Origin.THIS_NODE, f"member {here.name}", None, here)
-                cause = stopped_empty(cause, data.steps(OLD_CLUSTERS_DATA, accepts_loss=True))
-            yield cause
+        if not ((has_stopped or self._is_shown(own.id)) and self._is_lone_founder()):
+            return
+        here = replace(self._machine, name=own_name(self._context))
+        data = Candidate(Origin.THIS_NODE, f"member {here.name}", None, here)
+        recovery = data.steps(OLD_CLUSTERS_DATA, accepts_loss=True)
+        if self._was_converted:
+            keep = [*(recovery if has_stopped else ()), *join_others(here)]
+            yield started_restored(here, own.id, self._replacement(own), keep, stopped=has_stopped)
+        else:
+            cause = started_empty(here.name, own.id, self._replacement(own))
+            yield stopped_empty(cause, recovery) if has_stopped else cause
 
     def _is_lone_founder(self) -> bool:
-        """Did this node begin without data, and has it never had another member?"""
-        if not self._began_empty or len(self._registry.members) != 1:
+        """Did this node begin without data or a command, and has it never had another member?"""
+        if not self._began_unasked or len(self._registry.members) != 1:
             return False
         with suppress(KvshimError), self._context.store.read_meta() as view:
             return not removed_of(view)
@@ -211,10 +223,11 @@ class SecondCluster:
             # Only a question says whether that cluster has a leader.
             self._note_listing(may_write=self._now() >= self._asked_until)
             if self._verifies_peers() and self._now() < self._new_until:
+                data = "a restored snapshot" if self._was_converted else "an empty data directory"
                 self._concede(
                     member_id,
                     f"member {member_id:x} has data from an earlier start of this cluster: this"
-                    " member was started on an empty data directory, and has stopped serving",
+                    f" member was started on {data}, and has stopped serving",
                 )
 
     def _show(self, member_id: int) -> None:

@@ -24,6 +24,12 @@ HEAD_START_SECONDS = 5.0
 """How long a start waits for its message about repeated crashes."""
 
 
+def ask_for_time(phase: str = "") -> None:
+    """Any thread. The service manager shows a phase until another replaces it."""
+    status = f"\nSTATUS={phase}" if phase else ""
+    notify(f"EXTEND_TIMEOUT_USEC={MORE_SECONDS * 1_000_000}{status}")
+
+
 class StartProgress:
     """Notifies until the node is ready. Event loop."""
 
@@ -56,7 +62,7 @@ class StartProgress:
             await asyncio.sleep(NOTIFY_SECONDS)
             if self._is_ready:
                 return
-            notify(f"EXTEND_TIMEOUT_USEC={MORE_SECONDS * 1_000_000}\nSTATUS={self._phase()}")
+            ask_for_time(self._phase())
             self._notified = True
 
     async def report_problems(self, config: Config, logger: Logger) -> None:

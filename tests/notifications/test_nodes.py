@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from kvshim.base.advice import last_error
 from kvshim.logs import LogEvent
 from kvshim.store.backend.repairs import Part, begin_repair, end_repair
 from tests.support.certs import write_self_signed
@@ -66,7 +67,9 @@ def test_refused_start_is_sent_once_and_ends_when_the_node_serves(receiver, tmp_
     refusals = [run(*node.command()) for _ in range(2)]
     [message] = receiver.messages
     assert says(message.title, wording("notify.refuses", name=node.name))
-    assert refusals[0].stderr.splitlines()[-1].removeprefix("kvshim: ") in message.body
+    finding, steps = last_error(refusals[0].stderr.splitlines())
+    assert steps
+    assert all(text in message.body for text in (finding, *(step.text for step in steps)))
     assert [each.returncode for each in refusals] == [1, 1]
     (node.data_dir / "member").rmdir()
     assert not list(node.data_dir.iterdir())

@@ -8,8 +8,10 @@ from pathlib import Path
 
 import click
 
-from kvshim.base.advice import Machine, labelled
+from kvshim.base.advice import Machine, Step, labelled, printed
 from kvshim.base.errors import KvshimError
+from kvshim.base.etcd_steps import MEMBER_OPTION, SET_ASIDE_OPTION, join_others
+from kvshim.base.runner import own_machine
 from kvshim.base.text import shell
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
@@ -27,14 +29,30 @@ from kvshim.cli.progress import progress_bar
 from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
 from kvshim.config.datastore_url import SCHEMES
 from kvshim.node.importing.files import import_files
+from kvshim.node.importing.in_place import (
+    InPlaceRequest,
+    convert_by_command,
+    is_in_place,
+    set_folder_aside,
+)
 from kvshim.node.importing.options import ImportChecks, ImportOptions, ImportReport
 from kvshim.node.importing.own_store import newer_data_warnings
 from kvshim.node.importing.postgres import import_postgres
+from kvshim.node.startup.second_writer import ALLOW_RUNNING
 from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.exchange.dqlite.directory import is_dqlite_directory
 from kvshim.store.mvcc.store import Store
 from raft.paths import exists
 
 _file = FilePath()
+
+member_option = click.option(
+    MEMBER_OPTION,
+    default="",
+    metavar="NAME",
+    help="When etcd's data in --data-dir is converted in place: the one member of the cluster that"
+    " converts. The command refuses on every other member.",
+)
 
 
 def run(arguments: Sequence[str]) -> int:
@@ -92,6 +110,16 @@ def run(arguments: Sequence[str]) -> int:
     help="Increase the revision by this amount and compact all earlier ones; 0 does neither."
     " Default: an amount derived from the clock, which exceeds that of earlier imports.",
 )
+@member_option
+@click.option(
+    ALLOW_RUNNING, is_flag=True, help="Convert in place even if a member's peer port is open."
+)
+@click.option(
+    SET_ASIDE_OPTION,
+    is_flag=True,
+    help="Import nothing, and only rename etcd's folder `member` in --data-dir, so that the node"
+    " starts without it.",
+)
 def _import(
     *,
     sources: tuple[str, ...],
@@ -107,6 +135,9 @@ def _import(
     user: str | None,
     skip_hash_check: bool,
     bump_revision: int | None,
+    member: str,
+    allow_running: bool,
+    set_aside: bool,
 ) -> None:
     """Create a data directory from the data of etcd, kine, k8s-dqlite or kvshim.
 
@@ -118,13 +149,19 @@ def _import(
     .tar.gz.
 
     SOURCE may also be the data directory of a stopped etcd or Dqlite. One member may lack writes,
-    so pass the directories of all members, or at least of a majority: the newest is used.
+    so pass the directories of all members, or at least of a majority: the newest is used. If
+    etcd's directory is also --data-dir, it is converted in place, and etcd's files are kept.
 
     For kine on PostgreSQL, stop K3s and pass its datastore endpoint as SOURCE:
     postgres://USER@HOST/DATABASE, with the password in PGPASSWORD or PGPASSFILE. If the URL
     includes the password, use --from-url-file or --from-url-env.
     """
     source = sources[0] if sources else None
+    if set_aside:
+        if source or from_endpoint or from_url_file or from_url_env:
+            raise CommandUsageError(f"{SET_ASIDE_OPTION} imports nothing: pass only --data-dir")
+        say(f"etcd's files are kept in {set_folder_aside(data_dir)}.")
+        return
     has_extra_url = len(sources) > 1 and any(map(is_url, sources))
     if has_extra_url or [source, from_endpoint, from_url_file, from_url_env].count(None) != 3:
         raise CommandUsageError(
@@ -135,6 +172,11 @@ def _import(
     options = ImportOptions(
         checks, bump_revision, skip_hash_check, accept_lost_entries, progress_bar
     )
+    copies = [Path(each) for each in sources if not is_in_place(Path(each), data_dir)]
+    if len(copies) < len(sources) and not is_dqlite_directory(data_dir):
+        _import_in_place(data_dir, InPlaceRequest(member, allow_running, copies=copies), options)
+        return
+    refuse_member_option(member)
     if from_endpoint is not None and from_endpoint.startswith(SCHEMES):
         source = from_endpoint
     url = None
@@ -165,6 +207,36 @@ def _import(
     say(f"Start the node, adding your own flags: kvshim --data-dir {shell(data_dir)}")
 
 
+def refuse_member_option(member: str) -> None:
+    """For a command that does not convert in place, and so cannot check the name."""
+    if member:
+        raise CommandUsageError(
+            f"{MEMBER_OPTION} applies only if the source is etcd's data in --data-dir: omit it"
+        )
+
+
+def _import_in_place(data_dir: Path, request: InPlaceRequest, options: ImportOptions) -> None:
+    way_back = convert_in_place(data_dir, request, options)
+    here = own_machine(data_dir)
+    program = Step("check that the node's unit, manifest or command runs kvshim, not etcd")
+    others = join_others(here) if request.member else []
+    say("Next:", *printed([program, here.start_alone(), *others, *way_back]))
+
+
+def convert_in_place(data_dir: Path, request: InPlaceRequest, options: ImportOptions) -> list[Step]:
+    """Print the report, and return the way back to etcd. Raises `KvshimError`."""
+    report, way_back = convert_by_command(data_dir, request, options, say)
+    _print_report(report)
+    return way_back
+
+
+def restore_options(*, accepts_loss: bool) -> ImportOptions:
+    """How `kvshim restore` imports."""
+    return ImportOptions(
+        accept_lost_entries=accepts_loss, progress=progress_bar, loss_option="--allow-missing"
+    )
+
+
 def _import_paths(sources: Sequence[Path], data_dir: Path, options: ImportOptions) -> ImportReport:
     for source in sources:
         _refuse_backups(source, data_dir)
@@ -185,7 +257,7 @@ def import_file(
     """Import a file for `kvshim restore`, and print the report. Raises `KvshimError`."""
     _check_source(source)
     _print_warnings(newer_data_warnings(source))
-    options = ImportOptions(accept_lost_entries=accepts_loss, progress=progress_bar)
+    options = restore_options(accepts_loss=accepts_loss)
     _print_report(import_files([source], data_dir, options, finish))
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import click
 
+from kvshim.base.advice import printed
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError, DataDirPath, click_command
 from kvshim.cli.backup_source import (
@@ -67,6 +68,7 @@ from kvshim.config.environment import given_variables
 from kvshim.config.joiner_flags import advertised
 from kvshim.config.own_host import own_host
 from kvshim.config.url import Url, parse_url, parse_urls
+from kvshim.node.importing.in_place import InPlaceRequest, is_in_place
 from kvshim.node.startup.import_staging import check_unoccupied
 from kvshim.node.startup.replacing import replacing
 from kvshim.node.startup.restored_member import (
@@ -104,6 +106,7 @@ from raft.paths import exists, is_file
     is_flag=True,
     help="With --replace: restore even if the node's cluster may still be running.",
 )
+@import_data.member_option
 @choice_options
 @click.option(
     "--address",
@@ -135,6 +138,7 @@ def run(
     data_dir: Path | None,
     replaces: bool,
     allow_running: bool,
+    member: str,
     choice: Choice,
     address: str,
     dry_run: bool,
@@ -162,11 +166,14 @@ def run(
     if replaces and rehearse:
         raise CommandUsageError("a rehearsal never replaces data: omit --replace")
     require_response(source)
+    folder = folder_of(source)
+    in_place = folder is not None and data_dir is not None and is_in_place(folder, data_dir)
+    if not in_place:
+        import_data.refuse_member_option(member)
     if data_dir is not None:
         if not replaces:
             check_unoccupied(data_dir)
         use_service_credentials(data_dir)
-        folder = folder_of(source)
         if folder is not None and data_dir.resolve().is_relative_to(folder.resolve()):
             raise CommandUsageError(
                 f"{data_dir} is inside the backup destination: choose another --data-dir"
@@ -189,6 +196,13 @@ def run(
         say(*start_lines(node, starts=start), *rehearsal_lines(node))
         return _start(node) if start else 0
     node = as_sole_member(given_flags(flags, data_dir, starts=start))
+    if in_place:
+        request = InPlaceRequest(member, allow_running, replaces=True)
+        options = import_data.restore_options(accepts_loss=choice.point.allow_missing)
+        way_back = import_data.convert_in_place(data_dir, request, options)
+        _say_snapshot_steps(node, starts=False)
+        say("The way back:", *printed(way_back))
+        return 0
     backups = RestoreSource(source, choice.point.cluster) if file is None else None
     target = (
         replacing(data_dir, say, backups, allows_running=allow_running)

@@ -23,6 +23,8 @@ from kvshim.node.importing.files import import_files
 from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.saved_store import is_store
+from kvshim.store.exchange.etcd_dir import store_of
+from raft.paths import exists, is_dir
 
 _TITLES: Final = {
     Effect.REMOVED: "Keys that only this node has, which would be lost",
@@ -61,9 +63,11 @@ def preview_file(file: Path, choice: Choice, data_dir: Path) -> None:
         bump_revision=0,
         accept_lost_entries=choice.point.allow_missing,
         progress=progress_bar,
+        loss_option="--allow-missing",
     )
+    stored = store_of(file) if is_dir(file) and exists(store_of(file)) else file
     with ExitStack() as stack:
-        if scratch := _scratch_for(file.stat().st_size, stack):
+        if scratch := _scratch_for(stored.stat().st_size, stack):
             report = import_files([file], scratch / "data", options)
             say(*labelled("Warning: {}.", report.warnings))
             _say_loss(data_dir, scratch / "data" / "kv-1.db")

@@ -10,6 +10,7 @@ from kvshim.admin.status import Cause, Severity
 from kvshim.admin.status_codes import StatusCode, Trait, codes_with
 from kvshim.base.advice import Machine, Step, under
 from kvshim.base.damage_steps import find_newest_data
+from kvshim.base.etcd_steps import stop_others
 from kvshim.cluster.operator.member_steps import (
     IF_COPY,
 )
@@ -81,7 +82,7 @@ def other_cluster(member: str, member_id: int, replacement: Sequence[Step]) -> C
     """The node at a member's address has another cluster's data. Only a quorum can replace it."""
     text = (
         f"{member} runs in another cluster, probably because one of the two sides was started on "
-        "an empty data directory"
+        "an empty data directory or a restored snapshot"
     )
     if_ours = under("if it is this side", _disk_or_replacement(member, replacement))
     advice = [Step("check which side has your data"), *if_ours]
@@ -99,6 +100,29 @@ def started_empty(member: str, member_id: int, replacement: Sequence[Step]) -> C
     )
     advice = [*_disk_or_replacement(member, replacement), keep]
     return StatusCode.STARTED_EMPTY.cause(text, advice, member_id)
+
+
+def started_restored(
+    here: Machine,
+    member_id: int,
+    replacement: Sequence[Step],
+    keep: Sequence[Step],
+    *,
+    stopped: bool,
+) -> Cause:
+    """`started_empty` after etcd's restore. `keep` follows once the old members have stopped."""
+    text = (
+        f"{here.name} is a cluster of its own, but another cluster lists it as a member: it was "
+        "started on a snapshot that etcdutl restored"
+    )
+    back = Step(f"stop {here.name}, and start it on its earlier data directory")
+    old = [back, *under("if that directory is lost", replacement)]
+    new = [replace(stop_others(here), loses=OLD_CLUSTERS_DATA), *keep]
+    advice = [*under("if you keep the old cluster", old), *under("if you keep the restore", new)]
+    cause = StatusCode.STARTED_EMPTY.cause(text, advice, member_id)
+    if stopped:
+        return replace(cause, severity=Severity.CRITICAL, text=f"{text}, and has stopped serving")
+    return cause
 
 
 def _disk_or_replacement(member: str, replacement: Sequence[Step]) -> list[Step]:

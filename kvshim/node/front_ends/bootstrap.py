@@ -18,7 +18,7 @@ from kvshim.node.front_ends.cache_rebuild import rebuild_cache
 from kvshim.node.front_ends.postgres_log import FrontEndNode
 from kvshim.node.front_ends.timelines import load_timelines, save_timelines
 from kvshim.node.startup.cache import Cache, has_other_history, rescue_unusable, unusable_state
-from kvshim.node.startup.cache_check import check_cache, read_cache_note
+from kvshim.node.startup.cache_check import check_cache, forget_conversion, read_cache_note
 from kvshim.node.startup.own_log import Bootstrapped
 from kvshim.node.startup.storage import READER_THREADS
 from kvshim.serving.transport.listeners import check_free
@@ -50,6 +50,7 @@ async def bootstrap_front_end(config: Config, data_dir: DataDir, logger: Logger)
     """
     # Without `--backend-batch-interval`: no log is beside a cache, which may be the last copy.
     options = BackendOptions(wal_bytes_max=config.wal_bytes_max, reader_connections=READER_THREADS)
+    forget_conversion(data_dir)
     note = read_cache_note(data_dir) or MemberNote()
     database = await _find(config, data_dir, note)
     must_exist = config.initial_cluster_state is ClusterState.EXISTING

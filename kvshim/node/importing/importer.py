@@ -93,7 +93,8 @@ class Importer:
         """Summarize the store, then raise its revision."""
         found, bump = summary(self.store), self.options.bump_revision
         if bump is None:
-            bump = first_revision(found.revision, int(time.time() * 1000)) - found.revision
+            used = max(found.revision, self.options.used_revision)
+            bump = first_revision(used, int(time.time() * 1000)) - found.revision
         with self.store.write() as batch:
             if self.has_source_revisions:
                 batch.meta_put(IMPORTED_REVISION, b"%d" % found.revision)

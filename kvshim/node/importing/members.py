@@ -84,7 +84,7 @@ def _choose(replicas: Sequence[MemberReplica], importer: Importer, remedy: str) 
                 remedy = f"{_ALL_MEMBERS}, or {remedy}"
             raise KvshimError(
                 f"{choice.loss}. To keep all acknowledged writes, {remedy}. To import without the"
-                f" entries after {newest.saved.entry}, pass --accept-lost-entries"
+                f" entries after {newest.saved.entry}, pass {importer.options.loss_option}"
             )
         importer.warnings.append(f"left out the entries after {newest.saved.entry}: {choice.loss}")
     if choice.doubt:

@@ -32,6 +32,10 @@ class ImportOptions:
     skip_hash_check: bool = False
     accept_lost_entries: bool = False
     progress: Progress = no_progress
+    used_revision: int = 0
+    """The revision of the data that the import replaces."""
+    loss_option: str = "--accept-lost-entries"
+    """How the running command spells `accept_lost_entries`."""
 
     def tolerate(self, warning: str) -> str:
         """Return the warning, or raise it as a `KvshimError` if the import is strict."""

@@ -39,6 +39,13 @@ class StoreEnd:
         return self.revision == 1
 
 
+def forget_conversion(data_dir: DataDir) -> None:
+    """Make data that was converted in place like any other import, which has no note."""
+    note = read_member(data_dir.path)
+    if note is not None and note.converted_from and not note.began:
+        (data_dir.path / MEMBER_NAME).unlink()
+
+
 def read_cache_note(data_dir: DataDir) -> MemberNote | None:
     """Read member.json. Raises `StartupError` for a Raft member's data, which is not a cache."""
     note = read_member(data_dir.path)

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvshim/etcd_wal.proto\x12\x06kvshim\"\'\n\tWalRecord\x12\x0c\n\x04type\x18\x01 \x01(\x03\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\".\n\x0bWalMetadata\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x0f\n\x07\x63luster\x18\x02 \x01(\x04\"C\n\x08WalEntry\x12\x0c\n\x04type\x18\x01 \x01(\x05\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\r\n\x05index\x18\x03 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\"*\n\x0bWalSnapshot\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\"\x98\x01\n\nWalRequest\x12\r\n\x03put\x18\x04 \x01(\x0cH\x00\x12\x10\n\x06\x64\x65lete\x18\x05 \x01(\x0cH\x00\x12\x15\n\x0btransaction\x18\x06 \x01(\x0cH\x00\x12\x14\n\ncompaction\x18\x07 \x01(\x0cH\x00\x12\x15\n\x0blease_grant\x18\x08 \x01(\x0cH\x00\x12\x1a\n\x10lease_revocation\x18\t \x01(\x0cH\x00\x42\t\n\x07requestb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvshim/etcd_wal.proto\x12\x06kvshim\"\'\n\tWalRecord\x12\x0c\n\x04type\x18\x01 \x01(\x03\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\".\n\x0bWalMetadata\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x0f\n\x07\x63luster\x18\x02 \x01(\x04\"C\n\x08WalEntry\x12\x0c\n\x04type\x18\x01 \x01(\x05\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\r\n\x05index\x18\x03 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\"$\n\rWalConfChange\x12\x13\n\x0bmember_json\x18\x04 \x01(\x0c\"*\n\x0bWalSnapshot\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\"\x98\x01\n\nWalRequest\x12\r\n\x03put\x18\x04 \x01(\x0cH\x00\x12\x10\n\x06\x64\x65lete\x18\x05 \x01(\x0cH\x00\x12\x15\n\x0btransaction\x18\x06 \x01(\x0cH\x00\x12\x14\n\ncompaction\x18\x07 \x01(\x0cH\x00\x12\x15\n\x0blease_grant\x18\x08 \x01(\x0cH\x00\x12\x1a\n\x10lease_revocation\x18\t \x01(\x0cH\x00\x42\t\n\x07requestb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,8 +37,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_WALMETADATA']._serialized_end=120
   _globals['_WALENTRY']._serialized_start=122
   _globals['_WALENTRY']._serialized_end=189
-  _globals['_WALSNAPSHOT']._serialized_start=191
-  _globals['_WALSNAPSHOT']._serialized_end=233
-  _globals['_WALREQUEST']._serialized_start=236
-  _globals['_WALREQUEST']._serialized_end=388
+  _globals['_WALCONFCHANGE']._serialized_start=191
+  _globals['_WALCONFCHANGE']._serialized_end=227
+  _globals['_WALSNAPSHOT']._serialized_start=229
+  _globals['_WALSNAPSHOT']._serialized_end=271
+  _globals['_WALREQUEST']._serialized_start=274
+  _globals['_WALREQUEST']._serialized_end=426
 # @@protoc_insertion_point(module_scope)

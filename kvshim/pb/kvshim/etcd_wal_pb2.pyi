@@ -32,6 +32,12 @@ class WalEntry(_message.Message):
     data: bytes
     def __init__(self, type: _Optional[int] = ..., term: _Optional[int] = ..., index: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
 
+class WalConfChange(_message.Message):
+    __slots__ = ("member_json",)
+    MEMBER_JSON_FIELD_NUMBER: _ClassVar[int]
+    member_json: bytes
+    def __init__(self, member_json: _Optional[bytes] = ...) -> None: ...
+
 class WalSnapshot(_message.Message):
     __slots__ = ("index", "term")
     INDEX_FIELD_NUMBER: _ClassVar[int]

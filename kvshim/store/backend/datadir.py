@@ -27,15 +27,24 @@ from typing import Final
 from kvshim.base.errors import StartupError
 from kvshim.store.backend import disk_reserve
 from kvshim.store.backend.files import remove_database, side_files
-from kvshim.store.backend.own_files import LOCK_NAME, STORE, chown_own, inside, refuse_conflicts
+from kvshim.store.backend.own_files import (
+    KEPT_ETCD_PREFIX,
+    LOCK_NAME,
+    STORE,
+    chown_own,
+    inside,
+    refuse_conflicts,
+)
 from raft.paths import exists
 from raft.storage.entry_file import entries_path
 
 RAFT_NAME: Final = "raft.db"
 FIRST_GENERATION: Final = 1
 
-_HARMLESS: Final = re.compile(r"lost\+found|saved-at-[0-9]+\.snapshot")
-"""Not kvshim's, but expected: from a new file system, and from the advice for a full store."""
+_HARMLESS: Final = re.compile(
+    rf"lost\+found|saved-at-[0-9]+\.snapshot|{re.escape(KEPT_ETCD_PREFIX)}.+"
+)
+"""Not kvshim's, but expected: from a new file system, the advice for a full store, and etcd."""
 
 
 class InUse(StartupError):
@@ -53,7 +62,7 @@ class DataDir:
         self._logs = logs
 
     @classmethod
-    def open(cls, path: Path, logs: Sequence[str] = ()) -> DataDir:
+    def open(cls, path: Path, logs: Sequence[str] = (), *, allows_etcd: bool = False) -> DataDir:
         """Create the directory (mode 0700) if needed, and lock it. It may hold the node's `logs`.
 
         Raises `StartupError` if another file has a name that kvshim needs, or if the directory is
@@ -62,7 +71,7 @@ class DataDir:
         try:
             _require_mounted(path)
             _make(path)
-            foreign = unrelated_files(path, logs)
+            foreign = unrelated_files(path, logs, allows_etcd=allows_etcd)
             lock_fd = _lock(path / LOCK_NAME)
             disk_reserve.release_if_full(path)
         except OSError as error:
@@ -155,13 +164,15 @@ def _make(path: Path) -> None:
         raise StartupError(f"data directory {path} is not a directory")
 
 
-def unrelated_files(path: Path, logs: Sequence[str] = ()) -> list[str]:
+def unrelated_files(
+    path: Path, logs: Sequence[str] = (), *, allows_etcd: bool = False
+) -> list[str]:
     """The entries of other programs. Raises `OSError`, and `StartupError` for one in the way."""
     logged = [name.partition(os.sep)[0] for name in inside(path, logs)]
     rotated = tuple(f"{Path(name).stem}-" for name in logged)
     return [
         name
-        for name in refuse_conflicts(path).foreign
+        for name in refuse_conflicts(path, allows_etcd=allows_etcd).foreign
         if not _HARMLESS.fullmatch(name) and name not in logged and not name.startswith(rotated)
     ]
 

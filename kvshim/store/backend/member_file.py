@@ -107,6 +107,10 @@ class MemberNote:
     """The advice of each other member that has reported a fork."""
     other_cluster_writes: bool = False
     """When this sole node last ran, another cluster listed it, and may have had a leader."""
+    converted_from: str = ""
+    """The digest of etcd's data, if that was converted in this directory."""
+    converted_at_start: bool = False
+    """No command has asked for that, so the old cluster may still be in use."""
     unknown: Mapping[str, Any] = field(default_factory=dict)
     """Fields of another version."""
 
@@ -206,6 +210,8 @@ def _omitted(note: MemberNote) -> list[str]:
         names.append("forked_members")
     if not note.other_cluster_writes:
         names.append("other_cluster_writes")
+    if not note.converted_from:
+        names += ["converted_from", "converted_at_start"]
     if note.peers is None:
         names.append("peers")
     if not note.moves_to:

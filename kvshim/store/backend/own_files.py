@@ -19,8 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import StartupError
+from kvshim.base.etcd_steps import convert
 from kvshim.base.files import rename_unsynced, sync
-from kvshim.base.text import shell
+from kvshim.base.runner import own_machine
 from kvshim.pki.files import Pki
 from kvshim.store.backend import schema
 from kvshim.store.backend.files import wal_of
@@ -29,6 +30,10 @@ from raft.snapshot_names import INCOMING, OUTGOING
 from raft.storage import format as log_format
 
 LOCK_NAME: Final = "lock"
+
+ETCD_FOLDER: Final = "member"
+KEPT_ETCD_PREFIX: Final = "member.before-kvshim-"
+"""etcd's folder, once it is converted or set aside. It never becomes kvshim's."""
 
 _SQLITE: Final = "(-wal|-shm|-journal)?"
 
@@ -112,15 +117,17 @@ def list_files(directory: Path) -> Listing:
     return found
 
 
-def refuse_conflicts(directory: Path) -> Listing:
+def has_etcd_folder(directory: Path) -> bool:
+    """While it has, no node serves from the directory."""
+    return os.path.lexists(directory / ETCD_FOLDER)
+
+
+def refuse_conflicts(directory: Path, *, allows_etcd: bool = False) -> Listing:
     """As `list_files`. Raises `StartupError` for etcd's data, and for a conflict."""
     found = list_files(directory)
-    if "member" in found.foreign:
-        raise StartupError(
-            f"data directory {directory} contains etcd data: convert it with `kvshim import"
-            f" {shell(directory)} --data-dir {shell(directory)}.kvshim`, then start kvshim on the"
-            " new directory"
-        )
+    if ETCD_FOLDER in found.foreign and not allows_etcd:
+        error = StartupError(f"data directory {directory} contains etcd data")
+        raise error.with_advice([convert(own_machine(directory))])
     if found.conflicts:
         paths = ", ".join(str(directory / name) for name in found.conflicts)
         raise StartupError(

@@ -58,8 +58,7 @@ def open_etcd_file(path: Path, *, skip_hash_check: bool = False) -> Iterator[Bbo
 @contextmanager
 def open_etcd_member(path: Path) -> Iterator[tuple[MemberReplica, BboltFile]]:
     """Open the store of a data directory. Raises `InvalidEtcdFile`, `BadBboltFile`."""
-    member = path if os.path.lexists(path / "snap") else path / "member"
-    store = member / "snap" / "db"
+    store = store_of(path)
     with os_errors_as(InvalidEtcdFile, f"cannot read {store}"):
         if not exists(store):
             raise InvalidEtcdFile(
@@ -67,7 +66,12 @@ def open_etcd_member(path: Path) -> Iterator[tuple[MemberReplica, BboltFile]]:
                 " there are no Dqlite segments"
             )
     with open_etcd_file(store, skip_hash_check=True) as file:
-        yield _replica(path, file, member / "wal"), file
+        yield _replica(path, file, store.parent.with_name("wal")), file
+
+
+def store_of(path: Path) -> Path:
+    """The database file of a data directory, or of its folder `member`."""
+    return (path if os.path.lexists(path / "snap") else path / "member") / "snap" / "db"
 
 
 def records_every_entry(file: BboltFile) -> bool:
@@ -80,14 +84,21 @@ def has_digest(path: Path) -> bool:
     return path.stat().st_size % _SECTOR_BYTES == _DIGEST_BYTES
 
 
-def _lock(fd: int, path: Path) -> None:
+def try_lock(fd: int) -> bool:
+    """Keep etcd from opening a database file. False if it has the file open."""
     try:
         fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
+        return False
+    return True
+
+
+def _lock(fd: int, path: Path) -> None:
+    if not try_lock(fd):
         raise InvalidEtcdFile(
             f"{path} is in use: stop etcd first, pass a snapshot of it instead, or copy its data"
             " with `kvshim import --from-endpoint`"
-        ) from None
+        )
 
 
 def _check_digest(fd: int, path: Path) -> None:
@@ -115,30 +126,37 @@ def _check_digest(fd: int, path: Path) -> None:
         raise InvalidEtcdFile(f"{path} is damaged: its SHA-256 checksum does not match")
 
 
-def _replica(path: Path, file: BboltFile, log: Path) -> MemberReplica:
+def read_wal(file: BboltFile, log: Path) -> EtcdWal:
+    """The log in a folder, compared with its store. Raises `InvalidEtcdFile`."""
     if not any(log.glob("*.wal")):
         raise InvalidEtcdFile(
             f"no WAL files found in {log}, so the store may lack the latest writes (did etcd run "
             "with --wal-dir?): run `etcdctl snapshot save` while etcd is running, and import the "
-            "snapshot"
+            "snapshot. If `etcdutl snapshot restore` has failed here, restore again"
         )
     meta = dict(file.bucket(META))
     term, index = parse_number(meta.get(TERM)), parse_number(meta.get(CONSISTENT_INDEX))
     wal = EtcdWal(ReplicaPosition(term, index))
     with os_errors_as(InvalidEtcdFile, f"cannot read {log}"):
         wal.read(log)
+    return wal
+
+
+def _replica(path: Path, file: BboltFile, log: Path) -> MemberReplica:
+    wal = read_wal(file, log)
     return MemberReplica(
         path,
         str(wal.owner.cluster or ""),
         wal.owner.member or None,
-        _voters(file, meta),
+        voters_of(file),
         saved=wal.stored if wal.unapplied or wal.damaged else wal.end,
         log_end=None if wal.damaged else wal.end,
         loss=_loss(path, wal) if wal.unapplied else "",
+        is_restored=wal.is_restored,
     )
 
 
-def _voters(file: BboltFile, meta: dict[bytes, bytes]) -> frozenset[int]:
+def voters_of(file: BboltFile) -> frozenset[int]:
     """The members without the learners; empty if unknown.
 
     Neither record suffices: before 3.5.20 a promoted member stays marked as a learner, and after
@@ -146,7 +164,7 @@ def _voters(file: BboltFile, meta: dict[bytes, bytes]) -> frozenset[int]:
     """
     try:
         members = frozenset(int(member, 16) for member, _ in file.bucket(MEMBERS))
-        state = json.loads(meta.get(CONF_STATE, b"{}"))
+        state = json.loads(dict(file.bucket(META)).get(CONF_STATE, b"{}"))
         voters = frozenset(state.get("voters", ()))
         return voters if voters.union(state.get("learners", ())) == members else members
     except (ValueError, AttributeError, TypeError):

@@ -16,11 +16,19 @@ from google.protobuf.message import DecodeError
 
 from kvshim.base.text import printable
 from kvshim.pb.etcd.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
-from kvshim.pb.kvshim.etcd_wal_pb2 import WalEntry, WalMetadata, WalRecord, WalRequest, WalSnapshot
+from kvshim.pb.kvshim.etcd_wal_pb2 import (
+    WalConfChange,
+    WalEntry,
+    WalMetadata,
+    WalRecord,
+    WalRequest,
+    WalSnapshot,
+)
 from kvshim.store.exchange.replicas import ReplicaPosition
 
 _FRAME: Final = struct.Struct("<Q")
 _METADATA, _ENTRY, _SNAPSHOT = 1, 2, 5
+_CONF_CHANGE: Final = 1
 _CHUNK_BYTES: Final = 1 << 20
 
 
@@ -34,6 +42,16 @@ class EtcdWal:
     unapplied: list[tuple[int, str]] = field(default_factory=list)
     """The index and a description of each entry after `stored`, except a new leader's empty one."""
     damaged: bool = False
+    founders: list[bytes] = field(default_factory=list)
+    """The members that the entries of term 1 add, as JSON."""
+    snapshot: ReplicaPosition | None = None
+    """The last one that the log records."""
+
+    @property
+    def is_restored(self) -> bool:
+        """Is this all that `etcdutl snapshot restore` writes? A new cluster lacks the snapshot."""
+        last = ReplicaPosition(1, len(self.founders))
+        return not self.damaged and self.snapshot == self.stored == self.end == last
 
     def read(self, folder: Path) -> None:
         """Read from the file that contains `stored`. Raises `OSError`."""
@@ -66,6 +84,8 @@ class EtcdWal:
         elif record.type == _ENTRY:
             entry = WalEntry.FromString(record.data)
             self.end = ReplicaPosition(entry.term, entry.index)
+            if entry.term == 1 and entry.type == _CONF_CHANGE:
+                self.founders.append(WalConfChange.FromString(entry.data).member_json)
             while self.unapplied and self.unapplied[-1][0] >= entry.index:
                 self.unapplied.pop()  # a new leader replaced it
             if entry.index == self.stored.entry:
@@ -74,7 +94,7 @@ class EtcdWal:
                 self.unapplied.append((entry.index, _describe(entry)))
         elif record.type == _SNAPSHOT:
             snapshot = WalSnapshot.FromString(record.data)
-            position = ReplicaPosition(snapshot.term, snapshot.index)
+            position = self.snapshot = ReplicaPosition(snapshot.term, snapshot.index)
             if snapshot.index == self.stored.entry:
                 self.stored = position
             elif position > self.end and snapshot.index > self.stored.entry:

@@ -41,6 +41,8 @@ class MemberReplica:
     """None if damage hides it."""
     loss: str = ""
     """A sentence on the entries after `saved`."""
+    is_restored: bool = False
+    """It holds just a snapshot, which is the same on every member."""
 
     def describe_log(self) -> str:
         if self.log_end is None:
@@ -61,7 +63,7 @@ def choose_replica(replicas: Sequence[MemberReplica]) -> ReplicaChoice:
     """Raises `KvshimError` unless the replicas are different members of one cluster."""
     newest = max(replicas, key=lambda each: (each.saved, each.log_end == each.saved))
     _require_one_cluster(replicas, newest)
-    if _is_complete(newest, replicas):
+    if _is_complete(newest, replicas) or all(each.is_restored for each in replicas):
         return ReplicaChoice(newest)
     ahead = [each for each in replicas if each.loss and not _covers(newest, each)]
     ahead.sort(key=lambda each: (each.log_end or each.saved, each.saved))

@@ -86,7 +86,9 @@ def test_import_rescues_a_damaged_single_member_with_the_flag(tmp_path):
     source = damaged(tmp_path, 1, voters=(1,))
     refused = try_import(tmp_path / "new", source)
     assert refused.keys is None
-    assert says(refused.stderr, wording("import.entries_refused", "--accept-lost-entries", saved=7))
+    assert says(
+        refused.stderr, wording("import.entries_refused", option="--accept-lost-entries", saved=7)
+    )
     done = try_import(tmp_path / "new", source, STRICT, ACCEPT)
     assert len(done.keys) == 5
     assert says(done.stderr, wording("import.entries_lost", saved=7))

@@ -72,7 +72,7 @@ def test_mount_point_is_accepted_as_data_directory(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        ("member", wording("data_dir.holds_etcd_data", "kvshim import")),
+        ("member", wording("data_dir.holds_etcd_data") + "…kvshim import"),
         ("raft.db", wording("data_dir.foreign_file", paths="raft.db")),
     ],
 )

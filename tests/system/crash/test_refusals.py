@@ -190,7 +190,7 @@ def test_start_is_refused_on_a_directory_of_etcd(tmp_path: Path) -> None:
     ended = run_to_end(store)
 
     ended.assert_refused()
-    assert says(ended.sentence, wording("data_dir.holds_etcd_data", "kvshim import"))
+    assert says(ended.sentence, wording("data_dir.etcd_unusable"))
     assert [file.name for file in (tmp_path / "data").iterdir()] == ["member"]
 
 
