@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import random
 from base64 import b64encode
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
+from itertools import islice
 from pathlib import Path
 
 import apsw
@@ -20,7 +22,7 @@ from kvshim.store.apply.members import members_of, store_cluster, store_members
 from kvshim.store.apply.replay import Replay
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.opening import read_untouched
-from kvshim.store.backend.options import SCRATCH
+from kvshim.store.backend.options import BackendOptions
 from kvshim.store.mvcc.hashing import hash_kv
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.scrub import first_damage
@@ -70,7 +72,7 @@ class Original:
     def __init__(self, folder: Path, page_bytes: int = 4096) -> None:
         self.folder, self.page_bytes = folder, page_bytes
         self.path, self.intact = folder / "kv-1.db", folder / "intact.db"
-        self.options = replace(SCRATCH, page_size=page_bytes)
+        self.options = BackendOptions(page_size=page_bytes)
         self.images: list[bytes] = []
         self.entries: list[Entry] = []
         self._live = folder / "live.db"
@@ -141,6 +143,22 @@ class Original:
     def query(self, statement: str, *parameters) -> list[tuple]:
         """Read the undamaged file."""
         return read_untouched(self.intact, lambda session: session.all(statement, parameters))
+
+    def present_keys_by_page(self) -> dict[int, set[bytes]]:
+        """The keys whose present version is on each leaf or overflow page of `history`."""
+        versions = iter(
+            self.query("SELECT kv.key FROM history LEFT JOIN kv USING (id) ORDER BY id")
+        )
+        found = defaultdict(set)
+        for number, kind, way, count in self.query(
+            "SELECT pageno, pagetype, path, ncell FROM dbstat WHERE name = 'history' ORDER BY path"
+        ):
+            if kind == "leaf":
+                cells = [key for (key,) in islice(versions, count)]
+                found[number] = set(cells) - {None}
+            elif kind == "overflow":
+                found[number] = {cells[int(way.split("+")[0][-3:], 16)]} - {None}
+        return found
 
     def salvaged(self, at_least: Grade = Grade.LOSSY, **source) -> Outcome:
         """Salvage the damaged file, and assert that all differences in keys are named."""

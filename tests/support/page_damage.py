@@ -11,19 +11,21 @@ import apsw
 PAGE_BYTES = 4096
 
 
-def damaged_pages(images: list[bytes], at: int, rng: random.Random) -> Iterator[tuple[str, bytes]]:
+def damaged_pages(
+    images: list[bytes], at: int, rng: random.Random, size: int = PAGE_BYTES
+) -> Iterator[tuple[str, bytes]]:
     """Each kind of damage of the page at offset `at` of the last image, and the page after it."""
-    page = images[-1][at : at + PAGE_BYTES]
+    page = images[-1][at : at + size]
     used = [offset for offset, byte in enumerate(page) if byte] or [0]
-    for offset in (rng.randrange(PAGE_BYTES), rng.choice(used)):
+    for offset in (rng.randrange(size), rng.choice(used)):
         flipped = bytearray(page)
         flipped[offset] ^= 1 << rng.randrange(8)
         yield "flipped bit", bytes(flipped)
-    yield "zeros", bytes(PAGE_BYTES)
-    for older in sorted({image[at : at + PAGE_BYTES] for image in images} - {page, b""}):
+    yield "zeros", bytes(size)
+    for older in sorted({image[at : at + size] for image in images} - {page, b""}):
         yield "older version", older
-    other = rng.choice([each for each in range(0, len(images[-1]), PAGE_BYTES) if each != at])
-    yield "another page", images[-1][other : other + PAGE_BYTES]
+    other = rng.choice([each for each in range(0, len(images[-1]), size) if each != at])
+    yield "another page", images[-1][other : other + size]
 
 
 def page_roles(path: Path) -> dict[int, str]:

@@ -48,8 +48,8 @@ class SalvageFindings:
         # Pages may be half empty. The tail goes into the WAL too.
         store_bytes = min(2 * kept_bytes, max(kept_bytes, old.pages.count * old.pages.size))
         self._bytes_needed = store_bytes + 3 * tail_bytes + RESERVE_BYTES
-        old.require_unchanged()
         progress.end_phase()
+        old.require_unchanged()
 
     def _limit_grade(self) -> None:
         if not self.position.is_known:

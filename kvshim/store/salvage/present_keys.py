@@ -81,7 +81,8 @@ class PresentKeys:
             return newest, True
         # From here on the claim stands alone.
         if newest is named:
-            return (None, False) if is_index_readable else (named, True)
+            is_lost = not is_index_readable and newest.id in seen.history_gaps
+            return named if is_lost else None, is_lost
         if is_absent_from_kv:  # an outdated page may show a life that was compacted since
             return None, is_index_readable and newest.id < self._uncompacted_id
         return None if seen.history_gaps.reach(newest.id) else newest, False

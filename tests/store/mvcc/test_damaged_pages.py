@@ -1,4 +1,4 @@
-"""Damages a store page by page: the damage is found, or changes no answer. `-s` prints the list."""
+"""Damages a store page by page: the damage is found, and salvaged. `-s` prints the lists."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import apsw
@@ -22,11 +23,13 @@ from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.ranges import execute_range
 from kvshim.store.mvcc.records import LeaseRecord
 from kvshim.store.mvcc.view import ReadView
+from kvshim.store.salvage.report import Grade, LossKind, Unsalvageable
 from tests.store.mvcc.conftest import Driver, seen
+from tests.support.damaged_store import Original, Outcome, busy_store, unreadable
+from tests.support.page_damage import PAGE_BYTES, damaged_pages
 from tests.support.plain_requests import ranged
 from tests.support.seeds import seeds
 
-PAGE_BYTES = 4096
 KEYS = [b"/registry/pods/default/%s-%03d" % (b"x" * 40, number) for number in range(150)]
 LEASES = range(1, 6)
 SMALL_TABLES = ("state", "leases", "alarms", "auth", "auth_users", "auth_roles")
@@ -56,20 +59,6 @@ def images_of_a_life(path: Path, rng: random.Random) -> list[bytes]:
         images.append(path.read_bytes())
     driver.close()
     return images
-
-
-def damaged_pages(images: list[bytes], at: int, rng: random.Random) -> Iterator[tuple[str, bytes]]:
-    page = images[-1][at : at + PAGE_BYTES]
-    used = [offset for offset, byte in enumerate(page) if byte] or [0]
-    for offset in (rng.randrange(PAGE_BYTES), rng.choice(used)):
-        flipped = bytearray(page)
-        flipped[offset] ^= 1 << rng.randrange(8)
-        yield "flipped bit", bytes(flipped)
-    yield "zeros", bytes(PAGE_BYTES)
-    for older in sorted({image[at : at + PAGE_BYTES] for image in images} - {page, b""}):
-        yield "older version", older
-    other = rng.choice([each for each in range(0, len(images[-1]), PAGE_BYTES) if each != at])
-    yield "another page", images[-1][other : other + PAGE_BYTES]
 
 
 def answers(view: ReadView) -> list[object]:
@@ -130,3 +119,119 @@ def test_damaged_page_is_found_or_changes_no_answer(tmp_path: Path, seed: int) -
         print(f"{count:4} {kind:13} {by}")
     assert [kind for kind, by in found if by == MISSED] == []
     assert len({kind for kind, by in found if by != HARMLESS}) == 4
+
+
+ALONE, BY_COMMAND, IMPOSSIBLE = "healed alone", "healed by the command", "impossible"
+UNNOTICED = "small table changed unnoticed"
+NO_SECOND_WITNESS = (*SMALL_TABLES, "meta", "sqlite_schema")
+NIGHTLY = pytest.mark.nightly(part="simulation")
+
+
+def all_damages(original: Original, at: int, rng: random.Random) -> Iterator[tuple[str, bytes]]:
+    size = original.page_bytes
+    page = original.images[-1][at : at + size]
+    yield from damaged_pages(original.images, at, rng, size)
+    bit = rng.randrange(8 * 16)
+    yield "header bit", page[: bit // 8] + bytes([page[bit // 8] ^ 1 << bit % 8])
+    yield "half garbage", page[: size // 2] + rng.randbytes(size // 2)
+    yield "EIO", page
+
+
+def passes_the_check(path: Path) -> bool:
+    try:
+        with opened_store(path, SCRATCH) as store:
+            return not find_damage(store)
+    except StartupError:
+        return False
+
+
+def assert_nothing_unnamed(original: Original, outcome: Outcome) -> None:
+    """For all but keys, which `Original.salvaged` compares."""
+    old, new, report = original.expected, outcome.contents, outcome.report
+    assert new.auth.enabled
+    assert new.auth.has_role("root", "root")
+    assert new.auth.users == old.auth.users or LossKind.USER in report.counts
+    assert new.auth.roles == old.auth.roles or LossKind.ROLE in report.counts
+    if report.grade >= Grade.INFERRED:
+        assert replace(new, history=()) == replace(old, history=())
+        assert report.loses_history or new.history == old.history
+    if report.grade is Grade.WHOLE:
+        assert new == old
+
+
+def end_of(original: Original, tree: str, kind: str, at: int) -> tuple[str, set[bytes]]:
+    """How the damage ends, and the keys that differ from the original's then."""
+    try:
+        with unreadable(original.path, at if kind == "EIO" else -1) as vfs:
+            outcome = original.salvaged(options=replace(original.options, vfs=vfs))
+        assert_nothing_unnamed(original, outcome)
+    except (AssertionError, Unsalvageable) as error:
+        if isinstance(error, Unsalvageable) and tree == "sqlite_schema":
+            return IMPOSSIBLE, set()
+        # A valid row with another content: no check finds it, so no salvage would begin.
+        if tree in NO_SECOND_WITNESS and kind != "EIO" and passes_the_check(original.path):
+            return UNNOTICED, set()
+        raise
+    return ALONE if outcome.report.grade >= Grade.PROVEN else BY_COMMAND, outcome.differing
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize(
+    ("page_bytes", "keys", "tail", "levels"),
+    [
+        pytest.param(4096, 70, 10, 2, marks=pytest.mark.long),
+        pytest.param(4096, 150, 0, 2, marks=NIGHTLY),
+        pytest.param(512, 70, 10, 3, marks=NIGHTLY),
+    ],
+)
+def test_damaged_page_costs_at_most_its_keys(tmp_path, seed, *, page_bytes, keys, tail, levels):
+    rng = random.Random(seed)
+    original = busy_store(Original(tmp_path, page_bytes), rng, keys=keys, tail=tail)
+    trees = dict(original.query("SELECT pageno, name FROM dbstat"))
+    ways = original.query("SELECT path FROM dbstat WHERE name = 'history'")
+    assert max(way.count("/") for (way,) in ways) == levels
+    keys_on = original.present_keys_by_page()
+
+    ends, lost = Counter[str](), Counter[str]()
+    for number, at in enumerate(range(0, len(original.images[-1]), page_bytes), 1):
+        tree = trees.get(number, "")
+        for kind, page in all_damages(original, at, rng):
+            print(f"page {number:3} {tree:13} {kind:13}", end=" ")
+            original.damage({at: page})
+            end, differing = end_of(original, tree, kind, at)
+            print(f"{end}, {len(differing)} keys lost")
+            if not (tail and tree in NO_SECOND_WITNESS):  # these decide what the tail does
+                assert differing <= keys_on[number]
+            if tree in ("", "history_life", "kv_lease", "ended", "wal_mark"):
+                assert end == ALONE
+            if tree == "history" and not keys_on[number]:
+                assert end == ALONE
+            ends[end] += 1
+            lost.update(cases=bool(differing), keys=len(differing))
+
+    print(f"{number} pages, {ends.total()} damages: {dict(ends)}; lost: {dict(lost)}")
+    assert ends.keys() >= {ALONE, BY_COMMAND, IMPOSSIBLE}
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize(
+    "cases", [pytest.param(30, marks=pytest.mark.long), pytest.param(600, marks=NIGHTLY)]
+)
+def test_several_damaged_pages_change_no_key_unnamed(tmp_path, seed, cases):
+    """Any number of dead pages, or a dead one and an outdated one. ADR 0060 has the limits."""
+    rng, size = random.Random(seed), 1024
+    original = busy_store(Original(tmp_path, size), rng, keys=70, tail=10)
+    trees = dict(original.query("SELECT pgoffset, name FROM dbstat"))
+    by_tree = {tree: [at for at in trees if trees[at] == tree] for tree in trees.values()}
+    witnesses = ["kv", "kv", "history", "history", "history_life", "ended"]
+    for _ in range(cases):
+        chosen = rng.choices(witnesses, k=rng.choice((2, 2, 4, 8)))
+        offsets = [rng.choice(by_tree[tree]) for tree in chosen]
+        pages = dict.fromkeys(offsets, bytes(size))
+        if len(offsets) == 2:
+            pages[offsets[0]] = rng.choice(original.images[:-1])[offsets[0] :][:size]
+        print("pages of", chosen, "at", offsets)
+        original.damage(pages)
+        assert_nothing_unnamed(original, original.salvaged())
