@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import grpc
@@ -30,6 +30,7 @@ from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 from raft.interface import Entry
 from raft.storage.log_storage import LogStorage
+from tests.support.datastore import ETCDCTL
 from tests.support.page_damage import (
     PAGE_BYTES,
     flip,
@@ -174,18 +175,17 @@ def test_advice_for_an_old_version_keeps_its_key(form: FormCluster) -> None:
 def test_old_version_is_compacted_away_if_the_backups_cannot_help(
     form: FormCluster, tmp_path: Path
 ) -> None:
-    cluster, member = filled(form, SCRUB, f"--backup-to={tmp_path / 'unmounted'}")
+    cluster, member = filled(form, f"--backup-to={tmp_path / 'unmounted'}")
     flip_an_old_value(store_of(member))
     start(cluster)
+    with client(member.target) as etcd:
+        require_data_loss(lambda: etcd.range(b"key20", revision=30))
+    wait_until(lambda: alarms(cluster), SECONDS_MAX, member.tail)
     cause = damage_cause(member)
     assert "key20" not in cause.text
-    revision = int(command_in(to_json(cause), "compact").split()[-1])
-    member.stop()
-    member.flags = [flag for flag in member.flags if flag != SCRUB]  # each scrub raises the alarm
-    start(cluster)
-    with client(member.target) as etcd:
-        etcd.alarm(pb.AlarmRequest.DEACTIVATE, member_id=id_of(member), alarm=pb.CORRUPT)
-        etcd.compact(revision, physical=True)
+    for word in ("disarm", "compact"):
+        command = f"{ETCDCTL.parent}/{command_in(to_json(cause), word)}"
+        paste(command, env={"ETCDCTL_ENDPOINTS": member.target})
     require_healthy(cluster)
     assert store_of(member).name == "kv-1.db"
 
@@ -307,3 +307,54 @@ def test_rebuild_waits_for_room_and_changes_nothing_meanwhile(
         require_healthy(cluster)
     finally:
         disk.unmount()
+
+
+@nightly
+def test_node_serves_reads_while_a_write_waits_for_the_operator(form: FormCluster) -> None:
+    cluster, member = filled(form)
+    flip_a_present_value(store := store_of(member))
+    overwrite(store, root_of(store, "history_life"))
+    start(cluster)
+    with client(member.target) as etcd:
+        with suppress(grpc.RpcError):
+            etcd.put(b"key-waits", b"x")
+        cause, logged = damage_cause(member), member.status().raftIndex
+        require_data_loss(lambda: etcd.put(b"key-refused", b"x"))
+        assert etcd.range(b"key00").kvs[0].value == NEW[b"key00"]
+    assert (member.status().raftIndex, member.page("/livez")[0]) == (logged, 200)
+    assert len(lines(member, LogEvent.RESYNC_STARTED)) == 1
+    assert not recorded_repairs(member.data_dir)
+
+    member.stop()
+    start(cluster)
+    damage_cause(member)
+    with client(member.target) as etcd:  # now the write might have been acknowledged
+        require_data_loss(lambda: etcd.range(b"key00"))
+        assert etcd.range(b"key00", serializable=True).kvs
+
+    member.stop()
+    assert "key20" in paste(command_in(to_json(cause), "recover")).stdout
+    start(cluster)
+    kept = {key: value for key, value in NEW.items() if key != b"key20"}
+    require_healthy(cluster, kept | {b"key-waits": b"x"})
+
+
+def test_node_that_cannot_open_its_store_waits_with_advice(
+    form: FormCluster, tmp_path: Path
+) -> None:
+    with Receiver(tmp_path / "receiver") as receiver:
+        cluster, member = filled(form, *receiver.flags("10s"))
+        overwrite(store := store_of(member), root_of(store, "leases"))
+        damaged = store.read_bytes()
+        cluster.restart(member)
+        message = receiver.wait("problem")
+        assert [member.page(path)[0] for path in ("/livez", "/readyz")] == [200, 503]
+        status = paste(f"kvshim status --data-dir {member.data_dir}", check=False)
+        command = command_in(status.stdout + status.stderr, "recover")
+        assert status.returncode != 0
+        assert command in message.body
+        member.stop()
+        assert store.read_bytes() == damaged
+        paste(command)
+        start(cluster)
+        require_healthy(cluster)
