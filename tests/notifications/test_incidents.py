@@ -84,7 +84,7 @@ def test_damage_without_a_source(receiver, expect, tmp_path, size, delay):
         cluster.wait_same_revision()
         damage(*cluster.members)
         told = expect("problem")
-        assert "#a-damaged-value" in told
+        assert ("--accept-data-loss" if size == 1 else "#a-damaged-value") in told
         assert "'victim'" in told
         assert "repair --member" not in told
         give_up_the_value(cluster)

@@ -202,7 +202,7 @@ def test_sole_member_keeps_running_at_a_write_that_it_cannot_apply(form: FormClu
 
     assert "victim" in paste(command)
     cluster.restart(member)
-    put(member.target, b"later", b"")
+    put(cluster.wait_leader().target, b"later", b"")
     with client(member.target) as etcd:
         assert etcd.range(b"after").kvs
         assert not etcd.range(b"victim").kvs

@@ -217,7 +217,7 @@ def test_with_repairs_off_the_advice_rebuilds_the_store(form: FormCluster, nas: 
     until(member, lambda: fails_to_repair(member))
     assert member.page("/readyz")[0] == 503
     assert not alarms(cluster)
-    (advice,) = re.findall("run `kvshim (repair [^`]+)`", status(member).stdout)
+    (advice,) = re.findall("`kvshim (repair [^`]+)`", status(member).stdout)
     assert run(*shlex.split(advice)).returncode == 0
     assert listed(member) == KEYS
     assert member.page("/readyz")[0] == 200
