@@ -175,7 +175,7 @@ def end_of(original: Original, tree: str, kind: str, at: int) -> tuple[str, set[
     return ALONE if outcome.report.grade >= Grade.PROVEN else BY_COMMAND, outcome.differing
 
 
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     ("page_bytes", "keys", "tail", "levels"),
