@@ -115,3 +115,25 @@ class StoreRequest:
 
     member: Annotated[int, HEX]
     applied: int
+
+
+@dataclass(frozen=True, slots=True)
+class VersionsRequest:
+    """Asks a member for its intact versions with these ids, from `offset` in their encoded form."""
+
+    first_id: int
+    last_id: int
+    offset: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class VersionsPart:
+    """A part of a `Donation`. `length` and `crc` are those of the whole text of its versions."""
+
+    text: str
+    length: int
+    crc: int
+    through_id: int
+    is_complete: bool
+    revision: int
+    compact_revision: int

@@ -34,6 +34,8 @@ from kvshim.cluster.membership.integrity_messages import (
     StoreHashes,
     StoreRequest,
     TablesHash,
+    VersionsPart,
+    VersionsRequest,
 )
 from kvshim.cluster.membership.tie_breaker_messages import (
     BallotsReply,
@@ -349,6 +351,11 @@ SHARE_STORE: Final = MemberCall("share-store", _report(StoreRequest), _report(Em
 
 APPLIED_ENTRIES: Final = MemberCall("applied-entries", NUMBER, _report(AppliedEntries))
 """Shows whether the called member's store is of the caller's history."""
+
+INTACT_VERSIONS: Final = MemberCall(
+    "intact-versions", _report(VersionsRequest), _report(VersionsPart)
+)
+"""Answered also from a damaged store. Unknown to 0.5.0."""
 
 DISCARD_CACHE: Final = MemberCall("discard-cache", TEXT, NOTHING)
 """A front end rebuilds its store, for this reason."""
