@@ -201,8 +201,9 @@ def check_data(site: Site) -> None:
 
     _require(site, Broken.LEASE, lambda: _difference(clients[0].list(EXPIRING), {}))
     _require(site, Broken.CACHE, differs)
-    new = Machine(NAMES[-1], site.memory, site.logs, site.program)
-    _require(site, Broken.BACKUPS, lambda: _restore_objection(site, new, clients[0].list()))
+    if site.has_backups:
+        new = Machine(NAMES[-1], site.memory, site.logs, site.program)
+        _require(site, Broken.BACKUPS, lambda: _restore_objection(site, new, clients[0].list()))
 
 
 def _restore_objection(site: Site, new: Machine, stored: Listing) -> str:

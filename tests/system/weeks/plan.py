@@ -19,6 +19,9 @@ _SHAPES = (*SIZES, "standby", "pair", "three", "three", "three")
 BY_FLAGS, MIXED = "flags", "mixed"
 """Variants of a shape. In a mixed one, the last member runs the previous release."""
 
+NO_BACKUPS = "no-backups"
+"""A variant that no seed chooses, since many steps need backups."""
+
 LEADER, FOLLOWER = "leader", "follower"
 _TURN = re.compile(rf"([a-z-]+)(?::({LEADER}|{FOLLOWER}|[{NAMES}]))?(?:\+(\d+))?")
 
@@ -55,7 +58,8 @@ class Week:
 
     @classmethod
     def parse(cls, line: str) -> Week:
-        match = re.fullmatch(rf"({'|'.join(SIZES)})((?:/{BY_FLAGS}|/{MIXED})*) (\d+)( .*|)", line)
+        variant = f"/{BY_FLAGS}|/{MIXED}|/{NO_BACKUPS}"
+        match = re.fullmatch(rf"({'|'.join(SIZES)})((?:{variant})*) (\d+)( .*|)", line)
         if not match:
             raise ValueError(f"a week begins with a shape ({', '.join(SIZES)}) and a seed")
         turns = tuple(map(Turn.parse, match[4].split()))

@@ -51,6 +51,7 @@ class Site:
         self.model, self.ledger, self.patience = Model(), Ledger(), Patience()
         self.random = Random(0)
         self.by_flags = False
+        self.has_backups = True
         self.machines: dict[str, Machine] = {}
         self.clients: dict[str, Client] = {}
         self.ids: dict[str, int] = {}
@@ -74,7 +75,6 @@ class Site:
         self.inbox = Receiver(self.memory, network.OWN_HOST).__enter__()
         self.inbox.body = b"OK"
         self._flags = (
-            f"--backup-to={self.share.path}",
             *self.inbox.flags(f"{NOTIFY_SECONDS}s"),
             *INTERVALS,
             *flags,
@@ -82,6 +82,8 @@ class Site:
 
     def add_machine(self, name: str) -> Machine:
         machine = Machine(name, self.memory, self.logs, self.program)
+        if self.has_backups:
+            machine.set_flags(f"--backup-to={self.share.path}")
         machine.set_flags(*self._flags)
         self.machines[name] = machine
         self.clients[name] = Client(name, machine.target, self.ledger, self.distrusted)

@@ -46,6 +46,22 @@ def test_fixed_week_is_clean(week, tmp_path):
 
 
 @pytest.mark.nightly(part="weeks")
+@pytest.mark.parametrize(
+    ("line", "advised"),
+    [
+        ("three/no-backups 1 every-copy-damaged scrub", "kvshim repair"),
+        ("one/no-backups 1 dead-page compaction scrub kill", "kvshim recover --from-this-node"),
+    ],
+    ids=["three", "one"],
+)
+def test_week_without_an_intact_store_is_healed_by_its_advice(line, advised, tmp_path):
+    result = launch(week := Week.parse(line), tmp_path)
+    assert result.verdict == Verdict.CLEAN, log_tail(tmp_path / STORY)
+    assert result.taken == [turn.step for turn in week.turns]
+    assert advised in (tmp_path / STORY).read_text()
+
+
+@pytest.mark.nightly(part="weeks")
 @pytest.mark.parametrize("name", IN_BAD_WEEKS)
 def test_week_reveals_the_planted_fault(name, tmp_path):
     week = Week.parse(IN_BAD_WEEKS[name][1])

@@ -20,7 +20,7 @@ from tests.system.weeks import healing, judge, membership
 from tests.system.weeks.machine import NAMES, Machine
 from tests.system.weeks.model import EVERYONE, Condition, Effect
 from tests.system.weeks.patience import SAMPLE_SECONDS
-from tests.system.weeks.plan import BY_FLAGS, FOLLOWER, LEADER, MIXED, SIZES, Turn, Week
+from tests.system.weeks.plan import BY_FLAGS, FOLLOWER, LEADER, MIXED, NO_BACKUPS, SIZES, Turn, Week
 from tests.system.weeks.previous_release import is_known_fault
 from tests.system.weeks.site import NOTIFY_SECONDS, Site, say
 from tests.system.weeks.steps import STEPS
@@ -70,6 +70,7 @@ class Run:
     def _form(self) -> None:
         site, week = self._site, self._week
         site.by_flags = BY_FLAGS in week.variants
+        site.has_backups = NO_BACKUPS not in week.variants
         machines = [site.add_machine(name) for name in NAMES[: SIZES[week.shape]]]
         if MIXED in week.variants:
             site.install_previous_release(machines[-1])
@@ -87,7 +88,8 @@ class Run:
             reports = first.status().get("backups") or ()
             return "" if any(report["proved_ms"] for report in reports) else "there is no backup"
 
-        site.patience.require(Broken.BACKUPS, 90, lacks_backup, 1)
+        if site.has_backups:
+            site.patience.require(Broken.BACKUPS, 90, lacks_backup, 1)
         healing.heal(site)
 
     def _begin(self, turn: Turn, at: int) -> None:

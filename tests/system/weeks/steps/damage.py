@@ -13,7 +13,7 @@ from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import REVISIONS_SKIPPED
 from raft.storage.log_storage import LogStorage
 from tests.support.waiting import wait_until
-from tests.system.weeks import membership
+from tests.system.weeks import healing, membership
 from tests.system.weeks.client import KEPT
 from tests.system.weeks.machine import COPY, EXISTING, NEVER_AGAIN, Machine
 from tests.system.weeks.model import BACKUPS, EVERYONE, Effect, Harm, Witness
@@ -34,6 +34,46 @@ def flipped_bit(site, machine):
         with _harming(site, machine, Harm.STORE):
             _flip(site, _store(machine))
         yield
+
+
+@step(Effect.WARNS, needs=FILES, hits=EVERYONE, lasts=False, seconds=4, members_min=2, weight=0.4)
+def every_copy_damaged(site, _machine):
+    """Each store has a flipped bit in another key, so that none can replace another."""
+    model = site.model
+    if model.healthy != model.members or model.exceeded or model.had_previous_release:
+        return
+    with ExitStack() as stopped:
+        for machine in site.members:
+            stopped.enter_context(_harming(site, machine, Harm.STORE))
+        flipped = set()
+        for path in filter(None, map(_store, site.members)):
+            content = path.read_bytes()
+            if values := sorted(_kept_values(site, content) - flipped):
+                flipped.add(value := site.random.choice(values))
+                say("  a bit flips in", site.ledger.key_of(value))
+                path.write_bytes(content.replace(value, value[:-1] + bytes([value[-1] ^ 1])))
+    yield
+
+
+@rarely
+def dead_page(site, machine):
+    """A page of values reads as zeros. Without another copy, only its keys may be lost."""
+    is_last_copy = not site.has_backups and len(site.members) == 1
+    if not _store(machine) or (is_last_copy and not site.model.is_calm):
+        return
+    before = site.clients[machine.name].list(KEPT) if is_last_copy else {}
+    with _harming(site, machine, Harm.STORE):
+        site.ledger.allows_loss |= is_last_copy
+        page = _zero_a_page(site, _store(machine))
+    if is_last_copy:
+        healing.heal(site)
+        after = site.clients[machine.name].list(KEPT)
+        printed = (site.logs / "commands.log").read_bytes()
+        for key, _ in before.items() - after.items():
+            if key in after or key not in page or key not in printed:
+                raise Violation(Broken.LOST, f"{key} was not named, or not on the dead page")
+        say(f"  {len(before.keys() - after.keys())} of {len(before)} keys are lost")
+    yield
 
 
 @rarely
@@ -285,6 +325,23 @@ def _has_only_keys(page):
 
 def _store(machine):
     return max(machine.data.glob("kv-[0-9]*.db"), key=lambda p: int(p.stem[3:]), default=None)
+
+
+def _kept_values(site, content):
+    return {value for value in VALUE.findall(content) if site.ledger.key_of(value).startswith(KEPT)}
+
+
+def _zero_a_page(site, path):
+    """Returns what the page held."""
+    content = path.read_bytes()
+    size = int.from_bytes(content[16:18])
+    pages = [content[at : at + size] for at in range(0, len(content), size)]
+    if not (numbers := [number for number, page in enumerate(pages) if _kept_values(site, page)]):
+        return b""
+    number = site.random.choice(numbers)
+    say(f"  page {number + 1} is dead")
+    path.write_bytes(b"".join((*pages[:number], bytes(size), *pages[number + 1 :])))
+    return pages[number]
 
 
 def _flip(site, path):
