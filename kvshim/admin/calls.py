@@ -168,6 +168,8 @@ class RepairReply:
     equal: bool = False
     differing: Annotated[Sequence[str], Key("named")] = ()
     unanswered: Annotated[Sequence[str], Key("silent")] = ()
+    merged: Annotated[bool | None, OMIT_NONE] = None
+    """True if it was built from the versions of damaged stores, which cannot be compared."""
 
 
 REPAIR: Final = AdminCall("repair", MemberRequest, RepairReply, CallNeeds.QUORUM)

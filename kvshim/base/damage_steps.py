@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from kvshim.base.advice import Machine, Needs, Step, under
+from kvshim.base.advice import Machine, Needs, Step
 
 DAMAGED_ROWS: Final = "old revisions, and any damaged keys, which the command lists before it asks"
 
@@ -53,23 +53,14 @@ def give_up_history(machine: Machine, revision: int) -> list[Step]:
     ]
 
 
-def discard_write(machine: Machine) -> list[Step]:
-    """Drop a logged write whose effect cannot be told without the damaged value."""
-    recover = Step(
-        "make a new cluster of this node",
-        machine.kvshim("recover", "--from-this-node", "--accept-data-loss"),
-        machine,
-        loses="the damaged key, the write that needs it, and any writes that this node lacks",
-        needs=Needs.STOPPED_NODE,
-    )
-    return [machine.stop(), recover, machine.start()]
-
-
-def shared_damage(machine: Machine) -> list[Step]:
-    """Every member that answers is damaged too."""
-    stuck = [Step("stop the other members"), *discard_write(machine)]
+def salvage_with_members(machine: Machine) -> list[Step]:
+    """Make a new cluster of a damaged member. The others run meanwhile, to give what it lacks."""
+    loses = "what the command lists, and any writes that this node lacks"
+    stop, recover, start = salvage_store(machine, loses)
     return [
-        Step("start any member that is down, and kvshim tries again"),
-        GIVE_UP_VALUE,
-        *under("if there is no intact copy, and all writes hang", stuck),
+        replace(stop, text=f"{stop.text}, and keep the other members running"),
+        recover,
+        Step("stop the other members"),
+        start,
+        Step("add the others again, as that command says"),
     ]

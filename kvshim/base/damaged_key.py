@@ -33,13 +33,14 @@ class DamagedKey:
 
     def description(self, store_file: Path) -> str:
         """The key and its revision, as a phrase; empty if none is known in this file."""
-        return _describe(row) if (row := self.row(store_file)) else ""
+        row = self.row(store_file)
+        return f"{describe_key(row.key)} at revision {row.revision}" if row else ""
 
 
-def _describe(row: DamagedRow) -> str:
-    key = _quoted(row.key[:KEY_BYTES_MAX])
-    name = f"key {key}" if len(row.key) <= KEY_BYTES_MAX else f"a key that begins with {key}"
-    return f"{name} at revision {row.revision}"
+def describe_key(key: bytes) -> str:
+    """A phrase of bounded length."""
+    word = _quoted(key[:KEY_BYTES_MAX])
+    return f"key {word}" if len(key) <= KEY_BYTES_MAX else f"a key that begins with {word}"
 
 
 def _quoted(key: bytes) -> str:

@@ -28,6 +28,8 @@ def run(member: str, data_dir: Path) -> None:
     If they match, the member's CORRUPT alarm is cleared. Repairing a healthy member is safe. A sole
     voter takes its standby's store, or rebuilds its own from its backups and its log. With
     neither, it rebuilds the store from its readable rows, unless that would lose a key.
+
+    If all stores are damaged, the member completes its own with the intact versions of the others.
     """
     client = node_at(data_dir_to_change(data_dir), REPAIR_SECONDS_MAX)
     found = client.call(REPAIR, MemberRequest(member))
@@ -35,6 +37,13 @@ def run(member: str, data_dir: Path) -> None:
         say(
             f"Front end {found.member:x} is exiting, and rebuilds its cache from PostgreSQL at its"
             " next start. Start it again, unless systemd or Kubernetes does."
+        )
+        return
+    if found.merged:
+        say(
+            f"Member {found.member:x} has rebuilt its store from the intact versions of all"
+            " members, and lost nothing. The other damaged members will copy it: run"
+            " `kvshim status` in a minute."
         )
         return
     if not found.equal:

@@ -74,7 +74,7 @@ class CopySources:
     @property
     def exist(self) -> bool:
         """True if there is a source to try. Any thread."""
-        return self._rebuild is not None or bool(_other_holders(self._context))
+        return self._rebuild is not None or bool(other_holders(self._context))
 
     @property
     def has_only_own_rows(self) -> bool:
@@ -218,13 +218,13 @@ class _Search(StoreSearch[str]):
 
     @property
     def has_candidates(self) -> bool:
-        return bool(_other_holders(self._context).keys() - self._rejected - self._damaged)
+        return bool(other_holders(self._context).keys() - self._rejected - self._damaged)
 
     async def _members(self) -> AbstractSet[int]:
-        return _other_holders(self._context).keys()
+        return other_holders(self._context).keys()
 
     def _name_of(self, member: int) -> str:
-        return _other_holders(self._context).get(member) or f"{member:x}"
+        return other_holders(self._context).get(member) or f"{member:x}"
 
     def _may_lead(self, member: int, /) -> bool:
         return member == self._context.leadership.leader_id
@@ -278,7 +278,7 @@ def begin_replacing(context: MemberContext, finding: str) -> bool:
     return keep_damaged(context.data_dir, Part.STORE, (path, wal_of(path))) is not None
 
 
-def _other_holders(context: MemberContext) -> dict[int, str]:
+def other_holders(context: MemberContext) -> dict[int, str]:
     """The names of the other members that have a store."""
     registry = context.registry
     return {member.id: member.name for member in registry.holders if member.id != registry.own_id}

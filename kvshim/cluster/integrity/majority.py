@@ -11,6 +11,9 @@ UNKNOWN_MEMBER: Final = 0
 """Represents the wrong member if no majority agrees, so that it is not known which one is wrong.
 etcd's compaction check does the same."""
 
+OUTVOTED: Final = "the store differs from a majority of the voters"
+"""Begins the finding in the record of such a repair."""
+
 
 @dataclass(frozen=True, slots=True)
 class Disagreement:

@@ -16,7 +16,8 @@ from kvshim.admin.calls import MemberRequest, RepairReply
 from kvshim.base.errors import ClusterHasNoLeader, KvshimError, RequestError
 from kvshim.cluster.integrity.divergence import Divergence
 from kvshim.cluster.integrity.polled_job import POLL_SECONDS, PolledJob
-from kvshim.cluster.integrity.resync import RepairError, Resync
+from kvshim.cluster.integrity.resync import RepairError, Resync, SharedDamage
+from kvshim.cluster.integrity.store_merge import StoreMerge
 from kvshim.cluster.joining.admission import AdmissionRefused, find_member
 from kvshim.cluster.membership.integrity_messages import (
     CompareReply,
@@ -45,12 +46,15 @@ class Repair:
     def __init__(
         self,
         resync: Resync,
+        merge: StoreMerge,
         divergence: Divergence,
         registry: MemberRegistry,
         leadership: Leadership,
+        *,
         calls: MemberCalls,
     ) -> None:
         self._resync = resync
+        self._merge = merge
         self._divergence = divergence
         self._registry = registry
         self._leadership = leadership
@@ -85,7 +89,13 @@ class Repair:
         )
 
     async def _repair(self) -> RepairReply:
-        await self._resync.run("kvshim repair")
+        is_damaged = await self._merge.repairs_damage()
+        try:
+            await self._resync.run("kvshim repair", any_source=is_damaged)
+        except SharedDamage:
+            if not is_damaged:
+                raise
+            return RepairReply(self._registry.own_id, await self._merge.run(), merged=True)
         compared = await self.compare()
         return RepairReply(
             member=self._registry.own_id,

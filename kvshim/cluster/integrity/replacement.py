@@ -27,7 +27,6 @@ from kvshim.base.damage_steps import (
     GIVE_UP_VALUE,
     find_newest_data,
     give_up_history,
-    shared_damage,
 )
 from kvshim.base.errors import CorruptCluster, CorruptStore
 from kvshim.base.runner import own_machine
@@ -40,6 +39,7 @@ from kvshim.cluster.integrity.repair import Repair
 from kvshim.cluster.integrity.repair_states import UNREPAIRED, RepairState
 from kvshim.cluster.integrity.resync import Resync
 from kvshim.cluster.integrity.self_repair import SelfRepair
+from kvshim.cluster.integrity.store_merge import StoreMerge
 from kvshim.cluster.integrity.store_sharing import StoreSharing
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import REPAIR
@@ -73,6 +73,7 @@ class StoreReplacement(CorruptionHandler):
         self._calls = peers.calls
         self._sharing = StoreSharing(context, peers, machine, log, self)
         self._resync = Resync(context, machine, sources)
+        self._merge = StoreMerge(context, peers.calls, self._resync, sources, self)
         self._repair: Repair
         self._self_repair: SelfRepair
 
@@ -98,7 +99,9 @@ class StoreReplacement(CorruptionHandler):
 
     def serve(self, divergence: Divergence) -> None:
         context, calls = self._context, self._calls
-        repair = Repair(self._resync, divergence, context.registry, context.leadership, calls)
+        repair = Repair(
+            self._resync, self._merge, divergence, context.registry, context.leadership, calls=calls
+        )
         calls.answer(REPAIR, repair.handle)
         self._repair = repair
         self._self_repair = SelfRepair(context, self._resync, repair, divergence)
@@ -155,9 +158,10 @@ class StoreReplacement(CorruptionHandler):
 
     def _key_to_give_up(self) -> str:
         """The damaged key, if no good copy was found. Otherwise it stays out of notifications."""
-        context, repair = self._context, self._self_repair
-        no_other_voter_has_it = context.registry.is_sole_voter or repair.state is RepairState.SHARED
-        if self._is_unrepaired and no_other_voter_has_it and not self._is_old_version():
+        context = self._context
+        if self._self_repair.state is RepairState.SHARED:
+            return self._merge.key_to_give_up()
+        if self._is_unrepaired and context.registry.is_sole_voter and not self._is_old_version():
             return context.damaged_key.description(context.store.backend.path)
         return ""
 
@@ -194,7 +198,7 @@ class StoreReplacement(CorruptionHandler):
             command = machine.kvshim("repair")
             return [Step("replace it anyway", command, machine, needs=Needs.RUNNING_NODE)]
         if self._self_repair.state is RepairState.SHARED:
-            return shared_damage(machine)
+            return self._merge.advice()
         retry = [
             Step("fix that, and kvshim tries again"),
             *under("if that is not possible", find_newest_data(machine)),

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from collections.abc import Set as AbstractSet
+from functools import partial
 
 from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, RequestError
@@ -68,6 +69,11 @@ class Resync:
         return self._machine.is_held
 
     @property
+    def is_stuck(self) -> bool:
+        """True while the next entry needs what is damaged."""
+        return self._machine.is_stuck
+
+    @property
     def has_source(self) -> bool:
         """False for a sole voter with neither a standby nor backups. Any thread."""
         return not self._context.registry.is_sole_voter or self._sources.exist
@@ -91,12 +97,16 @@ class Resync:
 
         For the options, see `CopySources.replace_store`.
         """
-        if self._running is None:
-            self._running = asyncio.create_task(
-                self._run(reason, any_source=any_source, majority=majority)
-            )
-            self._running.add_done_callback(self._ended)
-        await shielded(self._running)
+        replace = partial(self._copy, any_source=any_source, majority=majority)
+        if self.may_salvage:
+            replace = partial(self._rebuild, reason)
+        await shielded(self._running or self._start(reason, replace))
+
+    async def run_next(self, reason: str, replace: Callable[[], Awaitable[str]]) -> None:
+        """Replace the store in another way, after any resync. `replace` returns the `action`."""
+        while self._running is not None:
+            await asyncio.wait([self._running])
+        await shielded(self._start(reason, replace))
 
     def resume(self) -> None:
         """Let apply try the entry again at which damage has held it."""
@@ -108,18 +118,20 @@ class Resync:
         if (task := self._running) is not None:
             await cancel_and_wait(task)
 
+    def _start(self, reason: str, replace: Callable[[], Awaitable[str]]) -> asyncio.Task[None]:
+        self._running = asyncio.create_task(self._run(reason, replace))
+        self._running.add_done_callback(self._ended)
+        return self._running
+
     def _ended(self, _task: asyncio.Task[None]) -> None:
         self._running = None
 
-    async def _run(self, reason: str, *, any_source: bool, majority: AbstractSet[int]) -> None:
+    async def _run(self, reason: str, replace: Callable[[], Awaitable[str]]) -> None:
         self.require_source()
         refuse_if_forked(self._context)
         began = time.monotonic()
         self._logger.warn(LogEvent.RESYNC_STARTED, reason=reason)
-        if self.may_salvage:
-            await self._rebuild(reason)
-        else:
-            await self._copy(any_source=any_source, majority=majority)
+        self.action = await replace()
         await asyncio.to_thread(self._machine.wait_installed)
         self.resyncs_total += 1
         self.failed_rebuild = None
@@ -127,16 +139,14 @@ class Resync:
             listener()
         self._logger.info(LogEvent.RESYNC_DONE, took_seconds=round(time.monotonic() - began, 3))
 
-    async def _copy(self, *, any_source: bool, majority: AbstractSet[int]) -> None:
+    async def _copy(self, *, any_source: bool, majority: AbstractSet[int]) -> str:
         try:
-            self.action = await self._sources.replace_store(
-                any_source=any_source, majority=majority
-            )
+            return await self._sources.replace_store(any_source=any_source, majority=majority)
         except KvshimError as error:
             failure = SharedDamage if isinstance(error, SourceDamaged) else RepairError
             raise failure(f"no copy of the store is available ({error})") from error
 
-    async def _rebuild(self, reason: str) -> None:
+    async def _rebuild(self, reason: str) -> str:
         try:
             await self._sources.from_own_rows(Grade.PROVEN, finding=reason)
         except RequestError:  # this member does not lead yet
@@ -147,4 +157,4 @@ class Resync:
                 self._logger.error(LogEvent.FAULT, where="rebuilding the store", exc_info=error)
             steps = way_out(error, own_machine(self._context.data_dir))
             raise RepairError(self.failed_rebuild.reason).with_advice(steps) from error
-        self.action = ""
+        return ""

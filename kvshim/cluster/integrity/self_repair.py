@@ -19,7 +19,7 @@ from kvshim.base.errors import DataLost, KvshimError, RequestError
 from kvshim.base.periodic import run_periodically
 from kvshim.cluster.integrity.copy_sources import begin_replacing
 from kvshim.cluster.integrity.divergence import Divergence
-from kvshim.cluster.integrity.majority import Outvote
+from kvshim.cluster.integrity.majority import OUTVOTED, Outvote
 from kvshim.cluster.integrity.repair import Repair
 from kvshim.cluster.integrity.repair_states import KnownDamage, RepairScope, RepairState
 from kvshim.cluster.integrity.resync import RepairError, Resync, SharedDamage, refuse_if_forked
@@ -45,10 +45,6 @@ PAUSE_FACTOR: Final = 10
 
 SHARED_PAUSE_SECONDS: Final = 30.0
 """Between attempts while other members are damaged too: each one makes a leader resign."""
-
-SHARED_ADVICE: Final = (
-    "If every member has the same damage, see docs/self-repair.md#a-damaged-value"
-)
 
 
 class _Blocked(RepairError):
@@ -138,8 +134,9 @@ class SelfRepair:
     async def run_while_starting(self) -> None:
         """Repair damage that is found while the log is replayed.
 
-        Returns if an entry waits although there is no source: the node then starts, and tries its
-        own rows. Raises `DataLost` if its sources have failed, and the replay cannot continue.
+        Returns if an entry waits although there is no source, or only damaged ones: the running
+        node can use its own rows. Raises `DataLost` if its sources have failed, and the replay
+        cannot continue.
         """
         while True:
             await asyncio.sleep(STARTING_SECONDS)
@@ -150,18 +147,16 @@ class SelfRepair:
             try:
                 await self._replace(self.finding)
             except RepairError as error:
-                await self._failed_while_starting(error)
+                if isinstance(error, SharedDamage) and self.has_failed:
+                    return
+                self._failed_while_starting(error)
 
-    async def _failed_while_starting(self, error: RepairError) -> None:
+    def _failed_while_starting(self, error: RepairError) -> None:
         is_alone = self._context.registry.is_sole_voter or isinstance(error, _Blocked)
         if is_alone and self.has_failed:
             raise DataLost(f"{self.finding}; {error}") from error
-        is_shared = isinstance(error, SharedDamage)
-        reason = f"{error}. {SHARED_ADVICE}" if is_shared else str(error)
-        self._context.logger.error(LogEvent.RESYNC_FAILED, reason=reason)
+        self._context.logger.error(LogEvent.RESYNC_FAILED, reason=str(error))
         self._continue_unrepaired(RepairState.POSTPONED)
-        if is_shared and not is_alone:
-            await asyncio.sleep(SHARED_PAUSE_SECONDS)
 
     async def step(self) -> None:
         """Take the next step, if one is due."""
@@ -213,7 +208,7 @@ class SelfRepair:
         if self.finding:
             await self._replace(self.finding)
         elif vote := await self._outvoted_at():
-            finding = f"the store differs from a majority of the voters at {vote.point}"
+            finding = f"{OUTVOTED} at {vote.point}"
             await self._replace(finding, vote.majority)
         if self._is_unfinished:
             await self._finish()

@@ -49,7 +49,7 @@ def alarm_causes(facts: ClusterFacts) -> Iterator[Cause]:
                 advice = "unless the alarm clears within seconds, run `etcdctl alarm disarm`"
             yield StatusCode.ALARM_LEFT.cause(text, advice, member_id)
         elif alarm == rpc_pb2.CORRUPT and _all_are_corrupt(facts):
-            advice = "no member has a store to copy: see docs/self-repair.md#a-damaged-value"
+            advice = f"no member has a store to copy: on {name}, run `kvshim repair`"
             yield _corrupt(name, member_id, alone=False).with_advice(advice)
         else:
             alone = sum(not each.is_spare for each in facts.members) == 1

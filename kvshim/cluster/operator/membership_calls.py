@@ -12,6 +12,7 @@ from typing import Final
 from kvshim.admin.calls import (
     ADD_NODE,
     REMOVE_NODE,
+    REPAIR,
     AddNodeReply,
     AddNodeRequest,
     AdminHandler,
@@ -20,6 +21,8 @@ from kvshim.admin.calls import (
     RemoveNodeReply,
     RolesRequest,
 )
+from kvshim.admin.status import Cause
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Machine
 from kvshim.base.errors import Code, KvshimError, RequestError
 from kvshim.base.runner import own_runner
@@ -45,7 +48,7 @@ def _explained(handler: AdminHandler, causes: ClusterStatus) -> AdminHandler:
         only_reads = request == RolesRequest()
         proposes = handler.call.needs is CallNeeds.OWN_LOG
         cause = None if only_reads else await causes.obstacle(proposes=proposes)
-        if cause is not None:
+        if cause is not None and not _is_cured_by(handler, cause):
             raise KvshimError(f"nothing was changed: {cause.text}").with_advice(cause.plan)
         try:
             return await handler.answer(request)
@@ -59,6 +62,11 @@ def _explained(handler: AdminHandler, causes: ClusterStatus) -> AdminHandler:
             raise KvshimError(f"{failure}: {found.text}").with_advice(found.plan) from None
 
     return handler.call.answered_by(answer)
+
+
+def _is_cured_by(handler: AdminHandler, cause: Cause) -> bool:
+    """A write that waits for a damaged store holds up all reads too."""
+    return handler.call is REPAIR and cause.code == StatusCode.STORE_DAMAGED
 
 
 def handlers_without_ca(registry: MemberRegistry) -> list[AdminHandler]:

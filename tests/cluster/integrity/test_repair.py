@@ -34,13 +34,14 @@ class RepairRecorder:
         )
         self.repair = Repair(
             cast(Any, SimpleNamespace(run=self._own)),
+            AsyncMock(),
             cast(Any, None),
             self.registry,
             cast(Any, None),
-            MemberCalls(cast(Any, self), OWN, lambda: 0),
+            calls=MemberCalls(cast(Any, self), OWN, lambda: 0),
         )
 
-    async def _own(self, _reason: str) -> None:
+    async def _own(self, _reason: str, **_: object) -> None:
         self.members.append(OWN)
         raise RepairError("enough")
 
