@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from kvshim.base.advice import Machine, Needs, Step, printed
@@ -12,6 +13,7 @@ from kvshim.base.errors import StorageError
 from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
 from kvshim.node.startup.damaged_store import DamagedStore
+from kvshim.node.startup.member_donors import member_donors
 from kvshim.node.startup.offline_member import OfflineMember, RecoverError
 from kvshim.node.startup.recovery import make_room
 from kvshim.node.startup.recovery_plan import RecoveryPlan
@@ -29,10 +31,10 @@ def salvaged_member(
     say(f"Found: {damaged.finding}.")
     with _advising_on_space(StorageError):
         make_room(directory, found, backups)
-    with (
-        _advising_on_space(NoRoom),
-        salvage_draft(damaged.source, directory.path, progress_bar) as draft,
-    ):
+    with _advising_on_space(NoRoom), ExitStack() as drafts:
+        with member_donors(directory.path, found) as donors:
+            source = replace(damaged.source, donors=donors)
+            draft = drafts.enter_context(salvage_draft(source, directory.path, progress_bar))
         yield draft
 
 

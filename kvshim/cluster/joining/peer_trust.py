@@ -36,7 +36,7 @@ class PeerTrust:
         data_dir: Path,
         cluster_id: int,
         members: Callable[[], Sequence[Member]],
-        log: Logger,
+        log: Logger | None,
         *,
         removed: Container[int],
         wall_clock: Callable[[], float] = time.time,
@@ -81,6 +81,7 @@ class PeerTrust:
 
     async def run(self) -> NoReturn:
         """Save each new rank, until cancelled. No handshake waits for the disk."""
+        assert self._log is not None  # only a command has none, and it saves nothing
         while True:
             await self._unsaved.wait()
             self._unsaved.clear()

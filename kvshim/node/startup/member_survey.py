@@ -75,7 +75,7 @@ class MemberAnswer:
 @asynccontextmanager
 async def outside_caller(directory: Path, setup: NodeSetup) -> AsyncIterator[AddressCalls]:
     """Makes calls for a node that is not running, without acting as its member."""
-    tls = _client_tls(directory, setup)
+    tls = client_tls(directory, setup)
     options = TransportOptions(directory, formats=Formats(FORMAT_VERSION), client_tls=tls)
     transport = PeerTransport(Identity(0, 0), NoReceiver(), options=options)
     try:
@@ -144,7 +144,7 @@ async def _probe(url: str, lookup_seconds: float) -> Sign | None:
     return None
 
 
-def _client_tls(directory: Path, setup: NodeSetup) -> ssl.SSLContext | None:
+def client_tls(directory: Path, setup: NodeSetup) -> ssl.SSLContext | None:
     """Trust what the node trusts. None if its files cannot be read."""
     pki = Pki.of(directory)
     try:

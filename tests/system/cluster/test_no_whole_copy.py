@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+from types import SimpleNamespace
+
 import grpc
 import pytest
 
@@ -12,7 +15,17 @@ from tests.support.datastore import ETCDCTL
 from tests.support.terminal import command_in, paste, steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
-from tests.system.cluster.repairs import alarms, give_up_the_value, store_of, writable
+from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
+from tests.system.cluster.repairs import (
+    CHANGE,
+    alarms,
+    change,
+    give_up_the_value,
+    id_of,
+    put,
+    store_of,
+    writable,
+)
 
 pytestmark = pytest.mark.timeout(600)
 nightly = pytest.mark.nightly(part="clusters")
@@ -103,7 +116,22 @@ def hang_all_writes(cluster, keys):
         etcd.txn(puts)
 
 
-@pytest.mark.parametrize("harm", [flip_bit, pytest.param(zero_page, marks=nightly)])
+def test_advised_repair_takes_the_missing_version_from_a_damaged_member(form):
+    cluster = form(3)
+    first = cluster.members[0]
+    for key in OWN_KEYS:
+        put(first.target, key, b"right")
+    cluster.wait_same_revision()
+    for member, key in zip(cluster.members, OWN_KEYS, strict=True):
+        change(member, CHANGE.replace("victim", key.decode()))
+    notice(cluster)
+    repair_as_advised(first)
+    assert values_of(first) == dict.fromkeys(OWN_KEYS, b"right")
+    assert id_of(first) not in dict(alarms(cluster))
+
+
+@nightly
+@pytest.mark.parametrize("harm", [flip_bit, zero_page])
 def test_members_that_are_damaged_in_other_keys_lose_nothing(form, harm):
     cluster = damaged(form, harm)
     notice(cluster)
@@ -190,3 +218,40 @@ def test_recovery_from_a_page_that_is_dead_everywhere_keeps_what_the_others_hold
     assert writable(cluster)
     assert values_of(first) == held | {VICTIM: b"new"}
     assert all(key.decode() in printed for key in VALUES.keys() - held.keys() - {VICTIM})
+
+
+@nightly
+@pytest.mark.parametrize("command", ["repair", "recover"])
+def test_sole_voter_gets_its_key_from_a_damaged_standby_over_tls(tmp_path, command):
+    voter, standby = nodes = Node(tmp_path, "voter"), Node(tmp_path, "standby")
+    members = [
+        SimpleNamespace(data_dir=node.data, target=f"127.0.0.1:{node.client}", tail=node.tail)
+        for node in nodes
+    ]
+    values = dict.fromkeys(OWN_KEYS[:2], b"right")
+    with ExitStack() as running:
+        for node in nodes:
+            running.callback(node.kill)
+        voter.start()
+        wait_on_nodes(voter.members, voter.tail)
+        join_all(voter, [standby])
+        for key, value in values.items():
+            put(members[0].target, key, value)
+        wait_on_nodes(lambda: values_of(members[1]) == values, standby.tail)
+        for member, key in zip(members, values, strict=True):
+            change(member, CHANGE.replace("victim", key.decode()))
+        notice(SimpleNamespace(members=members))
+
+        if command == "repair":
+            repair_as_advised(members[0])
+        else:
+            voter.stop()
+            paste(f"kvshim recover --from-this-node --accept-data-loss --data-dir {voter.data}")
+            standby.stop()
+            voter.start()
+
+        def is_healthy():
+            return status_of(members[0])["healthy"]
+
+        wait_until(is_healthy, SECONDS_MAX, voter.tail, ignoring=(KvshimError,), every=2)
+        assert values_of(members[0]) == values
