@@ -229,12 +229,18 @@ def test_sole_voter_gets_its_key_from_a_damaged_standby_over_tls(tmp_path, comma
         for node in nodes
     ]
     values = dict.fromkeys(OWN_KEYS[:2], b"right")
+
+    def answerer(node):
+        """The standby forwards its clients until it has a store."""
+        return node.ask("KV/Range", pb.RangeRequest(key=b"any"), pb.RangeResponse).header.member_id
+
     with ExitStack() as running:
         for node in nodes:
             running.callback(node.kill)
         voter.start()
         wait_on_nodes(voter.members, voter.tail)
         join_all(voter, [standby])
+        wait_on_nodes(lambda: answerer(standby) != answerer(voter), standby.tail)
         for key, value in values.items():
             put(members[0].target, key, value)
         wait_on_nodes(lambda: values_of(members[1]) == values, standby.tail)
