@@ -204,6 +204,7 @@ class StatusCode(StrEnum):
     PEER_TLS = "peer-tls", CodeRule(_WARNING, covers=_UNREACHABLE)
     CERTIFICATE = "certificate", CodeRule(_WARNING)
     CLIENT_CERTIFICATE = "client-certificate", CodeRule(_WARNING)
+    CERTIFICATE_REFUSED = "certificate-refused", CodeRule(_WARNING)
     CA_DATES = "ca-dates", CodeRule(_WARNING)
     CLOCK_WRONG = "clock-wrong", CodeRule(_WARNING)
     CLOCK_SKEW = "clock-skew", CodeRule(_WARNING)

@@ -43,6 +43,7 @@ from kvshim.cluster.operator.admin_socket import AdminServer
 from kvshim.cluster.operator.client_expiry import ClientExpiry
 from kvshim.cluster.operator.component import Operator
 from kvshim.cluster.operator.pair_watch import PairWatch
+from kvshim.cluster.operator.refusal_causes import refusal_causes
 from kvshim.cluster.operator.space_watch import SpaceWatch
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.cluster.proposals.own_proposals import OwnProposals
@@ -155,6 +156,7 @@ class Components:
             self.move,
             self.notifications,
             self.client_expiry,
+            self.context.served.refusals,
         )
 
     def stops(self, stop_listening: Stop) -> Sequence[Stop]:
@@ -478,7 +480,8 @@ def _assemble(core: _Core) -> Components:
     move = LogMove(
         context, peers, machine, outage, lambda: membership.dataless.forwards, wake=log_move_changed
     )
-    client_expiry = ClientExpiry(own_name(context), context.registry.own_id, context.logger)
+    member = own_name(context), context.registry.own_id
+    client_expiry = ClientExpiry(*member, context.logger)
     periodic = StatusRequest(reuses_check=True)
     notifications = Notifications(
         context,
@@ -501,6 +504,7 @@ def _assemble(core: _Core) -> Components:
             second_cluster.causes,
             core.own_log.peer_causes,
             client_expiry.causes,
+            partial(refusal_causes, context.served.refusals, *member, context.data_dir),
             notifications.causes,
             postponed.causes,
             corruption_handler.causes,

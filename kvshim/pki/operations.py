@@ -22,6 +22,7 @@ from kvshim.pki.certificates import (
     new_key,
     verify_issued,
 )
+from kvshim.pki.chains import trusted_signers
 from kvshim.pki.client_ca import ClientAuthority
 from kvshim.pki.tokens import JoinToken, proof_holds
 
@@ -125,3 +126,8 @@ def auto_tls_pair(hosts: list[str], validity_years: int) -> KeyAndCertificate:
 def front_end_pair(member_id: int) -> KeyAndCertificate:
     """The key and certificate with which a front end calls the others."""
     return self_signed.for_front_end(member_id)
+
+
+def signed_by_trusted(chains: list[tuple[bytes, bytes]]) -> list[bool]:
+    """For each chain and its trusted CAs, both PEM: has one of those CAs signed it?"""
+    return [any(trusted_signers(chain, trusted)) for chain, trusted in chains]

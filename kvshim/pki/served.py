@@ -6,6 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvshim.pki.refused import RefusedCertificates
+
 
 @dataclass(frozen=True, slots=True)
 class Served:
@@ -21,6 +23,8 @@ class ServedCertificates:
 
     def __init__(self) -> None:
         self._sources: list[Callable[[], Served]] = []
+        self.refusals = RefusedCertificates()
+        """The other sides' certificates that they have refused. Event loop only."""
 
     def add(self, source: Callable[[], Served]) -> None:
         self._sources.append(source)

@@ -48,13 +48,16 @@ class PeerContexts:
         self.certificate = certificate
 
 
-def trust_file(context: ssl.SSLContext, ca_file: Path | str) -> None:
+def trust_file(context: ssl.SSLContext, ca_file: Path | str | None) -> None:
     """Trust each certificate in a user's CA file, as etcd does, even without its root.
 
-    Raises `OSError`.
+    Without a file, trust the system's CAs. Raises `OSError`.
     """
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    context.load_verify_locations(cafile=ca_file)
+    if ca_file is None:
+        context.load_default_certs()
+    else:
+        context.load_verify_locations(cafile=ca_file)
 
 
 def probe_context() -> ssl.SSLContext:
@@ -83,7 +86,7 @@ def shown_ca(connection: ssl.SSLObject, ca_fingerprint: str) -> bytes:
 
     Raises `PkiError` if there is none: the server is not in the cluster that the token is for.
     """
-    for certificate in _shown_chain(connection):
+    for certificate in shown_chain(connection):
         if fingerprint(certificate) == ca_fingerprint:
             return certificate
     raise PkiError(
@@ -92,7 +95,7 @@ def shown_ca(connection: ssl.SSLObject, ca_fingerprint: str) -> bytes:
     )
 
 
-def _shown_chain(connection: ssl.SSLObject) -> list[bytes]:
+def shown_chain(connection: ssl.SSLObject) -> list[bytes]:
     """All certificates that the peer presented, DER. Public in `ssl` since Python 3.13."""
     public = getattr(connection, "get_unverified_chain", None)
     if public is not None:

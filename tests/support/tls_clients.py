@@ -17,6 +17,25 @@ def call_once(target: str, ca: Path, cert: Path, key: Path) -> None:
         channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", timeout=30)
 
 
+def shake_hands_in_memory(
+    server: ssl.SSLContext,
+    client: ssl.SSLContext,
+    host: str = "127.0.0.1",
+    session: ssl.SSLSession | None = None,
+) -> tuple[ssl.SSLObject, ssl.SSLObject]:
+    """The server's and the client's end of a connection. Raises `ssl.SSLError`."""
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    dialled = client.wrap_bio(down, up, server_side=False, server_hostname=host, session=session)
+    answered = server.wrap_bio(up, down, server_side=True)
+    for _ in range(4):
+        for side in (dialled, answered):
+            try:
+                side.do_handshake()
+            except ssl.SSLWantReadError:
+                continue
+    return answered, dialled
+
+
 async def shake_hands(port: int) -> None:
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

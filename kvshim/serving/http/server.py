@@ -96,7 +96,7 @@ class HttpServer:
     def _serve(self, url: Url, sock: socket.socket) -> ClientListener:
         context = None
         if url.tls and self._tls is not None:
-            context = server_context(self._tls, ALPN, self._warn)
+            context = server_context(self._tls, ALPN, self._warn, self._policy)
         return ClientListener(
             sock,
             Service(self._connections.protocol, context, self._limits.handshake_seconds_max),

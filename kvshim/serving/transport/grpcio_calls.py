@@ -73,12 +73,14 @@ class GrpcioCall:
         return remaining is not None and remaining <= 0
 
     def is_secure(self) -> bool:
-        return "transport_security_type" in self.context.auth_context()
+        kinds = self.context.auth_context().get("transport_security_type", ())
+        return any(kind != b"insecure" for kind in kinds)
 
     def peer_certificate(self) -> bytes | None:
-        """The client's certificate as PEM, if the connection has one."""
-        values = self.context.auth_context().get("x509_pem_cert")
-        return values[0] if values else None
+        """The client's certificate and the CAs sent with it, as PEM; None without one."""
+        known = self.context.auth_context()
+        chain = (*known.get("x509_pem_cert", ()), *known.get("x509_pem_cert_chain", ()))
+        return b"".join(chain) or None
 
 
 class GrpcioBidiCall(GrpcioCall):

@@ -203,6 +203,10 @@ class _ClientTls:
         assert binary_form
         return self._certificate or None
 
+    def get_unverified_chain(self) -> list[bytes]:
+        """Nothing: the member that the client connected to has checked the rest of its chain."""
+        return []
+
     def selected_alpn_protocol(self) -> str | None:
         """None: the first bytes decide the protocol, and nothing may be written before them."""
         return None

@@ -152,6 +152,8 @@ def test_versions_of_the_context(authority: Authority):
         max_version=TlsVersion.TLS12,
     )
     context = server_context(options, ("h2",), lambda _: None)
+    assert context.verify_mode == ssl.CERT_REQUIRED
+    context = context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_side=True).context
     assert context.minimum_version == context.maximum_version == ssl.TLSVersion.TLSv1_2
     assert context.verify_mode == ssl.CERT_REQUIRED
 

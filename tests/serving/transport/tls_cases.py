@@ -153,6 +153,15 @@ async def test_plain_and_secure_addresses_together(authority: Authority):
             assert (await unary(channel, b"four", timeout=5)).count == 4
 
 
+async def test_a_revocation_list_does_not_close_a_plain_address(authority: Authority):
+    server = authority.issue("server")
+    tls = TlsOptions(
+        server.cert_file, server.key_file, authority.ca_file, crl_file=authority.revoke()
+    )
+    async with serving(ServerOptions(listen_urls=(LOCAL, SECURE), tls=tls)) as served:
+        assert (await unary(served.channel, b"four", timeout=5)).count == 4
+
+
 async def test_flags_that_grpcio_cannot_obey_are_refused_by_name(authority: Authority):
     server = authority.issue("server")
     for flags, name in (

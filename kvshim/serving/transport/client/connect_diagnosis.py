@@ -10,6 +10,8 @@ import ssl
 from pathlib import Path
 from typing import Final
 
+from kvshim.pki.tls_contexts import trust_file
+
 SECONDS_MAX: Final = 2.0
 
 _PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
@@ -30,8 +32,8 @@ def diagnose(
         with socket.create_connection((host, port), SECONDS_MAX) as connection:
             if not tls:
                 return _diagnose_plain(connection, host)
-            context = ssl.create_default_context(cafile=ca)
-            context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # as in the connection that failed
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            trust_file(context, ca)
             if cert is not None:
                 context.load_cert_chain(cert, key)
             return _diagnose_tls(connection, context, host)

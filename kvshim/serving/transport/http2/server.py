@@ -222,7 +222,8 @@ class Http2Server:
         tls = self._options.tls if url.tls else None
 
         def context(alpn: Sequence[str]) -> ssl.SSLContext | None:
-            return None if tls is None else server_context(tls, alpn, self._warn)
+            policy = self._serving.policy
+            return None if tls is None else server_context(tls, alpn, self._warn, policy)
 
         clients = Service(
             self._new_protocol,

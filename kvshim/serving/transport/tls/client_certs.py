@@ -12,24 +12,24 @@ from __future__ import annotations
 import ipaddress
 import ssl
 from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from kvshim.base.errors import Code, RequestError, StartupError, os_errors_as
-from kvshim.base.lazy import LazyModule
+from kvshim.base.errors import Code, RequestError, StartupError
 from kvshim.pki.certificates import PkiError
+from kvshim.pki.chains import pem_blocks
 from kvshim.pki.decoding import DecodedCertificate, canonical, decode_pem
+from kvshim.pki.tls_contexts import shown_chain
 from kvshim.serving.transport.tls.options import FileStamp, TlsOptions, file_stamp
+from kvshim.serving.transport.tls.revocations import Revocations
 from raft.reread import Reread
 
-if TYPE_CHECKING:
-    from cryptography import x509
-else:
-    x509 = LazyModule("cryptography.x509")
+_REMEMBERED_BYTES_MAX = 2 << 20
 
-CERTIFICATES_REMEMBERED_MAX = 1024
+_REVOKED = "the client certificate has been revoked"
+WRONG_NAME = "the client certificate does not have an allowed common name or hostname"
 
 
 class CertificateRefused(RequestError):
@@ -44,37 +44,45 @@ class CertificateRefused(RequestError):
 
 @dataclass(frozen=True, slots=True)
 class _RevocationList:
-    stamp: FileStamp
-    serials: frozenset[int]
+    stamps: list[FileStamp]
+    revocations: Revocations
+    trusted: bytes
+    """The text of the CA file."""
     failure: str = ""
 
 
 class ClientCertificatePolicy:
-    """Admits or refuses the leaf certificate of a client."""
+    """Admits or refuses the certificates that a client presents: PEM, its own first."""
 
     def __init__(
         self,
         allowed_hostnames: Sequence[str],
         allowed_common_names: Sequence[str],
         crl_file: Path | None,
+        ca_file: Path | None = None,
     ) -> None:
         if allowed_hostnames and allowed_common_names:
             raise StartupError("allowed hostnames and allowed common names are mutually exclusive")
         self._hostnames = tuple(allowed_hostnames)
         self._common_names = frozenset(allowed_common_names)
         self._crl: Reread[_RevocationList] | None = None
-        self._revoked: frozenset[int] = frozenset()
+        self._applied: _RevocationList | None = None
         self._refusals: dict[bytes, str] = {}
         if crl_file is not None:
-            first = _RevocationList(file_stamp(crl_file), _revoked_serials(crl_file))
-            self._crl = Reread([crl_file], first, partial(_reread_crl, crl_file))
+            files = [crl_file] if ca_file is None else [crl_file, ca_file]
+            self._crl = Reread(files, _read_crl(files, b""), partial(_reread_crl, files))
 
     @classmethod
     def of(cls, options: TlsOptions) -> ClientCertificatePolicy | None:
         """The policy of these flags, or None if they admit every verified certificate."""
         if not (options.allowed_hostnames or options.allowed_common_names or options.crl_file):
             return None
-        return cls(options.allowed_hostnames, options.allowed_common_names, options.crl_file)
+        return cls(
+            options.allowed_hostnames,
+            options.allowed_common_names,
+            options.crl_file,
+            options.trusted_ca_file,
+        )
 
     def admit(self, pem: bytes) -> None:
         """Raise CertificateRefused unless the certificate is allowed."""
@@ -83,55 +91,68 @@ class ClientCertificatePolicy:
 
     def refusal(self, pem: bytes) -> str:
         """Why the certificate is refused; empty if it is allowed."""
-        if failure := self._refresh_crl():
-            return failure
+        return self._refresh_crl() or self.verdict(pem)
+
+    def is_revoked(self, pem: bytes) -> bool:
+        """By the last list that could be read."""
+        self._refresh_crl()
+        return self.verdict(pem) == _REVOKED
+
+    def verdict(self, pem: bytes) -> str:
+        """As `refusal`, but by the list that was read last."""
         refusal = self._refusals.get(pem)
         if refusal is None:
             try:
-                refusal = self._decide(decode_pem(pem))
+                refusal = self._decide(pem)
             except PkiError:  # not remembered: the process may only be out of descriptors
                 return "cannot parse the client certificate"
-            if len(self._refusals) >= CERTIFICATES_REMEMBERED_MAX:
+            if sum(map(len, self._refusals)) >= _REMEMBERED_BYTES_MAX:
                 self._refusals.clear()
             self._refusals[pem] = refusal
         return refusal
 
-    def _decide(self, certificate: DecodedCertificate) -> str:
-        if certificate.serial_number in self._revoked:
-            return "the client certificate has been revoked"
+    def _decide(self, pem: bytes) -> str:
+        crl, certificate = self._applied, decode_pem(pem)
+        if crl is not None and crl.revocations.revokes(pem, crl.trusted):
+            return _REVOKED
         if self._common_names:
             allowed = certificate.common_name in self._common_names
         else:
             names = self._hostnames
             allowed = not names or any(matches_hostname(certificate, name) for name in names)
-        return (
-            ""
-            if allowed
-            else "the client certificate does not have an allowed common name or hostname"
-        )
+        return "" if allowed else WRONG_NAME
 
     def _refresh_crl(self) -> str:
         """Why all clients are refused while the list cannot be read: it may revoke any of them."""
         if self._crl is None:
             return ""
         crl = self._crl.get()
-        if crl.serials is not self._revoked:
-            self._revoked = crl.serials
+        if crl is not self._applied:
+            self._applied = crl
             self._refusals.clear()
         return crl.failure
 
 
-def _reread_crl(file: Path, previous: _RevocationList) -> _RevocationList:
-    stamp = file_stamp(file)
-    if stamp and stamp == previous.stamp:
+def _read_crl(files: Sequence[Path], trusted: bytes) -> _RevocationList:
+    """`files` are the list and any CA file. While that is unusable, TLS too keeps the old CAs."""
+    stamps = list(map(file_stamp, files))
+    for ca_file in files[1:]:
+        with suppress(OSError):
+            trusted = b"".join(pem_blocks(ca_file.read_bytes())) or trusted
+    return _RevocationList(stamps, Revocations(files[0]), trusted)
+
+
+def _reread_crl(files: Sequence[Path], previous: _RevocationList) -> _RevocationList:
+    stamps = list(map(file_stamp, files))
+    if stamps[0] and stamps == previous.stamps:
         return previous
     try:
-        return _RevocationList(stamp, _revoked_serials(file))
+        return _read_crl(files, previous.trusted)
     except (OSError, StartupError) as error:
         failure = (
             f"all clients are rejected until the certificate revocation list can be read: {error}"
         )
-        return _RevocationList((), previous.serials, failure)
+        return replace(previous, stamps=[], failure=failure)
 
 
 def certificate_refusal(policy: ClientCertificatePolicy | None, connection: ssl.SSLObject) -> str:
@@ -145,11 +166,12 @@ def certificate_refusal(policy: ClientCertificatePolicy | None, connection: ssl.
 
 
 def peer_certificate(connection: ssl.SSLObject) -> bytes:
-    """The leaf certificate of a finished handshake as PEM; CertificateRefused without one."""
+    """The leaf of a finished handshake and the CAs sent with it, as PEM; or CertificateRefused."""
     der = _peer_der(connection)
     if der is None:
         raise CertificateRefused
-    return ssl.DER_cert_to_PEM_cert(der).encode()
+    chain = dict.fromkeys((der, *shown_chain(connection)))
+    return "".join(map(ssl.DER_cert_to_PEM_cert, chain)).encode()
 
 
 def common_name_of(pem: bytes) -> str | None:
@@ -183,15 +205,3 @@ def matches_hostname(certificate: DecodedCertificate, host: str) -> bool:
     _, _, parent = wanted.partition(".")
     known = {name.lower().rstrip(".") for name in certificate.named("DNS")}
     return wanted in known or (bool(parent) and f"*.{parent}" in known)
-
-
-def _revoked_serials(path: Path) -> frozenset[int]:
-    """The serial numbers of a CRL in DER, as etcd reads it, or in PEM, as some tools write it."""
-    with os_errors_as(StartupError, f"cannot read the revocation list {path}"):
-        data = path.read_bytes()
-    try:
-        is_pem = data.lstrip().startswith(b"-----BEGIN")
-        revocations = x509.load_pem_x509_crl(data) if is_pem else x509.load_der_x509_crl(data)
-    except ValueError:
-        raise StartupError(f"the revocation list {path} is not a readable X.509 CRL") from None
-    return frozenset(entry.serial_number for entry in revocations)

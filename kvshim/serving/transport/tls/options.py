@@ -28,6 +28,8 @@ from raft.reread import Reread
 
 _MISMATCHES = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
 """OpenSSL's reasons for a key of another certificate; the last one for a key of another type."""
+_UNKNOWN_KEY_TYPES = ("X509_LIB", "UNKNOWN_CERTIFICATE_TYPE")
+"""Its reasons for a readable certificate whose public key it cannot decode, or not use in TLS."""
 
 Warn = Callable[[str], None]
 """Called with a message about renewed files that cannot be used."""
@@ -50,7 +52,7 @@ class TlsOptions:
     awaits_ca: bool = False
     """The CA's file may come later; until then every client is refused."""
     served: ServedCertificates | None = None
-    """Is told which certificate is in use."""
+    """Is told which certificate is in use, and which are refused."""
 
     @classmethod
     def of(cls, flags: TlsFlags, cert: Path, key: Path, served: ServedCertificates | None) -> Self:
@@ -166,6 +168,12 @@ def _check_key(options: TlsOptions) -> None:
         if getattr(error, "reason", None) in _MISMATCHES:
             raise StartupError(
                 f"the TLS key {path} does not match the certificate {options.cert_file}"
+            ) from None
+        if getattr(error, "reason", None) in _UNKNOWN_KEY_TYPES:
+            raise StartupError(
+                f"the TLS certificate {options.cert_file} has a type of key that"
+                f" {ssl.OPENSSL_VERSION} cannot use (ML-DSA needs OpenSSL 3.5): reissue it and its"
+                " CA with RSA or ECDSA keys; for kubeadm, set encryptionAlgorithm to ECDSA-P256"
             ) from None
         raise StartupError(f"the TLS key {path} does not contain a valid PEM private key") from None
 

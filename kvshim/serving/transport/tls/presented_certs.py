@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Any
 from kvshim.cluster.operator.client_expiry import CHECK_SECONDS, ClientExpiry
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import DecodedCertificate, decode_pem
-from kvshim.serving.transport.tls.client_certs import CERTIFICATES_REMEMBERED_MAX
 
 if TYPE_CHECKING:
     from kvshim.serving.transport.grpcio_calls import GrpcioCall
+
+CERTIFICATES_REMEMBERED_MAX = 1024
 
 
 def report_handshake(
