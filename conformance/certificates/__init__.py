@@ -1,0 +1,1 @@
+"""Presents generated certificates to etcd and kvshim, and compares whom they admit."""
