@@ -17,7 +17,7 @@ def load_saved_store(store: Store, on_progress: OnProgress) -> None:
     if damage := find_damage(store, on_progress):
         raise StorageError(
             f"the store is damaged ({damage}): copy it from a stopped node, or copy its -wal file "
-            "along with it"
+            "along with it. Without an intact copy, follow docs/damaged-store.md#without-the-log"
         )
     with store.write() as batch:
         batch.meta_clear()
