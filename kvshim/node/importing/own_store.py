@@ -28,7 +28,7 @@ from kvshim.store.apply.members import tie_breaker_of
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import CACHE, read_member
-from kvshim.store.backend.own_files import STORE
+from kvshim.store.backend.own_files import REBUILD_DRAFT, STORE
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import saved_revision
 from kvshim.store.exchange.load import summary
@@ -78,6 +78,8 @@ def load_own_store(source: Path, name: Path, importer: Importer) -> None:
 def _check_complete(source: Path, name: Path, importer: Importer) -> None:
     """Refuse the store or warn of it, if it may lack acknowledged writes."""
     store, accepts_loss = importer.store, importer.options.accept_lost_entries
+    if accepts_loss and REBUILD_DRAFT.fullmatch(source.name):
+        return  # the price of the salvage has said so
     try:
         check_log_beside(source, store)
     except KvshimError:

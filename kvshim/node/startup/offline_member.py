@@ -22,7 +22,6 @@ from kvshim.store.apply.members import members_of, tie_breaker_of
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MemberNote, read_member
-from kvshim.store.backend.own_files import REBUILD_DRAFT
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 from kvshim.store.salvage.report import Report
@@ -193,7 +192,7 @@ def refuse_after_crash(data_dir: Path, store: Store, log: LogSummary, note: Memb
 def check_log_beside(path: Path, store: Store) -> None:
     """Like `refuse_after_crash`, for a copy of the kv.db at `path`, if its log is next to it."""
     raft_path = path.with_name(RAFT_NAME)
-    if not exists(raft_path) or REBUILD_DRAFT.fullmatch(path.name):
+    if not exists(raft_path):
         return
     note = read_member(path.parent) or MemberNote()
     try:
