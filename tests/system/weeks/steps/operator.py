@@ -1,9 +1,9 @@
 """What an operator does, also at a bad moment. A change that fails is finished while healing."""
 
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.system.weeks import healing, judge, membership
+from tests.system.weeks import etcd_restore, healing, judge, membership
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN
-from tests.system.weeks.model import NOBODY, Effect
+from tests.system.weeks.model import EVERYONE, NOBODY, Effect
 from tests.system.weeks.site import say
 from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, step
 from tests.system.weeks.verdicts import Broken, Violation
@@ -133,6 +133,13 @@ def needless_restore(site, machine):
         if not machine.run(line).refusal:
             raise Violation(Broken.NOT_REFUSED, f"{machine.name} was restored beside its cluster")
         machine.start()
+        yield
+
+
+@step(Effect.WARNS, needs=(*FILES, LINK, DESTINATION), hits=EVERYONE, lasts=False)
+def etcdutl_restore(site, _):
+    if _may_change(site) and etcd_restore.is_possible(site):
+        etcd_restore.restore_cluster(site)
         yield
 
 
