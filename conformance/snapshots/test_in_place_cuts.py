@@ -24,7 +24,7 @@ from kvshim.store.backend.datadir import DataDir
 from tests.support.datastore import Datastore, Kind
 from tests.system.real_cuts.disk import LoopDisk, Writeback, why_unavailable
 
-pytestmark = pytest.mark.nightly(part="conformance")
+pytestmark = [pytest.mark.nightly(part="conformance"), pytest.mark.timeout(600)]
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def disk(tmp_path):
 
 
 def by_start(path):
-    convert_at_start(load([f"--data-dir={path}"], {}), Mock())
+    convert_at_start(load([f"--data-dir={path}"], {}).config, Mock())
 
 
 def by_import(path):

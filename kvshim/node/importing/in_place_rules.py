@@ -146,8 +146,8 @@ def _cluster_steps(found: FoundData) -> list[Step]:
     name = found.name_of(chosen.id) if chosen else "NAME"
     first = replace(found.here, name=name)
     choice = (
-        f"check that {name} has etcd's data too; otherwise let one member that has it swap"
-        f" places with {name} in these steps"
+        f"check that {name} has etcd's data too, or has converted it; otherwise let one member"
+        f" that has it swap places with {name} in these steps"
         if chosen
         else "choose one member as NAME: the one that the other members' logs name, if any"
     )

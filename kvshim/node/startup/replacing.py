@@ -94,10 +94,10 @@ def swapping(path: Path, kept: Path, on_step: Callable[[str], None]) -> Iterator
 
 
 def _swap(path: Path, new: Path, old: Path) -> None:
-    if not exists(path / SOURCE_NAME):
-        create_private(path / SOURCE_NAME).close()
     old.mkdir(mode=0o700, exist_ok=True)  # it may hold a list of losses
     sync(old.parent)
+    if not exists(path / SOURCE_NAME):
+        create_private(path / SOURCE_NAME).close()
     sync(path)
     move_member(path, old)
     _move_in(path, new, old)
