@@ -261,10 +261,13 @@ async def build(
     def propose_again(lost: Sequence[bytes]) -> None:
         context.proposer.propose_again(lost)
 
+    def handler() -> CorruptionHandler:
+        return components.integrity.corruption_handler
+
     own_log = bootstrapped.open_log(_hooks(leadership, reports, on_fatal, propose_again))
     bootstrapped.storage.store.backend.open_readers()
     readers = start_pool(READER_THREADS, "reader")
-    context = _context(bootstrapped, own_log.handle, leadership, reports, readers)
+    context = _context(bootstrapped, own_log.handle, leadership, reports, readers, handler=handler)
     own_log.follow_version(context.version)
     disk = DiskSpace(data_dir.path, logger)
     reserve = Reserve(
@@ -285,6 +288,7 @@ async def build(
         expiry_log=expiry_log,
         lease_clock=lease_clock,
         own_log=own_log,
+        handler=handler,
     )
     core = _Core(
         context,
@@ -298,7 +302,7 @@ async def build(
         delivery,
         expiry_log,
     )
-    components = _assemble(core)
+    components: Components = _assemble(core)
     context.store.set_hooks(_store_hooks(core, components))
     return components
 
@@ -309,6 +313,8 @@ def _context(
     leadership: Leadership,
     reports: Reports,
     readers: ThreadPoolExecutor,
+    *,
+    handler: Callable[[], CorruptionHandler],
 ) -> MemberContext:
     config, store = bootstrapped.config, bootstrapped.storage.store
     timeout_seconds = request_timeout_seconds(config.election_ms)
@@ -323,6 +329,7 @@ def _context(
         leadership=leadership,
         gate=version,
         unsent_bytes_max=config.max_buffer_bytes,
+        is_stuck=lambda: handler().is_stuck(),
     )
     return MemberContext(
         config=config,
@@ -343,6 +350,7 @@ def _context(
             leadership,
             stale_reads=config.read_only_without_quorum is WithoutQuorum.STALE_READS,
             logger=reports.logger,
+            needs_no_held_entry=lambda: handler().needs_no_held_entry(),
         ),
         registry=bootstrapped.open_registry(proposer),
         store_doubted=reports.store_doubted,
@@ -364,6 +372,7 @@ def _dispatcher(
     expiry_log: ExpiryLog,
     lease_clock: LeaseClock,
     own_log: OwnLog,
+    handler: Callable[[], CorruptionHandler],
 ) -> OutcomeDispatcher:
     loop, config, store = asyncio.get_running_loop(), context.config, context.store
     quota = Quota(
@@ -401,7 +410,11 @@ def _dispatcher(
         disk=disk,
         proposer=context.proposer,
         reader=context.reader,
-        physical=PhysicalCompaction(store.physically_compacted, lambda: store.compact_revision),
+        physical=PhysicalCompaction(
+            store.physically_compacted,
+            lambda: store.compact_revision,
+            lambda: handler().is_upkeep_stuck(),
+        ),
         idle_commit=IdleCommit(loop, store, own_log.save_commit),
         reports=reports,
         on_fatal=on_fatal,
@@ -467,7 +480,6 @@ def _assemble(core: _Core) -> Components:
     peers.connect(machine)
     membership = ClusterMembership(context, peers)
     corruption_handler: CorruptionHandler = core.own_log.corruption_handler(context, peers, machine)
-    delivery.physical.is_stuck = lambda: machine.is_upkeep_stuck and corruption_handler.has_failed
     hooks = tie_breaker_hooks(context, core.own_log, core.disk, corruption_handler)
     tie_breaker = TieBreaker(context, peers, hooks)
     backups = Backups(context, peers, corruption_handler, core.storage)

@@ -32,6 +32,18 @@ class CorruptionHandler(CorruptMembers, Protocol):
         """The known damage, for `kvshim status`."""
         ...
 
+    def is_stuck(self) -> bool:
+        """Does an entry wait for a repair that only the operator can bring about?"""
+        return False
+
+    def is_upkeep_stuck(self) -> bool:
+        """Has a compaction or a vacuum met damage that could not be repaired?"""
+        return False
+
+    def needs_no_held_entry(self) -> bool:
+        """May a linearizable read skip the entries that apply holds back? Raises `RequestError`."""
+        return False
+
     def will_end(self, _problem: Cause, /) -> bool:
         """Is a problem part of a repair in progress, whose own message is enough?"""
         return False

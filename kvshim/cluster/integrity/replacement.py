@@ -105,19 +105,20 @@ class StoreReplacement(CorruptionHandler):
         calls.answer(REPAIR, repair.handle)
         self._repair = repair
         self._self_repair = SelfRepair(context, self._resync, repair, divergence)
-        context.reader.needs_no_held_entry = self._needs_no_held_entry
 
-    def _is_stuck(self) -> bool:
-        """Does an entry wait for a repair that only the operator can bring about?"""
+    def is_stuck(self) -> bool:
         return self._machine.is_stuck and self.has_failed and not self._resync.has_source
 
-    def _needs_no_held_entry(self) -> bool:
+    def is_upkeep_stuck(self) -> bool:
+        return self._machine.is_upkeep_stuck and self.has_failed
+
+    def needs_no_held_entry(self) -> bool:
         """A member that is alone acknowledges only what it has applied, in this run or before."""
         if not (self._machine.is_held or self._machine.is_stuck) or self._resync.has_source:
             return False
         if self._sources.has_applied_earlier_runs:
             return True
-        if self._is_stuck():
+        if self.is_stuck():
             raise CorruptCluster
         return False
 
@@ -130,7 +131,6 @@ class StoreReplacement(CorruptionHandler):
 
     def on_corrupt(self, error: CorruptStore) -> bool:
         self._self_repair.report(str(error))
-        self._context.proposer.is_stuck = self._is_stuck
         may_repair = self._context.config.self_repair or len(self._context.registry.holders) > 1
         return may_repair and self._resync.has_source
 

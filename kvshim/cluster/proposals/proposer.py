@@ -90,7 +90,7 @@ class _Barrier(AnswerListener):
 class Proposer:
     """Proposes commands and gives each caller the response of apply.
 
-    Without `leadership` no command waits for a leader.
+    Without `leadership` no command waits for a leader. While apply `is_stuck`, all are refused.
     """
 
     def __init__(
@@ -103,6 +103,7 @@ class Proposer:
         leadership: Leadership | None = None,
         gate: VersionGate | None = None,
         unsent_bytes_max: int = UNSENT_BYTES_DEFAULT,
+        is_stuck: Callable[[], bool] | None = None,
     ) -> None:
         self._log = log
         self._gate = gate
@@ -112,8 +113,7 @@ class Proposer:
         self.connected_since: Callable[[float], bool] = lambda _: True
         """Has this member been connected to its leader, or as leader to a majority, since a moment
         (the loop's clock)? The transport sets it."""
-        self.is_stuck: Callable[[], bool] | None = None
-        """Will no command be applied until the operator acts? Set once the store has had damage."""
+        self._is_stuck = is_stuck
         # Commands that the log did not accept, in order, and their total length.
         self._unsent: deque[tuple[int, bytes]] = deque()
         self._unsent_bytes = 0
@@ -222,7 +222,7 @@ class Proposer:
         return True
 
     def _refuse_if_stuck(self) -> None:
-        if self.is_stuck is not None and self.is_stuck():
+        if self._is_stuck is not None and self._is_stuck():
             raise CorruptCluster
 
     def _term(self) -> int:

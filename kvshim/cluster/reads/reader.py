@@ -46,7 +46,8 @@ class Reader:
 
     Without `leadership` the log must be that of a single member, and a read fails at once when the
     log has no leader. With `stale_reads` (`--read-only-without-quorum=stale-reads`) gets and lists
-    are answered from the local store while there is no leader.
+    are answered from the local store while there is no leader. For `needs_no_held_entry`, see
+    `CorruptionHandler`.
     """
 
     def __init__(
@@ -59,6 +60,7 @@ class Reader:
         *,
         stale_reads: bool = False,
         logger: Logger | None = None,
+        needs_no_held_entry: Callable[[], bool] | None = None,
     ) -> None:
         self._store = store
         self._shared_snapshot = SharedSnapshot(store)
@@ -83,8 +85,7 @@ class Reader:
         self.failed_total = 0
         self.log_has_moved: Callable[[], bool] = _never
         """May another log have replaced this one? Only stale reads are answered then."""
-        self.needs_no_held_entry: Callable[[], bool] = _never
-        """Is apply held, at entries that were never acknowledged? May raise `RequestError`."""
+        self._needs_no_held_entry = needs_no_held_entry or _never
 
     @property
     def slow_total(self) -> int:
@@ -157,7 +158,7 @@ class Reader:
             else:
                 if has_applied(index):
                     return  # nearly always; a timer would cost more than the read
-                if self.needs_no_held_entry():
+                if self._needs_no_held_entry():
                     index = raft.Index(self._store.applied_index)
         leader = self._leader_and_term()
         deadline = self._now() + self._timeout_seconds

@@ -16,13 +16,17 @@ STUCK_POLL_SECONDS: Final = 0.5
 class PhysicalCompaction:
     """Follows up to which revision rows are removed. Event loop."""
 
-    def __init__(self, finished: Revision, requested: Callable[[], Revision]) -> None:
+    def __init__(
+        self,
+        finished: Revision,
+        requested: Callable[[], Revision],
+        is_stuck: Callable[[], bool] = lambda: False,
+    ) -> None:
         """`requested` returns the newest revision that the store was asked to compact to."""
         self._finished = finished
         self._requested = requested
         self._waiters = IndexWaiters()
-        self.is_stuck: Callable[[], bool] = lambda: False
-        """Has upkeep met damage that could not be repaired?"""
+        self._is_stuck = is_stuck
 
     def observe(self, finished: Revision) -> None:
         """Called when the rows up to `finished` are removed."""
@@ -39,7 +43,7 @@ class PhysicalCompaction:
         """Wait for work of the store's upkeep. Raises `CorruptCluster` if it cannot end."""
         try:
             while not upkeep.done():
-                if self.is_stuck():
+                if self._is_stuck():
                     raise CorruptCluster
                 await asyncio.wait([upkeep], timeout=STUCK_POLL_SECONDS)
         finally:

@@ -172,7 +172,7 @@ def test_advice_for_an_old_version_keeps_its_key(form: FormCluster) -> None:
 
 
 @nightly
-@pytest.mark.skipif(not ETCDCTL.exists(), reason="needs etcdctl")
+@pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl")
 def test_old_version_is_compacted_away_if_the_backups_cannot_help(
     form: FormCluster, tmp_path: Path
 ) -> None:
