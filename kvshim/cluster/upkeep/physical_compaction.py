@@ -42,9 +42,16 @@ class PhysicalCompaction:
     async def unless_stuck(self, upkeep: asyncio.Future[None]) -> None:
         """Wait for work of the store's upkeep. Raises `CorruptCluster` if it cannot end."""
         try:
-            while not upkeep.done():
-                if self._is_stuck():
-                    raise CorruptCluster
-                await asyncio.wait([upkeep], timeout=STUCK_POLL_SECONDS)
-        finally:
-            upkeep.cancel()
+            async with asyncio.timeout(None) as patience:
+                checking = asyncio.create_task(self._end_once_stuck(patience))
+                try:
+                    await upkeep
+                finally:
+                    checking.cancel()
+        except TimeoutError:
+            raise CorruptCluster from None
+
+    async def _end_once_stuck(self, patience: asyncio.Timeout) -> None:
+        while not self._is_stuck():  # noqa: ASYNC110 - another thread changes it, and rarely
+            await asyncio.sleep(STUCK_POLL_SECONDS)
+        patience.reschedule(0)
