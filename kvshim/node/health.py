@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvshim.base.errors import ClusterHasNoLeader
+from kvshim.base.errors import ClusterHasNoLeader, CorruptCluster
 from kvshim.node.components import Components
 from kvshim.pb.etcd import rpc_pb2
 
@@ -23,6 +23,8 @@ class NodeHealth:
         privileges. A member without data only needs a leader, since another member serves its
         clients.
         """
+        if self._parts.integrity.corruption_handler.is_rebuilding():
+            raise CorruptCluster
         dataless = self._parts.membership.dataless
         if dataless.forwards:
             if not dataless.leader_id:
@@ -39,8 +41,12 @@ class NodeHealth:
         await self._parts.context.reader.read_short(lambda view: view.get(PROBE_KEY))
 
     def alarms(self) -> list[int]:
-        """Types of the active alarms. Known damage counts as CORRUPT, even without the alarm."""
-        own = [rpc_pb2.CORRUPT] if self._parts.integrity.corruption_handler.is_damaged else []
+        """Types of the active alarms. Known damage counts as CORRUPT, even without the alarm.
+
+        Not during a rebuild, which a liveness probe of /health?serializable=true would then kill.
+        """
+        handler = self._parts.integrity.corruption_handler
+        own = [rpc_pb2.CORRUPT] if handler.is_damaged and not handler.is_rebuilding() else []
         return [*own, *(alarm for _, alarm in self._parts.membership.alarms())]
 
     def has_leader(self) -> bool:

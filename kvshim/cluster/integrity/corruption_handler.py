@@ -32,6 +32,10 @@ class CorruptionHandler(CorruptMembers, Protocol):
         """The known damage, for `kvshim status`."""
         ...
 
+    def is_rebuilding(self) -> bool:
+        """Is the only copy of the store being rebuilt from its own rows?"""
+        return False
+
     def is_stuck(self) -> bool:
         """Does an entry wait for a repair that only the operator can bring about?"""
         return False

@@ -106,6 +106,9 @@ class StoreReplacement(CorruptionHandler):
         self._repair = repair
         self._self_repair = SelfRepair(context, self._resync, repair, divergence)
 
+    def is_rebuilding(self) -> bool:
+        return self.is_replacing and self._resync.may_salvage
+
     def is_stuck(self) -> bool:
         return self._machine.is_stuck and self.has_failed and not self._resync.has_source
 

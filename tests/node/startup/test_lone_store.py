@@ -65,6 +65,9 @@ async def test_start_with_repairs_off_changes_nothing_and_advises(tmp_path: Path
 @pytest.mark.parametrize(
     "stride", [17, pytest.param(1, marks=pytest.mark.nightly(part="clusters"))]
 )
+@pytest.mark.timeout(900)
+# The cut may also meet the draft's checkpoint thread.
+@pytest.mark.filterwarnings("ignore:(?s).*PowerCut:pytest.PytestUnhandledThreadExceptionWarning")
 async def test_power_cut_during_the_rebuild_keeps_every_write(
     tmp_path: Path, seed: int, stride: int
 ) -> None:
