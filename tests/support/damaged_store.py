@@ -72,17 +72,22 @@ class Original:
     def __init__(self, folder: Path, page_bytes: int = 4096) -> None:
         self.folder, self.page_bytes = folder, page_bytes
         self.path, self.intact = folder / "kv-1.db", folder / "intact.db"
-        self.options = BackendOptions(page_size=page_bytes)
+        self.options = BackendOptions(page_size=page_bytes, checkpoint_seconds=3600)
         self.images: list[bytes] = []
         self.entries: list[Entry] = []
         self._live = folder / "live.db"
-        self.store = opened_store(self._live, self.options).thing
+        self._open()
         with self.store.write() as batch:
             store_members(batch, [OWN])
             store_cluster(batch, CLUSTER)
             batch.raise_format_version(9)
             batch.set_applied(1, TERM)
         self._replay = Replay(self.store)
+
+    def _open(self) -> None:
+        self.store = opened_store(self._live, self.options).thing
+        mark = 0x1111111111111111 + len(self.images)  # the WAL's, so that a seed decides each byte
+        self.store.backend.writer.db.create_scalar_function("random", lambda: mark, 0)
 
     def do(self, **operation) -> None:
         """Apply a command as root, with a current token."""
@@ -116,7 +121,7 @@ class Original:
         """Keep an image of the file. Commands after the last one are only in the log."""
         self.store.close()
         self.images.append(self._live.read_bytes())
-        self.store = opened_store(self._live, self.options).thing
+        self._open()
         self._replay = Replay(self.store)
 
     def finish(self) -> Original:

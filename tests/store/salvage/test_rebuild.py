@@ -246,8 +246,7 @@ def test_wal_counts_up_to_its_last_commit_and_only_beside_its_own_file(original)
 def test_open_store_keeps_its_locks(original):
     original.put(b"c", b"in the WAL")
     lock = "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
-    options = replace(original.options, checkpoint_seconds=3600)
-    with opened_store(original.finish().path, options) as store:
+    with opened_store(original.finish().path, original.options) as store:
         Replay(store).apply(original.entries)
         store.commit_pending()
         original.salvaged(Grade.WHOLE)
