@@ -217,7 +217,7 @@ class Watcher:
             for response in self._call:
                 if response.canceled:
                     # The member has no leader, stops or was repaired: the next endpoint is tried.
-                    if response.compact_revision > self._next:
+                    if response.compact_revision > self._next and self._is_compacted():
                         self.problem = f"compacted at {response.compact_revision}"
                         self._stop.set()
                     break
@@ -227,6 +227,15 @@ class Watcher:
             over.set()
         self._endpoints.next()
         self.resumed += 1
+
+    def _is_compacted(self) -> bool:
+        """A repair ends watches as compacted, although their history is still there."""
+        request = pb.RangeRequest(key=PREFIX, revision=self._next, serializable=True)
+        try:
+            self._endpoints.call("Range", request, pb.RangeResponse, JOIN_SECONDS_MAX / 2)
+        except grpc.RpcError as error:
+            return "compacted" in error.details()
+        return False
 
     def _take(self, response: pb.WatchResponse) -> None:
         for event in response.events:

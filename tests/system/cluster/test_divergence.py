@@ -199,7 +199,7 @@ def test_damage_that_stops_apply_is_repaired_under_load(form: FormCluster, seed:
 def test_repair_of_a_sole_member_under_load_loses_nothing(form: FormCluster, seed: int) -> None:
     cluster = form(1)
     (member,) = cluster.members
-    with Traffic(cluster.targets(), seed, watchers=0) as traffic:  # a rebuild ends all watches
+    with Traffic(cluster.targets(), seed) as traffic:
         traffic.wait_writes(100, SECONDS_MAX)
         done = repair(member)
         assert done.returncode == 0, done.stderr + member.tail()
