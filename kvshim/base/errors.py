@@ -499,7 +499,9 @@ class UnusableStore(StartupError):
 
 
 class RebuildNeeded(StartupError):
-    """The only copy of the store cannot be opened. The node waits until the operator stops it."""
+    """The only copy of the store cannot be opened, and a restart does not help."""
+
+    exit_code = 4
 
 
 class MemberRetired(StartupError):

@@ -19,6 +19,11 @@ def is_service() -> bool:
     return os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid())
 
 
+def is_awaited() -> bool:
+    """Does a service manager wait for `READY`?"""
+    return bool(os.environ.get("NOTIFY_SOCKET"))
+
+
 def notify(state: str) -> None:
     """Send a state. Errors are ignored: the node runs without a service manager as well."""
     address = os.environ.get("NOTIFY_SOCKET", "")

@@ -37,7 +37,7 @@ from kvshim.node.components import Components, build
 from kvshim.node.listeners import Listeners
 from kvshim.node.memory import release_unused_memory, tune_memory
 from kvshim.node.metering import wire_metrics
-from kvshim.node.notify import STOPPING, notify
+from kvshim.node.notify import STOPPING, is_awaited, notify
 from kvshim.node.open_files import LoopFailures, raise_limit
 from kvshim.node.shutdown import Shutdown, unexpected_stop
 from kvshim.node.start_progress import StartProgress
@@ -225,10 +225,11 @@ class _Run:
         try:
             return await build(self._config, self._data_dir, self._logger, self._fail)
         except RebuildNeeded as refusal:
-            from kvshim.node.startup.lone_store import WAITING, wait_for_operator
+            if is_awaited():
+                raise  # waiting would hold up the boot, and our unit does not restart after this
+            from kvshim.node.startup.lone_store import wait_for_operator
 
             self._long_start.cancel()
-            self._progress.waits(WAITING)
             await wait_for_operator(refusal, self._config, self._log)
             return None
 

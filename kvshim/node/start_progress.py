@@ -52,10 +52,6 @@ class StartProgress:
 
         self._phase = phase
 
-    def waits(self, reason: str) -> None:
-        """Report why the start cannot continue, from now on."""
-        self._phase = lambda: reason
-
     async def run(self) -> None:
         """Notify every few seconds, until the node is ready."""
         while True:

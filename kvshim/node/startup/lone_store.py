@@ -2,7 +2,7 @@
 
 The start rebuilds it from its own rows if that provably loses nothing. If `kvshim recover` can do
 it at a price, the node waits for the operator: every restart would read the whole store in vain.
-Event loop.
+Under systemd it exits instead, with the code that prevents a restart. Event loop.
 """
 
 from __future__ import annotations

@@ -340,6 +340,19 @@ def test_node_serves_reads_while_a_write_waits_for_the_operator(form: FormCluste
     require_healthy(cluster, kept | {b"key-waits": b"x"})
 
 
+def test_service_that_cannot_open_its_store_fails_its_start_without_a_restart(
+    form: FormCluster, tmp_path: Path
+) -> None:
+    cluster, member = filled(form)
+    overwrite(store := store_of(member), root_of(store, "leases"))
+    member.environment = {**member.environment, "NOTIFY_SOCKET": str(tmp_path / "systemd")}
+    cluster.restart(member)
+    assert member.wait_exit(60) == 4
+    paste(command_in(member.log.read_text(), "recover"))
+    start(cluster)
+    require_healthy(cluster)
+
+
 def test_node_that_cannot_open_its_store_waits_with_advice(
     form: FormCluster, tmp_path: Path
 ) -> None:
