@@ -64,7 +64,7 @@ class TreeGaps:
         """Add a gap that begins no earlier than the others."""
         if self.spans and (low is None or self.reach(low) or len(self.spans) >= _GAPS_MAX):
             low, last = self.spans.pop()
-            high = None if high is None or last is None else max(last, high)
+            high = last if high is not None and (last is None or last > high) else high
         self.spans.append((low, high))
 
 
