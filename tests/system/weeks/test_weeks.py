@@ -49,8 +49,8 @@ def test_fixed_week_is_clean(week, tmp_path):
 @pytest.mark.parametrize(
     ("line", "advised"),
     [
-        ("three/no-backups 1 every-copy-damaged scrub", "kvshim repair"),
-        ("one/no-backups 1 dead-page compaction scrub kill", "kvshim recover --from-this-node"),
+        ("three/flags/no-backups 1 every-copy-damaged", "kvshim repair"),
+        ("one/no-backups 1 dead-page compaction scrub", "kvshim recover --from-this-node"),
     ],
     ids=["three", "one"],
 )

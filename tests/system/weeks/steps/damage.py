@@ -4,11 +4,14 @@ import re
 import shutil
 import signal
 import time
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
+
+import grpc
 
 from kvshim.logs import LogEvent
 from kvshim.node.startup.set_aside import copies_in
+from kvshim.store.backend.repairs import recorded_repairs
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import REVISIONS_SKIPPED
 from raft.storage.log_storage import LogStorage
@@ -52,6 +55,8 @@ def every_copy_damaged(site, _machine):
                 flipped.add(value := site.random.choice(values))
                 say("  a bit flips in", site.ledger.key_of(value))
                 path.write_bytes(content.replace(value, value[:-1] + bytes([value[-1] ^ 1])))
+    if not site.has_backups:
+        _read_until_noticed(site)
     yield
 
 
@@ -59,13 +64,14 @@ def every_copy_damaged(site, _machine):
 def dead_page(site, machine):
     """A page of values reads as zeros. Without another copy, only its keys may be lost."""
     is_last_copy = not site.has_backups and len(site.members) == 1
-    if not _store(machine) or (is_last_copy and not site.model.is_calm):
+    if not _store(machine) or (is_last_copy and len(site.model.conditions) > 1):
         return
     before = site.clients[machine.name].list(KEPT) if is_last_copy else {}
     with _harming(site, machine, Harm.STORE):
         site.ledger.allows_loss |= is_last_copy
         page = _zero_a_page(site, _store(machine))
     if is_last_copy:
+        _read_until_noticed(site)
         healing.heal(site)
         after = site.clients[machine.name].list(KEPT)
         printed = (site.logs / "commands.log").read_bytes()
@@ -325,6 +331,21 @@ def _has_only_keys(page):
 
 def _store(machine):
     return max(machine.data.glob("kv-[0-9]*.db"), key=lambda p: int(p.stem[3:]), default=None)
+
+
+def _read_until_noticed(site):
+    """Status says OK until a read or a scrub meets the damage, and the operator would leave."""
+
+    def objection(machine):
+        with suppress(grpc.RpcError):
+            site.clients[machine.name].etcd.list_prefix(KEPT, serializable=True)
+        return "" if recorded_or_shown(machine) else f"{machine.name} has not noticed its damage"
+
+    def recorded_or_shown(machine):
+        return recorded_repairs(machine.data) or "store-damaged" in str(machine.status())
+
+    for machine in site.members:
+        site.patience.require(Broken.STATUS, 60, partial(objection, machine))
 
 
 def _kept_values(site, content):
