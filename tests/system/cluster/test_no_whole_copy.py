@@ -251,9 +251,9 @@ def test_sole_voter_gets_its_key_from_a_damaged_standby_over_tls(tmp_path, comma
         if command == "repair":
             repair_as_advised(members[0])
         else:
-            voter.stop()
+            voter.kill()
             paste(f"kvshim recover --from-this-node --accept-data-loss --data-dir {voter.data}")
-            standby.stop()
+            standby.kill()
             voter.start()
 
         def is_healthy():
