@@ -65,11 +65,13 @@ def test_status_shows_the_served_certificate_until_the_renewed_one_is_usable(tmp
 
     renewed = authority.issue("server", not_after=datetime(2091, 1, 1, tzinfo=UTC))
     away = renewed.key_file.rename(tmp_path / "away")
+    # The node waits only briefly for its files, and then answers from the previous ones.
+    wait_on_nodes(lambda: years_and_warnings()[1], node.tail)
     years, (warning,) = years_and_warnings()
     assert years == {"2090"}
     assert says(warning, wording("tls.previous_certificate_kept"))
 
     away.rename(renewed.key_file)
-    assert years_and_warnings() == ({"2091"}, [])
+    wait_on_nodes(lambda: years_and_warnings() == ({"2091"}, []), node.tail)
     for port in (node.client, node.peer):
         assert ssl.get_server_certificate(("127.0.0.1", port)).encode() == renewed.cert_pem
