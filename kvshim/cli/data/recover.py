@@ -76,6 +76,7 @@ from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir, InUse
 from kvshim.store.backend.member_file import MEMBER_NAME
+from kvshim.store.backend.own_files import ETCD_FOLDER
 from kvshim.store.salvage.report import Report
 from raft.paths import exists
 
@@ -135,7 +136,7 @@ def run(
             " kvshim recover --from-this-node"
         )
     data_dir = data_dir_to_change(data_dir)
-    if not any(exists(data_dir / name) for name in (RAFT_NAME, MEMBER_NAME)):
+    if not any(exists(data_dir / name) for name in (RAFT_NAME, MEMBER_NAME, ETCD_FOLDER)):
         raise RecoverError(
             f"{data_dir} contains no kvshim data: check --data-dir, and that its disk is mounted"
             f"{_if_service_lost(data_dir)}"

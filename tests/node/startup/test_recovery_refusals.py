@@ -26,6 +26,13 @@ def refused(path: Path, kind: type[KvshimError]) -> str:
     return str(error.value)
 
 
+def test_recovery_of_etcds_data_names_the_conversion(tmp_path: Path) -> None:
+    """The refusal of --force-new-cluster leads here."""
+    (tmp_path / "member").mkdir()
+    said = refused(tmp_path, StartupError)
+    assert says(said, wording("data_dir.holds_etcd_data") + "…kvshim import")
+
+
 async def test_recovery_refuses_a_log_without_its_store(tmp_path: Path) -> None:
     path = (await formed(tmp_path / "data")).clean
     (path / "kv-1.db").unlink()
