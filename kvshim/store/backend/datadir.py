@@ -24,6 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.advice import Step
 from kvshim.base.errors import StartupError
 from kvshim.store.backend import disk_reserve
 from kvshim.store.backend.files import remove_database, side_files
@@ -77,7 +78,7 @@ class DataDir:
         except OSError as error:
             raise StartupError(
                 f"cannot use data directory {path}: {error.strerror or error}"
-            ) from error
+            ).with_advice(_owner_steps(path, error)) from error
         return cls(path, lock_fd, logs, foreign)
 
     @property
@@ -129,6 +130,21 @@ def remove_other_generations(data_dir: DataDir, generation: int) -> list[Path]:
             f"cannot remove an old store in {data_dir.path}: {error.strerror or error}"
         ) from error
     return others
+
+
+def _owner_steps(path: Path, error: OSError) -> list[Step]:
+    """For another user's directory, as `sudo etcdutl snapshot restore` makes it."""
+    with suppress(OSError):
+        owner, user = path.stat().st_uid, os.geteuid()
+        if isinstance(error, PermissionError) and owner != user:
+            return [
+                Step(
+                    "make that user the owner of the directory and all files in it",
+                    condition=f"if the node should run as user ID {user}",
+                ),
+                Step(f"run kvshim as its owner, user ID {owner}", condition="otherwise"),
+            ]
+    return []
 
 
 def _require_mounted(path: Path) -> None:

@@ -130,9 +130,10 @@ def read_wal(file: BboltFile, log: Path) -> EtcdWal:
     """The log in a folder, compared with its store. Raises `InvalidEtcdFile`."""
     if not any(log.glob("*.wal")):
         raise InvalidEtcdFile(
-            f"no WAL files found in {log}, so the store may lack the latest writes (did etcd run "
-            "with --wal-dir?): run `etcdctl snapshot save` while etcd is running, and import the "
-            "snapshot. If `etcdutl snapshot restore` has failed here, restore again"
+            f"no WAL files found in {log}, so the store may lack the latest writes: if etcd or "
+            "etcdutl ran with --wal-dir, copy that directory's files there. Otherwise run `etcdctl "
+            "snapshot save` while etcd is running, and import the snapshot. If `etcdutl snapshot "
+            "restore` has failed here, restore again"
         )
     meta = dict(file.bucket(META))
     term, index = parse_number(meta.get(TERM)), parse_number(meta.get(CONSISTENT_INDEX))

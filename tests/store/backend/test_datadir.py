@@ -54,6 +54,18 @@ def test_files_that_root_makes_belong_to_the_owner_of_the_data_directory(tmp_pat
     assert outside.stat().st_uid == 0
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_directory_that_root_has_restored_names_the_user_who_must_own_it() -> None:
+    advice = pattern(wording("data_dir.advice_owner", user=SERVICE_USER))
+    with tempfile.TemporaryDirectory() as directory:
+        os.seteuid(SERVICE_USER)
+        try:
+            with pytest.raises(StartupError, match=advice):
+                DataDir.open(Path(directory))
+        finally:
+            os.seteuid(0)
+
+
 def test_killed_process_releases_data_directory_lock(tmp_path: Path) -> None:
     program = (
         "import os, sys; from pathlib import Path;"
