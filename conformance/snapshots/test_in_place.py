@@ -32,6 +32,11 @@ def etcd(node):
     return replace(node, kind=Kind.ETCD)
 
 
+def warnings_of(node):
+    causes = ask_node(node.data_dir).health.causes
+    return [cause.code for cause in causes if cause.severity is not Severity.INFO]
+
+
 def keep_etcds(advice):
     dry_run, restore = (step for step in steps_in(advice) if "--replace" in step.command)
     assert restore.loses
@@ -65,21 +70,29 @@ def test_restore_over_the_old_folder_raises_the_revision_and_keeps_the_files(nod
 
 
 @NIGHTLY
-def test_own_snapshot_replaces_a_destroyed_store_and_backups_continue(node, tmp_path):
+@pytest.mark.parametrize("store", ["intact", "destroyed", "gone"])
+def test_own_snapshot_replaces_the_store_and_backups_continue(node, tmp_path, store):
     (tmp_path / "nas").mkdir()
     node.flags = [f"--backup-to={tmp_path / 'nas'}"]
     with node:
         node.etcdctl("put", "own", "1")
         snapshot = save(node, tmp_path / "own.db")
         paste("kvshim backup now --data-dir data", cwd=node.directory)
-    (node.data_dir / "kv-1.db").write_bytes(b"garbage" * 1000)
+    if store == "destroyed":
+        (node.data_dir / "kv-1.db").write_bytes(b"garbage" * 1000)
+    elif store == "gone":
+        shutil.rmtree(node.data_dir)
     restore_into(node.data_dir, snapshot)
     with node:
         assert keys_of(node) == ["own"]
         paste("kvshim backup now --data-dir data", cwd=node.directory)
-        causes = ask_node(node.data_dir).health.causes
-    # The earlier backups may hold writes that the snapshot lacks.
-    assert [c.code for c in causes if c.severity is not Severity.INFO] == [StatusCode.BACKUP_SHARED]
+        if store != "intact":
+            assert warnings_of(node) == [StatusCode.BACKUP_SHARED]
+            status = paste("kvshim status --data-dir data", cwd=node.directory, check=False)
+            paste(command_in(status.stdout, "dismiss"))
+        assert warnings_of(node) == []
+    if store == "intact":
+        paste("kvshim restore --from nas --data-dir next --dry-run", cwd=tmp_path)
 
 
 @NIGHTLY
@@ -91,6 +104,15 @@ def test_restore_over_files_that_hide_their_members_needs_the_command(node, save
     advice = refused(node.command())
     assert says(advice, wording("data_dir.etcd_maybe_not_alone"))
     keep_etcds(advice)
+    assert served(node) == ["saved"]
+
+
+@NIGHTLY
+def test_restore_with_a_wal_dir_is_served_once_that_is_copied(node, saved, tmp_path):
+    restore_into(node.data_dir, saved, f"--wal-dir={tmp_path / 'wal'}")
+    log = node.data_dir / "member" / "wal"
+    assert says(refused(node.command()), wording("import.etcd_log_missing", log=log))
+    shutil.copytree(tmp_path / "wal", log)
     assert served(node) == ["saved"]
 
 

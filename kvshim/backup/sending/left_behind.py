@@ -1,8 +1,8 @@
 """Warns of backups that hold writes which this cluster lacks. Pure.
 
-They come from a rollback of its disks, a copy of them, an empty start, or a recovery beside a
-cluster that kept running. No file shows which history the operator wants, so none is called
-outdated.
+They come from a rollback of its disks, a copy of them, an empty start, an import, or a recovery
+beside a cluster that kept running. No file shows which history the operator wants, so none is
+called outdated.
 """
 
 from __future__ import annotations
@@ -38,6 +38,8 @@ class Relation(Enum):
     PREDECESSOR = auto()
     """This cluster was meant to replace it, but it has run since."""
     BEFORE_EMPTY_START = auto()
+    BEFORE_IMPORT = auto()
+    """It has this cluster's id, as after `etcdutl snapshot restore` into a new directory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,8 +92,11 @@ def _of_other_cluster(other: Restorable, host: BackupHost, *, ran_since: bool) -
         return None if other.was_dismissed else Relation.SUCCESSOR
     if _includes(host.predecessors(), other.cluster_id, founding):
         return Relation.PREDECESSOR if ran_since and not other.was_dismissed else None
-    began_empty = not host.predecessors() and host.log_status().term < _IMPORTED_TERM_MIN
-    return Relation.BEFORE_EMPTY_START if began_empty and not ran_since else None
+    if ran_since:
+        return None
+    if not host.predecessors() and host.log_status().term < _IMPORTED_TERM_MIN:
+        return Relation.BEFORE_EMPTY_START
+    return Relation.BEFORE_IMPORT if other.cluster_id == host.cluster_id else None
 
 
 def _includes(links: Sequence[Predecessor], cluster_id: int, founding: int) -> bool:
@@ -119,6 +124,11 @@ def _finding(other: LeftBehind) -> str:
                 "this cluster started empty, but its backup destination holds the backups of "
                 f"cluster {head.label}, {period}"
             )
+        case Relation.BEFORE_IMPORT:
+            return (
+                "this cluster started on restored or imported data, and may lack writes in the "
+                f"earlier backups of cluster {head.label}, {period}"
+            )
         case Relation.SUCCESSOR:
             opening = (
                 "another cluster was recovered or restored from this one, which is a split brain "
@@ -141,7 +151,7 @@ def _advice(other: LeftBehind, machine: Machine, options: Sequence[str]) -> list
         "dismiss this warning", machine.kvshim("backup", "dismiss"), machine, needs=needs
     )
     restore = backups.steps("the writes that only this cluster has", running=["all other members"])
-    if other.relation is Relation.BEFORE_EMPTY_START:
+    if other.relation in (Relation.BEFORE_EMPTY_START, Relation.BEFORE_IMPORT):
         return [
             *under("if you do not need the data in those backups", [dismiss]),
             *under("if you want that data back, and its cluster has stopped", restore),

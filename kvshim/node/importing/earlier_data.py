@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
+from kvshim.backup.layout.markers import Predecessor
+from kvshim.backup.layout.predecessors import predecessors_after
 from kvshim.base.errors import KvshimError
 from kvshim.base.types import KeyRange
 from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary, gather
@@ -34,6 +37,8 @@ class EarlierData:
     keys: int | None = None
     has_run: bool = True
     """False for an import on which no node has started."""
+    predecessors: Sequence[Predecessor] = ()
+    """Of the data that replaces this. Only a readable store says which backups are its own."""
 
 
 def read_earlier(directory: DataDir) -> EarlierData | None:
@@ -71,8 +76,13 @@ def _is_unused(facts: DataDirFacts) -> bool:
 
 
 def _with_store(earlier: EarlierData, facts: DataDirFacts, directory: DataDir) -> EarlierData:
-    def inside(view: ReadView) -> tuple[list[Member], int]:
-        return members_of(view), view.count(KeyRange(b"", None))
+    def inside(view: ReadView) -> EarlierData:
+        return replace(
+            earlier,
+            members=members_of(view),
+            keys=view.count(KeyRange(b"", None)),
+            predecessors=predecessors_after(view, int(time.time() * 1000)),
+        )
 
     earlier = replace(earlier, member_id=_owner(facts))
     generation = facts.log.generation if facts.log else max(facts.stores, default=0)
@@ -83,6 +93,5 @@ def _with_store(earlier: EarlierData, facts: DataDirFacts, directory: DataDir) -
     with suppress(KvshimError):
         read = partial(read_store_state, inside=inside)
         if found := read_existing(directory.generation_path(generation), BackendOptions(), read):
-            members, keys = found[2]
-            return replace(earlier, members=members, keys=keys)
+            return found[2]
     return earlier

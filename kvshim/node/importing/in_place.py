@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from kvshim.backup.layout.predecessors import store_predecessors
 from kvshim.base import etcd_steps
 from kvshim.base.advice import Machine, Step, under
 from kvshim.base.errors import KvshimError, StartupError, os_errors_as
@@ -31,6 +32,7 @@ from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.member_file import MemberNote, write_member
 from kvshim.store.backend.own_files import ETCD_FOLDER, has_etcd_folder
 from kvshim.store.exchange.etcd_folder import holding_folder, kept_name, read_folder
+from kvshim.store.mvcc.store import Store
 
 _CONNECT_SECONDS_MAX: Final = 3.0
 
@@ -79,9 +81,14 @@ def convert(
     options = replace(options, used_revision=found.earlier.revision if found.earlier else 0)
     note = MemberNote(converted_from=found.etcd.digest, converted_at_start=is_at_start)
     kept = kept_name(directory.path)
+
+    def finish(store: Store) -> None:
+        with store.write() as batch:
+            store_predecessors(batch, found.earlier.predecessors if found.earlier else ())
+        write_member(new, note)
+
     with swapping(directory.path, kept, on_step) as new:
-        sources = [found.etcd.path, *copies]
-        report = import_files(sources, new, options, lambda _store: write_member(new, note))
+        report = import_files([found.etcd.path, *copies], new, options, finish)
     return report, kept
 
 

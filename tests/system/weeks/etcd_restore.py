@@ -45,7 +45,7 @@ def is_possible(site):
 
 
 def _restore_all(site):
-    """The caches keep watching. The old backups are deleted, as status would advise."""
+    """The caches keep watching. The old backups are deleted, so that one history is left."""
     voter, snapshot = membership.other_voter(site), site.memory / "snapshot.db"
     for machine in site.members:
         site.clients[machine.name].stop_writing()
