@@ -7,7 +7,6 @@ applies the next change of them.
 from __future__ import annotations
 
 import asyncio
-import struct
 from typing import Final
 
 from kvshim.base.errors import StorageError
@@ -31,9 +30,6 @@ async def small_tables_at(context: MemberContext, index: int) -> int | None:
             while store.applied_index < index:  # noqa: ASYNC110 - it is rare
                 await asyncio.sleep(APPLY_POLL_SECONDS)
         hashed = await context.reader.on_thread(read)
-    except (TimeoutError, StorageError):
-        return None
-    except (struct.error, TypeError):  # damage has changed the type of a value
-        context.store_doubted.set()
+    except (TimeoutError, StorageError):  # the read has reported any damage
         return None
     return hashed if store.small_tables_index <= index else None

@@ -10,7 +10,7 @@ from typing import Final
 
 from google_crc32c import value as checksum_of
 
-from kvshim.base.errors import DamagedRow
+from kvshim.base.errors import CorruptStore, DamagedRow
 from kvshim.store.backend.session import Row
 from kvshim.store.backend.statements import (
     CRC,
@@ -42,6 +42,14 @@ def damaged(key: object, version_id: object) -> DamagedRow:
         key if isinstance(key, bytes) else b"",
         revision_of(version_id) if isinstance(version_id, int) else 0,
     )
+
+
+def of_type(kind: type, row: Row) -> Row:
+    """A row of a small table, which has no checksum. Raises `CorruptStore` for another type."""
+    for column in row:
+        if type(column) is not kind:
+            raise CorruptStore("the store is corrupt: a column of a row has the wrong type")
+    return row
 
 
 def matches_checksum(value: object, head: object, tail: object, crc: object) -> bool:

@@ -43,6 +43,7 @@ from kvshim.store.mvcc.row_check import (
     damaged,
     is_intact_change,
     matches_encoding,
+    of_type,
     sum_of_checksums,
     verified,
     verified_pair,
@@ -461,12 +462,12 @@ class ReadView:
 
     def leases(self) -> list[LeaseRecord]:
         """All leases, by id."""
-        return [LeaseRecord(*row) for row in self._session.all(schema.ALL_LEASES)]
+        return [LeaseRecord(*of_type(int, row)) for row in self._session.all(schema.ALL_LEASES)]
 
     def lease(self, lease: LeaseID) -> LeaseRecord | None:
         """One lease."""
         row = self._session.one(schema.ONE_LEASE, (lease,))
-        return None if row is None else LeaseRecord(*row)
+        return None if row is None else LeaseRecord(*of_type(int, row))
 
     def lease_keys(self, lease: LeaseID, limit: int = -1) -> list[bytes]:
         """The live keys attached to a lease, in key order; the first `limit` of them."""
@@ -477,7 +478,8 @@ class ReadView:
 
     def alarms(self) -> list[tuple[int, int]]:
         """(member id, alarm type) of the active alarms, in that order."""
-        return sorted((member % U64, kind) for member, kind in self._session.all(schema.ALL_ALARMS))
+        rows = [of_type(int, row) for row in self._session.all(schema.ALL_ALARMS)]
+        return sorted((member % U64, kind) for member, kind in rows)
 
     def auth(self) -> AuthRecords | None:
         """Users and roles; None until a command has changed them."""
@@ -486,11 +488,12 @@ class ReadView:
         row = self._session.one(schema.GET_AUTH)
         if row is None:
             raise CorruptStore("the authentication setting is missing")
-        users = [user for (user,) in self._session.all(schema.ALL_USERS)]
-        roles = [role for (role,) in self._session.all(schema.ALL_ROLES)]
-        return AuthRecords(bool(row[0]), row[1], users, roles)
+        enabled, revision = of_type(int, row)
+        users = [of_type(bytes, user)[0] for user in self._session.all(schema.ALL_USERS)]
+        roles = [of_type(bytes, role)[0] for role in self._session.all(schema.ALL_ROLES)]
+        return AuthRecords(bool(enabled), revision, users, roles)
 
     def meta(self, name: str) -> bytes | None:
         """A named value of the node's own."""
         row = self._session.one(schema.GET_META, (name,))
-        return None if row is None else row[0]
+        return None if row is None else of_type(bytes, row)[0]

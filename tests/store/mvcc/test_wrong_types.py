@@ -1,0 +1,39 @@
+"""One bit in a row's header changes a column's type. In a small table, that counts as damage."""
+
+import pytest
+
+from kvshim.base.errors import CorruptStore
+from kvshim.store.mvcc.offline import opened_store
+from kvshim.store.mvcc.records import LeaseRecord
+from tests.support.page_damage import overwrite, root_of
+
+TO_NULL, TO_TEXT = 8, 1
+
+
+@pytest.mark.parametrize(
+    ("table", "type_at", "bit", "read"),
+    [
+        ("leases", 5, TO_NULL, lambda view: view.leases()),
+        ("leases", 5, TO_NULL, lambda view: view.lease(1)),
+        ("alarms", 2, TO_NULL, lambda view: view.alarms()),
+        ("auth", 4, TO_NULL, lambda view: view.auth()),
+        ("auth_users", 3, TO_TEXT, lambda view: view.auth()),
+        ("auth_roles", 3, TO_TEXT, lambda view: view.auth()),
+        ("meta", 3, TO_TEXT, lambda view: view.meta("a")),
+    ],
+)
+def test_column_of_another_type_is_damage(tmp_path, table, type_at, bit, read):
+    path = tmp_path / "kv-1.db"
+    with opened_store(path) as store, store.write() as batch:
+        batch.lease_put(LeaseRecord(1, 60))
+        batch.alarm_put(0, 1)
+        batch.auth_put(0, 2)
+        batch.auth_user_put("ann", b"user")
+        batch.auth_role_put("ann", b"role")
+        batch.meta_put("a", b"value")
+    page, image = root_of(path, table), path.read_bytes()
+    offset = page + int.from_bytes(image[page + 8 : page + 10]) + type_at
+    overwrite(path, offset, bytes([image[offset] ^ bit]))
+
+    with opened_store(path) as store, store.read() as view, pytest.raises(CorruptStore):
+        read(view)
