@@ -26,7 +26,7 @@ from kvshim.store.backend.session import (
     storage_error,
 )
 from kvshim.store.backend.untouched import UntouchedFile
-from kvshim.store.backend.wal_mark import check_wal_matches
+from kvshim.store.backend.wal_mark import check_wal_matches, is_truncated
 from raft.paths import exists
 from raft.storage.database import has_content
 
@@ -61,6 +61,10 @@ def read_existing(
         session = open_reader(path, options.vfs, options.page_cache_bytes)
         try:
             check_wal_matches(path, session.db, options.vfs)
+            if is_truncated(path, session.db):
+                raise UnusableStore(
+                    f"{path} is corrupt (kvshim did not modify it): it is truncated"
+                )
             session.run("BEGIN")
             return inside(session)
         finally:

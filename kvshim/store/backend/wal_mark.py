@@ -39,6 +39,9 @@ _NO_MARK: Final = 0
 _ONLY_MARKS_EXCEED: Final = 1 << 40
 """Other tables have rows of two numbers too, but smaller ones."""
 
+_GROWTH_SLACK_BYTES: Final = 65536
+"""How much more than the WAL's pages SQLite lets a checkpoint add to the file."""
+
 # From sqlite.org/fileformat.html.
 _WAL_HEADER_BYTES: Final = 32
 _FRAME_HEADER_BYTES: Final = 24
@@ -60,6 +63,28 @@ def check_wal_matches(path: Path, db: apsw.Connection, vfs: str | None) -> None:
             f"{path} does not match its WAL file {wal_of(path).name}: put the matching database"
             " file back, or restore both from a backup"
         )
+
+
+def is_truncated(path: Path, db: apsw.Connection) -> bool:
+    """Does the file lack more than its WAL can add? SQLite opens it, but fails each checkpoint.
+
+    No other process may write meanwhile.
+    """
+    if not has_content(wal_of(path)):
+        return False
+    page_size: int = db.pragma("page_size")
+    missing: int = db.pragma("page_count") * page_size - path.stat().st_size - _GROWTH_SLACK_BYTES
+    uncommitted = 0
+    with wal_of(path).open("rb") as file:
+        salts = file.read(_WAL_HEADER_BYTES)[16:24]
+        while missing > 0:
+            frame = file.read(_FRAME_HEADER_BYTES + page_size)
+            if len(frame) <= page_size or frame[8:16] != salts:
+                return True
+            uncommitted += page_size
+            if any(frame[4:8]):
+                missing, uncommitted = missing - uncommitted, 0
+    return False
 
 
 def marks_behind(path: Path, db: apsw.Connection, vfs: str | None = None) -> int | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 import random
 import shutil
 from contextlib import closing
@@ -60,6 +61,27 @@ async def test_start_with_repairs_off_changes_nothing_and_advises(tmp_path: Path
         await rebuild_at_start(lost, "turned off")
     assert files == {file: file.read_bytes() for file in made.clean.glob("*.db")}
     assert not recorded_repairs(made.clean)
+
+
+async def test_file_that_a_crash_left_too_short_for_its_wal_is_damaged(tmp_path: Path) -> None:
+    life = await Life.begin(tmp_path / "a")
+    life.write("first")
+    life.storage.backend.checkpointer.truncate()
+    short = (life.path / STORE).stat().st_size
+    life.write(*(f"{number:02}" * 2000 for number in range(40)))
+    grown = life.killed(tmp_path / "grown")
+    life.storage.backend.checkpointer.run_once()  # the WAL starts over, and keeps its length
+    life.write("last")
+    truncated = life.killed(tmp_path / "truncated")
+    life.stop()
+    os.truncate(truncated / STORE, short)
+
+    with lost_store(grown) as lost:
+        assert not lost.finding
+    with lost_store(truncated) as lost:
+        assert lost.finding
+        with pytest.raises(RebuildNeeded, match="--accept-data-loss"):
+            await rebuild_at_start(lost, "")
 
 
 @pytest.mark.parametrize(
