@@ -68,7 +68,10 @@ def say_price(report: Report, losses: Iterable[str]) -> None:
     for line in losses:
         say(f"  {line}")
     lost, uncertain = (report.counts.get(kind, 0) for kind in (LossKind.KEY, LossKind.UNCERTAIN))
-    say(f"Keys kept: {report.keys_kept}. Keys lost: {lost}. Uncertain keys or ranges: {uncertain}.")
+    total = f"unknown ({lost} named)" if uncertain else lost
+    say(
+        f"Keys kept: {report.keys_kept}. Keys lost: {total}. Uncertain keys or ranges: {uncertain}."
+    )
     if uncertain:
         say("An uncertain key may be missing or outdated, or may be back after its deletion.")
     if report.losses and report.silent_donors:

@@ -124,6 +124,14 @@ async def test_every_refusal_names_the_same_command(path, tmp_path, table):
         assert sorted(words) == sorted(["kvshim", "recover", *SALVAGE, "--data-dir", str(path)])
 
 
+async def test_keys_whose_names_are_lost_are_not_counted_as_none(path, capsys):
+    offsets = {role: offset for offset, role in page_roles(path / "kv-1.db").items()}
+    for table in ("kv", "history"):
+        zero(path / "kv-1.db", offsets[f"{table} root"])
+    salvage(path)
+    assert says(capsys.readouterr().out, wording("salvage_price.sum", lost="unknown (0 named)"))
+
+
 async def test_member_of_a_cluster_is_told_to_compare_first(tmp_path):
     path = (await formed(tmp_path / "data")).clean
     flip(path / "kv-1.db")
