@@ -170,6 +170,8 @@ class RepairReply:
     unanswered: Annotated[Sequence[str], Key("silent")] = ()
     merged: Annotated[bool | None, OMIT_NONE] = None
     """True if it was built from the versions of damaged stores, which cannot be compared."""
+    alone: Annotated[bool | None, OMIT_NONE] = None
+    """True if no other member has a store."""
 
 
 REPAIR: Final = AdminCall("repair", MemberRequest, RepairReply, CallNeeds.QUORUM)

@@ -561,7 +561,7 @@ def client_error(failure: Exception) -> RequestError:
     """What a client is told about a failure of its request's handler."""
     if isinstance(failure, DamagedRow):
         return DataDamaged(f"etcdserver: {failure.location} is damaged: run `kvshim status`")
-    return InternalError()
+    return DataDamaged() if isinstance(failure, CorruptStore) else InternalError()
 
 
 class StoreNotOpened(StorageError):

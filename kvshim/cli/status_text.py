@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import groupby
 from typing import Final
 
 from kvshim.admin.status import (
@@ -112,9 +113,11 @@ def _answer(yes: bool) -> str:  # noqa: FBT001
 
 
 def _causes(causes: Sequence[Cause]) -> Iterator[str]:
-    for cause in causes:
-        yield f"{_LABELS[cause.severity]}: {cause.text_with_code}"
-        for line in cause.advice_lines:
+    """Consecutive causes of one member share their advice, if it is the same."""
+    for (_, advice), alike in groupby(causes, lambda cause: (cause.member_id, cause.advice_lines)):
+        for cause in alike:
+            yield f"{_LABELS[cause.severity]}: {cause.text_with_code}"
+        for line in advice:
             yield STEP_PREFIX + line
 
 

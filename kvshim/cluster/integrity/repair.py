@@ -103,6 +103,7 @@ class Repair:
             equal=compared.equal,
             differing=compared.differing,
             unanswered=compared.unanswered,
+            alone=len(self._registry.holders) == 1 or None,
         )
 
     async def _ask_leader(self, attempt: str, *, automatic: bool) -> CompareReply | None:

@@ -31,6 +31,7 @@ from kvshim.store.mvcc.offline import opened_store
 from raft.interface import Entry
 from raft.storage.log_storage import LogStorage
 from tests.support.datastore import ETCDCTL
+from tests.support.messages import says, wording
 from tests.support.page_damage import (
     PAGE_BYTES,
     flip,
@@ -159,6 +160,18 @@ def test_compaction_that_meets_a_dead_page_leads_to_a_rebuild(form: FormCluster)
     require_healthy(cluster)
 
 
+def test_read_of_a_dead_page_reports_data_loss_and_status_advises_once(form: FormCluster) -> None:
+    cluster, member = filled(form)
+    overwrite(store_of(member), page_with(store_of(member), NEW[b"key20"]))
+    start(cluster)
+    require_data_loss(lambda: listed(member))
+    wait_until(lambda: alarms(cluster), SECONDS_MAX, member.tail)
+    command = command_in(to_json(damage_cause(member)), "recover")
+    shown = paste(f"kvshim status --data-dir {member.data_dir}", check=False).stdout
+    assert f"[{StatusCode.CORRUPT}]" in shown
+    assert shown.count(command) == 1
+
+
 def test_advice_for_an_old_version_keeps_its_key(form: FormCluster) -> None:
     cluster, member = filled(form, SCRUB, "--self-repair=false")
     flip_an_old_value(store_of(member))
@@ -166,7 +179,7 @@ def test_advice_for_an_old_version_keeps_its_key(form: FormCluster) -> None:
     cause = damage_cause(member)
     assert "key20" not in cause.text
     assert not lines(member, LogEvent.RESYNC_STARTED)
-    paste(command_in(to_json(cause), "repair"))
+    assert says(paste(command_in(to_json(cause), "repair")).stdout, wording("repair.done_alone"))
     wait_repaired(member)
     require_healthy(cluster)
 
