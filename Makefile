@@ -86,7 +86,7 @@ MINUTES ?= 30
 
 STORIES := stacked stacked-upgrade stacked-recovery pair migration external external-recovery front-ends
 STORY ?= $(STORIES)
-PARTS := seeds simulation clusters weeks databases power-cuts sources packages wheels debian arm64 debian-arm64
+PARTS := seeds simulation clusters weeks damaged-pages databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))
 PARTS += conformance pairs runaways undo suites users browser versions soaks searches demos
 PARTS += $(addprefix real-cluster-,$(STORIES))
@@ -293,7 +293,7 @@ test-parts: ## list the parts of test-all, which docs/suites.md describes
 
 # A part builds the programs without which its tests would be skipped.
 WITH_CLUSTER_TESTS := $(addprefix part/,seeds sources $(addprefix python-,$(TESTED_PYTHONS)))
-$(WITH_CLUSTER_TESTS) part/clusters part/pairs part/weeks part/searches: $(if $(shell command -v go),programs/etcd)
+$(WITH_CLUSTER_TESTS) part/clusters part/pairs part/weeks part/damaged-pages part/searches: $(if $(shell command -v go),programs/etcd)
 $(WITH_CLUSTER_TESTS): $(if $(shell command -v micromamba),programs/python)
 
 part/seeds: $(CONFORMANCE_SETUP) $(TESTED) programs
@@ -316,6 +316,9 @@ part/wheels part/debian part/arm64 part/debian-arm64: part/%: $(SETUP)
 part/weeks: $(SETUP) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="weeks")' -n $(JOBS) -q
 	$(MAKE) --no-print-directory bad-weeks MINUTES=15 SHRINK=0
+
+part/damaged-pages: $(SETUP) $(TESTED)
+	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="damaged-pages")' -q -s
 
 part/power-cuts:
 	$(MAKE) --no-print-directory power-cuts CUTS=100

@@ -1,0 +1,1 @@
+"""One real node without backups, and one damaged page of its store."""
