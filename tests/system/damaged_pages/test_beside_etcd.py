@@ -16,7 +16,7 @@ ETCD_CHECKS = (
 )
 ETCD_CHECKED = "finished peer corruption check"
 EXITS, WRONG, RIGHT = (
-    "exits at every start",
+    "panics at every start",
     "serves wrong keys, without an alarm",
     "serves all keys",
 )
@@ -27,8 +27,8 @@ def run_etcd(node: Datastore, original: Original) -> str:
     node.log.unlink(missing_ok=True)
     try:
         node.start()
-    except StartError as error:
-        if "exited with code" not in str(error):
+    except StartError:
+        if "panic:" not in node.log.read_text():
             raise
         return EXITS
     try:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from kvshim.admin.status import NOT_DIAGNOSED, Health
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import Machine
 from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.operator.admin_socket import AdminError
@@ -91,9 +92,9 @@ def follow_status(node: Datastore) -> str:
             output += done.stdout + done.stderr
             if done.returncode:
                 raise NoWayBack(output)
-        elif step.line.endswith("stop the node"):
+        elif step.line.endswith(Machine().stop().text):
             node.stop()
-        elif step.line.endswith("start the node"):
+        elif step.line.endswith(Machine().start().text):
             node.start()
             return output
     raise AssertionError(f"the steps do not start the node:\n{status.stdout}{output}")
