@@ -41,7 +41,7 @@ sys.exit(run(sys.argv[1:]))
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.nightly(part="damaged-pages")
 @pytest.mark.timeout(900)
 def test_power_cut_before_any_sync_of_a_salvage_loses_nothing_more(tmp_path, seed):
     if reason := why_unavailable("ext4"):
