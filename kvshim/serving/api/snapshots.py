@@ -20,6 +20,7 @@ from typing import BinaryIO, Final, TypeVar, cast
 from kvshim.base.child_process import python_replaced
 from kvshim.base.errors import (
     CorruptStore,
+    DataDamaged,
     RequestError,
     RevisionCompacted,
     SnapshotFailed,
@@ -79,7 +80,8 @@ class Snapshots:
         """Yield pieces, each with the number of bytes after it.
 
         The last one is the SHA-256 of all. A client that receives all of them has a backup, which
-        is recorded as sent `to` that client. Raises `SnapshotNeedsSpace`, `SnapshotFailed`.
+        is recorded as sent `to` that client. Raises `SnapshotNeedsSpace`, `SnapshotFailed`,
+        `DataDamaged`.
         """
         await self._slots.acquire()
         file: _TemporaryFile | None = None
@@ -104,8 +106,10 @@ class Snapshots:
             raise SnapshotFailed(
                 "the revision was compacted while the snapshot was being written: try again"
             ) from None
-        except CorruptStore as error:
-            raise SnapshotFailed(f"{error}: follow docs/damaged-store.md") from error
+        except CorruptStore as error:  # etcdctl would repeat a `SnapshotFailed` without end
+            raise DataDamaged(
+                f"etcdserver: the snapshot failed: {error}: follow docs/damaged-store.md"
+            ) from error
         except OSError as error:
             raise SnapshotFailed(error.strerror or str(error)) from error
         except ImportError as error:

@@ -92,4 +92,5 @@ def test_snapshot_of_a_damaged_store_fails_with_the_reason(tmp_path):
             list(snapshot(etcd))
         etcd.close()
     assert says(caught.value.details(), wording("export.store_damaged", revision=2))
+    assert caught.value.code() is grpc.StatusCode.DATA_LOSS, "etcdctl retries UNAVAILABLE forever"
     assert "docs/damaged-store.md" in caught.value.details()
