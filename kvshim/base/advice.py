@@ -32,11 +32,18 @@ _LIST_ONLY_THIS_MEMBER: Final = (
     " /etc/kubernetes/stopped/etcd.yaml"
 )
 _REJOIN_BY_KUBEADM: Final = (
-    "kubeadm join phase etcd-join --control-plane --patches /etc/kubernetes/patches"
+    # kubeadm gives up at once while the first node's API server is still starting.
+    "timeout --foreground 600 sh -c 'until kubectl --kubeconfig /etc/kubernetes/admin.conf"
+    " --request-timeout 5s -n kube-system get configmap kubeadm-config; do sleep 2; done' &&"
+    " kubeadm join phase etcd-join --control-plane --patches /etc/kubernetes/patches"
     " --apiserver-advertise-address"
     " \"$(sed -n 's/.*--advertise-address=//p' /etc/kubernetes/stopped/kube-apiserver.yaml)\" &&"
     " ls /etc/kubernetes/manifests/etcd.yaml &&"
     " mv /etc/kubernetes/stopped/kube-*.yaml /etc/kubernetes/manifests/"
+)
+_KUBEADM_DATA: Final = "/var/lib/etcd"
+_HAS_STOPPED_MEMBER: Final = (
+    f"[ -e {_KUBEADM_DATA}/member.json ] && [ ! -e /etc/kubernetes/manifests/etcd.yaml ]"
 )
 _IN_STATIC_POD: Final = 'kubectl -n kube-system exec -it "etcd-$(hostname)" -- '
 _ETCDCTL_OF_KUBEADM: Final = (
@@ -129,7 +136,14 @@ class Machine:
 
     def rejoin_by_kubeadm(self) -> Step:
         """The step that adds a stopped control plane node, whose data was moved aside."""
-        return Step("add the member, and start the control plane", _REJOIN_BY_KUBEADM, self)
+        text = "wait for an API server, add the member, and start the control plane"
+        command = _REJOIN_BY_KUBEADM
+        if self.data_dir not in ("", _KUBEADM_DATA):
+            # After a restore into a new folder, kubeadm's manifest leads back to the old data.
+            move = Machine(_KUBEADM_DATA).move_data_aside().command
+            text = f"move any old member in {_KUBEADM_DATA} aside, {text}"
+            command = f"if {_HAS_STOPPED_MEMBER}; then {move}; fi && {command}"
+        return Step(text, command, self)
 
 
 _HERE: Final = Machine()
