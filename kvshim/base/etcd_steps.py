@@ -47,7 +47,7 @@ def stop_others(here: Machine) -> Step:
 
 def join_others(here: Machine) -> list[Step]:
     """`join_empty` for stopped members whose names and addresses are unknown."""
-    return join_empty(replace(here, name="each other member in turn"))
+    return join_empty(replace(here, name="each other member in turn that has not joined yet"))
 
 
 def way_back(here: Machine, kept: Path) -> list[Step]:
