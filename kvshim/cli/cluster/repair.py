@@ -52,7 +52,15 @@ def run(member: str, data_dir: Path) -> None:
             f"the store of member {found.member:x} was replaced, but could not be confirmed to"
             f" match the other members at revision {found.revision}: {others}"
         )
-    verdict = "which passes the check" if found.alone else "and matches the other members"
-    say(f"Member {found.member:x} now has a new store, {verdict} at revision {found.revision}.")
+    if found.alone:
+        say(
+            f"Member {found.member:x} now has a new store, which passes the check at revision"
+            f" {found.revision}."
+        )
+        return
+    say(
+        f"Member {found.member:x} now has a new store, and matches the other members at revision"
+        f" {found.revision}."
+    )
     if found.unanswered:
         say(f"Not compared, because they did not respond: {', '.join(found.unanswered)}.")

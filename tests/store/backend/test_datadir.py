@@ -56,7 +56,8 @@ def test_files_that_root_makes_belong_to_the_owner_of_the_data_directory(tmp_pat
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_directory_that_root_has_restored_names_the_user_who_must_own_it() -> None:
-    advice = pattern(wording("data_dir.advice_owner", user=SERVICE_USER))
+    condition = wording("data_dir.advice_owner", user=SERVICE_USER)
+    advice = pattern(condition + ", " + wording("data_dir.advice_chown"))
     with tempfile.TemporaryDirectory() as directory:
         os.seteuid(SERVICE_USER)
         try:
