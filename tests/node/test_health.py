@@ -19,6 +19,7 @@ async def test_node_is_not_ready_during_an_outage_although_reads_work(parts: Com
     health = NodeHealth(
         SimpleNamespace(
             context=SimpleNamespace(reader=reader),
+            integrity=parts.integrity,
             membership=parts.membership,
             own_log=parts.own_log,
         )

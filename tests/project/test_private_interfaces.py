@@ -18,8 +18,10 @@ GUARDED = {
         *("_run", "_run_once", "_sslobj"),
     },
     "kvshim/pki": {"_ssl", "_sslobj", "_test_decode_cert"},
+    "kvshim/serving/transport/tls": {"_msg_callback"},
 }
-"""Each has a public alternative, which runs unless `raft.aio.python_version.TESTED_PYTHON`."""
+"""Used only if `raft.aio.python_version.TESTED_PYTHON`. Otherwise a public alternative runs, except
+for `_msg_callback`: status then lacks a warning (ADR 0061)."""
 
 OURS = {
     "kvshim/cli": {"_files"},

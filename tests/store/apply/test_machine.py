@@ -17,7 +17,7 @@ class IdleStore:
     done.
     """
 
-    revision = Revision(1)
+    revision = compact_revision = Revision(1)
     applied_index = 0
     write = replace = None
 
