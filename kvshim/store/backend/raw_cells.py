@@ -114,6 +114,8 @@ class TreePage:
             page = self._pages.read(number)
             parts[number] = part = page[4 : 4 + lacking]
             number, lacking = int.from_bytes(page[:4]), lacking - len(part)
+        if number and not self._is_table:  # a wrong page, and these rows have no checksum
+            raise IndexError
         return b"".join(parts.values())
 
 

@@ -31,7 +31,7 @@ from kvshim.store.salvage.small_tables import ASSUMED_TTL_SECONDS
 from kvshim.store.salvage.versions import deletion
 from raft.storage.log_storage import LogStorage
 from tests.support.damaged_store import NEW_ROOT_HASH, Original
-from tests.support.page_damage import PAGE_BYTES
+from tests.support.page_damage import PAGE_BYTES, page_roles
 
 
 @pytest.fixture
@@ -103,6 +103,16 @@ def test_lowered_cell_count_of_a_small_table_is_a_loss(original):
     original.stop()
     original.finish().damage({at + 4: b"\0" for at in roots(original, "alarms")})
     assert original.salvaged().report.counts == {LossKind.SETTING: 1}
+
+
+def test_foreign_overflow_page_of_a_role_is_a_loss(original):
+    original.do(role_add={"name": "wide"})
+    original.do(role_grant_permission={"name": "wide", "perm": {"key": b"k" * 2000}})
+    original.stop()
+    roles = page_roles(original.finish().path)
+    (at,) = (at for at, role in roles.items() if role == "auth_roles overflow")
+    original.damage({at: b"\n" * PAGE_BYTES})
+    assert original.salvaged().report.counts == {LossKind.ROLE: 1}
 
 
 def test_older_version_does_not_pass_when_two_trees_are_outdated(original):
