@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from conformance.build import TARGETS, binary, build
-from kvshim.backup.layout.encryption import AgeCipher, cipher_for, key_of, read_secrets
+from kvshim.backup.layout.encryption import AgeCipher, cipher_for, key_of, read_keyring
 
 DATA = b"every Secret of a cluster" * 10_000
 
@@ -34,7 +34,7 @@ def key_file(tmp_path: Path) -> Path:
 
 
 def test_age_decrypts_what_kvshim_encrypted(key_file: Path):
-    cipher = cipher_for(read_secrets(key_file)[0], 7)
+    cipher = cipher_for(read_keyring(key_file).secrets[0], 7)
     assert run("age", "-d", "-i", str(key_file), data=cipher.encrypt(DATA)) == DATA
     streamed = io.BytesIO()
     cipher.encrypt_file(io.BytesIO(DATA), streamed)
@@ -44,7 +44,7 @@ def test_age_decrypts_what_kvshim_encrypted(key_file: Path):
 def test_kvshim_decrypts_what_age_encrypted(key_file: Path):
     public = run("age-keygen", "-y", str(key_file)).decode().strip()
     closed = run("age", "-r", public, data=DATA)
-    assert cipher_for(read_secrets(key_file)[0], 7).decrypt(closed) == DATA
+    assert cipher_for(read_keyring(key_file).secrets[0], 7).decrypt(closed) == DATA
 
 
 def test_age_accepts_the_key_of_a_passphrase(tmp_path: Path):
