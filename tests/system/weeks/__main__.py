@@ -23,7 +23,8 @@ from tests.support.datastore import BUILD_DIR
 from tests.support.program import KVSHIM
 from tests.system.weeks import results
 from tests.system.weeks.launch import STORY, launch, why_unavailable
-from tests.system.weeks.plan import SIZES, Week, choose
+from tests.system.weeks.plan import Week, choose
+from tests.system.weeks.setups import SIZES
 from tests.system.weeks.shrink import shrink
 from tests.system.weeks.steps import STEPS
 from tests.system.weeks.verdicts import Result, Verdict

@@ -1,6 +1,6 @@
 """A week as one line, and the week that a seed chooses. Pure.
 
-`three/flags 7 share-hung+2 kill:leader compaction` is a shape, a seed for the steps' own choices,
+`three/flags 7 share-hung+2 kill:leader compaction` is a set-up, a seed for the steps' own choices,
 and the steps. `+2` means that a step lasts through the next two.
 """
 
@@ -12,15 +12,8 @@ from dataclasses import dataclass, replace
 from random import Random
 
 from tests.system.weeks.machine import NAMES
+from tests.system.weeks.setups import SIZES, Variant, weighted, why_impossible
 from tests.system.weeks.steps import PARTS, STEPS
-
-SIZES = {"one": 1, "standby": 2, "pair": 2, "three": 3, "five": 5}
-_SHAPES = (*SIZES, "standby", "pair", "three", "three", "three")
-BY_FLAGS, MIXED = "flags", "mixed"
-"""Variants of a shape. In a mixed one, the last member runs the previous release."""
-
-NO_BACKUPS = "no-backups"
-"""A variant that no seed chooses, since many steps need backups."""
 
 LEADER, FOLLOWER = "leader", "follower"
 _TURN = re.compile(rf"([a-z-]+)(?::({LEADER}|{FOLLOWER}|[{NAMES}]))?(?:\+(\d+))?")
@@ -49,7 +42,7 @@ class Turn:
 @dataclass(frozen=True, slots=True)
 class Week:
     shape: str
-    variants: tuple[str, ...]
+    variants: tuple[Variant, ...]
     seed: int
     turns: tuple[Turn, ...]
 
@@ -58,12 +51,18 @@ class Week:
 
     @classmethod
     def parse(cls, line: str) -> Week:
-        variant = f"/{BY_FLAGS}|/{MIXED}|/{NO_BACKUPS}"
-        match = re.fullmatch(rf"({'|'.join(SIZES)})((?:{variant})*) (\d+)( .*|)", line)
+        match = re.fullmatch(rf"({'|'.join(SIZES)})(/\S*|) (\d+)( .*|)", line)
         if not match:
             raise ValueError(f"a week begins with a shape ({', '.join(SIZES)}) and a seed")
         turns = tuple(map(Turn.parse, match[4].split()))
-        return cls(match[1], tuple(match[2].split("/")[1:]), int(match[3]), turns)
+        week = cls(match[1], tuple(map(_variant, match[2].split("/")[1:])), int(match[3]), turns)
+        if reason := week.why_impossible():
+            raise ValueError(reason)
+        return week
+
+    def why_impossible(self) -> str:
+        misfits = (STEPS[turn.step].why_senseless(self.variants) for turn in self.turns)
+        return why_impossible(self.shape, self.variants) or next(filter(None, misfits), "")
 
     def without(self, left_out: range) -> Week:
         """The other steps overlap as before."""
@@ -75,20 +74,43 @@ class Week:
         return replace(self, turns=tuple(turns))
 
 
-def choose(seed: int, names: Collection[str] = tuple(STEPS), shapes: Sequence[str] = ()) -> Week:
-    """A few of these kinds of step, from different parts, so that each meets the others."""
+def _variant(word: str) -> Variant:
+    if word not in tuple(Variant):
+        raise ValueError(f"'{word}' is not one of the variants {', '.join(Variant)}")
+    return Variant(word)
+
+
+def _choose_setup(
+    chance: Random, names: Collection[str], shapes: Sequence[str], wanted: Sequence[str]
+) -> tuple[str, tuple[Variant, ...]]:
+    required = {_variant(word) for word in wanted if not word.startswith("-")}
+    excluded = {_variant(word[1:]) for word in wanted if word.startswith("-")}
+    shares = {
+        (shape, variants): share
+        for shape in shapes or SIZES
+        for variants, share in weighted(shape).items()
+        if required.issubset(variants) and excluded.isdisjoint(variants)
+        if any(STEPS[name].fits(SIZES[shape], variants) for name in names)
+    }
+    if not shares:
+        raise ValueError("no set-up fits these steps, shapes and variants: allow more of them")
+    return chance.choices(list(shares), list(shares.values()))[0]
+
+
+def choose(
+    seed: int,
+    names: Collection[str] = tuple(STEPS),
+    shapes: Sequence[str] = (),
+    wanted: Sequence[str] = (),
+) -> Week:
+    """A few of these kinds of step, from different parts, so that each meets the others.
+
+    `wanted` has the variants that the week must have, and after a `-` those that it must not.
+    """
     chance = Random(seed)
-    size_min = min(STEPS[name].members_min for name in names)
-    usable_shapes = [shape for shape in shapes or _SHAPES if SIZES[shape] >= size_min]
-    if not usable_shapes:
-        raise ValueError(f"these steps need a shape with {size_min} members")
-    shape = chance.choice(usable_shapes)
-    size, variants = SIZES[shape], []
-    if shape != "standby" and chance.random() < 0.35:
-        variants.append(BY_FLAGS)
-    if size > 1 and chance.random() < 0.12:
-        variants.append(MIXED)
-    usable = {name for name in names if STEPS[name].members_min <= size}
+    shape, variants = _choose_setup(chance, names, shapes, wanted)
+    size = SIZES[shape]
+    usable = {name for name in names if STEPS[name].fits(size, variants)}
     parts = [steps for part in PARTS if (steps := [step for step in part if step.name in usable])]
     parts = chance.sample(parts, min(4, len(parts)))
     parts += chance.choices(parts, k=5 - len(parts))
@@ -101,4 +123,4 @@ def choose(seed: int, names: Collection[str] = tuple(STEPS), shapes: Sequence[st
         # A fault of the share alone stops nothing, so it may as well meet more steps.
         spans = (0, 1, 1, 2, 3) if step.hits is None else (2, 3, 5)
         turns.append(Turn(step.name, target, chance.choice(spans) if step.lasts else 0))
-    return Week(shape, tuple(variants), seed, tuple(turns))
+    return Week(shape, variants, seed, tuple(turns))

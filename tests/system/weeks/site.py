@@ -24,6 +24,7 @@ from tests.system.weeks.ledger import Ledger
 from tests.system.weeks.machine import LIBRARY, Machine
 from tests.system.weeks.model import Effect, Model
 from tests.system.weeks.patience import Patience
+from tests.system.weeks.setups import Variant
 from tests.system.weeks.verdicts import Broken, Limit, Violation
 
 MEMORY = "memory"
@@ -46,12 +47,15 @@ def say(*words: object) -> None:
 
 
 class Site:
-    def __init__(self, logs: Path, program: Sequence[str], flags: Sequence[str]) -> None:
+    def __init__(
+        self, logs: Path, program: Sequence[str], flags: Sequence[str], variants: Iterable[Variant]
+    ) -> None:
         self.logs, self.memory, self.program = logs, logs / MEMORY, program
         self.model, self.ledger, self.patience = Model(), Ledger(), Patience()
         self.random = Random(0)
-        self.by_flags = False
-        self.has_backups = True
+        self.variants = frozenset(variants)
+        self.by_flags = Variant.FLAGS in self.variants
+        self.has_backups = Variant.NO_BACKUPS not in self.variants
         self.machines: dict[str, Machine] = {}
         self.clients: dict[str, Client] = {}
         self.ids: dict[str, int] = {}

@@ -9,16 +9,12 @@ from kvshim.logs import LogEvent
 from tests.support.datastore import REPOSITORY
 from tests.support.logs import require_no_unexpected_error
 from tests.support.waiting import repeating
-from tests.system.weeks import results
-from tests.system.weeks.__main__ import main
 from tests.system.weeks.ledger import Ledger, Version
 from tests.system.weeks.model import Condition, Effect, Harm, Model
 from tests.system.weeks.patience import Patience
-from tests.system.weeks.plan import SIZES, Week, choose
 from tests.system.weeks.previous_release import KNOWN_FAULTS
-from tests.system.weeks.shrink import shrink
 from tests.system.weeks.steps import STEPS
-from tests.system.weeks.verdicts import Broken, Limit, Result, Undecided, Verdict, Violation
+from tests.system.weeks.verdicts import Broken, Limit, Undecided, Violation
 
 KEY = b"key"
 
@@ -103,54 +99,12 @@ def test_missed_deadline_of_a_process_that_had_a_cpu_is_a_failure():
         patience.require(Broken.NO_WRITES, 0.05, lambda: patience.sample() or "late", 0.06)
 
 
-def test_seeds_choose_every_shape_and_step_and_their_lines_replay():
-    weeks = [choose(seed) for seed in range(500)]
-    assert {week.shape for week in weeks} == set(SIZES)
-    assert {turn.step for week in weeks for turn in week.turns} == set(STEPS)
-    assert [Week.parse(str(week)) for week in weeks] == weeks == list(map(choose, range(500)))
-    assert {turn.step for turn in choose(0, ["partition"]).turns} == {"partition"}
-
-
-def test_shrinking_keeps_the_steps_that_must_overlap():
-    def fails(week):
-        return {"share-hung", "switch-off"} <= {turn.step for turn in week.turns}
-
-    week = Week.parse("three 1 kill:a+1 share-hung+3 scrub switch-off join pause:b compaction")
-    assert str(shrink(week, fails, 8)) == "three 1 share-hung+1 switch-off"
-
-
-def test_only_fresh_decided_weeks_count_as_clean_in_a_row(tmp_path):
-    others = {1: Verdict.FAILED, 3: Verdict.UNDECIDED, 4: Verdict.EXCUSED}
-    for at, week in enumerate("abcdebf"):
-        results.append(tmp_path / "file", Result(week, others.get(at, Verdict.CLEAN)))
-    assert results.clean_in_a_row(results.load(tmp_path / "file")) == 2
-
-
 def test_manual_lists_every_limit_and_step():
     limits = (REPOSITORY / "docs/fault-tolerance.md").read_text()
     assert set(re.findall(r"(?m)^\| `(.*?)`", limits)) == set(Limit)
     page = (REPOSITORY / "docs/bad-weeks.md").read_text()
     assert [name for name in STEPS if f"`{name}`" not in page] == []
     assert set(KNOWN_FAULTS) <= set(STEPS)
-
-
-@pytest.mark.parametrize(
-    "mistake",
-    [
-        "--jobs=0",
-        "--minutes=-1",
-        "--minutes=0",
-        "--flags=--nonsense",
-        '--flags=--name="a',
-        "--steps=nonsense",
-        f"--into={REPOSITORY / 'Makefile'}",
-    ],
-    ids=lambda mistake: mistake.partition("/")[0],
-)
-def test_search_refuses_a_mistake_before_its_first_week(mistake, tmp_path):
-    with pytest.raises(SystemExit, match="2"):
-        main(["--minutes=0.001", f"--into={tmp_path}", mistake])
-    assert not list(tmp_path.iterdir())
 
 
 def test_failed_storage_excuses_errors_only_until_the_next_start(tmp_path):

@@ -20,8 +20,9 @@ from tests.system.weeks import healing, judge, membership
 from tests.system.weeks.machine import NAMES, Machine
 from tests.system.weeks.model import EVERYONE, Condition, Effect
 from tests.system.weeks.patience import SAMPLE_SECONDS
-from tests.system.weeks.plan import BY_FLAGS, FOLLOWER, LEADER, MIXED, NO_BACKUPS, SIZES, Turn, Week
+from tests.system.weeks.plan import FOLLOWER, LEADER, Turn, Week
 from tests.system.weeks.previous_release import is_known_fault
+from tests.system.weeks.setups import SIZES, Variant
 from tests.system.weeks.site import NOTIFY_SECONDS, Site, say
 from tests.system.weeks.steps import STEPS
 from tests.system.weeks.verdicts import Broken, Limit, Result, Undecided, Verdict, Violation
@@ -69,10 +70,8 @@ class Run:
 
     def _form(self) -> None:
         site, week = self._site, self._week
-        site.by_flags = BY_FLAGS in week.variants
-        site.has_backups = NO_BACKUPS not in week.variants
         machines = [site.add_machine(name) for name in NAMES[: SIZES[week.shape]]]
-        if MIXED in week.variants:
+        if Variant.MIXED in week.variants:
             site.install_previous_release(machines[-1])
         if any(turn.step.startswith("heartbeat") for turn in week.turns):  # each costs a process
             machines[0].set_flags(f"--heartbeat-url-file={site.inbox.heartbeat_file}")
@@ -214,7 +213,7 @@ def main() -> None:
     say(line)
     week = Week.parse(line)
     for_steps = (flag for turn in week.turns for flag in STEPS[turn.step].flags)
-    site = Site(Path(logs), program, [*for_steps, *flags])
+    site = Site(Path(logs), program, [*for_steps, *flags], week.variants)
     threading.excepthook = lambda raised: site.ledger.violations.append(
         Violation(Broken.HARNESS, "".join(traceback.format_exception(raised.exc_value)))
     )

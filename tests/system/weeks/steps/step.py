@@ -5,11 +5,12 @@ One that returns before it yields made no sense at its turn, and is left out.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 
 from tests.system.weeks.machine import Machine
 from tests.system.weeks.model import Effect
+from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import Site
 
 Action = Callable[[Site, Machine], Iterator[None]]
@@ -40,6 +41,10 @@ class Step:
     alarms: bool = False
     """Must a message be sent if it lasts?"""
     members_min: int = 1
+    only_with: tuple[Variant, ...] = ()
+    """It makes sense only in a set-up with all of these,"""
+    not_with: tuple[Variant, ...] = ()
+    """and with none of these."""
     flags: tuple[str, ...] = ()
     """For all nodes of a week with this step."""
     weight: float = 1.0
@@ -47,6 +52,16 @@ class Step:
     @property
     def name(self) -> str:
         return self.action.__name__.replace("_", "-")
+
+    def why_senseless(self, variants: Collection[Variant]) -> str:
+        if missing := [variant for variant in self.only_with if variant not in variants]:
+            return f"{self.name} needs /{missing[0]} after the shape"
+        if wrong := [variant for variant in self.not_with if variant in variants]:
+            return f"{self.name} makes no sense with /{wrong[0]}"
+        return ""
+
+    def fits(self, size: int, variants: Collection[Variant]) -> bool:
+        return self.members_min <= size and not self.why_senseless(variants)
 
 
 def step(effect: Effect, *holds: str, **options) -> Callable[[Action], Step]:

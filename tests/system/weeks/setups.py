@@ -1,0 +1,84 @@
+"""The set-ups that a week can have, and how often a seed chooses each. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from enum import StrEnum
+from functools import cache
+from itertools import product
+from math import prod
+
+
+class Variant(StrEnum):
+    """A difference from joined nodes with IPv4 addresses, plain clients and a backup folder."""
+
+    FLAGS = "flags"
+    MIXED = "mixed"
+    """The last member runs the previous release."""
+    POSTGRES = "postgres"
+    DNS = "dns"
+    IPV6 = "ipv6"
+    USERS = "users"
+    NO_BACKUPS = "no-backups"
+    BUCKET = "bucket"
+    RARE_COMMITS = "5m"
+
+
+SIZES = {"one": 1, "standby": 2, "pair": 2, "three": 3, "five": 5}
+SHAPE_SHARES = {"one": 0.28, "standby": 0.14, "pair": 0.14, "three": 0.36, "five": 0.08}
+
+DIMENSIONS: tuple[dict[Variant, float], ...] = (
+    # how members are added
+    {Variant.FLAGS: 0.35},
+    # their releases
+    {Variant.MIXED: 0.1},
+    # the log
+    {Variant.POSTGRES: 0},
+    # addresses
+    {Variant.DNS: 0, Variant.IPV6: 0},
+    # clients
+    {Variant.USERS: 0},
+    # backups
+    {Variant.NO_BACKUPS: 0, Variant.BUCKET: 0},
+    # the commit interval
+    {Variant.RARE_COMMITS: 0},
+)
+"""A week has at most one variant of each row, with this chance."""
+
+SHARES_BY_SHAPE: dict[str, dict[Variant, float]] = {
+    "one": {Variant.MIXED: 0},
+    "standby": {Variant.FLAGS: 0},
+}
+"""Where a shape has other chances."""
+
+CONFLICTS: dict[tuple[str, str], str] = {
+    ("pair", Variant.NO_BACKUPS): "the backup destination is its tie-breaker",
+}
+"""Shapes and variants that cannot go together, and why."""
+
+
+def why_impossible(shape: str, variants: Collection[Variant]) -> str:
+    for dimension in DIMENSIONS:
+        if len(rivals := [variant for variant in variants if variant in dimension]) > 1:
+            return f"choose one of {' and '.join(rivals)}"
+    for (first, second), reason in CONFLICTS.items():
+        if {first, second} <= {shape, *variants}:
+            return f"{first} cannot go with {second}: {reason}"
+    return ""
+
+
+@cache
+def weighted(shape: str) -> dict[tuple[Variant, ...], float]:
+    """The variants that a seed may choose for a shape, each with its share of all weeks."""
+    rows = []
+    for dimension in DIMENSIONS:
+        own = SHARES_BY_SHAPE.get(shape, {})
+        shares = {variant: own.get(variant, share) for variant, share in dimension.items()}
+        rows.append([(None, 1 - sum(shares.values())), *shares.items()])
+    weights = {}
+    for choices in product(*rows):
+        variants = tuple(variant for variant, _ in choices if variant)
+        if (weight := prod(share for _, share in choices)) and not why_impossible(shape, variants):
+            weights[variants] = weight
+    total = sum(weights.values())
+    return {variants: SHAPE_SHARES[shape] * weight / total for variants, weight in weights.items()}
