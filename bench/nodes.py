@@ -15,6 +15,7 @@ from typing import Self
 
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Kind
+from tests.support.launcher import as_words
 from tests.support.ports import free_ports
 from tests.support.process import StartError
 from tests.support.program import KVSHIM
@@ -57,11 +58,7 @@ class JoinedMember(Member):
         return [
             str(KVSHIM),
             *joining,
-            f"--name={self.name}",
-            f"--data-dir={self.data_dir}",
-            f"--listen-client-urls={self.client_url}",
-            f"--advertise-client-urls={self.client_url}",
-            f"--listen-metrics-urls=http://127.0.0.1:{self.metrics_port}",
+            *as_words(self.usual_flags()),
             *(peers if joining else ()),
             *self.flags,
         ]

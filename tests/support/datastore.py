@@ -17,11 +17,11 @@ from typing import Any, Self
 
 from tests.support.certs import CertFiles
 from tests.support.databases import new_database
+from tests.support.launcher import Launcher
 from tests.support.logs import require_no_traceback
 from tests.support.ports import free_ports
 from tests.support.process import (
     STOP_SECONDS_MAX,
-    Server,
     ServerError,
     StartError,
     accepts,
@@ -66,48 +66,29 @@ def _free_port() -> int:
 
 
 @dataclass
-class Datastore(Server):
-    """A data directory and three ports, which a restart keeps. It runs inside a `with` block."""
+class Datastore(Launcher):
+    """A node whose start waits until it serves. It runs inside a `with` block."""
 
     kind: Kind
     directory: Path
     flags: Sequence[str] = ()
-    """They follow the usual flags, and so replace them."""
     name: str = "story"
     tls: CertFiles | None = None
     """If given, clients must use TLS and show a certificate of its CA."""
     database: str = ""
     """URL of a PostgreSQL for kvshim's log or kine's table. A `FRONT_END` gets a new one."""
     program: Sequence[str] = ()
-    """The command to run instead of the kind's binary: another version, or a wrapper."""
     client_port: int = field(default_factory=_free_port)
     peer_port: int = field(default_factory=_free_port)
     metrics_port: int = field(default_factory=_free_port)
 
     @property
-    def target(self) -> str:
-        """The client address in the form that gRPC libraries take."""
-        return f"127.0.0.1:{self.client_port}"
+    def client_scheme(self) -> str:
+        return "https" if self.tls else "http"
 
     @property
-    def client_url(self) -> str:
-        return f"{'https' if self.tls else 'http'}://{self.target}"
-
-    @property
-    def peer_url(self) -> str:
-        return f"{'https' if self.database else 'http'}://127.0.0.1:{self.peer_port}"
-
-    @property
-    def metrics_url(self) -> str:
-        return f"http://127.0.0.1:{self.metrics_port}"
-
-    @property
-    def data_dir(self) -> Path:
-        return self.directory / "data"
-
-    @property
-    def log(self) -> Path:
-        return self.directory / "server.log"
+    def peer_scheme(self) -> str:
+        return "https" if self.database else "http"
 
     # -- the process
 
@@ -115,8 +96,7 @@ class Datastore(Server):
         if self.kind is Kind.FRONT_END and not self.database:
             self.database = new_database()
         flags = self._kine_flags() if self.kind is Kind.KINE else self._etcd_flags()
-        named = [f"--{name}={value}" for name, value in flags.items()]
-        return [*(self.program or [str(self.kind.binary)]), *named, *self.flags]
+        return self.command_line(self.kind.binary, flags)
 
     def start(self) -> float:
         """Start the process and wait until it serves. Returns the seconds that took."""
@@ -183,7 +163,7 @@ class Datastore(Server):
 
     def metrics(self) -> str:
         """The metrics page."""
-        status, body = http_get(f"{self.metrics_url}/metrics", timeout_seconds=10)
+        status, body = self.page("/metrics")
         if status != 200:
             raise ServerError(f"/metrics answered {status}")
         return body
@@ -208,15 +188,9 @@ class Datastore(Server):
         return http_get(self.metrics_url + page)[0] == 200 and accepts(self.client_port)
 
     def _etcd_flags(self) -> dict[str, object]:
-        flags: dict[str, object] = {
-            "name": self.name,
-            "data-dir": self.data_dir,
-            "listen-client-urls": self.client_url,
-            "advertise-client-urls": self.client_url,
-            "listen-peer-urls": self.peer_url,
-            "initial-advertise-peer-urls": self.peer_url,
-            "listen-metrics-urls": self.metrics_url,
-        }
+        flags = self.usual_flags(
+            {"listen-peer-urls": self.peer_url, "initial-advertise-peer-urls": self.peer_url}
+        )
         if self.database:
             flags["datastore-endpoint"] = self.database
         else:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 from collections import Counter
 from collections.abc import Callable, Sequence
+from itertools import chain
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -13,33 +15,36 @@ import grpc
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from kvshim.pb.etcd import rpc_pb2
+from tests.support.launcher import Launcher
 from tests.support.ports import free_ports
 from tests.support.previous_versions import Previous
-from tests.support.process import Server
 from tests.support.program import KVSHIM
 from tests.support.waiting import Why, wait_until
 
 _T = TypeVar("_T")
 
 
-class Node(Server):
-    """A node and its ports for clients."""
+class Node(Launcher):
+    """A node without flags for its peers. Several share a directory."""
+
+    peer_scheme = "https"
 
     def __init__(self, directory: Path, name: str, *flags: str) -> None:
-        super().__init__(directory / f"{name}.log")
-        self.name = name
-        self.flags = flags
-        self.data = directory / name
+        self.directory, self.name, self.flags = directory, name, flags
+        self.data, self._log = directory / name, directory / f"{name}.log"
         self.client, self.metrics, self.peer = free_ports(3)
 
+    # Tests assign to the short names, to give a node the files or ports of another.
+    data_dir = property(attrgetter("data"))
+    log = property(attrgetter("_log"))
+    client_port = property(attrgetter("client"))
+    metrics_port = property(attrgetter("metrics"))
+    peer_port = property(attrgetter("peer"))
+
     def start(self, *command: str, version: Previous | None = None) -> None:
-        url = f"http://127.0.0.1:{self.client}"
-        flags = [
-            *("--data-dir", str(self.data), "--name", self.name),
-            *("--listen-client-urls", url, "--advertise-client-urls", url),
-            *("--listen-metrics-urls", f"http://127.0.0.1:{self.metrics}"),
-            *self.flags,
-        ]
+        """Start without waiting. Each usual flag is two words, as people type it."""
+        pairs = [(f"--{name}", str(value)) for name, value in self.usual_flags().items()]
+        flags = [*chain(*pairs), *self.flags]
         program = version.program if version else [KVSHIM]
         self.spawn([*program, *command, *flags], version.environment if version else {})
 
@@ -63,7 +68,7 @@ class Node(Server):
         self.start("join", word, *replaces, *urls)
 
     def ask(self, service: str, request: object, response: type[_T]) -> _T:
-        with grpc.insecure_channel(f"127.0.0.1:{self.client}") as channel:
+        with grpc.insecure_channel(self.target) as channel:
             call = channel.unary_unary(
                 f"/etcdserverpb.{service}",
                 request_serializer=lambda message: message.SerializeToString(),

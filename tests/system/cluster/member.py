@@ -6,7 +6,6 @@ Called from the test's thread.
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,10 +14,10 @@ import grpc
 
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Kind
-from tests.support.process import STOP_SECONDS_MAX, Server, http_get
+from tests.support.launcher import Launcher
+from tests.support.process import STOP_SECONDS_MAX
 
 STATUS_SECONDS_MAX = 2.0
-PAGE_SECONDS_MAX = 10.0
 CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
@@ -30,7 +29,7 @@ CHANNEL_OPTIONS = [
 
 
 @dataclass(slots=True)
-class Member(Server):
+class Member(Launcher):
     """A member with four ports. `announced_port` is the proxy's, or the member's own."""
 
     kind: Kind
@@ -42,75 +41,34 @@ class Member(Server):
     metrics_port: int
     flags: Sequence[str] = ()
     program: Sequence[str] = ()
-    """The program to start instead of the installed command: another version, or a slow disk."""
     environment: Mapping[str, str] = field(default_factory=dict)
     """Variables in addition to the test's own."""
     host: str = "127.0.0.1"
     launcher: Sequence[str] = ()
-    """Prefix that runs a command in the host's network namespace."""
     paused: bool = False
     peer_scheme: str = "http"
 
     @property
-    def target(self) -> str:
-        return f"{self.host}:{self.client_port}"
-
-    @property
-    def client_url(self) -> str:
-        return f"http://{self.target}"
-
-    @property
     def peer_url(self) -> str:
-        """The address at which the other members reach this one."""
         return f"{self.peer_scheme}://{self.host}:{self.announced_port}"
 
-    @property
-    def data_dir(self) -> Path:
-        return self.directory / "data"
-
-    @property
-    def log(self) -> Path:
-        return self.directory / "server.log"
-
     def command(self, initial_cluster: str, state: str) -> list[str]:
-        return [
-            *self.launcher,
-            *(self.program or [str(self.kind.binary)]),
-            f"--name={self.name}",
-            f"--data-dir={self.data_dir}",
-            f"--listen-client-urls={self.client_url}",
-            f"--advertise-client-urls={self.client_url}",
-            f"--listen-peer-urls={self.peer_scheme}://{self.host}:{self.peer_port}",
-            f"--initial-advertise-peer-urls={self.peer_url}",
-            f"--initial-cluster={initial_cluster}",
-            f"--initial-cluster-state={state}",
-            f"--listen-metrics-urls=http://{self.host}:{self.metrics_port}",
-            *self.flags,
-        ]
+        peer_flags = {
+            "listen-peer-urls": f"{self.peer_scheme}://{self.host}:{self.peer_port}",
+            "initial-advertise-peer-urls": self.peer_url,
+            "initial-cluster": initial_cluster,
+            "initial-cluster-state": state,
+        }
+        return self.command_line(self.kind.binary, self.usual_flags(peer_flags))
 
     def start(self, initial_cluster: str, state: str = "new") -> None:
         """Start the process. The caller waits until it serves."""
         self.spawn(self.command(initial_cluster, state), self.environment)
         self.paused = False
 
-    def kill(self) -> None:
-        """Send SIGKILL, and wait for the end of the process."""
-        Server.kill(self)
-        self.paused = False
-
     def stop(self) -> float:
         """Send SIGTERM. Returns the seconds until a clean exit."""
         return self.stop_cleanly(STOP_SECONDS_MAX, self.kind.stopped_code)
-
-    def pause(self) -> None:
-        """SIGSTOP."""
-        self.send_signal(signal.SIGSTOP)
-        self.paused = True
-
-    def resume(self) -> None:
-        """SIGCONT."""
-        self.send_signal(signal.SIGCONT)
-        self.paused = False
 
     def status(self) -> pb.StatusResponse | None:
         """The member's own status; None if it does not answer."""
@@ -127,7 +85,3 @@ class Member(Server):
             except grpc.RpcError:
                 return None
             return answer
-
-    def page(self, path: str) -> tuple[int, str]:
-        """Status and body of a page on the metrics address."""
-        return http_get(f"http://{self.host}:{self.metrics_port}{path}", PAGE_SECONDS_MAX)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import shutil
 from dataclasses import dataclass, field
 
+from tests.support.launcher import as_words
 from tests.support.program import KVSHIM
 from tests.system.cluster.member import Member
 
@@ -31,13 +32,7 @@ class Service(Member):
     @property
     def own_flags(self) -> list[str]:
         """Flags for the node's identity and client addresses."""
-        return [
-            f"--name={self.name}",
-            f"--data-dir={self.data_dir}",
-            f"--listen-client-urls={self.client_url}",
-            f"--advertise-client-urls={self.client_url}",
-            f"--listen-metrics-urls=http://{self.host}:{self.metrics_port}",
-        ]
+        return as_words(self.usual_flags())
 
     @property
     def peer_flags(self) -> list[str]:
