@@ -7,13 +7,13 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable
-from itertools import count
 
 import grpc
 import psycopg
 
 from kvshim.pb.etcd import rpc_pb2 as pb
 from pglog.database import Database
+from tests.node.front_ends.support import Writer
 from tests.support.grpc_client import EtcdClient
 from tests.support.postgres import Postgres
 from tests.support.program import KVSHIM
@@ -31,39 +31,9 @@ SENDING = "lock table kvshim.snapshots in exclusive mode"
 DECIDING = "select * from kvshim.log for update"
 
 
-class Writer(threading.Thread):
-    """Puts each key once, at any member that answers."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        super().__init__(daemon=True)
-        self._targets = cluster.targets()
-        self._over = threading.Event()
-        self.acknowledged: dict[bytes, int] = {}
-        self.longest_pause = 0.0
-
-    def run(self) -> None:
-        clients = [EtcdClient(target) for target in self._targets]
-        last = time.monotonic()
-        for attempt in count():
-            if self._over.is_set():
-                break
-            key = b"w/%06d" % attempt
-            request = pb.PutRequest(key=key, value=b"once")
-            client = clients[attempt % len(clients)]
-            try:
-                answer = client.call("etcdserverpb.KV/Put", request, pb.PutResponse, timeout=5.0)
-            except grpc.RpcError:
-                time.sleep(0.02)
-                continue
-            self.acknowledged[key] = answer.header.revision
-            self.longest_pause = max(self.longest_pause, time.monotonic() - last)
-            last = time.monotonic()
-        for client in clients:
-            client.close()
-
-    def end(self) -> None:
-        self._over.set()
-        self.join()
+def writer_for(cluster: Cluster) -> Writer:
+    """A writer of the keys that `Watcher` watches."""
+    return Writer(cluster.members, keys=b"w/%06d", timeout_seconds=5.0, retry_seconds=0.02)
 
 
 class Watcher(threading.Thread):

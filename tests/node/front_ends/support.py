@@ -6,6 +6,7 @@ import json
 import subprocess
 import threading
 import time
+from collections.abc import Sequence
 from itertools import count
 
 import grpc
@@ -14,6 +15,7 @@ from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.node.front_ends.conftest import FrontEnd
 from tests.support.grpc_client import EtcdClient
+from tests.support.launcher import Launcher
 from tests.support.program import KVSHIM
 
 
@@ -25,35 +27,47 @@ def last_words(end: FrontEnd) -> str:
 
 
 class Writer(threading.Thread):
-    """Puts each key once, at any front end that answers."""
+    """Puts each key once, at any node that answers. `keys` is a format for the attempt's number."""
 
-    def __init__(self, ends: list[FrontEnd], number: int) -> None:
+    def __init__(
+        self,
+        nodes: Sequence[Launcher],
+        number: int = 0,
+        *,
+        keys: bytes = b"",
+        timeout_seconds: float = 8.0,
+        retry_seconds: float = 0.01,
+    ) -> None:
         super().__init__(daemon=True)
-        self._ends = ends
+        self._targets = [node.target for node in nodes]
         self._number = number
+        self._keys = keys or b"%d/%%d" % number
+        self._timeout_seconds = timeout_seconds
+        self._retry_seconds = retry_seconds
         self._over = threading.Event()
         self.acknowledged: dict[bytes, int] = {}
         self.longest_gap = 0.0
 
     def run(self) -> None:
+        clients = [EtcdClient(target) for target in self._targets]
         last = time.monotonic()
-        clients: dict[str, EtcdClient] = {}
         for attempt in count():
             if self._over.is_set():
                 break
-            end = self._ends[(self._number + attempt) % len(self._ends)]
-            client = clients.setdefault(end.target, EtcdClient(end.target))
-            key = b"%d/%d" % (self._number, attempt)
+            client = clients[(self._number + attempt) % len(clients)]
+            key = self._keys % attempt
             request = pb.PutRequest(key=key, value=b"once")
             try:
-                answer = client.call("etcdserverpb.KV/Put", request, pb.PutResponse, timeout=8.0)
+                answer = client.call(
+                    "etcdserverpb.KV/Put", request, pb.PutResponse, timeout=self._timeout_seconds
+                )
             except grpc.RpcError:
-                time.sleep(0.01)
+                time.sleep(self._retry_seconds)
                 continue
             self.acknowledged[key] = answer.header.revision
             self.longest_gap = max(self.longest_gap, time.monotonic() - last)
             last = time.monotonic()
-        for client in clients.values():
+        for client in clients:
             client.close()
 
     def end(self) -> None:

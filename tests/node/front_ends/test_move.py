@@ -16,12 +16,12 @@ from tests.node.front_ends.moving import (
     PAUSE_SECONDS_MAX,
     SENDING,
     Watcher,
-    Writer,
     finished,
     held_move,
     is_front_end,
     locked,
     move,
+    writer_for,
     writes,
 )
 from tests.support.grpc_client import EtcdClient
@@ -44,7 +44,7 @@ def test_log_move_keeps_writes_and_watches_going(cluster: Cluster, postgres: Pos
     client = EtcdClient(first.target)
     lease = client.grant(600).ID
     client.put(b"leased", b"v", lease=lease)
-    writer, watcher = Writer(cluster), Watcher(last.target)
+    writer, watcher = writer_for(cluster), Watcher(last.target)
     writer.start()
     watcher.start()
     time.sleep(1.0)
@@ -66,8 +66,8 @@ def test_log_move_keeps_writes_and_watches_going(cluster: Cluster, postgres: Pos
     assert stored.header.revision < 1_000_000_000
     assert client.time_to_live(lease, keys=True).keys == [b"leased"]
     client.close()
-    assert writer.longest_pause < PAUSE_SECONDS_MAX
-    print(f"{len(found)} writes, none for {writer.longest_pause:.1f} s")
+    assert writer.longest_gap < PAUSE_SECONDS_MAX
+    print(f"{len(found)} writes, none for {writer.longest_gap:.1f} s")
 
     first.stop()
     cluster.restart(first)  # with the flags of a member

@@ -11,12 +11,12 @@ from tests.node.front_ends.moving import (
     CHECKING,
     DECIDING,
     SENDING,
-    Writer,
     finished,
     is_front_end,
     locked,
     move,
     wait_until_held,
+    writer_for,
     writes,
 )
 from tests.support.grpc_client import EtcdClient
@@ -34,7 +34,7 @@ def test_log_move_survives_a_change_of_leader_at_every_step(
 ) -> None:
     with Cluster(3, tmp_path) as cluster:
         asked = cluster.start()
-        writer = Writer(cluster)
+        writer = writer_for(cluster)
         writer.start()
         try:
             wait_until(lambda: writer.acknowledged)

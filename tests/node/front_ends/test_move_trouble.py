@@ -18,13 +18,13 @@ from tests.node.front_ends.moving import (
     PAUSE_SECONDS_MAX,
     SENDING,
     Watcher,
-    Writer,
     finished,
     held_move,
     is_front_end,
     locked,
     move,
     waits_for_lock,
+    writer_for,
     writes,
 )
 from tests.support.grpc_client import EtcdClient
@@ -206,7 +206,7 @@ def test_log_move_of_a_large_store_keeps_writes_and_watches_going(
         keys = (b"o/%06d" % number for number in range(first, first + OBJECTS_AT_ONCE))
         puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, value=VALUE)) for key in keys]
         client.call("etcdserverpb.KV/Txn", pb.TxnRequest(success=puts), pb.TxnResponse)
-    writer, watcher = Writer(cluster), Watcher(cluster.targets()[-1])
+    writer, watcher = writer_for(cluster), Watcher(cluster.targets()[-1])
     writer.start()
     watcher.start()
     wait_until(lambda: len(writer.acknowledged) > 50)
@@ -224,5 +224,5 @@ def test_log_move_of_a_large_store_keeps_writes_and_watches_going(
     assert watcher.seen == sorted((revision, key) for key, revision in found.items())
     assert client.range(b"o/", b"o0", count_only=True).count == OBJECTS
     client.close()
-    print(f"no write for {writer.longest_pause:.1f} s")
-    assert writer.longest_pause < 2 * PAUSE_SECONDS_MAX
+    print(f"no write for {writer.longest_gap:.1f} s")
+    assert writer.longest_gap < 2 * PAUSE_SECONDS_MAX
