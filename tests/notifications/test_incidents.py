@@ -8,7 +8,7 @@ import pytest
 
 from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
-from tests.support.advice import paste
+from tests.support.terminal import paste_all
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
@@ -124,7 +124,7 @@ def test_fork(flags, expect, tmp_path):
     with forked_nodes(tmp_path, flags) as (voter, standby):
         assert "kvshim recover" in expect("problem")
         replace, _ = wait_for_choices(voter)
-        paste(f"kvshim backup dismiss --data-dir {voter.data}")
+        paste_all(f"kvshim backup dismiss --data-dir {voter.data}")
         standby.stop_cleanly(60)
-        standby.join(paste(replace))
+        standby.join(paste_all(replace))
         expect("problem", "resolved")

@@ -23,10 +23,9 @@ from kvshim.store.apply.members import store_members
 from kvshim.store.backend import own_files
 from kvshim.store.backend.datadir import DataDir
 from tests.node.startup.starting import contents
-from tests.support.advice import commands_in, paste, restore_in
 from tests.support.backups import Source, content
 from tests.support.messages import pattern, wording
-from tests.support.terminal import command_in
+from tests.support.terminal import command_in, commands_in, paste_all, restore_in
 
 
 @pytest.fixture
@@ -89,8 +88,8 @@ def test_import_of_a_stale_store_names_the_newer_backups(nas, tmp_path, capsys):
     written = keys_in(tmp_path / "source")
     assert keys_in(tmp_path / "data") != written
 
-    compared = paste(command_in(capsys.readouterr().err, "recover"))
-    paste(*restore_in(compared))
+    compared = paste_all(command_in(capsys.readouterr().err, "recover"))
+    paste_all(*restore_in(compared))
 
     assert keys_in(tmp_path / "stale") == written
 

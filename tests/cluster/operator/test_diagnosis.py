@@ -20,8 +20,8 @@ from kvshim.cluster.operator.diagnosis import Diagnosis, diagnose, one_way
 from kvshim.cluster.operator.leader_causes import last_resort
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
-from tests.support.advice import commands_in
 from tests.support.messages import says, wording
+from tests.support.terminal import commands_in
 
 MIB = 1 << 20
 

@@ -17,8 +17,8 @@ from kvshim.cluster.operator.newest_data import (
 from kvshim.node.startup.offline_member import RecoverError
 from kvshim.node.startup.recovery_checks import refuse_if_behind
 from tests.node.startup.data_dirs import config_of
-from tests.support.advice import commands_in
 from tests.support.messages import says, wording
+from tests.support.terminal import commands_in
 
 OWN = Candidate(Origin.THIS_NODE, "this node", End(2, 10), Machine("/a"))
 MEMBER = Candidate(Origin.MEMBER, "member b", End(2, 20), Machine("/b", name="b"))

@@ -40,11 +40,10 @@ from tests.node.startup.damaged_nodes import (
 )
 from tests.node.startup.data_dirs import KEYS, Life, formed
 from tests.node.startup.starting import contents, refusal
-from tests.support.advice import commands_in
 from tests.support.bad_page import BadPage
 from tests.support.messages import pattern, says, wording
 from tests.support.page_damage import PAGE_BYTES, page_roles
-from tests.support.terminal import command_in, paste, terminal
+from tests.support.terminal import command_in, commands_in, paste, terminal
 
 INTACT = KEYS - {VICTIM}
 ONE_LOST = wording("salvage_price.sum", kept=len(INTACT), lost=1, uncertain=0)

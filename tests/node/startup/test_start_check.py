@@ -28,8 +28,8 @@ from kvshim.store.backend.member_file import read_member
 from kvshim.store.mvcc.store import Store
 from raft.storage.summary import summarize
 from tests.node.startup.data_dirs import KEYS, KINDS, Life, Made, formed
-from tests.support.advice import paste, restore_in
 from tests.support.messages import pattern, says, wording
+from tests.support.terminal import paste_all, restore_in
 
 ALL_DATA = "every key, and a vote"
 REFILLED = "every key, and no vote"
@@ -369,7 +369,7 @@ async def test_advice_for_a_crashed_node_without_its_log_works_when_pasted(
         with pytest.raises(KvshimError) as refusal:
             recover(["--from-this-node", "--yes", "--data-dir", str(path)])
         advice = str(refusal.value)
-    paste(*restore_in(advice))
+    paste_all(*restore_in(advice))
     assert await outcome(path, (), KEYS) == ALL_DATA
 
 

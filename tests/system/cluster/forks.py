@@ -9,7 +9,7 @@ from pathlib import Path
 
 from kvshim.admin.status_codes import StatusCode
 from kvshim.cli.cluster.status import ask_node
-from tests.support.advice import commands_in
+from tests.support.terminal import commands_in
 from tests.system.cluster.backup_checks import SECONDS_MAX
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes

@@ -15,10 +15,10 @@ from raft.interface import Entry, Index
 from raft.storage.entry_layout import SECTOR_BYTES
 from raft.storage.log_storage import LogStorage
 from tests.support import bad_page
-from tests.support.advice import commands_in, paste
 from tests.support.datastore import Kind
 from tests.support.messages import says, wording
 from tests.support.previous_versions import made_up_program
+from tests.support.terminal import commands_in, paste_all
 from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.damage import (
@@ -143,7 +143,7 @@ def test_sole_node_with_an_unreadable_sector_recovers_as_advised(form: FormClust
     kill_and_lose_a_sector(node)
 
     (command,) = commands_in(refusal_of(cluster, node))
-    paste(command.replace("kvshim", shlex.join(node.program), 1))
+    paste_all(command.replace("kvshim", shlex.join(node.program), 1))
 
     node.program = ()
     cluster.restart(node)
@@ -161,7 +161,7 @@ def test_sole_node_refuses_damage_and_its_advice_works(form: FormCluster) -> Non
     refusal = refusal_of(cluster, node)
 
     assert says(refusal, wording("raft_log.entries_damaged", path="raft.db-entries"))
-    paste(*commands_in(refusal))
+    paste_all(*commands_in(refusal))
     cluster.restart(node)
     cluster.wait_leader()
     assert keys_at(node) in (KEYS[:-1], KEYS)  # the store may have had the last write

@@ -21,8 +21,8 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.backend.datadir import DataDir
 from raft.interface import Entry
-from tests.support.advice import commands_in, paste
 from tests.support.datastore import Datastore, Kind
+from tests.support.terminal import commands_in, paste_all
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
@@ -200,7 +200,7 @@ def test_sole_member_keeps_running_at_a_write_that_it_cannot_apply(form: FormClu
         (command,) = wait_until(advised, SECONDS_MAX, member.tail, ignoring=(KvshimError,))
         member.stop()
 
-    assert "victim" in paste(command)
+    assert "victim" in paste_all(command)
     cluster.restart(member)
     put(cluster.wait_leader().target, b"later", b"")
     with client(member.target) as etcd:

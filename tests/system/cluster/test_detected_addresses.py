@@ -8,8 +8,8 @@ import shlex
 import pytest
 
 from kvshim.logs import LogEvent
-from tests.support.advice import placed_commands
 from tests.support.previous_versions import RELEASES, Previous
+from tests.support.terminal import placed_commands
 from tests.system.cluster import dhcp
 from tests.system.cluster.dhcp import SECONDS_MAX, Machine, MakeMachine, advice_in, form, wait_whole
 from tests.system.cluster.joined_nodes import wait_on_nodes

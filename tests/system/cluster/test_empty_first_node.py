@@ -15,9 +15,9 @@ from kvshim.cli.cluster.status import ask_node
 from kvshim.node.startup.second_writer import ALLOW_RUNNING
 from kvshim.store.backend.member_file import read_member
 from tests.serving.transport.certs import Authority
-from tests.support.advice import commands_in, paste
 from tests.support.messages import says, wording
 from tests.support.receiver import Receiver
+from tests.support.terminal import commands_in, paste_all
 from tests.support.waiting import wait_until
 from tests.system.cluster.addresses import put
 from tests.system.cluster.backup_checks import kvshim
@@ -81,8 +81,8 @@ def test_both_sides_warn_in_a_cluster_formed_by_join(joined: list[Node], tmp_pat
     one.stop_cleanly(SECONDS_MAX)
     restore = ["restore", f"--from={disk}", f"--data-dir={one.data}", "--replace"]
     assert ALLOW_RUNNING in kvshim(*restore, code=1)
-    paste(move_aside)
-    one.join(paste(f"{replace} --data-dir {two.data}"))
+    paste_all(move_aside)
+    one.join(paste_all(f"{replace} --data-dir {two.data}"))
     wait_on_nodes(lambda: one.voters() == 3, one.tail)
     wait_on_nodes(lambda: all(ask_node(node.data).health.healthy for node in joined), one.tail)
 
@@ -145,7 +145,9 @@ def test_empty_node_stops_for_verified_members_and_is_replaced(emptied: Cluster)
     emptied.restart(third)  # the advice must work while its connections are new
     put(third)
     for command in (remove, move_aside, *add):
-        paste(f"export PATH={ETCDCTL.parent}:$PATH ETCDCTL_ENDPOINTS={second.target}; {command}")
+        paste_all(
+            f"export PATH={ETCDCTL.parent}:$PATH ETCDCTL_ENDPOINTS={second.target}; {command}"
+        )
     first.start(emptied.initial_cluster(), "existing")
     put(first)
     assert keys_at(first) == KEYS
@@ -175,7 +177,7 @@ def test_empty_node_stays_stopped_until_the_operator_keeps_it(emptied: Cluster) 
         wait_for_cause(first.data_dir, StatusCode.STARTED_EMPTY, Severity.CRITICAL).advice
     )
     first.stop()
-    paste(keep)
+    paste_all(keep)
     first.start(emptied.initial_cluster([first]))
     put(first)
     assert not warnings_of(first.data_dir)

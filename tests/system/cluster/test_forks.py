@@ -19,9 +19,8 @@ from kvshim.store.backend.member_file import change_member, read_member
 from raft.history import Fork
 from raft.storage.format import save_fork
 from raft.storage.summary import summarize
-from tests.support.advice import paste, placed_commands
 from tests.support.previous_versions import RELEASES, Previous
-from tests.support.terminal import steps_in
+from tests.support.terminal import paste_all, placed_commands, steps_in
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
 from tests.system.cluster.forks import forked_nodes, keys, put, wait_for_choices
 from tests.system.cluster.joined_nodes import Node, join_all, run, wait_on_nodes
@@ -67,7 +66,7 @@ def test_advice_for_a_fork_keeps_the_history_of_the_voter(forked: tuple[Node, No
     shown = run("status", "--data-dir", str(voter.data), code=None).stdout
     assert [step.command for step in steps_in(shown) if step.loses] == choices
     replace, _ = choices
-    standby.join(paste(replace))
+    standby.join(paste_all(replace))
 
     wait_until_healthy(forked, {b"both", b"new"})
     wait_on_nodes(lambda: not read_member(voter.data).forked_members, voter.tail)
@@ -79,7 +78,7 @@ def test_advice_for_a_fork_keeps_the_history_of_the_standby(forked: tuple[Node, 
 
     for node in forked:
         node.stop_cleanly(SECONDS_MAX)
-    paste(recover)
+    paste_all(recover)
     standby.start()
     put(standby, b"later")
     shutil.rmtree(voter.data)
@@ -171,6 +170,6 @@ def test_reports_of_a_fork_pass_between_versions(
     standby.stop_cleanly(SECONDS_MAX)
     shown = run("status", "--data-dir", str(voter.data), code=None).stdout
     assert placed_commands(shown)[0] == (choices[0], voter.name)
-    standby.join(paste(choices[0]))
+    standby.join(paste_all(choices[0]))
 
     wait_until_healthy(forked, {b"both", b"new"})

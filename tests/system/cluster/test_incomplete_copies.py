@@ -6,10 +6,9 @@ import shutil
 
 from kvshim.logs import LogEvent
 from kvshim.serving.transport.client.grpcio_client import Credentials, EtcdSource
-from tests.support.advice import commands_in
 from tests.support.importing import try_import
 from tests.support.messages import says, wording
-from tests.support.terminal import steps_in
+from tests.support.terminal import commands_in, steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import error_of, run

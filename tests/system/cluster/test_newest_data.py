@@ -14,9 +14,8 @@ import pytest
 from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
 from tests.support import terminal
-from tests.support.advice import commands_in, paste, placed_commands, restore_in
 from tests.support.messages import says, wording
-from tests.support.terminal import steps_in
+from tests.support.terminal import commands_in, paste_all, placed_commands, restore_in, steps_in
 from tests.system.cluster.backup_checks import SECONDS_MAX, kvshim, wait_sender
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
@@ -127,7 +126,7 @@ def test_advice_for_blank_files_keeps_every_write(nodes: list[Node], nas: Path) 
 
     blank(node.data)
     for command in restore_in(refusal(node)):
-        paste(command.replace("BACKUPS", f"'{nas}' --address=127.0.0.1:{node.peer}"))
+        paste_all(command.replace("BACKUPS", f"'{nas}' --address=127.0.0.1:{node.peer}"))
     start(node)
     assert count(node, b"early") == count(node, b"late") == WRITES
 
@@ -139,7 +138,7 @@ def test_advice_for_a_lost_store_keeps_every_write(node: Node) -> None:
 
     restore = restore_in(refusal(node))
     assert commands_in(recover(node, code=1)) == restore
-    paste(*restore)
+    paste_all(*restore)
 
     start(node)
     assert count(node, b"late") == WRITES
@@ -159,7 +158,7 @@ def test_empty_member_whose_cluster_is_gone_is_sent_to_the_backups(
         f"--initial-advertise-peer-urls={own}",
         f"--initial-cluster=one={own},two={other}",
     )
-    paste(*restore_in(refusal(node)))
+    paste_all(*restore_in(refusal(node)))
     start(node)
     assert count(node, b"late") == WRITES
 
@@ -176,7 +175,7 @@ def test_rolled_back_node_repeats_no_revision_and_gets_its_writes_back(node: Nod
     assert says(problem, wording("recover.two_histories"))
     write_and_stop(node, b"new")
     assert says(recover(node), wording("recover.choose"))
-    paste(*restore_in(problem))
+    paste_all(*restore_in(problem))
     start(node)
     assert (count(node, b"late"), count(node, b"new")) == (WRITES, 0)
     wait_sender(node.data)
@@ -203,7 +202,7 @@ def test_rollback_is_found_when_the_destination_returns(node: Node, nas: Path) -
     problem = wait_problem(node, "backup-shared")
     assert write(node, b"new")[0] > lost
     dry_run, dismiss, *_ = commands_in(problem)
-    paste(dry_run, dismiss)
+    paste_all(dry_run, dismiss)
     assert not problems(node, "backup-shared")
 
 
@@ -221,11 +220,11 @@ def test_empty_node_beside_its_backups_warns(node: Node, answer: str) -> None:
     dismiss, *restore = commands_in(problem)
     assert advised(node, "started-empty")[0].line.startswith("if ")  # or it would be taken first
     if answer == "dismiss":
-        paste(dismiss)
+        paste_all(dismiss)
         assert not problems(node, "started-empty")
     node.stop_cleanly(SECONDS_MAX)
     if answer == "restore":
-        paste(*restore)
+        paste_all(*restore)
     start(node)
     wait_sender(node.data, after=time.time())
     assert not problems(node, "started-empty")
@@ -405,7 +404,7 @@ def test_stale_survivor_is_sent_to_the_backups(nodes: list[Node], tmp_path: Path
     *advised, lossy = commands_in(recover(three))
     assert advised == restore
     for pasted, kept in (([lossy], 0), (restore, WRITES)):
-        paste(*pasted)
+        paste_all(*pasted)
         start(three)
         assert count(three, b"late") == kept
         three.stop_cleanly(SECONDS_MAX)
@@ -444,7 +443,7 @@ def test_member_without_a_log_is_sent_to_the_others(nodes: list[Node], tmp_path:
     one.stop_cleanly(SECONDS_MAX)
     (command,) = commands_in(said)
     assert placed_commands(said) == [(command, "one")]
-    paste(command)
+    paste_all(command)
     start(one)
     assert count(one, b"late") == WRITES
 
@@ -466,7 +465,7 @@ def test_recovery_that_cannot_compare_advises_a_command_that_works(nodes: list[N
     said = recover(two, "--from-this-node", "--yes", code=1)
 
     (command,) = commands_in(said)
-    paste(command)
+    paste_all(command)
     check, *recovery = steps_in(said)
     assert not check.loses
     assert [step.command for step in recovery if step.loses] == [command]

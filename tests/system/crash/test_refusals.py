@@ -17,12 +17,11 @@ from kvshim.pb.etcd.rpc_pb2 import DeleteRangeRequest
 from kvshim.pb.kvshim.command_pb2 import Command
 from raft.interface import Entry, Index
 from raft.storage.log_storage import LogStorage
-from tests.support.advice import commands_in
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.program import KVSHIM
-from tests.support.terminal import paste
+from tests.support.terminal import commands_in, paste
 from tests.support.waiting import wait_until
 from tests.system.crash.support import WITHOUT_ROOT, ProcessResult, contents, datastore, run_to_end
 

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tests.support.advice import commands_in, placed_commands, restore_in
 from tests.support.messages import says
 from tests.support.receiver import Received
+from tests.support.terminal import commands_in, placed_commands, restore_in
 from tests.support.waiting import wait_until
 from tests.system.operators.bad_days import BadDay
 from tests.system.operators.fleet import SETTLE_SECONDS_MAX, Fault, Fleet

@@ -10,7 +10,7 @@ from pathlib import Path
 from kvshim.backup.destination.opening import open_to_read
 from kvshim.backup.layout.histories import read_histories
 from kvshim.base.errors import KvshimError
-from tests.support.advice import commands_in
+from tests.support.terminal import commands_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.damage import KEYS, keys_at, put_all
 from tests.system.cluster.member import Member

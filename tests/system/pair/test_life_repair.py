@@ -9,8 +9,8 @@ import pytest
 
 from kvshim.logs import LogEvent
 from kvshim.store.backend.files import remove_database
-from tests.support.advice import commands_in, paste, restore_in
 from tests.support.datastore import BUILD_DIR
+from tests.support.terminal import commands_in, paste_all, restore_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.damage import (
@@ -100,7 +100,7 @@ def test_both_nodes_advise_after_the_winner_lost_entries(pair: Pair, asked: int)
     commands = commands_in(advice_of((winner, stale)[asked], "--from"))
     winner.stop()
     stale.stop()
-    paste(*commands)
+    paste_all(*commands)
 
     successor = winner if str(winner.data_dir) in commands[-1] else stale
     pair.restart(successor)
@@ -159,7 +159,7 @@ def test_voter_without_its_log_is_replaced_as_advised(pair: Pair) -> None:
     remove_database(lost.data_dir / "raft.db")
 
     setup = f"export PATH={BUILD_DIR}:$PATH ETCDCTL_ENDPOINTS={winner.client_url}"
-    paste(*(f"{setup}; {command}" for command in commands_in(refusal_of(pair, lost))))
+    paste_all(*(f"{setup}; {command}" for command in commands_in(refusal_of(pair, lost))))
     lost.start(pair.initial_cluster(), "existing")
 
     check_takes_over(pair, lost)
@@ -195,7 +195,7 @@ def test_winner_that_was_rolled_back_alone_learns_it_from_the_backups(pair: Pair
         assert etcd.revision() > lost_revision
     restore = restore_in(advice_of(winner, "--replace"))
     winner.stop()
-    paste(*restore)
+    paste_all(*restore)
     pair.restart(winner)
     pair.wait_writable(winner)
     assert keys_at(winner) == KEYS

@@ -8,9 +8,9 @@ import pytest
 
 from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.logs import LogEvent
-from tests.support.advice import commands_in, paste
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, Previous
+from tests.support.terminal import commands_in, paste_all
 from tests.support.waiting import wait_until
 from tests.system.cluster.damage import KEYS, keys_at
 from tests.system.cluster.joined_nodes import command, error_of, run, wait_on_nodes
@@ -51,7 +51,7 @@ def test_stale_node_names_its_loss_and_is_restored_as_advised(pair: Pair, share:
     assert says(advice, wording("recover.surplus", since="from …"))
     stale.stop()
     assert says(error_of(*RECOVER, *data_of(stale)), wording("recover.behind"))
-    assert says(paste(*commands_in(advice)), AFTER_A_PAIR)
+    assert says(paste_all(*commands_in(advice)), AFTER_A_PAIR)
 
     pair.restart(stale)
     pair.wait_writable(stale)
@@ -92,7 +92,7 @@ def test_recovery_of_a_voter_needs_consent_even_without_evidence(
     refusal = error_of(*RECOVER, *data_of(stale))
     assert says(refusal, MAY_BE_AHEAD)
     assert says(refusal, wording("recover.may_win"))
-    assert says(paste(*commands_in(refusal)), AFTER_A_PAIR)
+    assert says(paste_all(*commands_in(refusal)), AFTER_A_PAIR)
 
     pair.restart(stale)
     pair.wait_writable(stale)
@@ -103,7 +103,7 @@ def test_recovery_of_a_voter_needs_consent_even_without_evidence(
 @nightly
 def test_move_to_postgresql_waits_until_the_tie_breaker_is_off(pair: Pair, tmp_path: Path) -> None:
     move = "move", f"--to=postgresql:///none?host={tmp_path}", *data_of(pair.members[0])
-    paste(*commands_in(error_of(*move)))
+    paste_all(*commands_in(error_of(*move)))
     wait_until(lambda: "tie-breaker" not in error_of(*move), SECONDS_MAX)
 
 

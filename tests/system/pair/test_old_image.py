@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from kvshim.logs import LogEvent
-from tests.support.advice import commands_in
+from tests.support.terminal import commands_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.damage import KEYS, keys_at, put_all
 from tests.system.pair.conftest import FormPair

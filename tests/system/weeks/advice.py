@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from tests.support.advice import placed_commands
+from tests.support.terminal import placed_commands
 from tests.system.weeks import judge, membership
 from tests.system.weeks.machine import EXISTING, Machine
 from tests.system.weeks.model import Harm
