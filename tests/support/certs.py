@@ -5,6 +5,7 @@ kube-apiserver's service account tokens. Only files are written.
 """
 
 import ipaddress
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -16,6 +17,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 VALID_FOR = timedelta(days=2)
 ISSUED_AGO = timedelta(minutes=5)
+_Dates = tuple[datetime, datetime]
+_ALWAYS = (datetime(1960, 1, 1, tzinfo=UTC), datetime(2200, 1, 1, tzinfo=UTC))
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +37,7 @@ class CertFiles:
 class _Authority:
     key: ec.EllipticCurvePrivateKey
     cert: x509.Certificate
+    dates: _Dates | None
 
 
 def write_certs(directory: Path) -> CertFiles:
@@ -81,13 +85,28 @@ def write_self_signed(directory: Path, subject: str = "loopback") -> tuple[Path,
     return directory / "self.crt", directory / "self.key"
 
 
-def _make_authority() -> _Authority:
+def write_timeless_certs(
+    directory: Path, names: Iterable[str], addresses: Iterable[str]
+) -> tuple[Path, dict[str, tuple[Path, Path]]]:
+    """A CA, and a certificate and key for each common name, valid even by a wrong clock."""
+    directory.mkdir(parents=True, exist_ok=True)
+    authority = _make_authority(_ALWAYS)
+    (directory / "ca.crt").write_bytes(_pem(authority.cert))
+    hosts = x509.SubjectAlternativeName(map(x509.IPAddress, map(ipaddress.ip_address, addresses)))
+    usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+    files = {name: (directory / f"cn-{name}.crt", directory / f"cn-{name}.key") for name in names}
+    for name, out in files.items():
+        _issue(authority, _name(name, organization="story"), usages, out, hosts)
+    return directory / "ca.crt", files
+
+
+def _make_authority(dates: _Dates | None = None) -> _Authority:
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name("story-ca")
-    builder = _builder(name, name, key).add_extension(
+    builder = _builder(name, name, key, dates).add_extension(
         x509.BasicConstraints(ca=True, path_length=0), critical=True
     )
-    return _Authority(key, builder.sign(key, hashes.SHA256()))
+    return _Authority(key, builder.sign(key, hashes.SHA256()), dates)
 
 
 def _issue(
@@ -98,7 +117,7 @@ def _issue(
     alternative_names: x509.SubjectAlternativeName | None = None,
 ) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
-    builder = _builder(subject, authority.cert.subject, key).add_extension(
+    builder = _builder(subject, authority.cert.subject, key, authority.dates).add_extension(
         x509.ExtendedKeyUsage(usages), critical=False
     )
     if alternative_names is not None:
@@ -109,22 +128,26 @@ def _issue(
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey
+    subject: x509.Name,
+    issuer: x509.Name,
+    key: ec.EllipticCurvePrivateKey,
+    dates: _Dates | None = None,
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
+    first, last = dates or (now - ISSUED_AGO, now + VALID_FOR)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - ISSUED_AGO)
-        .not_valid_after(now + VALID_FOR)
+        .not_valid_before(first)
+        .not_valid_after(last)
     )
 
 
 def _name(common_name: str, organization: str = "") -> x509.Name:
-    attributes = [x509.NameAttribute(NameOID.COMMON_NAME, common_name)]
+    attributes = [x509.NameAttribute(NameOID.COMMON_NAME, common_name)] if common_name else []
     if organization:
         attributes.append(x509.NameAttribute(NameOID.ORGANIZATION_NAME, organization))
     return x509.Name(attributes)

@@ -27,6 +27,7 @@ CALL_SECONDS = 3.0
 PAUSE_SECONDS = 0.6
 RENEWED_TTL, EXPIRING_TTL = 15, 3
 
+_FOR_ROOT = ("Auth/", "Cluster/", "Maintenance/", "KV/Compact")
 _serials = itertools.count()
 
 
@@ -47,20 +48,30 @@ def listing_of(response: pb.RangeResponse) -> Listing:
 
 
 class Connection(EtcdClient):
-    """Reconnects at once, and gives up on a call early."""
+    """Reconnects at once, and gives up on a call early. `root` makes an operator's calls."""
 
-    def __init__(self, target: str) -> None:
-        self.target = target
-        options = dict(CHANNEL_OPTIONS) | {"grpc.min_reconnect_backoff_ms": 2000}
-        self.channel = grpc.insecure_channel(target, options=list(options.items()))
+    def __init__(
+        self,
+        target: str,
+        tls: grpc.ChannelCredentials | None = None,
+        root: Connection | None = None,
+    ) -> None:
+        self.target, self._root = target, root
+        options = list((dict(CHANNEL_OPTIONS) | {"grpc.min_reconnect_backoff_ms": 2000}).items())
+        if tls:
+            self.channel = grpc.secure_channel(target, tls, options)
+        else:
+            self.channel = grpc.insecure_channel(target, options)
 
     def call(self, method: str, request: Any, response_type: Any, **options: Any) -> Any:
+        if self._root and method.removeprefix("etcdserverpb.").startswith(_FOR_ROOT):
+            return self._root.call(method, request, response_type, **options)
         return super().call(method, request, response_type, **{"timeout": CALL_SECONDS, **options})
 
     def refusal(self, method: str, request: Any) -> str:
-        """Make a call such as `Cluster/MemberAdd`. Returns its error, or ""."""
+        """Make an operator's call, such as `Cluster/MemberAdd`. Returns its error, or ""."""
         try:
-            self.call_raw(f"etcdserverpb.{method}", request.SerializeToString())
+            (self._root or self).call_raw(f"etcdserverpb.{method}", request.SerializeToString())
         except grpc.RpcError as error:
             return f"{error.code().name}: {error.details()}"
         return ""
@@ -69,8 +80,10 @@ class Connection(EtcdClient):
 class Client:
     """Its requests raise `grpc.RpcError`. `distrusted` holds ids of members."""
 
-    def __init__(self, name: str, target: str, ledger: Ledger, distrusted: Container[int]) -> None:
-        self.name, self.etcd = name, Connection(target)
+    def __init__(
+        self, name: str, etcd: Connection, ledger: Ledger, distrusted: Container[int]
+    ) -> None:
+        self.name, self.etcd = name, etcd
         self.cache: dict[bytes, Version] = {}
         self._ledger, self._distrusted = ledger, distrusted
         self._random = Random(name)

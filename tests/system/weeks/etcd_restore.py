@@ -30,7 +30,8 @@ def restore_cluster(site):
         if machine is not first:
             machine.erase()
             membership.admit(site, machine)
-    site.patience.require(Broken.BACKUPS, 90, lambda: first.run("kvshim backup now").refusal, 2)
+    if site.has_backups:
+        site.patience.require(Broken.BACKUPS, 90, lambda: first.run("kvshim backup now").refusal, 2)
 
 
 def is_possible(site):
@@ -50,15 +51,17 @@ def _restore_all(site):
     for machine in site.members:
         site.clients[machine.name].stop_writing()
     cluster = site.clients[voter.name].etcd.status().header.cluster_id
-    _run(ETCDCTL, f"--endpoints={voter.target}", "snapshot", "save", snapshot)
+    tls = site.logins.etcdctl_flags if site.logins else ()
+    _run(ETCDCTL, *tls, f"--endpoints={voter.target}", "snapshot", "save", snapshot)
     for machine in site.members:
         machine.stop()
     for machine in site.members:
         new = machine.disk.root / "restored"
         _run(ETCDUTL, "snapshot", "restore", snapshot, f"--data-dir={new}")
         (new / "member").rename(machine.data / "member")
-    prune = f"kvshim backup prune {site.share.path} --cluster {cluster:x} --force"
-    judge.require_exit_code(site, voter, prune, 0)
+    if site.has_backups:
+        prune = f"kvshim backup prune {site.destination.url} --cluster {cluster:x} --force"
+        judge.require_exit_code(site, voter, prune, 0)
 
 
 def _run(*command):

@@ -12,7 +12,7 @@ from typing import Any
 import grpc
 
 from tests.system.weeks import advice, judge, membership
-from tests.system.weeks.client import EXPIRING, PREFIX, RENEWED, Connection, listing_of
+from tests.system.weeks.client import EXPIRING, PREFIX, RENEWED, listing_of
 from tests.system.weeks.ledger import Listing
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN, Machine
 from tests.system.weeks.model import BACKUPS, Harm
@@ -203,14 +203,14 @@ def check_data(site: Site) -> None:
     _require(site, Broken.LEASE, lambda: _difference(clients[0].list(EXPIRING), {}))
     _require(site, Broken.CACHE, differs)
     if site.has_backups:
-        new = Machine(NAMES[-1], site.memory, site.logs, site.program)
+        new = site.new_machine(NAMES[-1])
         _require(site, Broken.BACKUPS, lambda: _restore_objection(site, new, clients[0].list()))
 
 
 def _restore_objection(site: Site, new: Machine, stored: Listing) -> str:
     new.crash()
     new.erase()
-    line = f"kvshim restore --rehearse --from {site.share.path} --data-dir {new.data}"
+    line = f"kvshim restore --rehearse {site.destination.source} --data-dir {new.data}"
     output = new.run(line)
     histories = re.findall(r"--cluster (\S+): \S+ to (\S+),", output.refusal)
     if histories and "copy-boots-first" in site.taken:  # the operator knows that the copy is off
@@ -221,7 +221,7 @@ def _restore_objection(site: Site, new: Machine, stored: Listing) -> str:
     new.supervise()
     new.start()
     restored: dict[bytes, Any] = {}
-    etcd = Connection(new.target)
+    etcd = site.connect(new)
 
     def read() -> str:
         restored.update(listing_of(etcd.list_prefix(PREFIX)))

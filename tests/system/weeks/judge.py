@@ -228,7 +228,7 @@ def _check_readiness(site: Site) -> None:
     for machine in site.awake:
         if machine.name in site.model.harmed(Harm.STORE) and not site.ledger.allows_loss:
             with suppress(OSError, HTTPException):
-                is_ready = http_get(f"http://{machine.target}/readyz")[0] == 200
+                is_ready = http_get(f"{machine.probe_url}/readyz")[0] == 200
                 if is_ready and site.has(machine.name, site.old_key, serializable=True) is False:
                     raise Violation(Broken.LOST, f"{machine.name} is ready without its data")
 

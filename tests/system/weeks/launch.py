@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import select
 import shutil
 import subprocess
@@ -23,6 +24,7 @@ from tests.system.weeks.verdicts import Broken, Result, Verdict
 WEEK_SECONDS_MAX = 1800
 STORY = "week.txt"
 PROGRAMS = ("bindfs", "fsfreeze", "gcc", "ip", "nft", "nsenter", "tc", "unshare")
+_LEADS_OUTSIDE = re.compile("_proxy$|^AWS_", re.IGNORECASE)
 
 
 def why_unavailable() -> str:
@@ -38,7 +40,7 @@ def launch(
     (logs / MEMORY).mkdir(parents=True)
     keeper = ("unshare", "--net", "--mount", "sh", Path(__file__).with_name("keeper.sh"))
     order = json.dumps([str(logs), str(week), program, flags])
-    environment = {k: v for k, v in os.environ.items() if not k.lower().endswith("_proxy")}
+    environment = {k: v for k, v in os.environ.items() if not _LEADS_OUTSIDE.search(k)}
     began = time.monotonic()
     with (
         (logs / STORY).open("w") as story,

@@ -59,6 +59,7 @@ class Machine(Server):
         self.data = self.disk.root / "data"
         self.link = Link(self.home / "network", (NAMES + COPY).index(name) + 1)
         self.target = f"{self.link.client_host}:2379"
+        self.probe_url = f"http://{self.target}"
         self.flags: list[str] = []
         self.is_enabled = False
         self.last_exit: Output | None = None

@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Iterable
 
 from kvshim.pb.etcd import rpc_pb2 as pb
+from tests.system.weeks import users
 from tests.system.weeks.machine import EXISTING, Machine
 from tests.system.weeks.site import Site, say
 from tests.system.weeks.verdicts import Broken
@@ -40,6 +41,9 @@ def form(site: Site) -> None:
         _start_member(site, machine)
     for machine in founders:
         _require_writes(site, machine)
+    if site.logins:
+        etcd = site.clients[founders[0].name].etcd
+        site.patience.require(Broken.REFUSED, CHANGE_SECONDS, lambda: users.try_enable(etcd))
     if len(founders) == 1:  # several founders ask each other whether they are new
         founders[0].set_flags(EXISTING)
     for machine in machines[len(founders) :]:

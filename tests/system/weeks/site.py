@@ -1,4 +1,4 @@
-"""Everything that a week has: machines, clients, the share, the inbox, and the model of them.
+"""Everything that a week has: machines, clients, the backups, the inbox, and the model of them.
 
 Nothing here is cleaned up, since it all ends with the week's namespaces.
 """
@@ -15,16 +15,17 @@ from random import Random
 import grpc
 
 from tests.support import clocks
-from tests.support.hung_share import Share
 from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, previous_version
 from tests.support.receiver import Receiver
 from tests.system.weeks import network
-from tests.system.weeks.client import Client
+from tests.system.weeks.client import Client, Connection
+from tests.system.weeks.destinations import BackupBucket, BackupShare
 from tests.system.weeks.ledger import Ledger
-from tests.system.weeks.machine import LIBRARY, Machine
+from tests.system.weeks.machine import COPY, LIBRARY, NAMES, Machine
 from tests.system.weeks.model import Effect, Model
 from tests.system.weeks.patience import Patience
 from tests.system.weeks.setups import Variant
+from tests.system.weeks.users import API_SERVER, NO_LOGIN, ROOT, Logins
 from tests.system.weeks.verdicts import Broken, Limit, Violation
 
 MEMORY = "memory"
@@ -73,24 +74,46 @@ class Site:
         sources = (clocks.SOURCE, Path(__file__).with_name("slow_syncs.c"))
         network.run("gcc", "-shared", "-fPIC", *sources, "-o", self.memory / LIBRARY)
         network.make_switches()
-        self.share = Share(self.memory)
-        network.run("mount", "--mkdir", "-t", "tmpfs", "-o", "size=2g", "nas", self.share.server)
-        self.share.__enter__()
+        self.destination = self._make_destination()
+        hosts = (f"{network.CLIENTS}.{number}" for number, _ in enumerate(NAMES + COPY, 1))
+        self.logins = Logins(self.memory / "pki", hosts) if Variant.USERS in self.variants else None
         self.inbox = Receiver(self.memory, network.OWN_HOST).__enter__()
         self.inbox.body = b"OK"
         self._flags = (
             *self.inbox.flags(f"{NOTIFY_SECONDS}s"),
+            *(self.destination.flags if self.destination else ()),
             *INTERVALS,
+            *(["--backend-batch-interval=5m"] if Variant.RARE_COMMITS in self.variants else ()),
             *flags,
         )
 
-    def add_machine(self, name: str) -> Machine:
+    def _make_destination(self) -> BackupShare | BackupBucket | None:
+        if Variant.BUCKET in self.variants:
+            return BackupBucket(self.memory, self.logs, network.OWN_HOST)
+        return BackupShare(self.memory) if self.has_backups else None
+
+    def new_machine(self, name: str) -> Machine:
+        """One with only the flags for its clients, which is neither supervised nor judged."""
         machine = Machine(name, self.memory, self.logs, self.program)
-        if self.has_backups:
-            machine.set_flags(f"--backup-to={self.share.path}")
+        if self.logins:
+            self.logins.protect(machine)
+        return machine
+
+    def connect(self, machine: Machine) -> Connection:
+        if not self.logins:
+            return Connection(machine.target)
+        root = Connection(machine.target, self.logins.credentials(ROOT))
+        return Connection(machine.target, self.logins.credentials(API_SERVER), root)
+
+    def connect_without_login(self, machine: Machine) -> Connection:
+        """Its certificate is trusted, but names no user."""
+        return Connection(machine.target, self.logins.credentials(NO_LOGIN))
+
+    def add_machine(self, name: str) -> Machine:
+        machine = self.new_machine(name)
         machine.set_flags(*self._flags)
         self.machines[name] = machine
-        self.clients[name] = Client(name, machine.target, self.ledger, self.distrusted)
+        self.clients[name] = Client(name, self.connect(machine), self.ledger, self.distrusted)
         return machine
 
     def install_previous_release(self, machine: Machine) -> None:

@@ -25,6 +25,7 @@ from tests.system.weeks.previous_release import is_known_fault
 from tests.system.weeks.setups import SIZES, Variant
 from tests.system.weeks.site import NOTIFY_SECONDS, Site, say
 from tests.system.weeks.steps import STEPS
+from tests.system.weeks.steps.step import EXITS
 from tests.system.weeks.verdicts import Broken, Limit, Result, Undecided, Verdict, Violation
 
 
@@ -180,6 +181,8 @@ class Run:
 
     def _parts(self, patterns: tuple[str, ...], machine: str) -> frozenset[str]:
         names = self._site.model.members if machine == EVERYONE else [machine]
+        if Variant.BUCKET in self._site.variants:  # only a folder keeps a process from exiting
+            patterns = tuple(pattern for pattern in patterns if pattern != EXITS)
         return frozenset(pattern.format(name) for pattern in patterns for name in names)
 
 

@@ -18,9 +18,10 @@ from raft.storage.log_storage import LogStorage
 from tests.support.waiting import wait_until
 from tests.system.weeks import healing, membership
 from tests.system.weeks.client import KEPT
-from tests.system.weeks.machine import COPY, EXISTING, NEVER_AGAIN, Machine
+from tests.system.weeks.machine import COPY, EXISTING, NEVER_AGAIN
 from tests.system.weeks.model import BACKUPS, EVERYONE, Effect, Harm, Witness
 from tests.system.weeks.network import run
+from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import say
 from tests.system.weeks.steps.step import DESTINATION, FILES, step
 from tests.system.weeks.verdicts import Broken, Limit, Violation
@@ -207,7 +208,7 @@ def copy_boots_first(site, machine):
     can_return = is_sole_voter or model.margin(model.voters) >= 0
     if not (is_plain and can_return and others <= model.healthy) or (site.memory / COPY).exists():
         return
-    copy, other = Machine(COPY, site.memory, site.logs, machine.program), site.named(others)[0]
+    copy, other = site.new_machine(COPY), site.named(others)[0]
     copy.flags, own_flags = machine.flags, copy.flags
     copy.set_flags(*own_flags, f"--name={name}")
     machine.stop()
@@ -241,7 +242,16 @@ def copy_boots_first(site, machine):
     yield
 
 
-@step(Effect.WARNS, needs=FILES, hits=EVERYONE, lasts=False, seconds=4, members_min=3, weight=0.3)
+@step(
+    Effect.WARNS,
+    needs=FILES,
+    hits=EVERYONE,
+    lasts=False,
+    seconds=4,
+    members_min=3,
+    weight=0.3,
+    not_with=(Variant.NO_BACKUPS,),
+)
 def all_images(site, _machine):
     """All machines go back together, so only the backups can show it."""
     model, machines = site.model, site.named(site.model.members)
@@ -316,7 +326,7 @@ def _write_witness(site):
     written_ms = time.time() * 1000
     intact = [machine.name for machine in site.awake if machine.name not in site.model.harms]
     holders = {name for name in intact if site.has(name, key, serializable=False)}
-    if "wrong-clock" not in site.taken:
+    if site.has_backups and "wrong-clock" not in site.taken:
         time.sleep(3)
         status = site.awake[0].status() if site.awake else {}
         if status.get("healthy") and any(r["sent_ms"] > written_ms for r in status["backups"]):

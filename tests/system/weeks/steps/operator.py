@@ -4,6 +4,7 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.system.weeks import etcd_restore, healing, judge, membership
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN
 from tests.system.weeks.model import EVERYONE, NOBODY, Effect
+from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import say
 from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, step
 from tests.system.weeks.verdicts import Broken, Violation
@@ -95,7 +96,7 @@ def other_version(site, machine):
     switch()
 
 
-@step(Effect.WARNS, hits=NOBODY, lasts=False, members_min=2)
+@step(Effect.WARNS, hits=NOBODY, lasts=False, members_min=2, not_with=(Variant.NO_BACKUPS,))
 def tie_breaker(site, _):
     """Turn it on if it is off, and off if it is on."""
     if _may_change(site) and len(site.members) == 2 and (voter := membership.other_voter(site)):
@@ -122,11 +123,17 @@ def needless_recover(site, machine):
         yield
 
 
-@step(Effect.WARNS, needs=(*FILES, LINK, DESTINATION), lasts=False, members_min=3)
+@step(
+    Effect.WARNS,
+    needs=(*FILES, LINK, DESTINATION),
+    lasts=False,
+    members_min=3,
+    not_with=(Variant.NO_BACKUPS,),
+)
 def needless_restore(site, machine):
     model = site.model
     if _may_change(site) and machine.name in model.healthy and model.margin(model.voters) > 0:
-        line = f"kvshim restore --from {site.share.path} --data-dir {machine.data} --replace"
+        line = f"kvshim restore {site.destination.source} --data-dir {machine.data} --replace"
         say("  dry run:", machine.run(f"{line} --dry-run").refusal or "done")
         machine.stop()
         judge.require_survivor(site)

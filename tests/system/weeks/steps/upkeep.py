@@ -10,6 +10,7 @@ from tests.support.waiting import repeating
 from tests.system.weeks import healing, judge, membership
 from tests.system.weeks.client import new_key
 from tests.system.weeks.model import NOBODY, Effect
+from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import NOTIFY_SECONDS, SCRUB_SECONDS
 from tests.system.weeks.steps.step import step
 from tests.system.weeks.verdicts import Broken, Violation
@@ -29,7 +30,7 @@ def compaction(site, _):
         yield
 
 
-@passes
+@step(Effect.NONE, hits=NOBODY, lasts=False, seconds=1, not_with=(Variant.NO_BACKUPS,))
 def full_backup(site, _):
     if voter := membership.other_voter(site):
         if site.model.is_calm:
