@@ -1,6 +1,6 @@
 """A machine's client, which behaves like an API server: guarded writes, leases and a cache.
 
-It has a thread for requests and one for the watch, and tells the ledger every answer.
+It has a thread each for requests, reads and the watch, and tells the ledger every answer.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 import itertools
 import threading
 import time
-from collections.abc import Callable, Container, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from random import Random
 from typing import Any
 
@@ -19,6 +19,7 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.grpc_client import EtcdClient, prefix_end
 from tests.system.cluster.member import CHANNEL_OPTIONS
 from tests.system.weeks.ledger import Ledger, Listing, Version
+from tests.system.weeks.verdicts import Broken
 
 PREFIX = b"/registry/week.example/"
 KEPT, UPDATED, DELETED = PREFIX + b"secrets/", PREFIX + b"nodes/", PREFIX + b"pods/"
@@ -45,6 +46,27 @@ def new_key(prefix: bytes) -> bytes:
 
 def listing_of(response: pb.RangeResponse) -> Listing:
     return {kv.key: Version(kv.mod_revision, kv.value) for kv in response.kvs}
+
+
+@contextmanager
+def watch_call(etcd: EtcdClient, start_revision: int, **options: Any) -> Iterator[Any]:
+    """The responses of a watch on all keys of the week, with previous values."""
+    create = pb.WatchCreateRequest(
+        key=PREFIX, range_end=prefix_end(PREFIX), start_revision=start_revision, prev_kv=True
+    )
+    call = etcd.channel.stream_stream(
+        "/etcdserverpb.Watch/Watch",
+        request_serializer=pb.WatchRequest.SerializeToString,
+        response_deserializer=pb.WatchResponse.FromString,
+    )(iter([pb.WatchRequest(create_request=create)]), **options)
+    try:
+        yield call
+    finally:
+        call.cancel()
+
+
+def _version_of(kv: Any) -> Version | None:
+    return Version(kv.mod_revision, kv.value) if kv.key else None
 
 
 class Connection(EtcdClient):
@@ -93,19 +115,18 @@ class Client:
         self._threads: dict[Callable[[], None], tuple[threading.Thread, threading.Event]] = {}
 
     def start(self) -> None:
-        for work in {self._request, self._watch} - set(self._threads):
+        for work in {self._request, self._read, self._watch} - set(self._threads):
             stop = threading.Event()
             thread = threading.Thread(target=self._repeat, args=(work, stop), daemon=True)
             self._threads[work] = thread, stop
             thread.start()
 
     def stop_writing(self) -> None:
-        self._end(self._request)
+        self._end(self._request, self._read)
 
     def stop(self) -> None:
         """Also forget the cache, like an API server that is restarted."""
-        self._end(self._request)
-        self._end(self._watch)
+        self._end(self._request, self._read, self._watch)
         self._cached_revision, self._lease = 0, None
 
     def create(self, prefix: bytes = KEPT) -> bytes:
@@ -123,16 +144,20 @@ class Client:
 
     def _list(self, prefix: bytes) -> tuple[Listing, int]:
         floor = self._ledger.revision
-        response = self._trusted(self.etcd.list_prefix(prefix))
-        listing, revision = listing_of(response), response.header.revision
+        response = self.etcd.list_prefix(prefix)
+        for kv in response.kvs:
+            self._ledger.check_value(self.name, kv.key, kv.value)
+        listing, revision = listing_of(self._trusted(response)), response.header.revision
         self._ledger.listed(self.name, prefix, listing, revision, floor)
         return listing, revision
 
     def _write(self, key: bytes, value: bytes | None, guard: int, lease: int = 0) -> None:
         if value is None:
-            operation = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
+            delete = pb.DeleteRangeRequest(key=key, prev_kv=True)
+            operation = pb.RequestOp(request_delete_range=delete)
         else:
-            operation = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))
+            put = pb.PutRequest(key=key, value=value, lease=lease, prev_kv=True)
+            operation = pb.RequestOp(request_put=put)
         unchanged = pb.Compare(key=key, target=pb.Compare.MOD, mod_revision=guard)
         get = pb.RequestOp(request_range=pb.RangeRequest(key=key))
         floor = self._ledger.revision
@@ -140,6 +165,9 @@ class Client:
         revision = response.header.revision
         if response.succeeded:
             self._ledger.wrote(self.name, key, Version(revision, value), guard=guard, floor=floor)
+            (done,) = response.responses
+            (previous,) = done.response_delete_range.prev_kvs or [done.response_put.prev_kv]
+            self._ledger.replaced(self.name, key, _version_of(previous), revision)
         else:
             current = listing_of(response.responses[0].response_range)
             self._ledger.listed(self.name, key, current, revision, floor)
@@ -156,10 +184,11 @@ class Client:
             with suppress(grpc.RpcError):
                 work()
 
-    def _end(self, work: Callable[[], None]) -> None:
-        if work in self._threads:
-            thread, stop = self._threads.pop(work)
+    def _end(self, *works: Callable[[], None]) -> None:
+        ending = {work: self._threads.pop(work) for work in works if work in self._threads}
+        for _, stop in ending.values():
             stop.set()
+        for work, (thread, _) in ending.items():
             while thread.is_alive():
                 if work == self._watch and self._watch_call is not None:
                     self._watch_call.cancel()
@@ -168,6 +197,10 @@ class Client:
     def _request(self) -> None:
         requests = (self._update, self._churn, self._renew, self.create, self.list, self._expiring)
         self._random.choices(requests, (8, 4, 4, 1, 1, 1))[0]()
+
+    def _read(self) -> None:
+        """Also while a write hangs, so that a member which is cut off or paused has a read."""
+        self.list(UPDATED)
 
     def _update(self) -> None:
         key = UPDATED + b"%d" % self._random.randrange(6)
@@ -204,30 +237,33 @@ class Client:
         if not self._cached_revision:
             listing, revision = self._list(PREFIX)
             self.cache, self._cached_revision = dict(listing), revision
-        create = pb.WatchCreateRequest(
-            key=PREFIX, range_end=prefix_end(PREFIX), start_revision=self._cached_revision + 1
-        )
-        self._watch_call = self.etcd.channel.stream_stream(
-            "/etcdserverpb.Watch/Watch",
-            request_serializer=pb.WatchRequest.SerializeToString,
-            response_deserializer=pb.WatchResponse.FromString,
-        )(iter([pb.WatchRequest(create_request=create)]))
-        try:
+        with watch_call(self.etcd, self._cached_revision + 1) as self._watch_call:
             for response in self._watch_call:
                 if self._trusted(response).canceled:
                     self._cached_revision = 0
                     return
                 for event in response.events:
                     self._apply(event)
-        finally:
-            self._watch_call.cancel()
 
     def _apply(self, event: Any) -> None:
         key, is_put = event.kv.key, event.type == event.PUT
         version = Version(event.kv.mod_revision, event.kv.value if is_put else None)
-        self._ledger.saw(f"the watch of {self.name}", key, version)
+        self._ledger.saw(self.name, key, version)
+        self._check_previous(key, _version_of(event.prev_kv), version.revision)
         if is_put:
             self.cache[key] = version
         else:
             self.cache.pop(key, None)
         self._cached_revision = version.revision
+
+    def _check_previous(self, key: bytes, previous: Version | None, revision: int) -> None:
+        cached = self.cache.get(key)
+        if cached and not previous:
+            try:
+                self.etcd.range(key, revision=revision - 1, serializable=True)
+            except grpc.RpcError:
+                return  # as in etcd, an event lacks a previous value that is compacted
+        self._ledger.replaced(self.name, key, previous, revision)
+        if previous and previous != cached:
+            text = f"has sent no event of {key} at {previous.revision}"
+            self._ledger.report(Broken.CACHE, self.name, text, revision)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from http.client import HTTPException
@@ -42,7 +43,7 @@ WAY_BACK = re.compile(
 def check(site: Site) -> None:
     """After each step begins, and after it ends."""
     site.patience.require(Broken.NO_WRITES, WRITE_SECONDS, lambda: _majority_objection(site))
-    _check_minority(site)
+    check_minority(site)
     _check_forgetful(site)
     _check_readiness(site)
     if Limit.ROLLBACK in site.model.exceeded:
@@ -187,13 +188,19 @@ def _is_alarm_justified(site: Site) -> bool:
     return False
 
 
-def _check_minority(site: Site) -> None:
-    if site.model.cannot_write and site.awake:
-        name = site.random.choice(site.awake).name
-        if not site.write_error(name):
-            site.observe()
-            if site.model.cannot_write:
-                raise Violation(Broken.FORKED, f"{name} writes without a majority")
+def check_minority(site: Site) -> None:
+    """No member reads or writes without a majority, not even a leader that was just cut off."""
+    names = [machine.name for machine in site.awake if machine.name in site.model.outvoted]
+    with ThreadPoolExecutor(2 * len(site.machines)) as pool:
+        reads = {name: pool.submit(site.has, name, b"any", serializable=False) for name in names}
+        writes = {name: pool.submit(site.write_error, name) for name in names}
+    for name in names:
+        has_read, has_written = reads[name].result() is not None, not writes[name].result()
+        if has_read or has_written:
+            site.observe()  # the voters may have changed
+            if name in site.model.outvoted:
+                kind, deed = (Broken.FORKED, "writes") if has_written else (Broken.STALE, "reads")
+                raise Violation(kind, f"{name} {deed} without a majority", name)
 
 
 def _check_forgetful(site: Site) -> None:

@@ -50,6 +50,8 @@ class Witness:
 
     key: bytes
     holders: set[str]
+    revision: int = 0
+    """They also have all writes up to this one."""
 
 
 @dataclass(slots=True)
@@ -65,6 +67,8 @@ class Model:
     stuck: set[str] = field(default_factory=set)
     conditions: list[Condition] = field(default_factory=list)
     harms: dict[str, set[Harm]] = field(default_factory=dict)
+    images: dict[str, int] = field(default_factory=dict)
+    """The revision that each machine certainly kept at its last rollback."""
     had_tie_breaker: bool = False
     had_previous_release: bool = False
     exceeded: set[Limit] = field(default_factory=set)
@@ -119,6 +123,25 @@ class Model:
     @property
     def cannot_write(self) -> bool:
         return self.is_exact and len(self.voters) > 1 and self.margin(self.voters) < 0
+
+    @property
+    def outvoted(self) -> set[str]:
+        """The members that certainly reach no majority, however the doubtful ones fare."""
+        if self.is_pair or self.joining or self.leaving or self.harmed(Harm.ROLLBACK):
+            return set()
+        majority, isolated = len(self.voters) // 2 + 1, self.under(Effect.ISOLATES)
+
+        def reached_by(name: str) -> set[str]:
+            return self.voters & {name} if name in isolated else self.voters - self.absent
+
+        return {name for name in self.members if len(reached_by(name)) < majority}
+
+    def revision_kept(self, harm: Harm) -> int:
+        """Beyond a limit, the revision up to which no write may be lost after this harm."""
+        kept = [self.images.get(name, 0) for name in self.harmed(Harm.ROLLBACK)]
+        if harm is not Harm.ROLLBACK:
+            kept.append(self.witness.revision if self.witness and self.witness.holders else 0)
+        return 0 if Limit.UNNOTICED_DAMAGE in self.exceeded else min(kept)
 
     def may_exit(self, name: str) -> bool:
         if Limit.ROLLBACK in self.exceeded or name not in self.members:

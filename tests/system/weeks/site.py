@@ -195,6 +195,14 @@ class Site:
                 return self.clients[machine.name].create()
         return None
 
+    def revision_of(self, name: str) -> int:
+        """Up to which a member itself has all writes; 0 if that is unknown."""
+        with suppress(grpc.RpcError):
+            header = self.clients[name].etcd.range(b"any", serializable=True).header
+            if header.member_id == self.ids.get(name) and not self.ledger.allows_loss:
+                return header.revision
+        return 0
+
     def has(self, name: str, key: bytes, *, serializable: bool) -> bool | None:
         """Whether a member itself has a key; None if it does not answer, or a spare forwards."""
         with suppress(grpc.RpcError):

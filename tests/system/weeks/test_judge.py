@@ -10,7 +10,7 @@ from tests.support.datastore import REPOSITORY
 from tests.support.logs import require_no_unexpected_error
 from tests.support.waiting import repeating
 from tests.system.weeks.ledger import Ledger, Version
-from tests.system.weeks.model import Condition, Effect, Harm, Model
+from tests.system.weeks.model import Condition, Effect, Harm, Model, Witness
 from tests.system.weeks.patience import Patience
 from tests.system.weeks.previous_release import KNOWN_FAULTS
 from tests.system.weeks.steps import STEPS
@@ -31,7 +31,7 @@ def kinds(ledger):
     return {violation.kind for violation in ledger.violations}
 
 
-@pytest.mark.parametrize("allows_loss", [False, True])
+@pytest.mark.parametrize("kept", [None, 3, 1])
 @pytest.mark.parametrize(
     ("listing", "revision", "floor", "broken"),
     [
@@ -45,11 +45,52 @@ def kinds(ledger):
         (lambda old, new: {KEY: Version(3, new.value[:-1])}, 3, 3, {Broken.DAMAGED}),
     ],
 )
-def test_ledger_judges_a_list(listing, revision, floor, broken, allows_loss):
+def test_ledger_judges_a_list(listing, revision, floor, broken, kept):
     ledger, old, new = written_twice()
-    ledger.allows_loss = allows_loss
+    if kept:
+        ledger.may_lose(after=kept)
     ledger.listed("b", b"", listing(old, new), revision, floor)
-    assert kinds(ledger) == (broken & {Broken.DAMAGED} if allows_loss else broken)
+    assert kinds(ledger) == (broken & {Broken.DAMAGED} if kept == 1 else broken)
+
+
+def test_rollback_excuses_neither_writes_of_the_image_nor_those_after_the_healing():
+    for is_image_kept in (False, True):
+        ledger, old, _ = written_twice()
+        ledger.may_lose(after=2)
+        ledger.listed("a", b"", {KEY: old}, 2, 3)
+        ledger.begin_again()
+        if is_image_kept:
+            ledger.wrote("a", KEY, Version(3, ledger.new_value(KEY)), guard=2, floor=2)
+        assert not kinds(ledger)
+        ledger.listed("a", b"", {KEY: old} if is_image_kept else {}, 3, 2)
+        assert kinds(ledger) == {Broken.LOST}
+
+
+def test_ledger_accepts_exactly_the_named_loss():
+    ledger, old, new = written_twice()
+    ledger.wrote("a", b"other", other := Version(4, ledger.new_value(b"other")), guard=0, floor=3)
+    assert ledger.gone({KEY: old}) == {KEY: new, b"other": other}
+    ledger.accept_loss(keys=[b"other"])
+    assert ledger.gone({KEY: old}) == {KEY: new}
+    ledger.accept_loss(after=2)
+    assert (ledger.gone({KEY: old}), ledger.gone({}), ledger.revision) == ({}, {KEY: old}, 2)
+
+
+@pytest.mark.parametrize(
+    ("previous", "revision", "broken"),
+    [
+        (lambda old, new: None, 2, set()),
+        (lambda old, new: old, 3, set()),
+        (lambda old, new: None, 3, {Broken.PREVIOUS}),
+        (lambda old, new: new, 3, {Broken.PREVIOUS}),
+        (lambda old, new: old, 4, {Broken.PREVIOUS}),
+        (lambda old, new: Version(2, b""), 3, {Broken.DAMAGED}),
+    ],
+)
+def test_ledger_judges_a_previous_value(previous, revision, broken):
+    ledger, old, new = written_twice()
+    ledger.replaced("b", KEY, previous(old, new), revision)
+    assert kinds(ledger) == broken
 
 
 def test_ledger_notices_an_outdated_guard():
@@ -76,6 +117,23 @@ def test_model_demands_nothing_of_a_majority_that_needs_a_doubtful_voter():
     assert cluster("abc", a=Effect.STOPS, b=Effect.ISOLATES).cannot_write
     doubtful = cluster("abc", a=Effect.STOPS, b=Effect.IMPAIRS)
     assert (doubtful.must_write, doubtful.cannot_write) == (False, False)
+
+
+def test_model_knows_who_reaches_no_majority():
+    assert cluster("abc", a=Effect.ISOLATES, b=Effect.IMPAIRS).outvoted == {"a"}
+    assert cluster("abc", a=Effect.STOPS, b=Effect.STOPS, c=Effect.IMPAIRS).outvoted == set("abc")
+    assert cluster("a", a=Effect.ISOLATES).outvoted == set("bc")
+    assert not cluster("abc", a=Effect.STOPS, b=Effect.BREAKS).outvoted
+
+
+def test_model_keeps_what_the_oldest_image_or_a_witness_holds():
+    model = cluster("abc")
+    model.witness = Witness(KEY, {"c"}, 9)
+    assert model.revision_kept(Harm.FORGOT) == 9
+    model.harms, model.images = {name: {Harm.ROLLBACK} for name in "ab"}, {"a": 5, "b": 7}
+    assert model.revision_kept(Harm.ROLLBACK) == 5
+    model.witness.holders.clear()
+    assert model.revision_kept(Harm.FORGOT) == 0
 
 
 def test_model_excuses_a_loss_only_beyond_a_limit():

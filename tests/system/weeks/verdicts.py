@@ -22,6 +22,8 @@ class Broken(StrEnum):
     DAMAGED = "damaged value"
     FORKED = "two histories"
     LAST_COPY = "last copy"
+    NO_LOGIN = "served without a login"
+    PREVIOUS = "wrong previous value"
     CACHE = "wrong cache"
     BACKUPS = "wrong backups"
     LEASE = "endless lease"
@@ -38,7 +40,14 @@ class Broken(StrEnum):
     HARNESS = "error in the test"
 
 
-UNSAFE = (Broken.LOST, Broken.STALE, Broken.DAMAGED, Broken.FORKED, Broken.LAST_COPY)
+UNSAFE = (
+    Broken.LOST,
+    Broken.STALE,
+    Broken.DAMAGED,
+    Broken.FORKED,
+    Broken.LAST_COPY,
+    Broken.NO_LOGIN,
+)
 
 
 class Limit(StrEnum):
@@ -53,9 +62,11 @@ class Limit(StrEnum):
 
 
 class Violation(Exception):
-    def __init__(self, kind: Broken, text: str) -> None:
+    def __init__(self, kind: Broken, text: str, *members: str) -> None:
         super().__init__(text)
         self.kind = kind
+        self.members = frozenset(members)
+        """Those that are known to have a part in it."""
 
 
 class Undecided(Exception):

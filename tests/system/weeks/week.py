@@ -122,7 +122,10 @@ class Run:
         self._lasting.append(
             _Lasting(condition, needs, rest, last_turn, time.monotonic(), messages)
         )
-        time.sleep(step.seconds)
+        least_until = time.monotonic() + step.seconds
+        if step.effect is Effect.ISOLATES:
+            judge.check_minority(site)
+        time.sleep(max(0, least_until - time.monotonic()))
         if is_promised and step.alarms:
             judge.require_survivor(site)
         if was_calm and step.effect in (Effect.STOPS, Effect.ISOLATES):

@@ -69,7 +69,8 @@ def dead_page(site, machine):
         return
     before = site.clients[machine.name].list(KEPT) if is_last_copy else {}
     with _harming(site, machine, Harm.STORE):
-        site.ledger.allows_loss |= is_last_copy
+        if is_last_copy:
+            site.ledger.may_lose(after=0)
         page = _zero_a_page(site, _store(machine))
     if is_last_copy:
         _read_until_noticed(site)
@@ -182,20 +183,23 @@ def _plant_snapshot(directory):
 @at_its_end
 def stopped_image(site, machine):
     if machine.name not in site.model.harms:
+        revision = site.revision_of(machine.name)
         machine.stop()
         image = _take_image(machine)
         machine.start()
-        yield from _put_back_later(site, machine, image)
+        yield from _put_back_later(site, machine, image, revision)
 
 
 @at_its_end
 def live_image(site, machine):
     if machine.name not in site.model.harms and machine.running:
+        revision = site.revision_of(machine.name)
+        time.sleep(0.2)  # a leader may apply an entry before its own log has it
         machine.send_signal(signal.SIGSTOP)
         time.sleep(0.2)
         image = _take_image(machine)
         machine.send_signal(signal.SIGCONT)
-        yield from _put_back_later(site, machine, image)
+        yield from _put_back_later(site, machine, image, revision)
 
 
 @step(Effect.BREAKS, "past of {}", needs=FILES, lasts=False, weight=0.5, members_min=2)
@@ -257,6 +261,7 @@ def all_images(site, _machine):
     model, machines = site.model, site.named(site.model.members)
     if model.healthy != model.members or model.exceeded or model.is_held(DESTINATION):
         return
+    revision = min(site.revision_of(name) for name in model.voters)
     for machine in machines:
         machine.stop(signal.SIGKILL)
     images = [_take_image(machine, "image-of-all") for machine in machines]
@@ -269,10 +274,10 @@ def all_images(site, _machine):
             break
     highest = site.ledger.revision
     site.exceed(Limit.ROLLBACK)
-    site.ledger.allows_loss = True
+    site.ledger.may_lose(after=revision)
     with ExitStack() as stopped:
         for machine, image in zip(machines, images, strict=True):
-            stopped.enter_context(_harming(site, machine, Harm.ROLLBACK, signal.SIGKILL))
+            stopped.enter_context(_harming(site, machine, Harm.ROLLBACK, signal.SIGKILL, revision))
             machine.erase()
             shutil.move(image, machine.data)
 
@@ -290,11 +295,11 @@ def _take_image(machine, name="image"):
     return shutil.copytree(machine.data, machine.home / name, ignore=transient)
 
 
-def _put_back_later(site, machine, image):
+def _put_back_later(site, machine, image, revision):
     member_id = site.ids.get(machine.name)
     yield
     if site.ids.get(machine.name) == member_id and machine.name not in site.model.joining:
-        with _harming(site, machine, Harm.ROLLBACK, signal.SIGKILL):
+        with _harming(site, machine, Harm.ROLLBACK, signal.SIGKILL, revision):
             site.model.harms[machine.name] = {Harm.ROLLBACK}
             machine.erase()
             shutil.copytree(image, machine.data)
@@ -303,24 +308,28 @@ def _put_back_later(site, machine, image):
 
 
 @contextmanager
-def _harming(site, machine, harm, how=signal.SIGTERM):
-    """Stop the node for the block, and tell the model."""
+def _harming(site, machine, harm, how=signal.SIGTERM, image=0):
+    """Stop the node for the block, and tell the model. A rollback keeps the revision `image`."""
     model = site.model
     if limit := model.limit_of(machine.name, harm):
         if not site.ledger.allows_loss:
             model.witness = _write_witness(site)
         site.exceed(limit)
-        site.ledger.allows_loss = True
     if model.witness:
         model.witness.holders.discard(machine.name)
     machine.stop(how)
     model.harms = model.harms | {machine.name: {harm, *model.harms.get(machine.name, ())}}
+    if harm is Harm.ROLLBACK:
+        model.images[machine.name] = image
+    if limit or site.ledger.allows_loss:
+        site.ledger.may_lose(after=model.revision_kept(harm))
     yield
     run("sync", "--file-system", machine.disk.root)  # or a power cut would change the harm
     machine.start()
 
 
 def _write_witness(site):
+    revision = site.ledger.revision
     if not (key := site.write_anywhere()):
         return None
     written_ms = time.time() * 1000
@@ -331,7 +340,7 @@ def _write_witness(site):
         status = site.awake[0].status() if site.awake else {}
         if status.get("healthy") and any(r["sent_ms"] > written_ms for r in status["backups"]):
             holders.add(BACKUPS)
-    return Witness(key, holders)
+    return Witness(key, holders, revision)
 
 
 def _has_only_keys(page):
