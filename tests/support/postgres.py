@@ -10,7 +10,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
@@ -111,11 +111,11 @@ class Postgres(Server):
         with (self.data / "postgresql.conf").open("a") as file:
             file.writelines(f"{name} = '{value}'\n" for name, value in settings.items())
 
-    def start(self, host: str = "127.0.0.1") -> None:
-        """Start the server and wait until it answers."""
+    def start(self, host: str = "127.0.0.1", enter: Sequence[str] = ()) -> None:
+        """Start the server and wait until it answers. `enter` is a prefix, such as `nsenter`."""
         command = [self._programs / "postgres", "-D", self.data]
         command += ["-p", str(self.port), "-k", self.directory, "-h", host]
-        self.spawn([*self._as_user, *command], cwd=self.directory)
+        self.spawn([*enter, *self._as_user, *command], cwd=self.directory)
         ask = self._command("pg_isready", "-q")
         socket = self.directory / f".s.PGSQL.{self.port}"
         self.wait_started(

@@ -8,7 +8,7 @@ from __future__ import annotations
 import itertools
 import threading
 import time
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from random import Random
 from typing import Any
@@ -100,14 +100,14 @@ class Connection(EtcdClient):
 
 
 class Client:
-    """Its requests raise `grpc.RpcError`. `distrusted` holds ids of members."""
+    """Its requests raise `grpc.RpcError`. `distrusts` gets its name and a member's id."""
 
     def __init__(
-        self, name: str, etcd: Connection, ledger: Ledger, distrusted: Container[int]
+        self, name: str, etcd: Connection, ledger: Ledger, distrusts: Callable[[str, int], bool]
     ) -> None:
         self.name, self.etcd = name, etcd
         self.cache: dict[bytes, Version] = {}
-        self._ledger, self._distrusted = ledger, distrusted
+        self._ledger, self._distrusts = ledger, distrusts
         self._random = Random(name)
         self._cached_revision = 0
         self._lease: tuple[int, bytes] | None = None
@@ -173,7 +173,7 @@ class Client:
             self._ledger.listed(self.name, key, current, revision, floor)
 
     def _trusted(self, response: Any) -> Any:
-        if response.header.member_id in self._distrusted:
+        if self._distrusts(self.name, response.header.member_id):
             raise Distrusted
         return response
 

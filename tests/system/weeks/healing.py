@@ -110,9 +110,9 @@ class _Visit:
     def _roles_objection(self) -> str:
         count = len(self._site.members)
         is_pair = count == 2 and "tie_breaker" in self.status
-        odd_count = 3 if count >= 3 else 1
-        voters = count if self._site.by_flags or is_pair else odd_count
-        wanted = count, voters, 1 if is_pair else (voters - 1) // 2
+        model = self._site.model
+        voters = count if self._site.by_flags or is_pair else model.voters_wanted(count)
+        wanted = count, voters, 1 if is_pair else voters - model.majority(voters)
         status = self.status
         said = len(status["members"]), status["quorum"]["voters"], judge.may_fail(status)
         return "" if said == wanted else f"(members, voters, may fail) is {said}, not {wanted}"

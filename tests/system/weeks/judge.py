@@ -96,7 +96,7 @@ def _status_objection(site: Site, asked: Machine) -> str:
     if model.is_exact and (model.must_write or model.cannot_write):
         is_right = said == (model.must_write, max(0, model.margin(model.voters)))
     else:
-        needed = 1 if model.is_pair else len(model.voters) // 2 + 1
+        needed = 1 if model.is_pair else model.majority(len(model.voters))
         is_right = may_fail(status) <= max(0, len(model.voters - model.absent) - needed)
     if is_right and not (status["healthy"] and model.voters & model.absent):
         return ""

@@ -1,4 +1,4 @@
-"""Runs a week in network, mount and PID namespaces of its own. Any thread."""
+"""Runs a week in network, mount, IPC and PID namespaces of its own. Any thread."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from pathlib import Path
 
 from tests.support.datastore import REPOSITORY
 from tests.support.logs import log_tail
+from tests.support.postgres import find_programs
 from tests.support.program import KVSHIM
 from tests.system.real_cuts import disk
 from tests.system.weeks.plan import Week
@@ -30,6 +31,8 @@ _LEADS_OUTSIDE = re.compile("_proxy$|^AWS_", re.IGNORECASE)
 def why_unavailable() -> str:
     if missing := [name for name in PROGRAMS if not shutil.which(name)]:
         return f"needs {', '.join(missing)}"
+    if find_programs() is None:
+        return "needs PostgreSQL"
     return disk.why_unavailable("ext4") if os.path.exists("/dev/fuse") else "needs /dev/fuse"
 
 
@@ -38,7 +41,7 @@ def launch(
 ) -> Result:
     """`logs` is an absolute path. `flags` are added to those of every node."""
     (logs / MEMORY).mkdir(parents=True)
-    keeper = ("unshare", "--net", "--mount", "sh", Path(__file__).with_name("keeper.sh"))
+    keeper = ("unshare", "--net", "--mount", "--ipc", "sh", Path(__file__).with_name("keeper.sh"))
     order = json.dumps([str(logs), str(week), program, flags])
     environment = {k: v for k, v in os.environ.items() if not _LEADS_OUTSIDE.search(k)}
     began = time.monotonic()

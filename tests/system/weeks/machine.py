@@ -112,6 +112,11 @@ class Machine(Server):
             return self._is_ending or (not has_memory and waits_in != "0")
         return False
 
+    @property
+    def output(self) -> str:
+        """The log of the latest process."""
+        return self.log.read_bytes()[self._log_start :].decode(errors="replace")
+
     def start(self) -> None:
         with self._lock:
             self.is_enabled, self.last_exit, self._restart_at = True, None, 0.0
@@ -140,8 +145,7 @@ class Machine(Server):
             if self.process is not None and not self.running:
                 code, self.process = self.process.returncode, None
                 if not self._is_ending:
-                    output = self.log.read_bytes()[self._log_start :].decode(errors="replace")
-                    errors = re.findall(rf"(?m)^kvshim: (.*(?:\n{STEP_PREFIX}.*)*)", output)
+                    errors = re.findall(rf"(?m)^kvshim: (.*(?:\n{STEP_PREFIX}.*)*)", self.output)
                     self.last_exit = Output(code, "", errors[-1] if errors else "")
                     self.is_enabled = code != NEVER_AGAIN
                     self._restart_at = time.monotonic() + RESTART_SECONDS

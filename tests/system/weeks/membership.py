@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.system.weeks import users
 from tests.system.weeks.machine import EXISTING, Machine
+from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import Site, say
 from tests.system.weeks.verdicts import Broken
 
@@ -69,7 +70,11 @@ def try_admit(site: Site, machine: Machine, line: str = "") -> str:
     is_retry = machine.name in site.model.joining
     site.model.joining.add(machine.name)
     machine.crash()
-    if site.by_flags:
+    if Variant.POSTGRES in site.variants:  # a front end joins by starting
+        machine.erase()
+        machine.set_flags(EXISTING)
+        refusal = ""
+    elif site.by_flags:
         refusal = _try_member_add(site, machine, voter)
     else:
         if is_retry:

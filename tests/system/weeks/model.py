@@ -91,7 +91,7 @@ class Model:
 
     @property
     def doubtful(self) -> set[str]:
-        unsteady = self.under(Effect.IMPAIRS, Effect.BREAKS) | self.stuck | set(self.harms)
+        unsteady = self.under(Effect.IMPAIRS, Effect.BREAKS) | self.stuck | self.harmed(*Harm)
         return (unsteady - self.absent) | self.joining | self.leaving
 
     @property
@@ -112,9 +112,16 @@ class Model:
         """Does counting the healthy voters tell what the cluster can do?"""
         return not (self.doubtful or self.is_pair or self.exceeded & {Limit.ROLLBACK, Limit.ALARM})
 
+    def majority(self, count: int) -> int:
+        return count // 2 + 1
+
+    def voters_wanted(self, count: int) -> int:
+        """Of this many members, if the cluster chooses the roles."""
+        return 3 if count >= 3 else 1
+
     def margin(self, voters: set[str]) -> int:
         """How many of these are healthy beyond their majority; negative without one."""
-        return len(voters & self.healthy) - (len(voters) // 2 + 1)
+        return len(voters & self.healthy) - self.majority(len(voters))
 
     @property
     def must_write(self) -> bool:
@@ -146,7 +153,7 @@ class Model:
     def may_exit(self, name: str) -> bool:
         if Limit.ROLLBACK in self.exceeded or name not in self.members:
             return True
-        return name in self.under(Effect.BREAKS) | set(self.harms) | self.joining | self.leaving
+        return name in self.under(Effect.BREAKS) | self.harmed(*Harm) | self.joining | self.leaving
 
     def limit_of(self, name: str, harm: Harm) -> Limit | None:
         """The limit beyond which this further harm may lose acknowledged writes."""

@@ -32,14 +32,12 @@ DIMENSIONS: tuple[dict[Variant, float], ...] = (
     {Variant.FLAGS: 0.35},
     # their releases
     {Variant.MIXED: 0.1},
-    # the log
-    {Variant.POSTGRES: 0},
     # addresses
     {Variant.DNS: 0, Variant.IPV6: 0},
     # clients
     {Variant.USERS: 0},
-    # backups
-    {Variant.NO_BACKUPS: 0, Variant.BUCKET: 0},
+    # backups, or a database instead
+    {Variant.POSTGRES: 0.2, Variant.NO_BACKUPS: 0, Variant.BUCKET: 0},
     # the commit interval
     {Variant.RARE_COMMITS: 0},
 )
@@ -48,13 +46,21 @@ DIMENSIONS: tuple[dict[Variant, float], ...] = (
 SHARES_BY_SHAPE: dict[str, dict[Variant, float]] = {
     "one": {Variant.MIXED: 0},
     "standby": {Variant.FLAGS: 0},
+    "five": {Variant.POSTGRES: 0},
 }
 """Where a shape has other chances."""
 
 CONFLICTS: dict[tuple[str, str], str] = {
     ("pair", Variant.NO_BACKUPS): "the backup destination is its tie-breaker",
+    ("pair", Variant.POSTGRES): "front ends need no tie-breaker, so write standby for two",
+    (Variant.POSTGRES, Variant.FLAGS): "front ends find each other through the database",
 }
 """Shapes and variants that cannot go together, and why."""
+
+
+def with_implied(variants: Collection[Variant]) -> frozenset[Variant]:
+    """Front ends refuse `--backup-to`."""
+    return frozenset((*variants, Variant.NO_BACKUPS) if Variant.POSTGRES in variants else variants)
 
 
 def why_impossible(shape: str, variants: Collection[Variant]) -> str:

@@ -24,7 +24,7 @@ from tests.system.weeks.ledger import Ledger
 from tests.system.weeks.machine import COPY, LIBRARY, NAMES, Machine
 from tests.system.weeks.model import Effect, Model
 from tests.system.weeks.patience import Patience
-from tests.system.weeks.setups import Variant
+from tests.system.weeks.setups import Variant, with_implied
 from tests.system.weeks.users import API_SERVER, NO_LOGIN, ROOT, Logins
 from tests.system.weeks.verdicts import Broken, Limit, Violation
 
@@ -54,9 +54,11 @@ class Site:
         self.logs, self.memory, self.program = logs, logs / MEMORY, program
         self.model, self.ledger, self.patience = Model(), Ledger(), Patience()
         self.random = Random(0)
-        self.variants = frozenset(variants)
+        self.variants = with_implied(tuple(variants))
         self.by_flags = Variant.FLAGS in self.variants
         self.has_backups = Variant.NO_BACKUPS not in self.variants
+        self.has_outside_copy = self.has_backups
+        """Would the data outlive the disks of all members?"""
         self.machines: dict[str, Machine] = {}
         self.clients: dict[str, Client] = {}
         self.ids: dict[str, int] = {}
@@ -113,7 +115,7 @@ class Site:
         machine = self.new_machine(name)
         machine.set_flags(*self._flags)
         self.machines[name] = machine
-        self.clients[name] = Client(name, self.connect(machine), self.ledger, self.distrusted)
+        self.clients[name] = Client(name, self.connect(machine), self.ledger, self.distrusts)
         return machine
 
     def install_previous_release(self, machine: Machine) -> None:
@@ -149,10 +151,19 @@ class Site:
                 say(text := f"{machine.name} exits with {ended.code}: {ended.stderr}")
                 is_explained = ended.code == 0 or ended.stderr
                 is_disk_broken = machine.name in self.model.under(Effect.BREAKS)
-                is_late = self.patience.fair_seconds < self.may_exit_until.get(machine.name, 0)
-                may_exit = is_late or self.model.may_exit(machine.name)
-                if not (may_exit and (is_explained or is_disk_broken)):
+                if not (self._may_exit(machine) and (is_explained or is_disk_broken)):
                     self.ledger.violations.append(Violation(Broken.EXIT, text))
+
+    def _may_exit(self, machine: Machine) -> bool:
+        is_late = self.patience.fair_seconds < self.may_exit_until.get(machine.name, 0)
+        return is_late or self.model.may_exit(machine.name)
+
+    def is_id_of(self, name: str, member_id: int | None) -> bool:
+        return member_id == self.ids.get(name)
+
+    def distrusts(self, name: str, member_id: int) -> bool:
+        """May an answer of this machine, with this id, come from a store with unnoticed damage?"""
+        return member_id in self.distrusted
 
     def observe(self) -> None:
         """Take the roles from the member that has applied the most. Raises what clients found."""
@@ -161,6 +172,9 @@ class Site:
         self.model.stuck = {machine.name for machine in self.members if machine.is_stuck}
         if self.model.stuck:
             self.exceed(Limit.HUNG_PROCESS)
+        self._observe_roles()
+
+    def _observe_roles(self) -> None:
         for machine in self.awake:
             with suppress(grpc.RpcError):
                 self._take_roles(self.clients[machine.name])
@@ -207,6 +221,7 @@ class Site:
         """Whether a member itself has a key; None if it does not answer, or a spare forwards."""
         with suppress(grpc.RpcError):
             response = self.clients[name].etcd.range(key, serializable=serializable)
-            if response.header.member_id in {self.ids.get(name)} - self.distrusted:
+            member_id = response.header.member_id
+            if self.is_id_of(name, member_id) and not self.distrusts(name, member_id):
                 return bool(response.kvs)
         return None

@@ -17,6 +17,7 @@ from random import Random
 from tests.support.logs import require_no_unexpected_error
 from tests.support.waiting import repeating
 from tests.system.weeks import healing, judge, membership
+from tests.system.weeks.front_ends import FrontEndSite
 from tests.system.weeks.machine import NAMES, Machine
 from tests.system.weeks.model import EVERYONE, Condition, Effect
 from tests.system.weeks.patience import SAMPLE_SECONDS
@@ -97,7 +98,7 @@ class Run:
         site.observe()
         site.random = Random(f"{self._week.seed} {turn.step} {turn.target}")
         machine = self._choose_machine(turn)
-        if machine is None or len(model.members) < step.members_min:
+        if machine is None or not step.fits(len(model.members), site.variants):
             say("left out:", turn)
             return
         name = machine.name if step.hits is None else step.hits
@@ -219,7 +220,8 @@ def main() -> None:
     say(line)
     week = Week.parse(line)
     for_steps = (flag for turn in week.turns for flag in STEPS[turn.step].flags)
-    site = Site(Path(logs), program, [*for_steps, *flags], week.variants)
+    kind = FrontEndSite if Variant.POSTGRES in week.variants else Site
+    site = kind(Path(logs), program, [*for_steps, *flags], week.variants)
     threading.excepthook = lambda raised: site.ledger.violations.append(
         Violation(Broken.HARNESS, "".join(traceback.format_exception(raised.exc_value)))
     )

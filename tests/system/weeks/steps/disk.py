@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from tests.system.weeks.machine import EXISTING
 from tests.system.weeks.model import Effect
 from tests.system.weeks.network import run
-from tests.system.weeks.steps.step import DISK, EXITS, FILES, PROCESS, step
+from tests.system.weeks.steps.step import DISK, EXITS, FILES, PROCESS, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
 
@@ -57,6 +57,7 @@ def read_only_disk(site, machine):
 hides_files = step(Effect.BREAKS, PROCESS, DISK, needs=(EXITS,), seconds=4, alarms=True, weight=0.4)
 
 
+@only_raft
 @hides_files
 def unmounted_disk(site, machine):
     machine.set_flags(EXISTING)
@@ -64,6 +65,7 @@ def unmounted_disk(site, machine):
         yield
 
 
+@only_raft
 @hides_files
 def mislaid_log(site, machine):
     if machine.name not in site.model.harms:

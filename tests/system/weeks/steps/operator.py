@@ -6,7 +6,7 @@ from tests.system.weeks.machine import NAMES, NEVER_AGAIN
 from tests.system.weeks.model import EVERYONE, NOBODY, Effect
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import say
-from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, step
+from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
 
@@ -30,11 +30,12 @@ def join(site, _):
 def replace(site, machine):
     model = site.model
     others = (model.voters & model.healthy) - {machine.name}
-    if _may_change(site) and len(others) > len(model.voters) // 2:
+    if _may_change(site) and len(others) >= model.majority(len(model.voters)):
         _attempt(site, lambda: membership.try_admit(site, machine))
         yield
 
 
+@only_raft
 @step(Effect.WARNS, lasts=False, members_min=2)
 def remove(site, machine):
     model, name = site.model, machine.name
@@ -111,6 +112,7 @@ def tie_breaker(site, _):
         yield
 
 
+@only_raft
 @step(Effect.WARNS, needs=(*FILES, LINK), lasts=False, members_min=3)
 def needless_recover(site, machine):
     model = site.model
@@ -143,6 +145,7 @@ def needless_restore(site, machine):
         yield
 
 
+@only_raft
 @step(Effect.WARNS, needs=(*FILES, LINK, DESTINATION), hits=EVERYONE, lasts=False)
 def etcdutl_restore(site, _):
     if _may_change(site) and etcd_restore.is_possible(site):

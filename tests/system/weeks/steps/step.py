@@ -6,11 +6,11 @@ One that returns before it yields made no sense at its turn, and is left out.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tests.system.weeks.machine import Machine
 from tests.system.weeks.model import Effect
-from tests.system.weeks.setups import Variant
+from tests.system.weeks.setups import Variant, with_implied
 from tests.system.weeks.site import Site
 
 Action = Callable[[Site, Machine], Iterator[None]]
@@ -54,6 +54,7 @@ class Step:
         return self.action.__name__.replace("_", "-")
 
     def why_senseless(self, variants: Collection[Variant]) -> str:
+        variants = with_implied(variants)
         if missing := [variant for variant in self.only_with if variant not in variants]:
             return f"{self.name} needs /{missing[0]} after the shape"
         if wrong := [variant for variant in self.not_with if variant in variants]:
@@ -61,7 +62,14 @@ class Step:
         return ""
 
     def fits(self, size: int, variants: Collection[Variant]) -> bool:
+        if Variant.POSTGRES in variants and (LINK in self.holds or self.effect is Effect.ISOLATES):
+            size += 1  # even one front end has a link, to its database
         return self.members_min <= size and not self.why_senseless(variants)
+
+
+def only_raft(step: Step) -> Step:
+    """For a step about votes or the log's files, which front ends do not have."""
+    return replace(step, not_with=(*step.not_with, Variant.POSTGRES))
 
 
 def step(effect: Effect, *holds: str, **options) -> Callable[[Action], Step]:

@@ -12,7 +12,7 @@ from tests.system.weeks.client import new_key
 from tests.system.weeks.model import NOBODY, Effect
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import NOTIFY_SECONDS, SCRUB_SECONDS
-from tests.system.weeks.steps.step import step
+from tests.system.weeks.steps.step import only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
 LOG_ENTRIES_KEPT = 5000
@@ -48,6 +48,7 @@ def scrub(site, _):
     yield
 
 
+@only_raft
 @passes
 def log_truncated(site, _):
     """So many writes that an absent member needs a snapshot."""
