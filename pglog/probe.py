@@ -14,12 +14,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-import psycopg
-from psycopg.conninfo import conninfo_attempts
-
 from pglog.guard import STARTED
 from pglog.identity import ServerRun, WalTimeline
 from pglog.session import ConnectionLost, DatabaseError, PostgresSession, StatementRefused, Value
+from raft.transport.resolver import Resolver
 
 ANSWER_SECONDS: Final = 2.0
 """How long to wait for the other addresses if one has a usable server."""
@@ -44,6 +42,9 @@ _TEMPORARY: Final = ("40", "53", "55P03", "57")
 """SQLSTATE classes of errors that do not mean that the server hides something."""
 
 _ADDRESS_KEYS: Final = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT"}
+
+_RESOLVER: Final = Resolver()
+"""One for the process, so that the late answer to a failed attempt to start serves the next."""
 
 Address = Mapping[str, str]
 """libpq's `host`, `hostaddr` and `port` for one address; empty if libpq decides."""
@@ -163,21 +164,27 @@ class Survey:
                 self._errors.append(str(error))
 
     def _resolve(self, host: Address) -> None:
+        """`host` stays beside `hostaddr`, so libpq verifies the certificate against the name."""
+        name = host.get("host", "")
+        if not name or name.startswith(("/", "@")) or host.get("hostaddr"):
+            self._ask(host)
+            return
         try:
-            found = conninfo_attempts({**host, "target_session_attrs": "any"}) if host else [{}]
-        except psycopg.Error as error:
-            raise ConnectionLost(str(error)) from None
-        except UnicodeError:
-            raise ConnectionLost(f"{host.get('host')!r} is not a valid host name") from None
-        first, *others = (
-            {key: str(each[key]) for key in _ADDRESS_KEYS if key in each} for each in found
-        )
+            found = _RESOLVER.find_blocking(name, 1.5 * self._seconds)  # less than `run` waits
+        except ValueError:
+            raise ConnectionLost(f"{name!r} is not a valid host name") from None
+        first, *others = ({**host, "hostaddr": each} for each in found)
         for address in others:
             self._spawn(partial(self._ask, address))
         self._ask(first)
 
     def _ask(self, address: Address) -> None:
-        answer = ask(self._parameters, address, self._schema, self._seconds)
+        try:
+            answer = ask(self._parameters, address, self._schema, self._seconds)
+        except ConnectionLost as error:
+            if (failure := _RESOLVER.failure(address.get("host", ""))) is None:
+                raise
+            raise ConnectionLost(f"{failure}; at its last address: {error}") from None
         with self._changed:
             if self._is_over:
                 answer.session.close()

@@ -96,7 +96,14 @@ class StatusCode(StrEnum):
         "no-quorum",
         CodeRule(
             _CRITICAL,
-            covers=("peer-tls", "log-damaged", "repairing", "backup-behind", *_UNREACHABLE),
+            covers=(
+                "peer-tls",
+                "peer-dns",
+                "log-damaged",
+                "repairing",
+                "backup-behind",
+                *_UNREACHABLE,
+            ),
         ),
     )
     NO_LEADER = "no-leader", CodeRule(_CRITICAL, traits=(Trait.ABOUT_OBSERVER,))
@@ -199,6 +206,7 @@ class StatusCode(StrEnum):
         CodeRule(_WARNING, traits=(Trait.IMPAIRS,), hides=_FAILED_CONNECTIONS),
     )
     LINK_SLOW = "link-slow", CodeRule(_INFO, hides=_FAILED_CONNECTIONS)
+    PEER_DNS = "peer-dns", CodeRule(_WARNING, hides=("one-way",))
     ADDRESS_GONE = "address-gone", CodeRule(_WARNING, covers=("one-way", *_UNREACHABLE))
     ONE_WAY = "one-way", CodeRule(_WARNING, hides_on_member=_ABSENT, covers=_UNREACHABLE)
     PEER_TLS = "peer-tls", CodeRule(_WARNING, covers=_UNREACHABLE)

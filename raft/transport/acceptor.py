@@ -37,6 +37,7 @@ from raft.transport.rate_limit import RateLimiter
 from raft.transport.runs import Runs
 from raft.transport.sockets import accept, listen_tcp, plain_host
 from raft.transport.traffic import TrafficByMember
+from raft.transport.whereabouts import Whereabouts
 from raft.types import LogError, MemberId
 
 ACCEPT_RETRY_SECONDS = 0.1
@@ -103,6 +104,7 @@ class Acceptor:
         traffic: TrafficByMember,
         links: Links,
         on_bulk_ended: Callable[[MemberId], None],
+        whereabouts: Whereabouts,
     ) -> None:
         self._me = me
         self._options = options
@@ -120,6 +122,7 @@ class Acceptor:
         self._unidentified: OrderedDict[object, asyncio.Task[None]] = OrderedDict()
         self._current: dict[tuple[MemberId, Purpose], FrameConnection] = {}
         self._call_connections: dict[FrameConnection, MemberId] = {}
+        self._whereabouts = whereabouts
         self._open = 0
         self._handshake_limiter = RateLimiter(options.handshakes)
 
@@ -192,6 +195,7 @@ class Acceptor:
                 self._unidentified.pop(key, None)
                 connection.traffic = self._traffic.of(hello.member_id)
                 self._links.add(hello.member_id, connection)
+                self._whereabouts.came_from(hello.member_id, address)
                 self._hooks.announces(hello.member_id, hello.announcement)
             connection.reports_progress = True
             await self._dispatch(connection, hello, address)

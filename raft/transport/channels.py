@@ -21,7 +21,7 @@ from raft.transport.connection import FrameConnection
 from raft.transport.dialler import Dialler, ping_until_closed
 from raft.transport.failures import describe, with_url
 from raft.transport.handshake import Recovered
-from raft.transport.link_probe import LinkFault, probe
+from raft.transport.link_probe import LinkFault, name_in, probe, probe_name
 from raft.transport.options import Purpose, Receiver, TransportHooks
 from raft.types import LogError, MemberId
 
@@ -216,6 +216,8 @@ class PeerChannels:
         self._member = member
         self._dialler = dialler
         self._probed: LinkFault | None = None
+        self._name_fault: LinkFault | None = None
+        self._has_name = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
 
     def set_urls(self, urls: Sequence[str]) -> None:
@@ -223,11 +225,24 @@ class PeerChannels:
         self.urls = tuple(urls)
         self.urgent.set_urls(urls)
         self.bulk.set_urls(urls)
+        if any(name_in(url) for url in urls):
+            self._has_name.set()
 
     def start(self) -> None:
         """Begin to connect."""
         self._tasks = [asyncio.create_task(channel.run()) for channel in (self.urgent, self.bulk)]
         self._tasks.append(asyncio.create_task(self._probe_link()))
+        self._tasks.append(asyncio.create_task(self._probe_name()))
+
+    async def _probe_name(self) -> None:
+        """A stopped container loses its name, which is no fault of DNS."""
+        await self._has_name.wait()
+        while True:
+            since = asyncio.get_running_loop().time()
+            await asyncio.sleep(2 * self._dialler.options.dead_seconds)
+            fault = await probe_name(self._dialler, self.urgent.url, self._member)
+            is_down = fault is LinkFault.WRONG_NAME and not self.urgent.has_answered(since)
+            self._name_fault = None if is_down else fault
 
     async def _probe_link(self) -> None:
         """After a failure of a bulk connection, probe the link until it has no fault."""
@@ -243,8 +258,10 @@ class PeerChannels:
 
     @property
     def fault(self) -> LinkFault | None:
-        """What holds up entries on the way to this member, although it answers."""
-        return LinkFault.SLOW if self._dialler.links.is_slow(self._member) else self._probed
+        """What holds up entries on the way to this member, or else what is wrong with its name."""
+        if self._dialler.links.is_slow(self._member):
+            return LinkFault.SLOW
+        return self._probed or self._name_fault
 
     def send(self, message: Message) -> bool:
         """Queue a message on its channel. Returns False if it was dropped."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,7 +15,7 @@ from raft.aio.connecting import start_protocol
 from raft.aio.tracebacks import drop_tracebacks
 from raft.transport.connection import FrameConnection
 from raft.transport.failures import TlsReason
-from raft.transport.handshake import HandshakeRefused, Removed, SecondRun, dial_handshake
+from raft.transport.handshake import HandshakeRefused, Recovered, Removed, SecondRun, dial_handshake
 from raft.transport.links import Links
 from raft.transport.options import (
     NON_MEMBER,
@@ -25,9 +25,10 @@ from raft.transport.options import (
     TransportHooks,
     TransportOptions,
 )
-from raft.transport.resolver import Resolver, connect
+from raft.transport.resolver import FRESH_SECONDS, Resolver, connect_to_any, is_name
 from raft.transport.runs import Runs
 from raft.transport.traffic import Timed, TrafficByMember
+from raft.transport.whereabouts import Whereabouts
 from raft.types import LogError, MemberId
 
 _TLS: Final = {"http": False, "https": True}
@@ -65,6 +66,7 @@ class Dialler:
     resolver: Resolver = field(default_factory=Resolver)
     traffic: TrafficByMember = field(default_factory=TrafficByMember)
     links: Links = field(default_factory=Links)
+    whereabouts: Whereabouts = field(default_factory=Whereabouts)
 
     @classmethod
     def of_non_member(cls, options: TransportOptions) -> Self:
@@ -79,32 +81,67 @@ class Dialler:
 
         `tls` is used for this connection instead of the options'. Raises `OSError` (`ssl.SSLError`,
         `TimeoutError` and `HandshakeRefused` are subclasses), and `LogError` for an invalid
-        address.
+        address. A member whose name does not lead to it is also dialled where it was last met.
         """
-        try:
-            return await self._open(url, target, purpose, tls)
-        except (OSError, LogError) as error:
-            drop_tracebacks(error)
-            raise
+        others = self.whereabouts.of(target) if is_name(Address.of(url).host) else []
+        return await self._open(url, target, purpose, tls, others)
+
+    async def verify(self, url: str, member: MemberId) -> None:
+        """Return if the URL itself leads to the member. Raises as `open` does."""
+        connection, _ = await self._open(url, member, Purpose.CALLS, None, ())
+        connection.close("the address was verified")
 
     async def _open(
-        self, url: str, target: MemberId, purpose: Purpose, tls: ssl.SSLContext | None
+        self,
+        url: str,
+        target: MemberId,
+        purpose: Purpose,
+        tls: ssl.SSLContext | None,
+        others: Sequence[str],
     ) -> tuple[FrameConnection, Hello]:
-        address = Address.of(url)
-        context = tls or self.options.client_tls
+        """The error is that of the URL's own addresses: `others` may belong to anyone by now."""
+        address, context = Address.of(url), tls or self.options.client_tls
         if address.tls and context is None:
             raise LogError(
                 TlsReason(f"{url} requires TLS, but this member has no peer certificate")
             )
-        options = self.options
-        timed = partial(self.hooks.timed, target, Timed.ROUND_TRIP)
-        # TLS adds round trips and a signature.
-        seconds = options.handshake_seconds if address.tls else options.connect_seconds
-        async with _answered_within(seconds):
+        named: tuple[str, ...] = ()
+        failures: list[OSError] = []
+        try:
+            seconds = FRESH_SECONDS if others else self._seconds_for(address)
+            named = await self.resolver.find(address.host, seconds)
+        except ValueError as error:  # an invalid host name, such as "a..b"
+            raise LogError(f"invalid peer URL {url}: {error}") from None
+        except OSError as error:
+            drop_tracebacks(error)
+            failures.append(error)
+        routes = filter(None, [named, *((host,) for host in others if host not in named)])
+        last_good = self.whereabouts.last_good(target)
+        for hosts in sorted(routes, key=lambda hosts: last_good not in hosts):
             try:
-                sock = await connect(self.resolver, address.host, address.port, seconds)
-            except ValueError as error:  # an invalid host name, such as "a..b"
-                raise LogError(f"invalid peer URL {url}: {error}") from None
+                return await self._open_at(hosts, url, target, purpose, context)
+            except OSError as error:
+                drop_tracebacks(error)
+                if hosts is named or isinstance(error, Recovered | Removed | SecondRun):
+                    failures.append(error)
+        raise failures.pop()
+
+    def _seconds_for(self, address: Address) -> float:
+        """TLS adds round trips and a signature."""
+        return self.options.handshake_seconds if address.tls else self.options.connect_seconds
+
+    async def _open_at(
+        self,
+        hosts: Sequence[str],
+        url: str,
+        target: MemberId,
+        purpose: Purpose,
+        context: ssl.SSLContext | None,
+    ) -> tuple[FrameConnection, Hello]:
+        address, options = Address.of(url), self.options
+        timed = partial(self.hooks.timed, target, Timed.ROUND_TRIP)
+        async with _answered_within(seconds := self._seconds_for(address)):
+            sock, host = await connect_to_any(hosts, address.port, seconds)
             connection = await start_protocol(
                 partial(FrameConnection, None if target == NON_MEMBER else timed),
                 sock,
@@ -127,6 +164,8 @@ class Dialler:
         if target != NON_MEMBER:
             connection.traffic = self.traffic.of(target)
             self.links.add(target, connection)
+            if is_name(address.host):
+                self.whereabouts.answered_at(target, host)
         return connection, hello
 
 

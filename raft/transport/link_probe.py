@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
+from contextlib import suppress
+from dataclasses import replace
 from enum import StrEnum
 from typing import Final
 
@@ -11,7 +14,7 @@ from raft.pb import peer_pb2 as pb
 from raft.transport.dialler import Address, Dialler
 from raft.transport.frames import FrameKind, frame
 from raft.transport.options import Purpose
-from raft.transport.resolver import connect
+from raft.transport.resolver import connect, is_name
 from raft.types import LogError, MemberId
 
 PROBE_BYTES: Final = 10_000
@@ -26,6 +29,36 @@ class LinkFault(StrEnum):
     STALLED = "stalled"
     """Pings pass on an old connection, but a new one gets no answer."""
     LOSES_LARGE_PACKETS = "loses-large-packets"
+    NO_NAME_SERVER = "no-name-server"
+    """The lookup of the member's name gets no answer."""
+    WRONG_NAME = "wrong-name"
+    """The member answers, but its name does not exist or leads elsewhere."""
+
+
+def name_in(url: str) -> str:
+    """The host of a peer URL, if that is a name."""
+    try:
+        host = Address.of(url).host
+    except LogError:
+        return ""
+    return host if is_name(host) else ""
+
+
+async def probe_name(dialler: Dialler, url: str, member: MemberId) -> LinkFault | None:
+    """Try a name again that did not lead to the member. `WRONG_NAME` also if the member is down."""
+    resolver, host = dialler.resolver, name_in(url)
+    if resolver.failure(host) is not None:
+        with suppress(OSError, ValueError):
+            await resolver.find(host, dialler.options.connect_seconds)
+    if (failure := resolver.failure(host)) is not None:
+        is_silent = failure.errno == socket.EAI_AGAIN
+        return LinkFault.NO_NAME_SERVER if is_silent else LinkFault.WRONG_NAME
+    if host and dialler.whereabouts.last_good(member) not in ("", *resolver.last_answer(host)):
+        try:
+            await dialler.verify(url, member)
+        except (OSError, LogError):
+            return LinkFault.WRONG_NAME
+    return None
 
 
 async def probe(dialler: Dialler, url: str, member: MemberId) -> LinkFault | None:
@@ -35,7 +68,10 @@ async def probe(dialler: Dialler, url: str, member: MemberId) -> LinkFault | Non
     """
     if not await _large_times_out(dialler, url, member):
         return None
-    if not await _small_passes(dialler, Address.of(url)):
+    address = Address.of(url)
+    if is_name(address.host):
+        address = replace(address, host=dialler.whereabouts.last_good(member) or address.host)
+    if not await _small_passes(dialler, address):
         return LinkFault.STALLED
     return LinkFault.LOSES_LARGE_PACKETS if await _large_times_out(dialler, url, member) else None
 

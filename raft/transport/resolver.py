@@ -1,8 +1,8 @@
-"""Looks up host names without blocking the event loop or the process's exit.
+"""Looks up host names, and keeps the last answer for when the name server fails (ADR 0063).
 
-asyncio uses the threads of its default executor for that. They are few, and the program waits for
-them when it ends: a name server that does not answer occupies one for half a minute. Here each name
-is looked up on a daemon thread of its own, which all callers share. Event loop.
+asyncio uses the threads of its default executor for lookups. They are few, and the program waits
+for them when it ends: a name server that does not answer occupies one for half a minute. Here each
+name is looked up on a daemon thread of its own, which all callers share. Any thread.
 """
 
 from __future__ import annotations
@@ -10,90 +10,187 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
+import time
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeAlias
+from copy import copy
+from dataclasses import dataclass, field
+from ipaddress import ip_address
+from typing import Final
 
-SocketAddress: TypeAlias = tuple[socket.AddressFamily, Any]
-_Found: TypeAlias = list[SocketAddress] | OSError | ValueError
+FRESH_SECONDS: Final = 0.1
+"""Once a lookup has taken this long, callers get the previous answer."""
+
+NAMES_MAX: Final = 256
+
+
+class NameNotResolved(socket.gaierror):
+    """A lookup has failed. `errno` is `EAI_AGAIN` if no name server has answered."""
+
+    def __str__(self) -> str:
+        return str(self.strerror)
+
+
+@dataclass(slots=True)
+class _Name:
+    addresses: tuple[str, ...] = ()
+    failure: OSError | ValueError | None = None
+    asked_at: float | None = None
+    """When the lookup that is under way began."""
+    waiters: set[Callable[[], None]] = field(default_factory=set)
 
 
 class Resolver:
-    """Looks up host names; answers are not cached."""
+    """Each use of a name starts a lookup, whose answer counts however late it comes."""
 
     def __init__(self) -> None:
-        self._under_way: dict[tuple[str, int], asyncio.Future[_Found]] = {}
+        self._names: dict[str, _Name] = {}
+        self._lock = threading.Lock()
 
-    async def find(self, host: str, port: int) -> list[SocketAddress]:
-        """The addresses of a host, in order of preference.
+    async def find(self, host: str, seconds: float) -> tuple[str, ...]:
+        """The numeric addresses of a host, the best first. Waits `seconds` for a first answer.
 
-        Raises `OSError`, or `ValueError` for an invalid host name.
+        Raises `OSError`, mostly `NameNotResolved`, or `ValueError` for an invalid host name.
         """
         with suppress(OSError):  # raised for a name
-            return _addresses(host, port, socket.AI_NUMERICHOST)
-        key = host, port
-        if (answer := self._under_way.get(key)) is None:
-            loop = asyncio.get_running_loop()
-            answer = loop.create_future()
-            name = f"resolve {host}"
-            try:
-                threading.Thread(
-                    target=_look_up, args=(host, port, loop, answer), name=name, daemon=True
-                ).start()
-            except RuntimeError as error:  # the system has no more threads
-                raise OSError(str(error)) from error
-            self._under_way[key] = answer
-            answer.add_done_callback(lambda _: self._under_way.pop(key, None))
-        found = await asyncio.shield(answer)
-        if isinstance(found, list):
-            return found
-        raise found
+            return _addresses(host, socket.AI_NUMERICHOST)
+        loop, ended = asyncio.get_running_loop(), asyncio.Event()
+
+        def wake() -> None:
+            with suppress(RuntimeError):  # the loop has ended
+                loop.call_soon_threadsafe(ended.set)
+
+        name, seconds = self._ask(host, wake, seconds)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await ended.wait()
+        finally:
+            with self._lock:
+                name.waiters.discard(wake)
+        return self._result(host, name)
+
+    def find_blocking(self, host: str, seconds: float) -> tuple[str, ...]:
+        """`find`, for a thread without an event loop."""
+        with suppress(OSError):
+            return _addresses(host, socket.AI_NUMERICHOST)
+        ended = threading.Event()
+        name, seconds = self._ask(host, ended.set, seconds)
+        ended.wait(seconds)
+        with self._lock:
+            name.waiters.discard(ended.set)
+        return self._result(host, name)
+
+    def last_answer(self, host: str) -> tuple[str, ...]:
+        """The addresses that a name last had. Starts no lookup."""
+        return self._names.get(host, _Name()).addresses
+
+    def is_pending(self, host: str) -> bool:
+        """Is a lookup of the name under way?"""
+        return self._names.get(host, _Name()).asked_at is not None
+
+    def failure(self, host: str) -> NameNotResolved | None:
+        """Why the latest lookup of a name has failed, if it has. Starts no lookup."""
+        failure = self._names.get(host, _Name()).failure
+        return failure if isinstance(failure, NameNotResolved) else None
+
+    def _ask(self, host: str, wake: Callable[[], None], seconds: float) -> tuple[_Name, float]:
+        """Start a lookup unless one is under way. Also returns how long to wait for `wake`."""
+        with self._lock:
+            name = self._names[host] = self._names.pop(host, _Name())  # now the newest
+            if len(self._names) > NAMES_MAX:
+                del self._names[next(iter(self._names))]
+            if name.asked_at is None:
+                try:
+                    threading.Thread(
+                        target=self._look_up, args=(host, name), name=f"resolve {host}", daemon=True
+                    ).start()
+                except RuntimeError as error:  # the system has no more threads
+                    name.failure = OSError(str(error))
+                    return name, 0.0
+                name.asked_at = time.monotonic()
+            name.waiters.add(wake)
+            if name.addresses:
+                seconds = max(0.0, name.asked_at + FRESH_SECONDS - time.monotonic())
+            return name, seconds
+
+    def _result(self, host: str, name: _Name) -> tuple[str, ...]:
+        with self._lock:
+            if name.addresses:
+                return name.addresses
+            name.failure = name.failure or _not_resolved(
+                host, socket.gaierror(socket.EAI_AGAIN, "")
+            )
+            raise copy(name.failure)  # the original would collect tracebacks
+
+    def _look_up(self, host: str, name: _Name) -> None:
+        """Runs on a thread of its own."""
+        addresses = name.addresses
+        failure: OSError | ValueError | None = None
+        try:
+            addresses = _addresses(host)
+        except socket.gaierror as error:
+            failure = _not_resolved(host, error)
+        except (OSError, ValueError) as error:
+            failure = copy(error)
+        with self._lock:
+            name.addresses, name.failure, name.asked_at = addresses, failure, None
+            while name.waiters:
+                name.waiters.pop()()
 
 
-def _addresses(host: str, port: int, flags: int = 0) -> list[SocketAddress]:
-    infos = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
-    return [(family, address) for family, _, _, _, address in infos]
-
-
-def _look_up(
-    host: str, port: int, loop: asyncio.AbstractEventLoop, answer: asyncio.Future[_Found]
-) -> None:
-    """Runs on a thread of its own."""
-    found: _Found
+def is_name(host: str) -> bool:
+    """Does it take a name server to find this host?"""
     try:
-        found = _addresses(host, port)
-    except (OSError, ValueError) as error:
-        found = error
-    with suppress(RuntimeError):  # the loop has ended
-        loop.call_soon_threadsafe(_set_result, answer, found)
+        ip_address(host)
+    except ValueError:
+        return host not in ("", "localhost")
+    return False
 
 
-def _set_result(answer: asyncio.Future[_Found], found: _Found) -> None:
-    if not answer.done():
-        answer.set_result(found)
+def _not_resolved(host: str, error: socket.gaierror) -> NameNotResolved:
+    reason = "no answer from the name server" if error.errno == socket.EAI_AGAIN else error.strerror
+    return NameNotResolved(error.errno, f"the DNS lookup of {host} failed: {reason}")
+
+
+def _addresses(host: str, flags: int = 0) -> tuple[str, ...]:
+    found = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM, flags=flags)
+    numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV  # keeps the zone of a link-local one
+    return tuple(dict.fromkeys(socket.getnameinfo(each[4], numeric)[0] for each in found))
 
 
 async def connect(resolver: Resolver, host: str, port: int, seconds: float) -> socket.socket:
-    """A connected, non-blocking socket.
+    """`Resolver.find`, then `connect_to_any`; each has `seconds`."""
+    sock, _ = await connect_to_any(await resolver.find(host, seconds), port, seconds)
+    return sock
+
+
+async def connect_to_any(
+    hosts: Sequence[str], port: int, seconds: float
+) -> tuple[socket.socket, str]:
+    """A non-blocking socket to the first of these numeric addresses that accepts, and that address.
 
     `seconds` are for everything: a silent address does not use up the time of the next.
-    Raises `OSError` of the last address tried, and `ValueError` as `Resolver.find`.
+    Raises `OSError` of the last address tried.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
-    failure = OSError(f"cannot resolve {host} to an address")
-    found = await resolver.find(host, port)
-    for left, (family, address) in zip(range(len(found), 0, -1), found, strict=True):
-        sock = socket.socket(family, socket.SOCK_STREAM)
-        sock.setblocking(False)  # noqa: FBT003 - the signature of socket
+    failure = OSError("no address to connect to")
+    for tried, host in enumerate(hosts):
         try:
-            async with asyncio.timeout((deadline - loop.time()) / left):
-                await loop.sock_connect(sock, address)
+            async with asyncio.timeout((deadline - loop.time()) / (len(hosts) - tried)):
+                return await _connected(host, port), host
         except OSError as error:
-            sock.close()
             failure = error if str(error) else TimeoutError("no answer in time")
-        except BaseException:
-            sock.close()
-            raise
-        else:
-            return sock
     raise failure
+
+
+async def _connected(host: str, port: int) -> socket.socket:
+    sock = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
+    try:
+        sock.setblocking(False)  # noqa: FBT003 - the signature of socket
+        await asyncio.get_running_loop().sock_connect(sock, (host, port))
+    except BaseException:
+        sock.close()
+        raise
+    return sock

@@ -114,6 +114,7 @@ class PeerTransport:
             self._traffic,
             self.link_times,
             self._suspect_link,
+            self._dialler.whereabouts,
         )
 
     def bind(self, addresses: Sequence[tuple[str, int, bool]]) -> list[tuple[str, int]]:
@@ -234,8 +235,7 @@ class PeerTransport:
 
         Raises `OSError` if it does not, and `LogError` for an invalid address.
         """
-        connection, _ = await self._dialler.open(url, member, Purpose.CALLS)
-        connection.close("the address was verified")
+        await self._dialler.verify(url, member)
 
     def handle(
         self,

@@ -11,9 +11,11 @@ import pytest
 from pglog.database import Database
 from pglog.identity import REPLACED, SYSTEMS_MAX, SeenTimelines, WalTimeline
 from pglog.options import DatabaseNotes
+from pglog.session import ConnectionLost
 from raft.interface import LogError
 from tests.pglog.conftest import Keep, Start
 from tests.support.messages import pattern, says, wording
+from tests.support.names import Names
 from tests.support.postgres import Postgres, url_of
 from tests.support.waiting import async_wait_until
 
@@ -140,10 +142,37 @@ async def test_every_address_of_a_name_is_asked(
     standby.stop()
     standby.port = own_postgres.port
     standby.start(host="127.0.0.2")
-    addresses = [(socket.AF_INET, 1, 6, "", (host, 0)) for host in ("127.0.0.2", "127.0.0.1")]
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
-    database = await Database.open(f"postgresql://postgres@localhost:{standby.port}/postgres")
+    Names(monkeypatch, both="127.0.0.2 127.0.0.1")
+    database = await Database.open(f"postgresql://postgres@both:{standby.port}/?sslmode=disable")
     assert database.log_id
+
+
+async def test_restarted_server_is_found_without_dns_and_then_where_its_name_leads(
+    own_postgres: Postgres, monkeypatch: pytest.MonkeyPatch
+):
+    names = Names(monkeypatch, db="127.0.0.1")
+    servers = (await find(f"postgresql://postgres@db:{own_postgres.port}/?sslmode=disable")).servers
+
+    def reached() -> str:
+        try:
+            answer = servers.connect(2)
+        except ConnectionLost as error:
+            return str(error)
+        answer.session.close()
+        return "{host} at {hostaddr}".format_map(answer.address)
+
+    names.is_down = True
+    own_postgres.stop()
+    await async_wait_until(lambda: says(reached(), wording("dns.lookup_failed", host="db")), 10)
+    names.answers.clear()
+    own_postgres.start()
+    assert reached() == "db at 127.0.0.1"
+
+    own_postgres.stop()
+    own_postgres.start(host="127.0.0.2")
+    names.hosts["db"], names.is_down = "127.0.0.2", False
+    names.answers.set()
+    await async_wait_until(lambda: reached() == "db at 127.0.0.2", 30)
 
 
 async def test_hosts_of_the_url_are_asked_beside_a_service_file(

@@ -18,6 +18,7 @@ from kvshim.store.backend.member_file import MemberNote, write_member
 from tests.pki.cluster import make_expired
 from tests.pki.commands import JOINING, add_node, first, run
 from tests.support.messages import says, wording
+from tests.support.names import Names
 
 __all__ = ["first"]
 
@@ -42,6 +43,19 @@ async def service_flags(capsys, *arguments):
     flags = shlex.split(line)[1:]
     assert isinstance(load(flags, {}), LoadedConfig)
     return flags
+
+
+async def test_joined_node_needs_no_name(first, tmp_path, capsys, monkeypatch):
+    names = Names(monkeypatch, first="127.0.0.1")
+    where = (await add_node(tmp_path, capsys)).replace("127.0.0.1", "first")
+    command = where, "--data-dir", tmp_path / "second", "--listen-client-urls=http://127.0.0.1:1"
+    names.is_down = True
+    assert await run("join", *command, "--no-start") != 0
+    assert says(capsys.readouterr().err, wording("dns.lookup_failed", host="first"))
+    names.is_down = False
+    flags = await service_flags(capsys, *command)
+    names.hosts.clear()
+    assert await service_flags(capsys, *command) == flags
 
 
 async def test_renewed_node_keeps_its_name_and_its_address(first, tmp_path, capsys):

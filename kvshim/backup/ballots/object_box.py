@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
@@ -17,8 +18,8 @@ from kvshim.backup.destination.object_clients import RequestTimes
 from kvshim.backup.destination.object_settings import CLOUDS, endpoint_host
 from kvshim.backup.destination.object_store import ObjectStore
 from kvshim.backup.layout.names import ballot_folder, ballots_named
-from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.cluster.tie_breaker.ballots import CLAIM, BallotBox, BallotFiles
+from raft.transport.resolver import FRESH_SECONDS, Resolver
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig, RetryConfig
@@ -39,6 +40,8 @@ class _SingleAttempt(RequestTimes):
         return {**super().retries(seconds), "max_retries": 0}
 
 
+DEAD_NAME_SERVER_SECONDS: Final = 5.0
+
 TIMES: Final = _SingleAttempt(small=8.0)
 """The failed node may have been the first name server, which costs a new connection 5 s."""
 
@@ -49,14 +52,27 @@ class ObjectBallotBox(BallotBox):
     def __init__(self, store: ObjectStore, folder: str) -> None:
         self._store, self._folder = store, folder
         self._checks = _CheckWriter(store)
-        self._calls = BlockingCalls()
+        self._host = endpoint_host(os.environ, CLOUDS[store.id.partition(":")[0]])
+        self._resolver = Resolver()
+
+    async def lookup_seconds(self) -> float:
+        if not self._host:
+            return DEAD_NAME_SERVER_SECONDS  # only the library knows the cloud's name
+        began = time.monotonic()
+        await self._addresses()
+        is_slow = self._resolver.is_pending(self._host) or time.monotonic() - began > FRESH_SECONDS
+        return DEAD_NAME_SERVER_SECONDS if is_slow else 0.0
 
     async def is_local(self) -> bool:
-        host = endpoint_host(os.environ, CLOUDS[self._store.id.partition(":")[0]])
+        return bool(self._host) and any(map(is_local_host, await self._addresses()))
+
+    async def _addresses(self) -> tuple[str, ...]:
         try:
-            return bool(host) and await self._calls.run(lambda: is_local_host(host), TIMES.small)
-        except (CallTimeout, OSError):
-            raise DestinationError(f"cannot resolve {host} in time: check DNS") from None
+            return await self._resolver.find(self._host, TIMES.small)
+        except (OSError, ValueError):
+            if self._resolver.is_pending(self._host):
+                raise DestinationError(f"cannot resolve {self._host} in time: check DNS") from None
+            return ()  # a proxy may know the name
 
     async def add(self, ballot: int) -> None:
         """An object store has no folders."""

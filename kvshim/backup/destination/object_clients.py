@@ -34,13 +34,14 @@ class RequestTimes:
     small: float = 30.0
     part: float = 180.0
     """For one part of a large file: a 1 Mbit/s link needs this long."""
-    connect: float = 5.0
+    connect: float = 12.0
+    """Includes the lookup, in which each dead name server costs 5 s."""
 
     def client(self, seconds: float) -> ClientConfig:
         """obstore's client options. One attempt gets two thirds of the time, so one retry fits."""
         return {
             "timeout": timedelta(seconds=seconds * 2 / 3),
-            "connect_timeout": timedelta(seconds=min(self.connect, seconds / 3)),
+            "connect_timeout": timedelta(seconds=min(self.connect, seconds / 2)),
         }
 
     def retries(self, seconds: float) -> RetryConfig:

@@ -14,6 +14,7 @@ import re
 import sys
 from collections.abc import Callable, MutableMapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from kvshim.base.text import shell
@@ -28,6 +29,7 @@ from kvshim.cluster.joining.joiner import (
     Newcomer,
     TokenUnusable,
     calls_before_joining,
+    host_of_member,
     host_towards,
     in_place_of,
     join,
@@ -44,6 +46,7 @@ from kvshim.config.environment import as_flags, given_variables
 from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.joiner_flags import advertised
+from kvshim.config.own_host import own_host
 from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
@@ -93,15 +96,14 @@ def run(arguments: Sequence[str]) -> int:
         flags = service.with_service_settings(flags)
     elif options.replaces:
         _refuse_beside_service(flags)
-    options = replace(options, flags=_with_advertised_urls(options.address, flags))
-    loaded = load(options.flags, os.environ, joins=True)
-    if not isinstance(loaded, LoadedConfig):
-        raise CommandUsageError("pass --help or --version without join")
-    config = loaded.config
+    data_dir = _config(_with_advertised_urls(own_host, flags)).data_dir
+    find_host = partial(_own_host, options, data_dir)
+    options = replace(options, flags=_with_advertised_urls(find_host, flags))
+    config = _config(options.flags)
     if options.installs:
         service.check(config.data_dir)
     token = JoinToken.parse(_token_text(options))
-    newcomer = _newcomer(config, options.address)
+    newcomer = _newcomer(config, find_host)
     try:
         joined = _join(config, options, token, newcomer)
     except TokenUnusable as error:
@@ -123,6 +125,19 @@ def run(arguments: Sequence[str]) -> int:
     if options.starts:
         become_node(flags)
     return 0
+
+
+def _config(flags: Sequence[str]) -> Config:
+    loaded = load(flags, os.environ, joins=True)
+    if not isinstance(loaded, LoadedConfig):
+        raise CommandUsageError("pass --help or --version without join")
+    return loaded.config
+
+
+def _own_host(options: _JoinOptions, data_dir: Path) -> str:
+    if not options.replaces and Pki.of(data_dir).exists() and (joined := Joined.load(data_dir)):
+        return host_of_member(options.address, joined)
+    return host_towards(options.address)
 
 
 def _refuse_beside_service(flags: Sequence[str]) -> None:
@@ -231,17 +246,17 @@ def _read_token(read_line: Callable[[], str]) -> str:
     return text
 
 
-def _with_advertised_urls(address: str, flags: Sequence[str]) -> tuple[str, ...]:
+def _with_advertised_urls(find_host: Callable[[], str], flags: Sequence[str]) -> tuple[str, ...]:
     """The flags, with an advertised client address if only listening addresses are given."""
     settings = parse_arguments(flags).settings
     known = settings.given("advertise-client-urls")
     if known or not settings.text("listen-client-urls") or not settings.given("listen-client-urls"):
         return tuple(flags)
-    urls = advertised(settings.urls("listen-client-urls"), host_towards(address))
+    urls = advertised(settings.urls("listen-client-urls"), find_host())
     return (*flags, f"--advertise-client-urls={urls}")
 
 
-def _newcomer(config: Config, address: str) -> Newcomer:
+def _newcomer(config: Config, find_host: Callable[[], str]) -> Newcomer:
     """The description of this node for the cluster. A missing peer address is detected."""
     urls = config.initial_advertise_peer_urls if config.advertise_peer_urls_given else ()
     if not urls or not all(url.tls for url in urls):
@@ -252,7 +267,7 @@ def _newcomer(config: Config, address: str) -> Newcomer:
             )
         listen_urls = [url for url in config.listen_peer_urls if url.tls]
         everywhere = Url(Scheme.HTTPS, ANYWHERE, PEER_PORT)
-        urls = parse_urls(advertised(listen_urls or [everywhere], host_towards(address)))
+        urls = parse_urls(advertised(listen_urls or [everywhere], find_host()))
     name = config.name if config.name != "default" else platform.node() or config.name
     return Newcomer(
         name,

@@ -33,7 +33,7 @@ from kvshim.cluster.membership.member_calls import (
     ask_address,
 )
 from kvshim.config import Config
-from kvshim.config.own_host import is_own_host
+from kvshim.config.own_host import is_numeric, is_own_host, own_host
 from kvshim.config.url import ANYWHERE, Url, parse_url
 from kvshim.pb.kvshim.join_pb2 import (
     ChallengeAnswer,
@@ -60,10 +60,12 @@ from kvshim.store.backend.member_file import read_member
 from raft.transport.calls import Caller
 from raft.transport.dialler import Dialler
 from raft.transport.options import CallRefused, Formats, TransportOptions
+from raft.transport.resolver import Resolver, connect
 from raft.types import LogError
 
 CALL_TIMEOUT_SECONDS: Final = 20.0
 PROBE_TIMEOUT_SECONDS: Final = 5.0
+_MEMBER_LOOKUP_SECONDS: Final = 1.0
 REDIRECTS_MAX: Final = 8
 
 _VALIDITY_ERRORS: Final = {9: "is not yet valid", 10: "has expired"}
@@ -297,14 +299,20 @@ def _check(answer: JoinAnswer, token: JoinToken, key: PrivateKey) -> None:
         raise JoinFailed("the server returned a certificate that is not for this node")
 
 
+async def _open_tls(url: Url, tls: ssl.SSLContext, seconds: float) -> asyncio.StreamWriter:
+    sock = await connect(Resolver(), url.host, url.port, seconds)
+    async with asyncio.timeout(seconds):
+        _, writer = await asyncio.open_connection(sock=sock, ssl=tls, server_hostname=url.host)
+    return writer
+
+
 async def _find_ca(url: Url, token: JoinToken) -> bytes:
     """The CA with the token's fingerprint (DER).
 
     It comes from a TLS handshake, in which this node reveals neither the token nor its name.
     """
     try:
-        async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
-            _, writer = await asyncio.open_connection(url.host, url.port, ssl=probe_context())
+        writer = await _open_tls(url, probe_context(), CALL_TIMEOUT_SECONDS)
     except (OSError, TimeoutError) as error:
         raise _Unreachable(url.address, error) from None
     try:
@@ -320,9 +328,7 @@ async def _refuse_recovered_cluster(pki: Pki, url: Url) -> None:
     answers, this check passes.
     """
     try:
-        async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
-            tls = joining_context(pki.ca_certificate())
-            _, writer = await asyncio.open_connection(url.host, url.port, ssl=tls)
+        writer = await _open_tls(url, joining_context(pki.ca_certificate()), PROBE_TIMEOUT_SECONDS)
     except (OSError, TimeoutError):
         return
     try:
@@ -372,15 +378,24 @@ def in_place_of(old: Member, newcomer: Newcomer, config: Config) -> Newcomer:
     )
 
 
-def host_towards(address: str) -> str:
+def host_towards(address: str, seconds: float = CALL_TIMEOUT_SECONDS) -> str:
     """The address by which this machine reaches the cluster. Nothing is sent."""
     url = url_of(address)
     with os_errors_as(PkiError, f"cannot reach {address}"):
-        found = socket.getaddrinfo(url.host, url.port, type=socket.SOCK_DGRAM)
-        family, kind, _, _, target = found[0]
+        host, *_ = Resolver().find_blocking(url.host, seconds)
+        family, kind, _, _, target = socket.getaddrinfo(host, url.port, type=socket.SOCK_DGRAM)[0]
         with socket.socket(family, kind) as probe:
             probe.connect(target)
             return str(probe.getsockname()[0])
+
+
+def host_of_member(address: str, joined: Joined) -> str:
+    """`host_towards` for a node that has joined, and must start although `address` is gone."""
+    with suppress(PkiError):
+        return host_towards(address, _MEMBER_LOOKUP_SECONDS)
+    urls = map(parse_url, (*joined.peer_urls, *joined.client_urls))
+    hosts = (url.host for url in urls if is_numeric(url.host) and not url.is_local)
+    return next(filter(is_own_host, hosts), own_host())
 
 
 def listen_url(url: Url) -> Url:

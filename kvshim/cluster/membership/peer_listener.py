@@ -16,12 +16,14 @@ from kvshim.base.periodic import run_periodically
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.joined import JOINED_NAME
 from kvshim.cluster.membership.own_address import OwnAddress
+from kvshim.cluster.membership.own_names import OwnNames
 from kvshim.config import Url
-from kvshim.config.own_host import is_gone, is_numeric
+from kvshim.config.own_host import is_gone
 from kvshim.logs import LogEvent
 from raft.interface import LogError
 from raft.paths import exists
 from raft.transport import PeerTransport
+from raft.transport.resolver import is_name
 
 CHECK_SECONDS: Final = 5.0
 
@@ -52,6 +54,8 @@ class PeerListener:
         has_joined = exists(context.data_dir / JOINED_NAME)
         may_be_detected = has_joined and not self._config.datastore_endpoint
         self._is_set_by_operator = self._config.peer_urls_given and not may_be_detected
+        self._names = OwnNames(context.data_dir)
+        self._bound: set[Url] = set()
         self.listening: set[Url] = set()
         """The URLs that are bound."""
         self.missing: Sequence[Url] = ()
@@ -61,8 +65,7 @@ class PeerListener:
         """Bind the peer addresses, and return their hosts and ports. Raises `StartupError`."""
         self._own.detect()
         urls = self._wanted()
-        if self._may_wait():
-            self._set_missing([url for url in urls if is_gone(url.host)])
+        self._set_missing([url for url in urls if self._may_wait(url) and self._is_gone(url)])
         try:
             bound = self.listen([url for url in urls if url not in self.missing])
         except LogError as error:
@@ -74,10 +77,12 @@ class PeerListener:
 
     def listen(self, urls: Sequence[Url]) -> list[tuple[str, int]]:
         """Bind those URLs that are not bound yet. Raises `LogError`."""
-        new = [url for url in urls if url not in self.listening]
-        bound = self._transport.bind([(url.host, url.port, url.tls) for url in new])
-        self.listening.update(new)
-        for url, (_, port) in zip(new, bound, strict=True):
+        new = [url for url in urls if self._names.at(url) not in self._bound]
+        bound = self._transport.bind([(u.host, u.port, u.tls) for u in map(self._names.at, new)])
+        self.listening.update(urls)
+        for url, (host, port) in zip(new, bound, strict=True):
+            self._names.keep(url.host, host)
+            self._bound.add(self._names.at(url))
             self._logger.info(LogEvent.PEERS_LISTENING, address=str(replace(url, port=port)))
         return bound
 
@@ -104,18 +109,19 @@ class PeerListener:
                 return []  # there cannot be any peers
         return [url for url in urls if not url.is_unix]  # no other machine reaches those
 
-    def _may_wait(self) -> bool:
+    def _may_wait(self, url: Url) -> bool:
         """May this member start without its address? Otherwise it exits, as etcd does."""
         if self._is_set_by_operator:
             return False
-        return self._own.is_detected or self._registry.is_sole_voter
+        is_named = url.tls and is_name(url.host)
+        return self._own.is_detected or self._registry.is_sole_voter or is_named
+
+    def _is_gone(self, url: Url) -> bool:
+        return is_gone(self._names.at(url).host)
 
     async def _try_listening(self, url: Url) -> bool:
         """Listen at a URL if that is possible, and return whether it is."""
-        if is_numeric(url.host):
-            if is_gone(url.host):
-                return False
-        elif url not in self.listening and await asyncio.to_thread(is_gone, url.host):
+        if not await self._names.leads_here(url.host):
             return False
         try:
             self.listen([url])
@@ -139,6 +145,8 @@ class PeerListener:
                 f"connect the machine to its network, and keep port {missing.port} free: "
                 "the node then detects its address"
             )
+        if is_name(missing.host):
+            return f"make DNS resolve {missing.host} to this machine: the node then listens there"
         new = replace(missing, host="ADDRESS")
         return (
             "give the machine that address again, or restart the node with "

@@ -1,9 +1,9 @@
-"""The diagnosis of slow links, and of links that pass only small packets. Pure."""
+"""The diagnosis of slow links, of links that pass only small packets, and of DNS. Pure."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from kvshim.admin.status import Cause
@@ -18,12 +18,13 @@ _GUESS_THAT_IT_IS_DOWN: Final = (
 
 
 def link_causes(
-    faults: Iterable[tuple[int, int, LinkFault]], names: Mapping[int, str], leader_id: int
+    faults: Sequence[tuple[int, int, LinkFault]], names: Mapping[int, str], leader_id: int
 ) -> Iterator[Cause]:
     """The causes for (sender, receiver, fault). A link of the leader has its other end's id.
 
     TCP uses the lower MTU of both ends, so the advice names the end with more such links.
     """
+    yield from _name_causes(faults, names)
     links = {(frozenset((a, b)), fault): (a, b) for a, b, fault in faults}
     lossy = (ends for ends, fault in links if fault is LinkFault.LOSES_LARGE_PACKETS)
     counts = Counter(member for ends in lossy for member in ends)
@@ -47,6 +48,24 @@ def link_causes(
                 yield StatusCode.LINK_LOSES_LARGE_PACKETS.cause(text, advice, follower)
 
 
+def _name_causes(
+    faults: Sequence[tuple[int, int, LinkFault]], names: Mapping[int, str]
+) -> Iterator[Cause]:
+    """One cause for each kind, since a name server fails for all links at once."""
+    if askers := ", ".join(
+        sorted({names[a] for a, _, f in faults if f is LinkFault.NO_NAME_SERVER})
+    ):
+        yield StatusCode.PEER_DNS.cause(
+            f"DNS lookups of other members' names get no answer on {askers}",
+            f"check the DNS servers in /etc/resolv.conf on {askers}",
+        )
+    if named := ", ".join(sorted({names[b] for _, b, f in faults if f is LinkFault.WRONG_NAME})):
+        yield StatusCode.PEER_DNS.cause(
+            f"DNS does not lead to {named}, so other members use the last address that worked",
+            f"correct the DNS record or /etc/hosts for the peer URL of {named}",
+        )
+
+
 def held_up(reported: Sequence[Cause]) -> Cause:
     """Requests fail because of the links. It has the advice for the worst of them."""
     plans = (each.plan for code in LINK_CODES for each in reported if each.code == code)
@@ -64,4 +83,7 @@ def with_link_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
             and cause.code in _GUESS_THAT_IT_IS_DOWN
         ):
             return cause.with_advice(link.plan)
+    if cause.code == StatusCode.NO_QUORUM:
+        dns = [step for each in reported if each.code == StatusCode.PEER_DNS for step in each.plan]
+        return cause.with_advice([*dns, *cause.plan]) if dns else cause
     return cause

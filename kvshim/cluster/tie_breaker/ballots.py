@@ -49,6 +49,10 @@ class BallotFiles(Protocol):
 class BallotBox(Protocol):
     """One cluster's ballots. Each method has a short timeout, and raises `KvshimError`."""
 
+    async def lookup_seconds(self) -> float:
+        """How much longer a new connection may take now, because DNS is slow."""
+        return 0.0
+
     async def is_local(self) -> bool:
         """Does this machine serve the destination? Raises for a folder on the data disk."""
         ...

@@ -25,6 +25,9 @@ from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState
 from raft.interface import LogError, MemberId
 from raft.transport import CallRefused
 
+REPORT_SECONDS: Final = 15.0
+"""A check may wait twice for a dead name server."""
+
 STOP_SECONDS: Final = 1.5
 """For each of the two steps of a member that stops."""
 
@@ -127,7 +130,9 @@ class TieBreaker:
                 return await self.report(request)
             if member in self._peers.reached():
                 with suppress(OSError, CallRefused, LogError):
-                    return await self._peers.calls.ask(member, VOTER_REPORT, request)
+                    return await self._peers.calls.ask(
+                        member, VOTER_REPORT, request, REPORT_SECONDS
+                    )
             return None
 
         reports = await asyncio.gather(*map(ask, members))

@@ -108,7 +108,8 @@ class PairView:
         worst, seen = BallotState.OPEN, 0
         try:
             box = await self.box()
-            async with asyncio.timeout(ANSWER_SECONDS * max(1, len(ballots))):
+            seconds = ANSWER_SECONDS * max(1, len(ballots)) + await box.lookup_seconds()
+            async with asyncio.timeout(seconds):
                 is_local = await box.is_local()
                 for ballot in ballots:
                     async with box.open(ballot) as files:

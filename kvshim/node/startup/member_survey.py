@@ -130,16 +130,13 @@ async def _probe(url: str, lookup_seconds: float) -> Sign | None:
     resolver = Resolver()
     try:
         address = parse_url(url)
-        async with asyncio.timeout(lookup_seconds):
-            found = await resolver.find(address.host, address.port)
-    except TimeoutError:
-        return Sign.NOT_RESOLVED
+        found = await resolver.find(address.host, lookup_seconds)
     except OSError as error:
         return Sign.NOT_RESOLVED if error.errno == socket.EAI_AGAIN else None
     except ValueError:
         return None
-    for _, (host, port, *_) in found:
-        with suppress(OSError), await connect(resolver, host, port, CONNECT_SECONDS):
+    for host in found:
+        with suppress(OSError), await connect(resolver, host, address.port, CONNECT_SECONDS):
             return Sign.LISTENS
     return None
 

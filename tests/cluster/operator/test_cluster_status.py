@@ -435,6 +435,15 @@ async def test_status_does_not_count_a_voter_behind_a_faulty_link(sender: int) -
     assert (await verdict(leader))[0] == 0
 
 
+@pytest.mark.parametrize("fault", [LinkFault.NO_NAME_SERVER, LinkFault.WRONG_NAME])
+async def test_status_warns_once_of_dns_and_still_counts_the_voters(fault: LinkFault) -> None:
+    leader, _, _ = three()
+    faults = [(ME, THIRD, fault), (OTHER, THIRD, fault), (THIRD, ME, fault)]
+    leader.links = list(link_causes(faults, {ME: "a", OTHER: "b", THIRD: "c"}, ME))
+    assert (await leader.found()).codes == ["peer-dns"]
+    assert (await verdict(leader))[0] == 1
+
+
 async def test_status_warns_of_a_silent_member_only_if_it_is_connected() -> None:
     _, follower, _ = three()
     follower.silent = {THIRD}

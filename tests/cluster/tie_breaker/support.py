@@ -53,6 +53,9 @@ class MemoryBox:
     def claims(self) -> list[Sent]:
         return [each for each in self.sent if each.request[:2] == ("create", CLAIM)]
 
+    async def lookup_seconds(self) -> float:
+        return 0.0
+
     async def is_local(self) -> bool:
         return False
 

@@ -147,6 +147,7 @@ async def host(
     directory: Path,
     *,
     cluster: int = CLUSTER,
+    address: str = "127.0.0.1",
     port: int = 0,
     tls: bool = False,
     **changes: Any,
@@ -156,9 +157,9 @@ async def host(
     quick = {"ping_seconds": 0.1, "dead_seconds": 0.6}
     options = replace(TransportOptions(directory / f"{member}"), **{**quick, **changes})
     transport = PeerTransport(Identity(cluster, member), inbox, options=options, hooks=notes)
-    [(_, bound)] = transport.bind([("127.0.0.1", port, tls)])
+    [(_, bound)] = transport.bind([(address, port, tls)])
     await transport.start()
-    url = f"http{'s' if tls else ''}://127.0.0.1:{bound}"
+    url = f"http{'s' if tls else ''}://{address}:{bound}"
     return Host(transport, inbox, notes, bound, url, directory / f"{member}")
 
 

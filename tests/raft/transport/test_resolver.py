@@ -13,28 +13,10 @@ import pytest
 
 from raft.transport.dialler import Dialler
 from raft.transport.options import Purpose, TransportOptions
-from raft.transport.resolver import Resolver, SocketAddress, connect
+from raft.transport.resolver import Resolver, connect
 from tests.support.messages import pattern, wording
-
-
-class Names:
-    """A name server that answers when the test says so."""
-
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, address: tuple[str, int]) -> None:
-        self.asked: list[str] = []
-        self.answers = threading.Event()
-        self._address = address
-        self._real = socket.getaddrinfo
-        monkeypatch.setattr(socket, "getaddrinfo", self)
-
-    def __call__(self, host: str, port: int, flags: int = 0, **options: Any) -> Any:
-        if flags & socket.AI_NUMERICHOST:
-            return self._real(host, port, flags=flags, **options)
-        self.asked.append(host)
-        self.answers.wait(30)
-        if host == "absent":
-            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-        return self._real(*self._address, **options)
+from tests.support.names import Names
+from tests.support.waiting import async_wait_until
 
 
 @pytest.fixture
@@ -46,25 +28,27 @@ def listener():
 async def test_lookups_of_the_same_name_are_shared(
     monkeypatch: pytest.MonkeyPatch, listener: socket.socket
 ) -> None:
-    names, resolver = Names(monkeypatch, listener.getsockname()), Resolver()
-    tasks = [asyncio.create_task(connect(resolver, "b", 2380, 5)) for _ in range(5)]
+    names, resolver = Names(monkeypatch, b="127.0.0.1"), Resolver()
+    port = listener.getsockname()[1]
+    names.answers.clear()
+    tasks = [asyncio.create_task(connect(resolver, "b", port, 5)) for _ in range(5)]
     with pytest.raises(TimeoutError):
-        await asyncio.wait_for(connect(resolver, "b", 2380, 5), 0.05)
+        await asyncio.wait_for(connect(resolver, "b", port, 5), 0.05)
     names.answers.set()
     for task in tasks:
         (await task).close()
     assert names.asked == ["b"]
     with pytest.raises(OSError, match="Name or service not known"):
         await connect(resolver, "absent", 2380, 5)
-    (await connect(resolver, "b", 2380, 5)).close()
-    assert names.asked == ["b", "absent", "b"]
+    (await connect(resolver, "b", port, 5)).close()
+    await async_wait_until(lambda: names.asked == ["b", "absent", "b"], 30)
 
 
 async def test_lookup_without_a_thread_fails_and_can_be_repeated(
     monkeypatch: pytest.MonkeyPatch, listener: socket.socket
 ) -> None:
-    names, resolver = Names(monkeypatch, listener.getsockname()), Resolver()
-    names.answers.set()
+    Names(monkeypatch, b="127.0.0.1")
+    resolver, port = Resolver(), listener.getsockname()[1]
 
     def refuse(_: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
@@ -72,20 +56,21 @@ async def test_lookup_without_a_thread_fails_and_can_be_repeated(
     with monkeypatch.context() as full:
         full.setattr(threading.Thread, "start", refuse)
         with pytest.raises(OSError, match="can't start new thread"):
-            await connect(resolver, "b", 2380, 5)
-    (await asyncio.wait_for(connect(resolver, "b", 2380, 5), 5)).close()
+            await connect(resolver, "b", port, 5)
+    (await asyncio.wait_for(connect(resolver, "b", port, 5), 5)).close()
 
 
 async def test_resolving_an_address_needs_no_name_server(
     monkeypatch: pytest.MonkeyPatch, listener: socket.socket
 ) -> None:
-    names = Names(monkeypatch, ("", 0))
+    names = Names(monkeypatch)
     (await connect(Resolver(), *listener.getsockname(), 5)).close()
     assert names.asked == []
 
 
 def test_the_process_ends_while_a_lookup_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
-    names = Names(monkeypatch, ("127.0.0.1", 1))
+    names = Names(monkeypatch)
+    names.answers.clear()
 
     async def give_up() -> None:
         for host in "bcdefghij":
@@ -113,8 +98,8 @@ async def test_a_silent_address_of_a_name_leaves_time_for_the_next_one(
     connect_to = loop.sock_connect
 
     class TwoAddresses(Resolver):
-        async def find(self, host: str, port: int) -> list[SocketAddress]:
-            return [(socket.AF_INET, (address, port)) for address in ("127.0.0.2", "127.0.0.1")]
+        async def find(self, host: str, seconds: float) -> tuple[str, ...]:
+            return "127.0.0.2", "127.0.0.1"
 
     async def connect_or_wait(sock: socket.socket, address: Any) -> None:
         if address[0] == "127.0.0.2":
