@@ -84,7 +84,8 @@ class FrameConnection:
         self._pinged_at = 0.0
         self.heard_at = loop.time()
         self.made_at = self._answered_at = self.heard_at
-        self._frame_began_at = inf
+        self.frame_began_at = inf
+        """When the first byte of the incomplete frame arrived, if there is one."""
         self.reports_progress = False
         self.reported_at = -inf
         """When the other side last reported progress."""
@@ -106,7 +107,7 @@ class FrameConnection:
     def data_received(self, data: bytes) -> None:
         now: float = self._loop.time()
         if len(data) >= _BURST_BYTES:
-            self._frame_began_at += now - self.heard_at
+            self.frame_began_at += now - self.heard_at
         self.heard_at = now
         if self.traffic is not None:
             self.traffic.received_bytes += len(data)
@@ -123,7 +124,7 @@ class FrameConnection:
 
     def _partial_record(self) -> None:
         self.heard_at = self._loop.time()
-        self._frame_began_at = min(self._frame_began_at, self.heard_at)
+        self.frame_began_at = min(self.frame_began_at, self.heard_at)
         self._report_progress()
 
     def pause_writing(self) -> None:
@@ -292,9 +293,9 @@ class FrameConnection:
         """Answer pings or report progress, and return the other frames."""
         self._unanswered_bytes += size
         if frames:
-            self._frame_began_at = inf
+            self.frame_began_at = inf
         if self._reader.is_within_frame:
-            self._frame_began_at = min(self._frame_began_at, self.heard_at)
+            self.frame_began_at = min(self.frame_began_at, self.heard_at)
         pinged = False
         others: list[Frame] = []
         for each in frames:
@@ -314,7 +315,7 @@ class FrameConnection:
         return others
 
     def _report_progress(self) -> None:
-        frame_seconds = max(0.0, self.heard_at - self._frame_began_at)
+        frame_seconds = max(0.0, self.heard_at - self.frame_began_at)
         if frame_seconds:
             self._note_transfer(frame_seconds)
         silent_seconds, size = self.heard_at - self._answered_at, self._unanswered_bytes

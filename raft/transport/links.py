@@ -15,7 +15,7 @@ from typing import Final
 
 from raft.transport.connection import DELAY_FACTOR, STALL_SECONDS, FrameConnection
 from raft.transport.frames import Frame
-from raft.transport.tcp_state import round_trip_seconds, unacknowledged_bytes
+from raft.transport.tcp_state import tcp_state, unacknowledged_bytes
 from raft.types import MemberId
 
 SLOW_SECONDS: Final = 3.0
@@ -27,6 +27,13 @@ CONNECTION_SECONDS_MAX: Final = 30.0
 THIN_BYTES_PER_SECOND: Final = 32_000
 UNMEASURED_SECONDS_MAX: Final = 1.9
 """Nothing is measured before the first answer to a burst. Until then the link may be a thin one."""
+
+_SLOW_FRAME_SECONDS: Final = 0.2
+_THIN_WINDOW_BYTES_PER_SECOND: Final = 48_000
+"""TCP overshoots a thin link's rate by the packets that it loses."""
+
+_BACKLOG_BYTES_MIN: Final = 8 << 10
+"""More than the heartbeats that pile up behind a lost packet."""
 
 
 class Links:
@@ -57,13 +64,12 @@ class Links:
         return max([unmeasured, *map(_measured_patience, connections)])
 
     def since_progress(self, member: MemberId) -> float:
-        """How long ago this member reported that bytes of a transfer from here were arriving."""
-        reports = (connection.reported_at for connection in self._connections(member))
-        return time.monotonic() - max(reports, default=-inf)
+        """How long ago bytes of a transfer from here were known to arrive at this member."""
+        return min(map(_since_progress, self._connections(member)), default=inf)
 
     def is_slow(self, member: MemberId) -> bool:
-        """Has a frame to or from this member just taken seconds?"""
-        return any(each.transfer_seconds >= SLOW_SECONDS for each in self._connections(member))
+        """Does a transfer to or from this member take seconds?"""
+        return any(_transfer_seconds(each) >= SLOW_SECONDS for each in self._connections(member))
 
     def is_overdue(self, silent_seconds: float, limit_seconds: float) -> bool:
         """Is a connection's silence beyond its limit, and beyond what slow links explain?"""
@@ -85,5 +91,42 @@ class Links:
 
 
 def _measured_patience(connection: FrameConnection) -> float:
-    patience = min(DELAY_FACTOR * round_trip_seconds(connection.sock), STALL_SECONDS)
-    return max(patience, DELAY_FACTOR * connection.transfer_seconds)
+    if _backlog_seconds(connection):
+        return max(CONNECTION_SECONDS_MAX, DELAY_FACTOR * connection.transfer_seconds)
+    for_queue = min(DELAY_FACTOR * tcp_state(connection.sock).round_trip_seconds, STALL_SECONDS)
+    return max(for_queue, DELAY_FACTOR * connection.transfer_seconds, _frame_patience(connection))
+
+
+def _transfer_seconds(connection: FrameConnection) -> float:
+    return max(connection.transfer_seconds, _backlog_seconds(connection))
+
+
+def _since_progress(connection: FrameConnection) -> float:
+    if _backlog_seconds(connection):
+        return tcp_state(connection.sock).silent_seconds
+    return time.monotonic() - connection.reported_at
+
+
+def _backlog_seconds(connection: FrameConnection) -> float:
+    """How long a transfer from here still needs on a thin link; 0 unless it moves.
+
+    The receiver's reports do not suffice there: after one is lost, TCP holds back all later ones.
+    """
+    state, backlog = tcp_state(connection.sock), unacknowledged_bytes(connection.sock)
+    is_moving = state.in_flight_bytes > 0 and state.silent_seconds < STALL_SECONDS
+    is_thin = state.in_flight_bytes <= _THIN_WINDOW_BYTES_PER_SECOND * state.round_trip_seconds
+    if is_moving and is_thin and backlog >= _BACKLOG_BYTES_MIN:
+        return state.round_trip_seconds * backlog / state.in_flight_bytes
+    return 0.0
+
+
+def _frame_patience(connection: FrameConnection) -> float:
+    """A slow frame that is incomplete explains all silence, until its packets stall.
+
+    Its first packets fill the queue, so that the receiver's own are lost, and measure nothing.
+    """
+    now = time.monotonic()
+    packet_at = max(connection.heard_at, now - tcp_state(connection.sock).silent_seconds)
+    seconds = packet_at - connection.frame_began_at
+    is_arriving = seconds >= _SLOW_FRAME_SECONDS and now - packet_at < STALL_SECONDS
+    return seconds + STALL_SECONDS if is_arriving else 0.0
