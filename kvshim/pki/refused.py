@@ -19,6 +19,7 @@ from typing import Final
 from kvshim.pki import operations
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.child import in_child
+from kvshim.pki.clock import is_set
 from kvshim.pki.decoding import DecodedCertificate, decode_pem
 
 LISTED_MAX: Final = 16
@@ -27,6 +28,8 @@ PAUSE_SECONDS: Final = 10.0
 """Between two child processes."""
 GONE_SECONDS: Final = 15 * 60.0
 """A certificate stays listed this long after its last refusal."""
+OUTSIDE_DATES: Final = (9, 10)
+"""OpenSSL's codes for a certificate that is not yet valid, or has expired."""
 
 
 class Presenter(StrEnum):
@@ -73,6 +76,8 @@ class RefusedCertificates:
 
     def refused(self, refusal: RefusedChain) -> None:
         """Record a refusal, whoever has signed the certificate."""
+        if refusal.verify_code in OUTSIDE_DATES and not is_set(time.time()):
+            return  # status names the clock, and a new certificate would be refused too
         if (proven := self._proven.get(refusal)) is not None:
             proven.refused_at = self._clock()
             if proven.is_replaced:

@@ -15,10 +15,9 @@ from kvshim.base.text import printable, shell
 from kvshim.cluster.operator.client_expiry import NAME_CHARACTERS_MAX
 from kvshim.pki.decoding import DecodedCertificate
 from kvshim.pki.files import Pki
-from kvshim.pki.refused import Presenter, RefusedCertificates, RefusedChain
+from kvshim.pki.refused import OUTSIDE_DATES, Presenter, RefusedCertificates, RefusedChain
 
 # The numbers are OpenSSL's X509_V_ERR_ codes.
-_DATES: Final = (9, 10)
 _UNFIT_CA: Final = (25, 67, 79)
 """Its path length, a weak key, or it may not sign certificates."""
 _HINTS: Final = {
@@ -58,7 +57,7 @@ def _steps(refusal: RefusedChain, certificate: DecodedCertificate, pki: Pki) -> 
         text = "reissue it from a CA with CA:TRUE, keyCertSign and RSA 2048 or ECDSA"
         return [Step(f"{text}, and add that CA to {refusal.ca_file}")]
     steps = []
-    if refusal.verify_code in _DATES:
+    if refusal.verify_code in OUTSIDE_DATES:
         steps.append(Step("check the clocks"))
         if refusal.ca_file == pki.client_ca_file:
             text = "reissue it with `kvshim certs client`, or with `kvshim certs install` for K3s"

@@ -113,6 +113,14 @@ async def test_a_wrong_name_is_listed_but_a_revoked_or_missing_certificate_is_no
     assert await port.listed() == ["other"]
 
 
+async def test_a_clock_that_is_not_set_blames_no_certificate(ca, monkeypatch):
+    port, client = Port(ca), client_of(expired(ca, "api"))
+    with monkeypatch.context() as patch:
+        patch.setattr("time.time", lambda: 600.0)
+        assert not port.admits(client)
+    assert await port.listed() == []
+
+
 async def test_a_namesake_clears_a_refusal_only_once_and_time_clears_it_too(ca):
     port, bad, good = Port(ca), client_of(expired(ca, "api")), client_of(ca.issue("api"))
     for expected in ([], ["api"]):
