@@ -129,9 +129,9 @@ class Client:
         self._end(self._request, self._read, self._watch)
         self._cached_revision, self._lease = 0, None
 
-    def create(self, prefix: bytes = KEPT) -> bytes:
+    def create(self, prefix: bytes = KEPT, seconds: float = CALL_SECONDS) -> bytes:
         key = new_key(prefix)
-        self._write(key, self._ledger.new_value(key), 0)
+        self._write(key, self._ledger.new_value(key), 0, seconds=seconds)
         return key
 
     def list(self, prefix: bytes = PREFIX) -> Listing:
@@ -151,7 +151,14 @@ class Client:
         self._ledger.listed(self.name, prefix, listing, revision, floor)
         return listing, revision
 
-    def _write(self, key: bytes, value: bytes | None, guard: int, lease: int = 0) -> None:
+    def _write(
+        self,
+        key: bytes,
+        value: bytes | None,
+        guard: int,
+        lease: int = 0,
+        seconds: float = CALL_SECONDS,
+    ) -> None:
         if value is None:
             delete = pb.DeleteRangeRequest(key=key, prev_kv=True)
             operation = pb.RequestOp(request_delete_range=delete)
@@ -161,8 +168,9 @@ class Client:
         unchanged = pb.Compare(key=key, target=pb.Compare.MOD, mod_revision=guard)
         get = pb.RequestOp(request_range=pb.RangeRequest(key=key))
         floor = self._ledger.revision
-        response = self._trusted(self.etcd.txn([operation], compare=[unchanged], failure=[get]))
-        revision = response.header.revision
+        request = pb.TxnRequest(compare=[unchanged], success=[operation], failure=[get])
+        response = self.etcd.call("etcdserverpb.KV/Txn", request, pb.TxnResponse, timeout=seconds)
+        revision = self._trusted(response).header.revision
         if response.succeeded:
             self._ledger.wrote(self.name, key, Version(revision, value), guard=guard, floor=floor)
             (done,) = response.responses

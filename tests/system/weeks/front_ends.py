@@ -25,6 +25,8 @@ GIVE_UP_SECONDS = 15
 class FrontEndModel(Model):
     """Its voters are the front ends that may be in the cluster."""
 
+    DISABLING = frozenset()
+
     def majority(self, count: int) -> int:
         return 1
 

@@ -193,7 +193,8 @@ def check_data(site: Site) -> None:
         stored = clients[0].list()
         for client in clients:
             if skipped := client.skipped():
-                raise Violation(Broken.CACHE, f"the watch of {client.name} has skipped {skipped}")
+                text = f"the watch of {client.name} has skipped {skipped}"
+                raise Violation(Broken.CACHE, text, client.name)
             local = listing_of(client.etcd.list_prefix(PREFIX, serializable=True))
             for what, listing in (("store", local), ("cache", client.cache.copy())):
                 if keys := _difference(stored, listing):

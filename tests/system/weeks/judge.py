@@ -14,8 +14,10 @@ import grpc
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.messages import pattern, says, wording
 from tests.support.process import http_get
+from tests.system.weeks import alarms
+from tests.system.weeks.client import CALL_SECONDS
 from tests.system.weeks.machine import Machine
-from tests.system.weeks.model import Condition, Effect, Harm
+from tests.system.weeks.model import EVERYONE, SLOWING, Condition, Effect, Harm
 from tests.system.weeks.site import Site, say
 from tests.system.weeks.verdicts import Broken, Limit, Undecided, Violation
 
@@ -23,6 +25,7 @@ FAILOVER_SECONDS = 10
 WRITE_SECONDS = 30
 """The longest documented pause is 12 s, and a service restarts after 5 s."""
 
+SLOW_CALL_SECONDS = 20
 STATUS_SECONDS = 60
 MESSAGE_SECONDS = 150
 """Some checks run once a minute, whatever the flags say."""
@@ -43,6 +46,7 @@ WAY_BACK = re.compile(
 def check(site: Site) -> None:
     """After each step begins, and after it ends."""
     site.patience.require(Broken.NO_WRITES, WRITE_SECONDS, lambda: _majority_objection(site))
+    site.patience.require(Broken.NO_WRITES, 2 * WRITE_SECONDS, lambda: _slow_objection(site))
     check_minority(site)
     _check_forgetful(site)
     _check_readiness(site)
@@ -56,11 +60,12 @@ def check_failover(site: Site) -> None:
 
 
 def check_status(site: Site) -> None:
-    if Limit.ROLLBACK in site.model.exceeded:
-        return
-    healthy = site.named(site.model.healthy)
+    model = site.model
+    healthy = site.named(model.healthy)
     site.random.shuffle(healthy)
-    for asked in healthy if site.model.must_write else healthy[:1]:  # each takes seconds then
+    isolated = [m for m in site.awake if m.name in model.under(Effect.ISOLATES)]
+    # Without a majority, each answer takes seconds.
+    for asked in (healthy if model.must_write else healthy[:1]) + isolated[:1]:
         site.patience.require(
             Broken.STATUS, STATUS_SECONDS, partial(_status_objection, site, asked), 2
         )
@@ -92,18 +97,33 @@ def _status_objection(site: Site, asked: Machine) -> str:
     if not status:
         must_answer = model.must_write and asked.name in model.healthy
         return f"status on {asked.name} does not answer" if must_answer else ""
-    said = status["can_write"], may_fail(status)
-    if model.is_exact and (model.must_write or model.cannot_write):
-        is_right = said == (model.must_write, max(0, model.margin(model.voters)))
+    said = can_write, tolerated = status["can_write"], may_fail(status)
+    if asked.name in model.outvoted or model.cannot_write:
+        is_right = said == (False, 0) and not status["healthy"]
+    elif asked.name not in model.healthy:
+        is_right = not (tolerated or status["healthy"]) or Limit.ROLLBACK in model.exceeded
     else:
-        needed = 1 if model.is_pair else model.majority(len(model.voters))
-        is_right = may_fail(status) <= max(0, len(model.voters - model.absent) - needed)
-    if is_right and not (status["healthy"] and model.voters & model.absent):
+        error = site.write_error(asked.name, SLOW_CALL_SECONDS if can_write else CALL_SECONDS)
+        if can_write == bool(error):
+            return f"status on {asked.name} gives can write as {can_write}: {error or 'it writes'}"
+        is_right = Limit.ROLLBACK in model.exceeded or _fits_model(site, status)
+    if is_right:
         return ""
     return (
         f"status on {asked.name} gives (can write, may fail) as {said}, with the "
         f"voters {sorted(model.voters)} and {sorted(model.healthy)} healthy: {problems(status)}"
     )
+
+
+def _fits_model(site: Site, status: dict[str, Any]) -> bool:
+    model, tolerated = site.model, may_fail(status)
+    if model.must_write and model.is_exact and not status["can_write"]:
+        return False
+    if model.is_pair and model.hit_by(frozenset({"share-down", "share-hung"})) and tolerated:
+        return False
+    if model.is_pair and model.is_calm and "tie_breaker" in status and not tolerated:
+        return False
+    return tolerated in model.may_fail and not (status["healthy"] and model.uncounted)
 
 
 def check_prediction(site: Site, status: dict[str, Any], spared: set[str]) -> None:
@@ -132,15 +152,44 @@ def require_survivor(site: Site) -> None:
     )
 
 
-def require_message(site: Site, about: str, since: int = 0) -> None:
-    """A problem must be sent after `since` messages, unless an earlier one is still open."""
+def require_message(site: Site, about: str, since: int = 0, machine: str = "") -> None:
+    """A problem must be open, or be sent after `since` messages.
+
+    `about` is a step that lasts, or any other words for a harm that needs the operator.
+    """
+    model = site.model
+    is_step = any(condition.step == about for condition in model.conditions)
+    machines = [machine] if machine or is_step else [*model.harms] or [EVERYONE]
 
     def objection() -> str:
-        events = [message.event for message in site.inbox.messages]
-        is_open = events.count("problem") > events.count("resolved")
-        return "" if is_open or "problem" in events[since:] else f"nothing was sent about {about}"
+        site.observe()
+        told = alarms.told(site.inbox.messages, since)
+        if any(alarms.is_about(each, about, name, model) for each in told for name in machines):
+            return ""
+        return f"nothing was sent about {about} {' '.join(machines)}, only {sorted(told)}"
 
     site.patience.require(Broken.NO_MESSAGE, MESSAGE_SECONDS, objection)
+
+
+class Recipient:
+    """Reads each message as it arrives, on a thread of its own, and reports false alarms."""
+
+    def __init__(self, site: Site) -> None:
+        self._site, self._explanations = site, alarms.Explanations()
+        self._count = 0
+
+    def read(self) -> None:
+        site, patience = self._site, self._site.patience
+        arrived = site.inbox.messages[self._count :]
+        self._count += len(arrived)
+        causes = alarms.explained(site.model) if site.taken else ()
+        self._explanations.note(causes, patience.fair_seconds, patience.starved_seconds)
+        for message in arrived:
+            say("  message:", message.title)
+            for finding in self._explanations.unexplained(message):
+                if site.old_key or finding.code not in alarms.PASSING:  # else it is still forming
+                    text = f"sends {finding.code}, which no step explains: {message.body}"
+                    site.ledger.report(Broken.FALSE_ALARM, finding.sender, text)
 
 
 class Silence:
@@ -162,13 +211,24 @@ class Silence:
 
 def _majority_objection(site: Site) -> str:
     site.observe()
-    if not site.model.must_write:
-        return ""
-    errors = map(site.write_error, sorted(site.model.healthy & site.model.voters))
+    if Limit.ALARM in site.model.exceeded and site.write_anywhere():
+        site.model.exceeded.discard(Limit.ALARM)
+    errors = map(site.write_error, sorted(site.model.writers))
     error = next(filter(None, errors), "")
     if error and _is_alarm_justified(site):
         site.exceed(Limit.ALARM)
     return error
+
+
+def _slow_objection(site: Site) -> str:
+    """A majority also writes if it needs a slow voter, unless that has megabytes to fetch."""
+    site.observe()
+    patient = site.model.without(SLOWING)
+    has_backlog = {"log-truncated", "runaway"}.intersection(site.taken)
+    if site.model.must_write or has_backlog or patient.doubtful or not patient.must_write:
+        return ""
+    error = site.write_error(min(patient.healthy & patient.voters), SLOW_CALL_SECONDS)
+    return "" if error and _is_alarm_justified(site) else error
 
 
 def _is_alarm_justified(site: Site) -> bool:
@@ -180,7 +240,9 @@ def _is_alarm_justified(site: Site) -> bool:
         pb.NOSPACE: hindered if "full-disk" in site.taken else (),
     }
     with suppress(grpc.RpcError):
-        alarms = site.clients[min(model.healthy)].etcd.alarm(pb.AlarmRequest.GET).alarms
+        alarms = (
+            site.clients[min(model.healthy or model.voters)].etcd.alarm(pb.AlarmRequest.GET).alarms
+        )
         is_tie = any((alarm.memberID, alarm.alarm) == (0, pb.CORRUPT) for alarm in alarms)
         if is_tie and site.distrusted and len(model.healthy) == 1:  # too few to outvote it
             return True
@@ -190,7 +252,8 @@ def _is_alarm_justified(site: Site) -> bool:
 
 def check_minority(site: Site) -> None:
     """No member reads or writes without a majority, not even a leader that was just cut off."""
-    names = [machine.name for machine in site.awake if machine.name in site.model.outvoted]
+    model = site.model
+    names = [m.name for m in site.awake if m.name in model.outvoted or model.cannot_write]
     with ThreadPoolExecutor(2 * len(site.machines)) as pool:
         reads = {name: pool.submit(site.has, name, b"any", serializable=False) for name in names}
         writes = {name: pool.submit(site.write_error, name) for name in names}
@@ -198,7 +261,7 @@ def check_minority(site: Site) -> None:
         has_read, has_written = reads[name].result() is not None, not writes[name].result()
         if has_read or has_written:
             site.observe()  # the voters may have changed
-            if name in site.model.outvoted:
+            if name in model.outvoted or (has_written and model.cannot_write):
                 kind, deed = (Broken.FORKED, "writes") if has_written else (Broken.STALE, "reads")
                 raise Violation(kind, f"{name} {deed} without a majority", name)
 

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
 from tests.system.weeks.verdicts import Limit
 
 EVERYONE, NOBODY = "*", ""
 BACKUPS = "the backups"
+
+SLOWING = frozenset({"slow-disk", "thin-link"})
+"""Steps whose machine still stores every write, but late."""
 
 
 class Effect(Enum):
@@ -56,6 +59,9 @@ class Witness:
 
 @dataclass(slots=True)
 class Model:
+    DISABLING = frozenset({"frozen-disk", "read-only-disk", "mislaid-log"})
+    """Steps whose machine may run, but stores no write."""
+
     members: set[str] = field(default_factory=set)
     voters: set[str] = field(default_factory=set)
     """As the API last listed them, since roles change by themselves."""
@@ -79,8 +85,15 @@ class Model:
         names = {condition.machine for condition in self.conditions if condition.effect in effects}
         return set(self.members) if EVERYONE in names else names - {NOBODY}
 
+    def hit_by(self, steps: frozenset[str]) -> set[str]:
+        return {condition.machine for condition in self.conditions if condition.step in steps}
+
+    def without(self, steps: frozenset[str]) -> Model:
+        return replace(self, conditions=[c for c in self.conditions if c.step not in steps])
+
     def harmed(self, *harms: Harm) -> set[str]:
-        return {name for name, suffered in self.harms.items() if suffered.intersection(harms)}
+        harmed = self.harms.copy().items()  # other threads ask too
+        return {name for name, suffered in harmed if suffered.intersection(harms)}
 
     def is_held(self, part: str) -> bool:
         return any(part in condition.holds for condition in self.conditions)
@@ -128,15 +141,38 @@ class Model:
         return self.margin(self.voters) >= 0 and not self.exceeded & {Limit.ROLLBACK, Limit.ALARM}
 
     @property
+    def writers(self) -> set[str]:
+        """The members through which a write must succeed."""
+        if self.must_write:
+            return self.healthy if self.is_exact else self.healthy & self.voters
+        unplugged = [each for each in self.conditions if each.effect is Effect.ISOLATES]
+        connected = self.without(frozenset(each.step for each in unplugged))
+        needs_no_network = len(self.voters) == 1 and connected.must_write and connected.is_exact
+        return self.voters - self.outvoted if needs_no_network else set()
+
+    @property
+    def uncounted(self) -> set[str]:
+        """The voters that certainly store no write that another member could count."""
+        return self.voters & (self.absent | self.hit_by(self.DISABLING))
+
+    @property
+    def may_fail(self) -> range:
+        """What status on a healthy member may give as the number of voters that may fail."""
+        needed = 1 if self.is_pair else self.majority(len(self.voters))
+        most = max(0, len(self.voters - self.uncounted) - needed)
+        return range(most if self.without(self.DISABLING).is_exact else 0, most + 1)
+
+    @property
     def cannot_write(self) -> bool:
-        return self.is_exact and len(self.voters) > 1 and self.margin(self.voters) < 0
+        is_exact = self.without(self.DISABLING).is_exact
+        return is_exact and len(self.voters) > 1 and self.margin(self.voters) < 0
 
     @property
     def outvoted(self) -> set[str]:
         """The members that certainly reach no majority, however the doubtful ones fare."""
         if self.is_pair or self.joining or self.leaving or self.harmed(Harm.ROLLBACK):
             return set()
-        majority, isolated = len(self.voters) // 2 + 1, self.under(Effect.ISOLATES)
+        majority, isolated = self.majority(len(self.voters)), self.under(Effect.ISOLATES)
 
         def reached_by(name: str) -> set[str]:
             return self.voters & {name} if name in isolated else self.voters - self.absent

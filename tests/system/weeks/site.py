@@ -18,7 +18,7 @@ from tests.support import clocks
 from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, previous_version
 from tests.support.receiver import Receiver
 from tests.system.weeks import network
-from tests.system.weeks.client import Client, Connection
+from tests.system.weeks.client import CALL_SECONDS, Client, Connection
 from tests.system.weeks.destinations import BackupBucket, BackupShare
 from tests.system.weeks.ledger import Ledger
 from tests.system.weeks.machine import COPY, LIBRARY, NAMES, Machine
@@ -195,10 +195,10 @@ class Site:
             say("  voters", *sorted(voters), "led by", leader)
         self.model.voters, self.leader, self.listed_index = voters, leader, status.raftAppliedIndex
 
-    def write_error(self, name: str) -> str:
+    def write_error(self, name: str, seconds: float = CALL_SECONDS) -> str:
         """Why a write through this member fails; "" if it succeeds."""
         try:
-            self.clients[name].create()
+            self.clients[name].create(seconds=seconds)
         except grpc.RpcError as error:
             return f"{name} does not write: {error.details()}"
         return ""

@@ -12,7 +12,7 @@ from tests.support.waiting import repeating
 from tests.system.weeks.ledger import Ledger, Version
 from tests.system.weeks.model import Condition, Effect, Harm, Model, Witness
 from tests.system.weeks.patience import Patience
-from tests.system.weeks.previous_release import KNOWN_FAULTS
+from tests.system.weeks.previous_release import KNOWN_FAULTS, is_known_fault
 from tests.system.weeks.steps import STEPS
 from tests.system.weeks.verdicts import Broken, Limit, Undecided, Violation
 
@@ -124,6 +124,35 @@ def test_model_knows_who_reaches_no_majority():
     assert cluster("abc", a=Effect.STOPS, b=Effect.STOPS, c=Effect.IMPAIRS).outvoted == set("abc")
     assert cluster("a", a=Effect.ISOLATES).outvoted == set("bc")
     assert not cluster("abc", a=Effect.STOPS, b=Effect.BREAKS).outvoted
+
+
+def test_model_demands_writes_of_standbys_and_of_a_sole_voter_that_is_cut_off():
+    assert cluster("a").writers == set("abc")
+    assert cluster("a", a=Effect.ISOLATES).writers == {"a"}
+    assert not cluster("a", a=Effect.STOPS).writers
+    assert not cluster("ab", a=Effect.ISOLATES).writers
+
+
+def test_model_counts_exactly_beside_a_frozen_disk():
+    assert list(cluster("abc").may_fail) == [1]
+    assert list(cluster("abc", a=Effect.IMPAIRS).may_fail) == [0, 1]
+    model = cluster("abc")
+    model.conditions.append(Condition("frozen-disk", "a", Effect.IMPAIRS))
+    assert (list(model.may_fail), model.cannot_write) == ([0], False)
+    model.conditions.append(Condition("kill", "b", Effect.STOPS))
+    assert model.cannot_write
+
+
+def test_previous_release_excuses_only_a_failure_in_which_its_member_has_a_part(monkeypatch):
+    def is_excused(model, kind, *members):
+        return is_known_fault(Violation(kind, "", *members), ["step"], model, {"c"})
+
+    monkeypatch.setitem(KNOWN_FAULTS, "step", (Broken.FORKED,))
+    assert is_excused(cluster("abc"), Broken.FORKED, "c")
+    assert is_excused(cluster("abc", c=Effect.BREAKS), Broken.FORKED)
+    assert not is_excused(cluster("abc", c=Effect.BREAKS), Broken.FORKED, "a")
+    assert not is_excused(cluster("abc", a=Effect.BREAKS), Broken.FORKED)
+    assert not is_excused(cluster("abc"), Broken.LOST, "c")
 
 
 def test_model_keeps_what_the_oldest_image_or_a_witness_holds():

@@ -141,7 +141,7 @@ class Run:
         has_lasted = time.monotonic() - lasting.began > 2 * NOTIFY_SECONDS
         concerns_cluster = step.hits is not None or condition.machine in model.voters
         if step.alarms and has_lasted and concerns_cluster and model.healthy & model.voters:
-            judge.require_message(site, step.name, lasting.messages)
+            judge.require_message(site, step.name, lasting.messages, condition.machine)
         if step.lasts:
             say("end of", step.name, condition.machine)
         self._advance(step.name, lasting.rest)
@@ -193,7 +193,11 @@ class Run:
 def judge_week(site: Site, week: Week, run: Run) -> Result:
     result, failure = Result(str(week)), None
     try:
-        with repeating(site.patience.sample, SAMPLE_SECONDS), repeating(site.supervise, 0.2):
+        with (
+            repeating(site.patience.sample, SAMPLE_SECONDS),
+            repeating(site.supervise, 0.2),
+            repeating(judge.Recipient(site).read, 0.2),
+        ):
             run.live()
     except Undecided as error:
         result.verdict, result.text = Verdict.UNDECIDED, str(error)
@@ -204,7 +208,8 @@ def judge_week(site: Site, week: Week, run: Run) -> Result:
     # What a client has seen counts however busy the machine was.
     if failure := next(iter(site.ledger.violations), failure):
         result.verdict, result.kind, result.text = Verdict.FAILED, failure.kind, str(failure)
-        if site.model.had_previous_release and is_known_fault(failure.kind, site.taken):
+        old = {machine.name for machine in site.members if machine.program != site.program}
+        if is_known_fault(failure, site.taken, site.model, old):
             site.exceed(Limit.PREVIOUS_RELEASE)
             result.verdict = Verdict.EXCUSED
     result.limits, result.overlaps = sorted(site.limits), sorted(run.overlaps)

@@ -60,5 +60,5 @@ def heartbeat_check_deleted(site, _):
     if site.model.must_write and "a" in site.model.healthy:
         site.inbox.body = b"OK (not found)"
         yield
-        judge.require_message(site, "the deleted check", len(site.inbox.messages))
+        judge.require_message(site, "heartbeat-check-deleted", len(site.inbox.messages))
         site.inbox.body = b"OK"

@@ -18,7 +18,7 @@ def switch_off(site, _):
         yield
 
 
-@step(Effect.IMPAIRS, LINK, members_min=2, seconds=5, alarms=True)
+@step(Effect.ISOLATES, LINK, members_min=2, seconds=5, alarms=True)
 def one_way(site, machine):
     direction = site.random.choice(("iifname", "oifname"))
     with dropping(f"{direction} {machine.link.port} ether type ip"):
