@@ -103,7 +103,7 @@ RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' --all '
 .PHONY: image release bench bench-hour bench-ha bench-slow-disks bench-backups programs build/other
 .PHONY: test/collect test-long/real test-long/simulated conformance/alone conformance/others
 .PHONY: test/quick test-long/alone ci/alone ci/background
-.PHONY: programs/etcd programs/go programs/python real-cluster real-cluster/files install
+.PHONY: programs/weeks programs/etcd programs/go programs/python real-cluster real-cluster/files install
 .PHONY: $(addprefix part/,$(PARTS))
 
 COMMON := run run-cluster install deb image fmt lint type test test-long conformance bench
@@ -274,6 +274,9 @@ programs: programs/go $(CONFORMANCE_SETUP) ## build and install the other progra
 programs/go:
 	$(or $(wildcard $(BIN)/python),$(PYTHON)) conformance/build.py
 
+programs/weeks: $(SETUP)
+	$(BIN)/python conformance/build.py etcdctl etcdutl gofakes3
+
 programs/etcd: $(SETUP)
 	$(BIN)/python conformance/build.py etcd etcdctl
 
@@ -313,7 +316,7 @@ part/debian-arm64: $(call compiled,3.11 3.13,arm64)
 part/wheels part/debian part/arm64 part/debian-arm64: part/%: $(SETUP)
 	$(PYTEST) tests -m 'nightly(part="$*")' -q
 
-part/weeks: $(SETUP) $(TESTED)
+part/weeks: $(SETUP) $(if $(shell command -v go),programs/weeks) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="weeks")' -n $(JOBS) -q
 	$(MAKE) --no-print-directory bad-weeks MINUTES=15 SHRINK=0
 
@@ -407,9 +410,9 @@ pair-faults: $(CONFORMANCE_SETUP) $(TESTED) ## inject faults into real pairs, on
 	$(AS_TESTED) $(BIN)/python -m conformance.pair folder --faults $(FAULTS) --seed $(SEED)
 	$(AS_TESTED) $(BIN)/python -m conformance.pair seaweedfs --faults $(FAULTS) --seed $(SEED)
 
-bad-weeks: $(SETUP) $(if $(KVSHIM_PROGRAM),,$(TESTED)) ## search for overlapping faults that break a real cluster (needs root): make bad-weeks MINUTES=60 SEED=7
+bad-weeks: $(SETUP) $(if $(shell command -v go),programs/weeks) $(if $(KVSHIM_PROGRAM),,$(TESTED)) ## search for overlapping faults that break a real cluster (needs root): make bad-weeks MINUTES=60 SEED=7
 	$(if $(KVSHIM_PROGRAM),,$(AS_TESTED)) $(BIN)/python -m tests.system.weeks --minutes $(MINUTES) --seed $(SEED) --jobs $(JOBS) \
-		--week='$(WEEK)' --steps='$(STEPS)' --shapes='$(SHAPES)' --flags="$$FLAGS" $(if $(SHRINK),--shrink $(SHRINK)) $(if $(INTO),--into '$(INTO)')
+		--week='$(WEEK)' --steps='$(STEPS)' --shapes='$(SHAPES)' --variants='$(VARIANTS)' --flags="$$FLAGS" $(if $(SHRINK),--shrink $(SHRINK)) $(if $(INTO),--into '$(INTO)')
 
 operators: ## bad weeks with only an operator's changes and mistakes: make operators SECONDS=3600
 	$(MAKE) --no-print-directory bad-weeks SEED=$(SEED) MINUTES=$$((($(SECONDS) + 59) / 60)) \

@@ -24,12 +24,14 @@ from tests.support.program import KVSHIM
 from tests.system.weeks import results
 from tests.system.weeks.launch import STORY, launch, why_unavailable
 from tests.system.weeks.plan import Week, choose
-from tests.system.weeks.setups import SIZES
+from tests.system.weeks.setups import SIZES, Variant
 from tests.system.weeks.shrink import shrink
 from tests.system.weeks.steps import STEPS
 from tests.system.weeks.verdicts import Result, Verdict
 
 RESULTS = "results.jsonl"
+SHRUNK_MAX = 3
+"""Failures of one kind that a search shortens. A frequent fault would take all its time."""
 
 
 class Search:
@@ -37,12 +39,13 @@ class Search:
         self.verdicts: set[str] = set()
         self.file = options.into / RESULTS
         self._options = options
+        self._failures: Counter[str] = Counter()
         self._seeds = itertools.count(options.seed)
         self._deadline = time.monotonic() + 60 * options.minutes
 
     def work(self, _job: int) -> None:
         while time.monotonic() < self._deadline:
-            week = choose(next(self._seeds), self._options.steps or STEPS, self._options.shapes)
+            week = _choose(next(self._seeds), self._options)
             result = self.play(week)
             results.append(self.file, result)
             if result.verdict == Verdict.FAILED:
@@ -69,11 +72,22 @@ class Search:
         return result
 
     def _shrink(self, week: Week, kind: str) -> None:
-        week = shrink(week, lambda shorter: self.play(shorter).kind == kind, self._options.shrink)
+        self._failures[kind] += 1
+        tries = self._options.shrink if self._failures[kind] <= SHRUNK_MAX else 0
+        week = shrink(week, lambda shorter: self.play(shorter).kind == kind, tries)
         variables = [f"WEEK={week}", f"KVSHIM_PROGRAM={KVSHIM}"]
         if self._options.flags:
             variables.append(f"FLAGS={shlex.join(self._options.flags)}")
         print("  replay: make bad-weeks", shlex.join(variables), flush=True)
+
+
+def _choose(seed: int, options: argparse.Namespace) -> Week:
+    return choose(seed, options.steps or STEPS, options.shapes, options.variants)
+
+
+def _variants_ahead(options: argparse.Namespace) -> set[Variant]:
+    seeds = range(options.seed, options.seed + 100) if options.minutes else ()
+    return {variant for seed in seeds for variant in _choose(seed, options).variants}
 
 
 def check(options: argparse.Namespace) -> None:
@@ -83,7 +97,7 @@ def check(options: argparse.Namespace) -> None:
             raise ValueError(f"{min(unknown)} is not one of {', '.join(known)}")
     if options.jobs < 1 or options.minutes < 0 or options.shrink < 0:
         raise ValueError("--jobs must be at least 1, and --minutes and --shrink at least 0")
-    choose(options.seed, options.steps or STEPS, options.shapes)
+    _choose(options.seed, options)
     try:
         load(["--backup-to=/share", *options.flags], {})
     except ConfigError as error:
@@ -100,6 +114,7 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--week", default="", help="replay this line, and record no result")
     parser.add_argument("--steps", type=str.split, default=[], help="choose only among these")
     parser.add_argument("--shapes", type=str.split, default=[], help="choose only among these")
+    parser.add_argument("--variants", type=str.split, default=[], help="require X, or exclude -X")
     parser.add_argument("--flags", type=shlex.split, default=[], help="more flags for every node")
     parser.add_argument("--shrink", type=int, default=8, help="tries to shorten each failure")
     parser.add_argument("--into", type=Path, default=BUILD_DIR / "bad-weeks", help="for results")
@@ -110,7 +125,7 @@ def main(arguments: Sequence[str]) -> int:
         options.into.mkdir(parents=True, exist_ok=True)
     except (ValueError, OSError) as error:
         parser.error(str(error))
-    if reason := why_unavailable():
+    if reason := why_unavailable(week.variants if week else _variants_ahead(options)):
         parser.error(reason)
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # each week's keeper cleans up
     if week or options.minutes:

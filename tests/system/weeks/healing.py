@@ -16,7 +16,7 @@ from tests.system.weeks.client import EXPIRING, PREFIX, RENEWED, listing_of
 from tests.system.weeks.ledger import Listing
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN, Machine
 from tests.system.weeks.model import BACKUPS, Harm
-from tests.system.weeks.site import COMPARE_SECONDS, SCRUB_SECONDS, Site, say
+from tests.system.weeks.site import COMPARE_SECONDS, SCRUB_SECONDS, SEND_SECONDS, Site, say
 from tests.system.weeks.verdicts import Broken, Violation
 
 HEAL_SECONDS = 180
@@ -204,6 +204,7 @@ def check_data(site: Site) -> None:
     _require(site, Broken.LEASE, lambda: _difference(clients[0].list(EXPIRING), {}))
     _require(site, Broken.CACHE, differs)
     if site.has_backups:
+        time.sleep(SEND_SECONDS)  # or the first restore would often lack the last write
         new = site.new_machine(NAMES[-1])
         _require(site, Broken.BACKUPS, lambda: _restore_objection(site, new, clients[0].list()))
 

@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from tests.support.datastore import REPOSITORY
@@ -18,7 +18,9 @@ from tests.support.logs import log_tail
 from tests.support.postgres import find_programs
 from tests.support.program import KVSHIM
 from tests.system.real_cuts import disk
+from tests.system.weeks.destinations import S3_SERVER
 from tests.system.weeks.plan import Week
+from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import MEMORY
 from tests.system.weeks.verdicts import Broken, Result, Verdict
 
@@ -28,7 +30,9 @@ PROGRAMS = ("bindfs", "fsfreeze", "gcc", "ip", "nft", "nsenter", "tc", "unshare"
 _LEADS_OUTSIDE = re.compile("_proxy$|^AWS_", re.IGNORECASE)
 
 
-def why_unavailable() -> str:
+def why_unavailable(variants: Collection[Variant] = ()) -> str:
+    if Variant.BUCKET in variants and not S3_SERVER.exists():
+        return "needs gofakes3: run `make programs/weeks`, or search with VARIANTS=-bucket"
     if missing := [name for name in PROGRAMS if not shutil.which(name)]:
         return f"needs {', '.join(missing)}"
     if find_programs() is None:

@@ -45,10 +45,14 @@ def form(site: Site) -> None:
     if site.logins:
         etcd = site.clients[founders[0].name].etcd
         site.patience.require(Broken.REFUSED, CHANGE_SECONDS, lambda: users.try_enable(etcd))
+        for machine in founders:  # a member refuses strangers once it has applied that
+            _require_writes(site, machine)
+        site.send_strangers()
     if len(founders) == 1:  # several founders ask each other whether they are new
         founders[0].set_flags(EXISTING)
     for machine in machines[len(founders) :]:
         admit(site, machine)
+    _require_writes(site, machines[-1])
 
 
 def other_voter(site: Site, machine: Machine | None = None) -> Machine | None:

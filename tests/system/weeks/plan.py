@@ -9,11 +9,13 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
 from random import Random
 
 from tests.system.weeks.machine import NAMES
 from tests.system.weeks.setups import SIZES, Variant, weighted, why_impossible
 from tests.system.weeks.steps import PARTS, STEPS
+from tests.system.weeks.steps.step import Step
 
 LEADER, FOLLOWER = "leader", "follower"
 _TURN = re.compile(rf"([a-z-]+)(?::({LEADER}|{FOLLOWER}|[{NAMES}]))?(?:\+(\d+))?")
@@ -73,6 +75,12 @@ class Week:
         )
         return replace(self, turns=tuple(turns))
 
+    def without_variants(self, left_out: Collection[Variant]) -> Week:
+        """Keeps those that its steps need."""
+        needed = {variant for turn in self.turns for variant in STEPS[turn.step].only_with}
+        kept = (each for each in self.variants if each in needed or each not in left_out)
+        return replace(self, variants=tuple(kept))
+
 
 def _variant(word: str) -> Variant:
     if word not in tuple(Variant):
@@ -80,9 +88,11 @@ def _variant(word: str) -> Variant:
     return Variant(word)
 
 
-def _choose_setup(
-    chance: Random, names: Collection[str], shapes: Sequence[str], wanted: Sequence[str]
-) -> tuple[str, tuple[Variant, ...]]:
+@cache
+def _setups(
+    names: tuple[str, ...], shapes: tuple[str, ...], wanted: tuple[str, ...]
+) -> tuple[list[tuple[str, tuple[Variant, ...]]], list[float]]:
+    """The shapes with variants that may be chosen, and their shares."""
     required = {_variant(word) for word in wanted if not word.startswith("-")}
     excluded = {_variant(word[1:]) for word in wanted if word.startswith("-")}
     shares = {
@@ -94,7 +104,18 @@ def _choose_setup(
     }
     if not shares:
         raise ValueError("no set-up fits these steps, shapes and variants: allow more of them")
-    return chance.choices(list(shares), list(shares.values()))[0]
+    return list(shares), list(shares.values())
+
+
+@cache
+def _parts(names: tuple[str, ...], size: int, variants: tuple[Variant, ...]) -> list[list[Step]]:
+    usable = {name for name in names if STEPS[name].fits(size, variants)}
+    return [steps for part in PARTS if (steps := [step for step in part if step.name in usable])]
+
+
+def _weight(part: Sequence[Step]) -> float:
+    """Parts are equal, unless the set-up leaves one so few steps that they would fill its weeks."""
+    return min(4, sum(step.weight for step in part))
 
 
 def choose(
@@ -108,12 +129,11 @@ def choose(
     `wanted` has the variants that the week must have, and after a `-` those that it must not.
     """
     chance = Random(seed)
-    shape, variants = _choose_setup(chance, names, shapes, wanted)
+    [(shape, variants)] = chance.choices(*_setups(tuple(names), tuple(shapes), tuple(wanted)))
     size = SIZES[shape]
-    usable = {name for name in names if STEPS[name].fits(size, variants)}
-    parts = [steps for part in PARTS if (steps := [step for step in part if step.name in usable])]
-    parts = chance.sample(parts, min(4, len(parts)))
-    parts += chance.choices(parts, k=5 - len(parts))
+    parts = _parts(tuple(names), size, variants)
+    parts = sorted(parts, key=lambda part: chance.expovariate(_weight(part)))[:4]
+    parts += chance.choices(parts, list(map(_weight, parts)), k=5 - len(parts))
     steps = [chance.choices(part, [step.weight for step in part])[0] for part in parts]
     steps += chance.sample(steps, 2)
     chance.shuffle(steps)

@@ -9,6 +9,7 @@ from dataclasses import asdict
 from itertools import combinations_with_replacement
 from pathlib import Path
 
+from tests.system.weeks.setups import SIZES, Variant
 from tests.system.weeks.steps import STEPS
 from tests.system.weeks.verdicts import Result, Verdict
 
@@ -50,6 +51,24 @@ def summary(results: Sequence[Result]) -> Iterator[str]:
     yield f"steps never taken: {', '.join(sorted(set(STEPS) - taken)) or 'none'}"
     yield f"failures: {_counted(result.kind for result in failed)}"
     yield f"clean weeks in a row: {clean_in_a_row(results)}"
+    yield from by_setup(results)
+
+
+def by_setup(results: Sequence[Result]) -> Iterator[str]:
+    """A table. Its last column is the share of weeks that were judged without any limit."""
+    yield _row("set-up", "weeks", *Verdict, "no limit")
+    setups = [{"all", *result.week.partition(" ")[0].split("/")} for result in results]
+    for name in ("all", *SIZES, *Variant, f"one/{Variant.NO_BACKUPS}"):
+        words = set(name.split("/"))
+        weeks = [result for result, setup in zip(results, setups, strict=True) if words <= setup]
+        verdicts = Counter(result.verdict for result in weeks)
+        strict = sum(not week.limits and week.verdict != Verdict.UNDECIDED for week in weeks)
+        share = f"{strict / len(weeks):.0%}" if weeks else "-"
+        yield _row(name, len(weeks), *(verdicts[verdict] for verdict in Verdict), share)
+
+
+def _row(name: str, *cells: object) -> str:
+    return f"{name:<14}" + "".join(f"{cell:>10}" for cell in cells)
 
 
 def _counted(words: Iterable[str]) -> str:

@@ -35,16 +35,16 @@ DIMENSIONS: tuple[dict[Variant, float], ...] = (
     # addresses
     {Variant.DNS: 0, Variant.IPV6: 0},
     # clients
-    {Variant.USERS: 0},
+    {Variant.USERS: 0.3},
     # backups, or a database instead
-    {Variant.POSTGRES: 0.2, Variant.NO_BACKUPS: 0, Variant.BUCKET: 0},
+    {Variant.POSTGRES: 0.26, Variant.NO_BACKUPS: 0.13, Variant.BUCKET: 0.26},
     # the commit interval
-    {Variant.RARE_COMMITS: 0},
+    {Variant.RARE_COMMITS: 0.25},
 )
-"""A week has at most one variant of each row, with this chance."""
+"""A week has at most one variant of each row, with this chance before conflicts are removed."""
 
 SHARES_BY_SHAPE: dict[str, dict[Variant, float]] = {
-    "one": {Variant.MIXED: 0},
+    "one": {Variant.MIXED: 0, Variant.POSTGRES: 0.08, Variant.NO_BACKUPS: 0.7, Variant.BUCKET: 0.1},
     "standby": {Variant.FLAGS: 0},
     "five": {Variant.POSTGRES: 0},
 }
@@ -54,6 +54,7 @@ CONFLICTS: dict[tuple[str, str], str] = {
     ("pair", Variant.NO_BACKUPS): "the backup destination is its tie-breaker",
     ("pair", Variant.POSTGRES): "front ends need no tie-breaker, so write standby for two",
     (Variant.POSTGRES, Variant.FLAGS): "front ends find each other through the database",
+    (Variant.POSTGRES, Variant.RARE_COMMITS): "front ends always commit within a second",
 }
 """Shapes and variants that cannot go together, and why."""
 
@@ -80,6 +81,7 @@ def weighted(shape: str) -> dict[tuple[Variant, ...], float]:
     for dimension in DIMENSIONS:
         own = SHARES_BY_SHAPE.get(shape, {})
         shares = {variant: own.get(variant, share) for variant, share in dimension.items()}
+        assert sum(shares.values()) < 1, f"the chances of {shape} leave no default: {shares}"
         rows.append([(None, 1 - sum(shares.values())), *shares.items()])
     weights = {}
     for choices in product(*rows):

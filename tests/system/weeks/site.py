@@ -25,6 +25,7 @@ from tests.system.weeks.machine import COPY, LIBRARY, NAMES, Machine
 from tests.system.weeks.model import Effect, Model
 from tests.system.weeks.patience import Patience
 from tests.system.weeks.setups import Variant, with_implied
+from tests.system.weeks.stranger import Stranger
 from tests.system.weeks.users import API_SERVER, NO_LOGIN, ROOT, Logins
 from tests.system.weeks.verdicts import Broken, Limit, Violation
 
@@ -32,10 +33,11 @@ MEMORY = "memory"
 """The folder of the week's tmpfs, which holds all but the logs."""
 
 NOTIFY_SECONDS = 10
+SEND_SECONDS = 2
 SCRUB_SECONDS = 10
 COMPARE_SECONDS = 15
 INTERVALS = (
-    "--backup-send-interval=2s",
+    f"--backup-send-interval={SEND_SECONDS}s",
     f"--scrub-interval={SCRUB_SECONDS}s",
     f"--corrupt-check-time={COMPARE_SECONDS}s",
     "--replace-after=15s",
@@ -79,6 +81,7 @@ class Site:
         self.destination = self._make_destination()
         hosts = (f"{network.CLIENTS}.{number}" for number, _ in enumerate(NAMES + COPY, 1))
         self.logins = Logins(self.memory / "pki", hosts) if Variant.USERS in self.variants else None
+        self._has_strangers = False
         self.inbox = Receiver(self.memory, network.OWN_HOST).__enter__()
         self.inbox.body = b"OK"
         self._flags = (
@@ -95,10 +98,12 @@ class Site:
         return BackupShare(self.memory) if self.has_backups else None
 
     def new_machine(self, name: str) -> Machine:
-        """One with only the flags for its clients, which is neither supervised nor judged."""
+        """One with only the flags for its clients, which is not supervised."""
         machine = Machine(name, self.memory, self.logs, self.program)
         if self.logins:
             self.logins.protect(machine)
+        if self._has_strangers:
+            self._send_stranger(machine)
         return machine
 
     def connect(self, machine: Machine) -> Connection:
@@ -107,9 +112,15 @@ class Site:
         root = Connection(machine.target, self.logins.credentials(ROOT))
         return Connection(machine.target, self.logins.credentials(API_SERVER), root)
 
-    def connect_without_login(self, machine: Machine) -> Connection:
-        """Its certificate is trusted, but names no user."""
-        return Connection(machine.target, self.logins.credentials(NO_LOGIN))
+    def send_strangers(self) -> None:
+        """From now on every machine must refuse a trusted certificate that names no user."""
+        self._has_strangers = True
+        for machine in self.machines.values():
+            self._send_stranger(machine)
+
+    def _send_stranger(self, machine: Machine) -> None:
+        etcd = Connection(machine.target, self.logins.credentials(NO_LOGIN))
+        Stranger(machine.name, etcd, self.ledger).start()
 
     def add_machine(self, name: str) -> Machine:
         machine = self.new_machine(name)
