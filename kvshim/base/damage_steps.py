@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from kvshim.base.advice import Machine, Needs, Step
+from kvshim.base.advice import Machine, Needs, Step, under
 
 DAMAGED_ROWS: Final = "old revisions, and any damaged keys, which the command lists before it asks"
 
@@ -26,6 +26,22 @@ def find_newest_data(machine: Machine) -> list[Step]:
     text = "find the newest data, and follow the advice that this prints"
     compare = Step(text, machine.kvshim("recover"), machine, needs=Needs.STOPPED_NODE)
     return [machine.stop(), compare]
+
+
+def start_empty(machine: Machine) -> list[Step]:
+    """The last resort. The flags of a node that has run may forbid a new cluster."""
+    text = (
+        "start an empty cluster: start the node without --initial-cluster-state=existing, other"
+        " members in --initial-cluster, or peer flags that kvshim has printed"
+    )
+    others = "stop each, move its data directory aside, and add it as a new node"
+    steps = [
+        machine.stop(),
+        Step("move any files of the data directory aside", machine=machine),
+        Step(text, machine=machine, loses="all data of the old cluster, including its users"),
+        Step(f"for any other machines, {others}"),
+    ]
+    return under("if no copy of the data is left anywhere", steps)
 
 
 def salvage_store(machine: Machine, loses: str) -> list[Step]:

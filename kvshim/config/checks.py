@@ -16,6 +16,7 @@ from kvshim.base.advice import (
     Step,
     under,
 )
+from kvshim.base.damage_steps import start_empty
 from kvshim.base.lazy import install_advice
 from kvshim.base.runner import own_machine
 from kvshim.base.text import shell
@@ -386,18 +387,23 @@ def check_own_name(config: Config) -> None:
 
 
 def restore_advice(config: Config, *, has_files: bool = False) -> list[Step]:
-    """The last resort of a member without data; empty without backups."""
+    """The last resort of a member without data."""
+    machine, condition = (
+        own_machine(config.data_dir),
+        "if its data is lost, and no other member is left",
+    )
     if (backup := config.backup) is None:
-        return []
+        find = Step("find a backup or a snapshot for kvshim restore", condition=condition)
+        return [find, *start_empty(machine)]
     key = ("--key-file", str(backup.key_file.absolute())) if backup.key_file else ()
-    options, machine = ("--from", backup.url, *key), own_machine(config.data_dir)
+    options = ("--from", backup.url, *key)
     text, loses = "restore the backups", "any writes that the backups lack"
     if has_files:
         steps = machine.restore(options, text, loses)
     else:  # without --replace, the command refuses once the disk is mounted
         command = machine.kvshim("restore", *options)
         steps = [Step(text, command, machine, loses=loses, needs=Needs.STOPPED_NODE)]
-    return under("if its data is lost, and no other member is left", steps)
+    return under(condition, [machine.stop(), *steps])
 
 
 def _no_data_error(config: Config) -> ConfigError:

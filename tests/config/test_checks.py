@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from kvshim.base.damage_steps import start_empty
 from kvshim.config import NoticeKind, TlsVersion
 from kvshim.config.model import RetentionFlags
 from tests.config.helpers import config_of, loaded, notices_of, refusal
@@ -339,7 +340,7 @@ PASSWORD_PLACES = "--datastore-endpoint-file, KVSHIM_DATASTORE_ENDPOINT, PGPASSF
 )
 def test_contradictory_settings_are_one_sentence_and_exit_code_1(argv, sentence):
     error = refusal(argv)
-    assert str(error) == sentence
+    assert error.finding == sentence
     assert error.exit_code == 1
 
 
@@ -529,3 +530,15 @@ def test_backup_flags_without_backup_to_are_a_warning():
     (notice,) = notices_of(["--backup-keep=24h"])
     assert (notice.kind, notice.name) == (NoticeKind.ADVICE, "--backup-keep")
     assert says(notice.reason, wording("flags.backup_flag_without_destination", "--backup-to"))
+
+
+def test_node_without_data_or_backups_is_told_how_to_begin_again():
+    find, *steps = refusal(["--initial-cluster-state=existing", "--data-dir=/no/such/dir"]).steps
+    assert not find.loses
+    assert steps == start_empty(steps[0].machine)
+
+
+def test_node_without_data_is_stopped_before_its_restore(tmp_path):
+    flags = ["--initial-cluster-state=existing", "--data-dir=/no/such/dir"]
+    stop, restore = refusal([*flags, f"--backup-to={tmp_path}"]).steps
+    assert stop.text == restore.machine.stop().text

@@ -64,6 +64,7 @@ def member_lines(flags: NodeFlags, made: RestoredMember | None = None) -> Iterat
     if config.datastore_endpoint:
         return
     yield "Do not restore on the other machines: each would become a separate cluster."
+    yield "If they have the old cluster's data, stop their nodes, and move that data aside."
     if not needs_own_ca(config):
         yield "Add them one at a time, each with an empty data directory, using kubeadm join or:"
         yield "  etcdctl member add NAME --peer-urls=URL"

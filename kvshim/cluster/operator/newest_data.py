@@ -12,6 +12,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from kvshim.base.advice import Machine, Needs, Runner, Step, under
+from kvshim.base.damage_steps import start_empty
 from kvshim.base.errors import DataLost
 from kvshim.cluster.operator.member_steps import (
     IF_COPY,
@@ -136,6 +137,7 @@ class DataComparison:
     """This node has recorded that another history exists, even if no candidate shows it."""
     signs_of_life: Mapping[int, str] = field(default_factory=dict)
     """By id, a clause for each member that may be running, even as a spare or elsewhere."""
+    here: Machine = field(default_factory=Machine)
     new_ca: bool = False
     backup_dir: str = ""
     """These two are options of the operator's `kvshim recover`, which the advice repeats."""
@@ -260,7 +262,10 @@ class DataComparison:
         match self.choices:
             case []:
                 text = "find a backup or a snapshot for kvshim restore: no usable data was found"
-                steps = [Step(text)]
+                steps = [
+                    Step(text),
+                    *(() if self.unchecked or self.running else start_empty(self.here)),
+                ]
             case [intact] if damaged := self._damaged_but_newer():
                 steps = [_WEIGH, *self._one_of([intact, *damaged])]
             case [newest]:

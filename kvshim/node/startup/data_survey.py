@@ -128,6 +128,7 @@ async def compare(
         is_pair=local.is_pair or has_winner,
         may_win=local.is_pair and (local.can_start or bool(voting)),
         has_fork=local.history.has_fork,
+        here=here,
         signs_of_life={member: f"{each.name} {each.sign}" for member, each in alive.items()},
     )
 

@@ -6,6 +6,7 @@ from itertools import combinations, permutations
 import pytest
 
 from kvshim.base.advice import Machine, Runner, Step, one_line
+from kvshim.base.damage_steps import start_empty
 from kvshim.cluster.operator import node_setup
 from kvshim.cluster.operator.newest_data import (
     Candidate,
@@ -132,3 +133,9 @@ def test_damaged_store_is_advised_beside_intact_data_only_if_it_is_newer(entry):
     (step,) = (each for each in (*found.advice(), *found.alternatives()) if each.command == salvage)
     assert damaged.damage in step.loses
     assert (found.loss(BACKUPS) != DataComparison([BACKUPS]).loss(BACKUPS)) == (entry > 20)
+
+
+def test_empty_cluster_is_offered_only_if_nothing_else_can_have_data():
+    assert DataComparison().advice()[1:] == start_empty(Machine())
+    for doubt in (DataComparison(unchecked=["the backups"]), DataComparison(running=["b"])):
+        assert not any(step.loses for step in doubt.advice())
