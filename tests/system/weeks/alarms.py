@@ -77,6 +77,7 @@ BY_STEP = {
     "database-restart": OUTAGE,
     "database-crash": OUTAGE,
     "copy-boots-first": HISTORIES | OUTAGE,
+    "copy-boots-beside": HISTORIES,
     "etcdutl-restore": HISTORIES | OUTAGE | BACKUP,
 }
 """What a step explains, besides the absence of its machine."""

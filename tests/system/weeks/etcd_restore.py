@@ -1,89 +1,90 @@
 """etcd's restore recipe on every member. The snapshot is new, so nothing may be lost."""
 
+import re
 import subprocess
-import sys
 from math import inf
 
 from tests.support.datastore import BUILD_DIR, ETCDCTL
-from tests.support.terminal import steps_in
-from tests.system.weeks import judge, membership
-from tests.system.weeks.machine import EXISTING
-from tests.system.weeks.site import say
+from tests.support.terminal import PrintedStep, lines_in
+from tests.system.weeks import membership
+from tests.system.weeks.advice import operator
 from tests.system.weeks.verdicts import Broken, Violation
 
 ETCDUTL = BUILD_DIR / "etcdutl"
 
 
 def restore_cluster(site):
-    """Restore, follow the advice, and add the other members again."""
-    members = site.members
+    """A single node converts the data by itself. Members refuse, and say what to do."""
     _restore_all(site)
-    first = _paste_on_all(site) if len(members) > 1 else members[0]
-    site.model.members, site.listed_index = {first.name}, 0
-    if site.by_flags:
-        membership.set_peer_flags(site, first, [first])
-    first.set_flags(EXISTING)
-    first.start()
-    site.patience.require(Broken.NO_WRITES, 90, lambda: site.write_error(first.name))
-    site.clients[first.name].start()
-    for machine in members:
-        if machine is not first:
-            machine.erase()
-            membership.admit(site, machine)
+    first = site.members[0]
+    if len(site.members) > 1:
+        advice = {machine.name: _advice_at_start(site, machine) for machine in site.members}
+        _require_one_converter(site, advice)
+        speaker = site.random.choice(site.members)
+        lines = [_with_own_folder(site, speaker, line) for line in advice[speaker.name]]
+        if not operator.follow_lines(site, speaker, lines):
+            raise Violation(Broken.ADVICE, f"no step converts etcd's data: {lines}")
+        for name in advice:
+            site.may_exit_until[name] = site.patience.fair_seconds
+    else:
+        site.listed_index = 0
+        first.start()
+        site.patience.require(Broken.NO_WRITES, 90, lambda: site.write_error(first.name))
+        site.clients[first.name].start()
     if site.has_backups:
         site.patience.require(Broken.BACKUPS, 90, lambda: first.run("kvshim backup now").refusal, 2)
 
 
 def is_possible(site):
-    """Is every member well and of this version, and do the backups have one history?"""
-    if not (ETCDUTL.exists() and ETCDCTL.exists()):
-        return False
+    """Is every member well, and of this version?"""
     model = site.model
-    is_special = model.retired or model.had_tie_breaker
-    has_past = site.limits or site.distrusted or {"copy-boots-first", "wrong-clock"} & {*site.taken}
     is_current = all(machine.program == site.program for machine in site.members)
-    return model.healthy == model.members and is_current and not (is_special or has_past)
+    is_well = model.healthy == model.members and not (model.exceeded or model.retired)
+    return ETCDUTL.exists() and ETCDCTL.exists() and is_well and is_current
 
 
 def _restore_all(site):
-    """The caches keep watching. The old backups are deleted, so that one history is left."""
+    """The caches keep watching."""
     voter, snapshot = membership.other_voter(site), site.memory / "snapshot.db"
     for machine in site.members:
         site.clients[machine.name].stop_writing()
-    cluster = site.clients[voter.name].etcd.status().header.cluster_id
+    revision = site.ledger.revision
     tls = site.logins.etcdctl_flags if site.logins else ()
     _run(ETCDCTL, *tls, f"--endpoints={voter.target}", "snapshot", "save", snapshot)
     for machine in site.members:
         machine.stop()
+    site.ledger.accept_loss(after=revision)  # leases may have expired meanwhile
     for machine in site.members:
         new = machine.disk.root / "restored"
         _run(ETCDUTL, "snapshot", "restore", snapshot, f"--data-dir={new}")
         (new / "member").rename(machine.data / "member")
-    if site.has_backups:
-        prune = f"kvshim backup prune {site.destination.url} --cluster {cluster:x} --force"
-        judge.require_exit_code(site, voter, prune, 0)
 
 
 def _run(*command):
-    subprocess.run(command, stdout=sys.stderr, check=True)  # stdout is for the week's result
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
 
 
-def _paste_on_all(site):
-    """Returns the one member on which its own advice has worked."""
-    converted = [machine for machine in site.members if _converts(site, machine)]
-    if len(converted) != 1:
-        raise Violation(Broken.ADVICE, f"{len(converted)} members have converted etcd's data")
-    return converted[0]
-
-
-def _converts(site, machine):
+def _advice_at_start(site, machine):
     site.may_exit_until[machine.name] = inf
     machine.start()
     text = f"{machine.name} starts on etcd's data, although it has other members"
     site.patience.require(Broken.NOT_REFUSED, 30, lambda: "" if machine.last_exit else text)
-    machine.stop()
-    site.may_exit_until[machine.name] = site.patience.fair_seconds + 2
-    line = next(each.command for each in steps_in(machine.last_exit.stderr) if each.loses)
-    refusal = machine.run(line).refusal
-    say(f"  as advised, on {machine.name}: {line}:", "refused" if refusal else "done")
-    return not refusal
+    return lines_in(machine.last_exit.stderr)
+
+
+def _require_one_converter(site, advice):
+    """All name the same member, and its command refuses on the others."""
+    named = set(re.findall(r"--member (\w+)", str(advice)))
+    if len(named) != 1:
+        raise Violation(Broken.ADVICE, f"the members would convert on {sorted(named)}")
+    for machine in site.named(advice.keys() - named):
+        steps = map(PrintedStep.of, advice[machine.name])
+        if not machine.run(next(step.command for step in steps if step.loses)).refusal:
+            raise Violation(Broken.NOT_REFUSED, f"{machine.name} has converted etcd's data too")
+
+
+def _with_own_folder(site, speaker, line):
+    """These steps assume one path on all machines. Those of a week share a tree of files."""
+    place = re.search(r"\bon (\w), ", line)
+    return line.replace(str(speaker.data), str(site.machines[place[1]].data)) if place else line

@@ -11,7 +11,8 @@ from typing import Any
 
 import grpc
 
-from tests.system.weeks import advice, judge, membership
+from tests.system.weeks import judge, membership, users
+from tests.system.weeks.advice import operator
 from tests.system.weeks.client import EXPIRING, PREFIX, RENEWED, listing_of
 from tests.system.weeks.ledger import Listing
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN, Machine
@@ -27,6 +28,8 @@ READING_SECONDS = 10
 RETRY_SECONDS = 45
 ADVICE_MAX = 6
 AGREE_SECONDS = 45
+SECOND_HISTORIES = {"copy-boots-first", "copy-boots-beside", "unmounted-disk", "lost-disk"}
+"""After these steps, a restore may ask which history is wanted."""
 
 
 class _DamageNoticed(Exception):
@@ -35,7 +38,8 @@ class _DamageNoticed(Exception):
 
 def heal(site: Site) -> dict[str, Any]:
     """Wait or follow advice until every member says OK, and check that. Returns a status."""
-    if site.distrusted:
+    may_be_unread = "damaged-page" in site.taken or not site.has_backups
+    if site.distrusted or (may_be_unread and site.model.harmed(Harm.STORE)):
         checked_at = site.patience.fair_seconds + 2 * max(SCRUB_SECONDS, COMPARE_SECONDS)
         site.patience.require(
             Broken.HARNESS,
@@ -51,9 +55,14 @@ def heal(site: Site) -> dict[str, Any]:
                 break
     else:
         raise Violation(Broken.ADVICE, f"it has not helped {ADVICE_MAX} times: {visit.complaints}")
-    site.model.harms.clear()
+    if site.logins and site.ledger.may_lack_users:
+        etcd = site.clients[site.members[0].name].etcd
+        _require(site, Broken.REFUSED, lambda: users.try_enable(etcd))
+    for facts in (site.model.harms, site.emptied, site.storeless):
+        facts.clear()
     for machine in site.members:
         _require(site, Broken.STATUS, partial(_serves, site, machine.name))
+    site.ledger.may_lack_users = False
     say("  healthy")
     return visit.status
 
@@ -90,7 +99,7 @@ class _Visit:
                 if not may_act:
                     break
         if self.complaints and may_act:
-            self.has_typed = advice.follow(site, self.complaints)
+            self.has_typed = operator.follow(site, site.named(self.complaints))
             self._acts_at = site.patience.fair_seconds + READING_SECONDS
         if self.has_typed:
             return ""
@@ -102,7 +111,7 @@ class _Visit:
             return (machine.last_exit and machine.last_exit.stderr) or "no answer"
         if not status["healthy"]:
             if time.monotonic() > self._retries_at:
-                advice.retry_notifications(self._site, status)
+                operator.retry_notifications(self._site, status)
                 self._retries_at = time.monotonic() + RETRY_SECONDS
             return "\n".join(judge.problems(status)) or "not healthy"
         return "" if all(member["reached"] for member in status["members"]) else "not all reached"
@@ -179,7 +188,7 @@ def check_removed(site: Site) -> None:
         names = [machine.name for machine in site.named(site.model.retired) if machine.is_enabled]
         return f"{names} were removed, and have not exited with {NEVER_AGAIN}" if names else ""
 
-    if not {"join", "replace", "new-address"}.intersection(site.taken):
+    if not {"join", "replace", "replaced-member-returns", "new-address"}.intersection(site.taken):
         _require(site, Broken.EXIT, objection)
 
 
@@ -215,7 +224,7 @@ def _restore_objection(site: Site, new: Machine, stored: Listing) -> str:
     line = f"kvshim restore --rehearse {site.destination.source} --data-dir {new.data}"
     output = new.run(line)
     histories = re.findall(r"--cluster (\S+): \S+ to (\S+),", output.refusal)
-    if histories and "copy-boots-first" in site.taken:  # the operator knows that the copy is off
+    if histories and SECOND_HISTORIES.intersection(site.taken):  # the other one has stopped
         label, _ = max(histories, key=lambda history: history[1])
         output = new.run(f"{line} --cluster {label}")
     if output.refusal:

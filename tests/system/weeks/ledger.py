@@ -33,6 +33,8 @@ class Ledger:
         self.revision = 0
         """The highest that any client has seen. Read it before a request, as that one's `floor`."""
         self.writes = 0
+        self.may_lack_users = False
+        """A cluster has begun empty, and nobody has turned authentication on again."""
         self._safe_until: float = math.inf
         """Beyond a limit, the writes above this revision may be lost or have rivals."""
         self._sent: dict[bytes, bytes] = {}

@@ -98,6 +98,10 @@ class Machine(Server):
     def erase(self) -> None:
         shutil.rmtree(self.data, ignore_errors=True)
 
+    def move_data_aside(self) -> Path:
+        aside = Path(tempfile.mkdtemp(prefix="data.old-", dir=self.disk.root))
+        return self.data.replace(aside) if self.data.exists() else aside
+
     # -- the service
 
     @property

@@ -48,8 +48,6 @@ def form(site: Site) -> None:
         for machine in founders:  # a member refuses strangers once it has applied that
             _require_writes(site, machine)
         site.send_strangers()
-    if len(founders) == 1:  # several founders ask each other whether they are new
-        founders[0].set_flags(EXISTING)
     for machine in machines[len(founders) :]:
         admit(site, machine)
     _require_writes(site, machines[-1])
@@ -67,31 +65,47 @@ def admit(site: Site, machine: Machine) -> None:
         _require_writes(site, machine)
 
 
-def try_admit(site: Site, machine: Machine, line: str = "") -> str:
+def try_admit(site: Site, machine: Machine, line: str = "", voter: Machine | None = None) -> str:
     """Add a machine, in the place of its old member. `line` is the `add-node` that was advised."""
-    if (voter := other_voter(site, machine)) is None:
+    if not (any_voter := other_voter(site, machine)):
         return NO_VOTER
-    is_retry = machine.name in site.model.joining
     site.model.joining.add(machine.name)
     machine.crash()
     if Variant.POSTGRES in site.variants:  # a front end joins by starting
         machine.erase()
-        machine.set_flags(EXISTING)
         refusal = ""
     elif site.by_flags:
-        refusal = _try_member_add(site, machine, voter)
+        refusal = _try_add_empty(site, machine)
     else:
-        if is_retry:
-            machine.erase()
-        refusal = _try_join(site, machine, voter, line)
+        refusal = _try_join(site, machine, voter or any_voter, line)
     if not refusal:
-        machine.set_flags(EXISTING)
-        site.model.harms.pop(machine.name, None)
-        if site.model.witness:
-            site.model.witness.holders.discard(machine.name)
-        site.model.joining.discard(machine.name)
-        _start_member(site, machine)
+        welcome(site, machine)
     return refusal
+
+
+def welcome(site: Site, machine: Machine) -> None:
+    """Start a machine that was added, with the settings that `join` or `member add` prints."""
+    if site.by_flags:
+        set_peer_flags(site, machine, site.named({*site.ids, machine.name} - {""}))
+    machine.set_flags(EXISTING)
+    site.model.harms.pop(machine.name, None)
+    if site.model.witness:
+        site.model.witness.holders.discard(machine.name)
+    for names in (site.model.joining, site.emptied, site.storeless):
+        names.discard(machine.name)
+    _start_member(site, machine)
+
+
+def run_join(machine: Machine, command: str) -> str:
+    flags = shlex.join(flag for flag in machine.flags if flag != EXISTING)
+    return machine.run(f"{command} --no-start {flags}").refusal
+
+
+def try_member_add(site: Site, machine: Machine) -> str:
+    if (voter := other_voter(site, machine)) is None:
+        return NO_VOTER
+    request = pb.MemberAddRequest(peerURLs=[peer_url(site, machine)])
+    return site.clients[voter.name].etcd.refusal("Cluster/MemberAdd", request)
 
 
 def try_remove(site: Site, machine: Machine, through: Machine | None = None) -> str:
@@ -120,10 +134,9 @@ def retire(site: Site, machine: Machine) -> None:
 def _try_join(site: Site, machine: Machine, voter: Machine, line: str) -> str:
     replace = f" --replace {site.ids[machine.name]:x}" if machine.name in site.ids else ""
     printed = voter.run(line or f"kvshim add-node{replace}")
-    if printed.refusal:
-        return printed.refusal
-    flags = shlex.join(flag for flag in machine.flags if flag != EXISTING)
-    refusal = machine.run(f"{printed.stdout.strip()} --no-start {flags}").refusal
+    if not (printed.refusal or replace):
+        voter.set_flags(EXISTING)  # as `add-node` says on a terminal
+    refusal = printed.refusal or run_join(machine, printed.stdout.strip())
     advised = ON_A_VOTER.search(refusal)
     if advised and advised[1] != line:  # an earlier attempt has left a member behind
         say(f"  as advised, on {voter.name}: {advised[1]}")
@@ -133,13 +146,11 @@ def _try_join(site: Site, machine: Machine, voter: Machine, line: str) -> str:
     return refusal
 
 
-def _try_member_add(site: Site, machine: Machine, voter: Machine) -> str:
+def _try_add_empty(site: Site, machine: Machine) -> str:
     if refusal := try_remove(site, machine):
         return refusal
-    machine.erase()
-    set_peer_flags(site, machine, site.named({*site.ids, machine.name}))
-    request = pb.MemberAddRequest(peerURLs=[peer_url(site, machine)])
-    return site.clients[voter.name].etcd.refusal("Cluster/MemberAdd", request)
+    machine.move_data_aside()
+    return try_member_add(site, machine)
 
 
 def _start_member(site: Site, machine: Machine) -> None:

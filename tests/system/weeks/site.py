@@ -66,6 +66,11 @@ class Site:
         self.ids: dict[str, int] = {}
         self.leader = ""
         self.distrusted: set[int] = set()
+        self.emptied: set[str] = set()
+        """The members that have begun another cluster on an empty disk."""
+        self.storeless: set[str] = set()
+        """Those of whose store nothing can be read."""
+        self.copy: Machine | None = None
         self.limits: set[Limit] = set()
         self.taken: list[str] = []
         self.may_exit_until: dict[str, float] = {}
@@ -146,6 +151,7 @@ class Site:
     def awake(self) -> list[Machine]:
         """The members that may answer, the healthy ones first."""
         names = self.model.members - self.model.under(Effect.STOPS)
+        names -= self.emptied if self.model.members - self.emptied else set()
         running = [machine for machine in self.named(names) if machine.running]
         return sorted(running, key=lambda machine: machine.name not in self.model.healthy)
 

@@ -62,4 +62,5 @@ class Stranger:
             time.sleep(PAUSE_SECONDS)
 
     def _report(self, deed: str) -> None:
-        self._ledger.report(Broken.NO_LOGIN, self._name, f"{deed} without a login")
+        if not self._ledger.may_lack_users:
+            self._ledger.report(Broken.NO_LOGIN, self._name, f"{deed} without a login")

@@ -1,11 +1,14 @@
 """All steps, by name. To add one, write a function with `@step` in the module of its part."""
 
 from tests.system.weeks.steps import (
-    damage,
+    copies,
     destination,
     disk,
+    files,
+    images,
     links,
     operator,
+    pages,
     postgres,
     process,
     upkeep,
@@ -13,7 +16,16 @@ from tests.system.weeks.steps import (
 from tests.system.weeks.steps.step import Step
 
 PARTS = [
-    [value for value in vars(module).values() if isinstance(value, Step)]
-    for module in (process, disk, damage, links, destination, operator, upkeep, postgres)
+    [value for module in modules for value in vars(module).values() if isinstance(value, Step)]
+    for modules in (
+        (process,),
+        (disk,),
+        (pages, files, images, copies),
+        (links,),
+        (destination,),
+        (operator,),
+        (upkeep,),
+        (postgres,),
+    )
 ]
 STEPS = {step.name: step for part in PARTS for step in part}

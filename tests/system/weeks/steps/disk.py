@@ -4,9 +4,9 @@ import os
 import time
 from contextlib import contextmanager
 
-from tests.system.weeks.machine import EXISTING
 from tests.system.weeks.model import Effect
 from tests.system.weeks.network import run
+from tests.system.weeks.steps.harm import begins_empty, emptying
 from tests.system.weeks.steps.step import DISK, EXITS, FILES, PROCESS, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
@@ -60,8 +60,9 @@ hides_files = step(Effect.BREAKS, PROCESS, DISK, needs=(EXITS,), seconds=4, alar
 @only_raft
 @hides_files
 def unmounted_disk(site, machine):
-    machine.set_flags(EXISTING)
-    with _hidden(site, machine, "*"):
+    with (
+        _begun_empty(site, machine) if begins_empty(site, machine) else _hidden(site, machine, "*")
+    ):
         yield
 
 
@@ -71,6 +72,26 @@ def mislaid_log(site, machine):
     if machine.name not in site.model.harms:
         with _hidden(site, machine, "raft.db*"):
             yield
+
+
+@contextmanager
+def _begun_empty(site, machine):
+    """Nobody has named the flag that prevents this. The disk then covers the new cluster."""
+    model, name = site.model, machine.name
+    harms, was_emptied = model.harms.get(name, set()), name in site.emptied
+    with emptying(site, machine):
+        disk = machine.move_data_aside()
+    yield
+    machine.crash()
+    machine.erase()
+    disk.rename(machine.data)
+    run("sync", "--file-system", machine.disk.root)
+    model.harms[name] |= harms
+    if not was_emptied:
+        site.emptied.discard(name)
+    if model.witness and not harms:
+        model.witness.holders.add(name)
+    machine.start()
 
 
 @contextmanager

@@ -41,6 +41,8 @@ class Step:
     alarms: bool = False
     """Must a message be sent if it lasts?"""
     members_min: int = 1
+    needs_company: bool = False
+    """Does it need either a second member or backups?"""
     only_with: tuple[Variant, ...] = ()
     """It makes sense only in a set-up with all of these,"""
     not_with: tuple[Variant, ...] = ()
@@ -64,6 +66,8 @@ class Step:
     def fits(self, size: int, variants: Collection[Variant]) -> bool:
         if Variant.POSTGRES in variants and (LINK in self.holds or self.effect is Effect.ISOLATES):
             size += 1  # even one front end has a link, to its database
+        if self.needs_company and size == 1 and Variant.NO_BACKUPS in variants:
+            return False
         return self.members_min <= size and not self.why_senseless(variants)
 
 

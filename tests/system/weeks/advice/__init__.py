@@ -1,0 +1,1 @@
+"""An operator who knows only what kvshim has printed. `operator.py` is the way in."""

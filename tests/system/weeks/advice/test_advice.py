@@ -1,0 +1,52 @@
+"""The operator reads steps as they were meant, and knows which losses they name."""
+
+import pytest
+
+from kvshim.base.advice import Machine, lines
+from kvshim.base.damage_steps import salvage_with_members, start_empty
+from kvshim.cli.data.rejoin_steps import rejoin_by_flags
+from kvshim.cluster.operator.newest_data import Candidate, DataComparison, End, Origin
+from tests.system.weeks.advice.losses import EVERYTHING, NamedLoss
+from tests.system.weeks.advice.reading import procedures
+
+HERE = Machine("/data", name="a")
+OWN = Candidate(Origin.THIS_NODE, "member a", End(2, 9), HERE)
+FORK = Candidate(Origin.BACKUPS, "the backups, until noon", End(3, 7), HERE, ["x"], is_fork=True)
+
+
+def test_printed_steps_are_read_back():
+    steps = [
+        *DataComparison([OWN], silent=["b", "c", "d"], running=["e"]).advice(),
+        *DataComparison([OWN, FORK], silent=["b"]).advice(),
+        *DataComparison([OWN], unverified=["b", "c"]).advice(),
+        *salvage_with_members(HERE),
+        *start_empty(HERE),
+        *rejoin_by_flags(HERE),
+    ]
+    read = [
+        (", and ".join(each.conditions), step.place, step.text, step.loses, step.command)
+        for each in procedures(lines(steps))
+        for step in each.steps
+    ]
+    assert read == [(s.condition, s.machine.name, s.text, s.loses, s.command) for s in steps]
+
+
+def test_empty_start_is_known_to_lose_everything():
+    assert [step.loses for step in start_empty(HERE) if step.loses] == [EVERYTHING]
+
+
+@pytest.mark.parametrize(
+    ("text", "gone", "beyond"),
+    [
+        ("no write that is known here", {2, 4}, {2}),
+        ("any write that only b has", {2, 3}, {2}),
+        ("any write that only b or c has", {1, 2, 3}, {1}),
+        ("the last log entry", {2, 3}, {2, 3}),
+        ("the last 2 log entries", {2, 3}, set()),
+        ("the last log entry, and any write that only b has", {2, 3}, set()),
+        ("what only the other histories have", {1, 2, 3}, {1}),
+    ],
+)
+def test_loss_explains_only_what_it_names(text, gone, beyond):
+    held = {"a": {1}, "b": {1, 2, 3}, "c": {1, 2}}
+    assert NamedLoss(text, "a", held).beyond(gone) == beyond

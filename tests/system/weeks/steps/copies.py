@@ -1,0 +1,154 @@
+"""A member's files that run a second time. No client uses the copy, and no write may be lost."""
+
+import re
+import shutil
+from functools import partial
+
+from tests.system.weeks import membership
+from tests.system.weeks.advice import operator
+from tests.system.weeks.machine import COPY, NEVER_AGAIN
+from tests.system.weeks.model import Effect
+from tests.system.weeks.network import run
+from tests.system.weeks.setups import Variant
+from tests.system.weeks.steps.harm import (
+    take_image,
+)
+from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, step
+from tests.system.weeks.verdicts import Broken, Violation
+
+SECONDS_MAX = 90
+copies = partial(
+    step,
+    Effect.BREAKS,
+    "past of {}",
+    needs=(*FILES, LINK, DESTINATION),
+    lasts=False,
+    weight=0.6,
+    not_with=(Variant.POSTGRES,),
+)
+
+
+@copies(needs_company=True)
+def copy_boots_first(site, machine):
+    """The members refuse the real machine, whose advice must bring it back."""
+    if not _may_copy(site, machine):
+        return
+    copy = _copy_of(site, machine)
+    machine.crash()
+    copy.start()
+    site.patience.require(Broken.STATUS, SECONDS_MAX, lambda: _unmet(site, machine, copy), 1)
+    machine.start()
+    if len(site.members) > 1:
+        _require_end(site, machine, "runs beside its copy")
+        if not operator.follow(site, [machine]) or copy.running:
+            raise Violation(Broken.ADVICE, f"it does not end the copy: {machine.last_exit}")
+    _settle(site, machine, copy)
+    yield
+
+
+@copies(needs_company=True)
+def copy_boots_beside(site, machine):
+    """The members refuse the copy, and the real machine keeps serving."""
+    if not _may_copy(site, machine):
+        return
+    copy = _copy_of(site, machine)
+    copy.start()
+    if len(site.members) > 1:
+        _require_end(site, copy, f"runs beside {machine.name}")
+        _require_writes(site)
+        machine.stop()  # or the week would have to wait ten minutes for the warning to end
+        machine.start()
+    _settle(site, machine, copy)
+    yield
+
+
+@copies(members_min=2)
+def replaced_member_returns(site, machine):
+    """The old disk boots again, in the same machine or beside its successor."""
+    if not _may_copy(site, machine) or site.model.margin(site.model.voters) < 0:
+        return
+    copy = _copy_of(site, machine)
+    membership.admit(site, machine)
+    _require_writes(site)
+    if site.random.random() < 0.5:
+        copy.start()
+        _require_end(site, copy, "runs, although it was replaced")
+    else:
+        machine.stop()
+        successor = machine.move_data_aside()
+        shutil.move(copy.data, machine.data)
+        machine.start()
+        _require_end(site, machine, "runs on the disk that was replaced")
+        machine.erase()
+        successor.rename(machine.data)
+        run("sync", "--file-system", machine.disk.root)
+        machine.start()
+    _require_writes(site)
+    yield
+
+
+def _may_copy(site, machine):
+    model = site.model
+    is_plain = not (model.had_previous_release or model.harms or model.exceeded or model.joining)
+    has_company = site.has_backups or len(model.members) > 1
+    is_needed = len(model.voters) == 2 and not model.is_pair  # nobody could replace it
+    return (
+        is_plain
+        and has_company
+        and not is_needed
+        and model.members - {machine.name} <= model.healthy
+    )
+
+
+def _copy_of(site, machine):
+    """A stopped machine with other addresses, and an image that lacks the last writes."""
+    copy = site.copy = site.copy or site.new_machine(COPY)
+    own = [flag for flag in copy.flags if re.match("--(data-dir|.*(client|metrics)-urls)=", flag)]
+    copy.flags = machine.flags
+    copy.set_flags(*own)
+    if any("-peer-urls=" in flag for flag in copy.flags):
+        membership.set_peer_flags(site, copy, site.members)
+    machine.stop()
+    copy.erase()
+    shutil.move(take_image(machine), copy.data)
+    machine.start()
+    _require_writes(site)
+    return copy
+
+
+def _unmet(site, machine, copy):
+    """Why the copy has not taken the machine's place yet."""
+    copy.supervise()
+    if len(site.members) == 1:
+        return copy.run("kvshim backup now").refusal
+    other = next(member for member in site.members if member is not machine)
+    is_sole_voter = site.model.voters == {machine.name}
+    sign = "refuses-leader" if is_sole_voter else f"//{copy.link.peer_host}:"
+    return "" if sign in str(other.status()) else f"{other.name} has not met the copy"
+
+
+def _require_end(site, machine, otherwise):
+    def objection():
+        if machine is site.copy:
+            machine.supervise()
+        ended = machine.last_exit
+        return "" if ended and ended.code == NEVER_AGAIN else f"{machine.name} {otherwise}: {ended}"
+
+    site.patience.require(Broken.NOT_REFUSED, SECONDS_MAX, objection, 1)
+
+
+def _require_writes(site):
+    for member in site.members:
+        site.patience.require(Broken.NO_WRITES, SECONDS_MAX, partial(site.write_error, member.name))
+
+
+def _settle(site, machine, copy):
+    """The copy of a single node meets it only in the backups, whose warning must end the copy."""
+
+    def objection():
+        copy.supervise()
+        operator.follow(site, [machine])
+        return f"{machine.name} has not advised to stop its copy" if copy.is_enabled else ""
+
+    _require_writes(site)
+    site.patience.require(Broken.STATUS, 2 * SECONDS_MAX, objection, 3)
