@@ -26,6 +26,7 @@ class FrontEndModel(Model):
     """Its voters are the front ends that may be in the cluster."""
 
     DISABLING = frozenset()
+    HOLDS_LOG = False
 
     def majority(self, count: int) -> int:
         return 1

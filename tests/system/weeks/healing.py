@@ -72,7 +72,9 @@ class _Visit:
 
     def __init__(self, site: Site) -> None:
         self._site = site
-        has_no_copy = not site.has_backups and site.model.harmed(Harm.STORE) == site.model.members
+        has_no_copy = (
+            not site.has_outside_copy and site.model.harmed(Harm.STORE) == site.model.members
+        )
         is_needed = site.ledger.allows_loss or site.model.harmed(Harm.FORGOT) or has_no_copy
         wait = READING_SECONDS if is_needed else SELF_REPAIR_SECONDS
         self._acts_at = site.patience.fair_seconds + wait

@@ -48,6 +48,8 @@ def form(site: Site) -> None:
         for machine in founders:  # a member refuses strangers once it has applied that
             _require_writes(site, machine)
         site.send_strangers()
+    if Variant.POSTGRES in site.variants:  # step 4 of docs/front-ends.md
+        founders[0].set_flags(EXISTING)
     for machine in machines[len(founders) :]:
         admit(site, machine)
     _require_writes(site, machines[-1])

@@ -62,6 +62,9 @@ class Model:
     DISABLING = frozenset({"frozen-disk", "read-only-disk", "mislaid-log"})
     """Steps whose machine may run, but stores no write."""
 
+    HOLDS_LOG = True
+    """Is the log on the members' disks?"""
+
     members: set[str] = field(default_factory=set)
     voters: set[str] = field(default_factory=set)
     """As the API last listed them, since roles change by themselves."""

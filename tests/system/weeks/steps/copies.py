@@ -33,7 +33,7 @@ def copy_boots_first(site, machine):
     """The members refuse the real machine, whose advice must bring it back."""
     if not _may_copy(site, machine):
         return
-    copy = _copy_of(site, machine)
+    copy = copy_of(site, machine)
     machine.crash()
     copy.start()
     site.patience.require(Broken.STATUS, SECONDS_MAX, lambda: _unmet(site, machine, copy), 1)
@@ -51,7 +51,7 @@ def copy_boots_beside(site, machine):
     """The members refuse the copy, and the real machine keeps serving."""
     if not _may_copy(site, machine):
         return
-    copy = _copy_of(site, machine)
+    copy = copy_of(site, machine)
     copy.start()
     if len(site.members) > 1:
         _require_end(site, copy, f"runs beside {machine.name}")
@@ -67,7 +67,7 @@ def replaced_member_returns(site, machine):
     """The old disk boots again, in the same machine or beside its successor."""
     if not _may_copy(site, machine) or site.model.margin(site.model.voters) < 0:
         return
-    copy = _copy_of(site, machine)
+    copy = copy_of(site, machine)
     membership.admit(site, machine)
     _require_writes(site)
     if site.random.random() < 0.5:
@@ -100,7 +100,7 @@ def _may_copy(site, machine):
     )
 
 
-def _copy_of(site, machine):
+def copy_of(site, machine):
     """A stopped machine with other addresses, and an image that lacks the last writes."""
     copy = site.copy = site.copy or site.new_machine(COPY)
     own = [flag for flag in copy.flags if re.match("--(data-dir|.*(client|metrics)-urls)=", flag)]

@@ -19,7 +19,7 @@ from tests.system.weeks.steps.harm import (
     harming,
     rarely,
 )
-from tests.system.weeks.steps.step import FILES, step
+from tests.system.weeks.steps.step import FILES, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
 
@@ -32,6 +32,7 @@ def lost_store(site, machine):
     yield
 
 
+@only_raft
 @rarely
 def lost_log(site, machine):
     with harming(site, machine, Harm.FORGOT, signal.SIGKILL):
@@ -39,6 +40,7 @@ def lost_log(site, machine):
     yield
 
 
+@only_raft
 @rarely
 def lost_log_wal(site, machine):
     is_open = site.has(machine.name, b"any", serializable=True) is not None
@@ -55,6 +57,7 @@ def lost_disk(site, machine):
     yield
 
 
+@only_raft
 @step(Effect.WARNS, needs=FILES, lasts=False, seconds=4, weight=0.4, members_min=3)
 def unused_snapshot(site, machine):
     """The member stops with a deposed leader's snapshot, which is ahead of its log."""

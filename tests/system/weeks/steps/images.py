@@ -59,8 +59,9 @@ def all_images(site, _machine):
         if is_backed_up or not site.has_backups:
             break
     highest = site.ledger.revision
-    site.exceed(Limit.ROLLBACK)
-    site.ledger.may_lose(after=revision)
+    if model.HOLDS_LOG:
+        site.exceed(Limit.ROLLBACK)
+        site.ledger.may_lose(after=revision)
     with ExitStack() as stopped:
         for machine, image in zip(machines, images, strict=True):
             stopped.enter_context(harming(site, machine, Harm.ROLLBACK, signal.SIGKILL, revision))
@@ -79,7 +80,7 @@ def all_images(site, _machine):
 def _put_back_later(site, machine, image, revision):
     member_id = site.ids.get(machine.name)
     yield
-    if site.ids.get(machine.name) == member_id and machine.name not in site.model.joining:
+    if site.is_id_of(machine.name, member_id) and machine.name not in site.model.joining:
         with harming(site, machine, Harm.ROLLBACK, signal.SIGKILL, revision):
             site.model.harms[machine.name] = {Harm.ROLLBACK}
             machine.erase()

@@ -20,7 +20,7 @@ from tests.system.weeks.steps.harm import (
     harming,
     rarely,
 )
-from tests.system.weeks.steps.step import FILES, step
+from tests.system.weeks.steps.step import FILES, only_raft, step
 from tests.system.weeks.verdicts import Broken, Limit, Violation
 
 VALUE = re.compile(rb"value-\d{6}-[0-9a-f]{120}")
@@ -50,7 +50,7 @@ def every_copy_damaged(site, _machine):
                 flipped.add(value := site.random.choice(values))
                 say("  a bit flips in", site.ledger.key_of(value))
                 path.write_bytes(content.replace(value, value[:-1] + bytes([value[-1] ^ 1])))
-    if not site.has_backups:
+    if not site.has_outside_copy:
         _read_until_noticed(site)
     yield
 
@@ -58,7 +58,7 @@ def every_copy_damaged(site, _machine):
 @rarely
 def dead_page(site, machine):
     """A page of values reads as zeros. Without another copy, only its keys may be lost."""
-    is_last_copy = not site.has_backups and len(site.members) == 1
+    is_last_copy = not site.has_outside_copy and len(site.members) == 1
     if not _store(machine) or (
         is_last_copy and (len(site.model.conditions) > 1 or site.model.harms)
     ):
@@ -99,6 +99,7 @@ def damaged_page(site, machine):
             _distrust(site, machine)
 
 
+@only_raft
 @rarely
 def flipped_log_bit(site, machine):
     if (entries := machine.data / "raft.db-entries").exists():

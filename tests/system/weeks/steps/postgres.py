@@ -7,11 +7,14 @@ from functools import partial
 import grpc
 
 from kvshim.admin.status_codes import StatusCode
-from tests.system.weeks import judge, membership
+from tests.system.weeks import alarms, judge, membership
+from tests.system.weeks.client import Client
+from tests.system.weeks.machine import COPY
 from tests.system.weeks.model import EVERYONE, NOBODY, Effect, Harm
 from tests.system.weeks.network import dropping
 from tests.system.weeks.setups import Variant
-from tests.system.weeks.steps.step import FILES, step
+from tests.system.weeks.steps import copies
+from tests.system.weeks.steps.step import FILES, LINK, step
 from tests.system.weeks.verdicts import Broken
 
 DATABASE = "database"
@@ -82,6 +85,29 @@ def scale_down(site, machine):
     yield
 
 
+@own_step(Effect.WARNS, "past of {}", needs=(*FILES, LINK, DATABASE), lasts=False, weight=0.5)
+def copy_serves(site, machine):
+    """A copy of the machine, with the same name and an older cache, is one more front end."""
+    if site.model.healthy != site.model.members:
+        return
+    copy = copies.copy_of(site, machine)
+    copy.start()
+    client = Client(COPY, site.connect(copy), site.ledger, site.distrusts)
+
+    def objection():
+        copy.supervise()
+        try:
+            client.list()
+            client.create()
+        except grpc.RpcError as error:
+            return f"the copy does not serve: {error.details()}"
+        return site.write_error(machine.name)
+
+    site.patience.require(Broken.NO_WRITES, membership.CHANGE_SECONDS, objection)
+    copy.stop()
+    yield
+
+
 def _serving(site):
     """The front ends that have started, and have no fault of their own."""
     model = site.model
@@ -102,6 +128,11 @@ def _check_outage(site, serving):
                 return f"status on {machine.name} does not report the outage: {codes}"
         return ""
 
-    site.patience.require(Broken.STATUS, judge.STATUS_SECONDS, objection)
+    def unsent():
+        codes = {finding.code for finding in alarms.told(site.inbox.messages, since)}
+        return "" if StatusCode.DATABASE_AWAY in codes else f"no message names PostgreSQL: {codes}"
+
     if serving:
-        judge.require_message(site, "the database")
+        since = len(site.inbox.messages)
+        site.patience.require(Broken.STATUS, judge.STATUS_SECONDS, objection)
+        site.patience.require(Broken.NO_MESSAGE, judge.MESSAGE_SECONDS, unsent)
