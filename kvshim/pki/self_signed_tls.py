@@ -8,13 +8,17 @@ verified it, so the certificates in the database are the roots.
 
 from __future__ import annotations
 
+import os
 import ssl
 import tempfile
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import IO, Final
 
 from kvshim.pki import operations
 from kvshim.pki.child import in_child
+
+_OWN_FILES: Final = "/proc/self/fd"
 
 
 class CurrentContext(ssl.SSLContext):
@@ -41,7 +45,7 @@ class SelfSignedTls:
     """Contexts for mutual TLS with the peers that the last call of `trust` named."""
 
     def __init__(self, member_id: int) -> None:
-        """Create the key. It is on disk only while `ssl` reads it, unreadable to other users."""
+        """Create the key. It is in a file only while `ssl` reads it, unreadable to other users."""
         key, self.certificate = in_child(operations.front_end_pair, member_id)
         self._pem = key + ssl.DER_cert_to_PEM_cert(self.certificate).encode()
         self.server = CurrentContext(ssl.PROTOCOL_TLS_SERVER)
@@ -70,8 +74,22 @@ class SelfSignedTls:
         for certificate in trusted:
             with suppress(ValueError, ssl.SSLError):
                 context.load_verify_locations(cadata=certificate)
-        with tempfile.NamedTemporaryFile(prefix="kvshim-") as file:  # `ssl` loads keys from files
+        with _key_file() as (file, path):
             file.write(self._pem)
             file.flush()
-            context.load_cert_chain(file.name)
+            context.load_cert_chain(path)
         return context
+
+
+@contextmanager
+def _key_file() -> Iterator[tuple[IO[bytes], str]]:
+    """`ssl` loads keys from files. With one in memory, a full disk locks no new peer out."""
+    try:
+        os.stat(_OWN_FILES)
+        descriptor = os.memfd_create("kvshim-key")
+    except (AttributeError, OSError):  # not Linux, or not permitted
+        with tempfile.NamedTemporaryFile(prefix="kvshim-") as on_disk:
+            yield on_disk, on_disk.name
+    else:
+        with os.fdopen(descriptor, "wb") as in_memory:
+            yield in_memory, f"{_OWN_FILES}/{descriptor}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import ssl
+import sys
 import tempfile
 
 import pytest
@@ -74,9 +75,19 @@ def test_self_signed_peer_is_trusted_once_there_is_room_again(
 
     with monkeypatch.context() as patch:
         patch.setattr(tempfile, "NamedTemporaryFile", refuse)
+        patch.delattr("os.memfd_create", raising=False)
         with pytest.raises(OSError, match="No space left"):
             one.trust([two.certificate])
     one.trust([two.certificate])
+    assert shake_hands(one.client, two.server)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+def test_self_signed_peer_is_trusted_without_a_writable_disk(monkeypatch, tmp_path) -> None:
+    one, two = SelfSignedTls(1), SelfSignedTls(2)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+    one.trust([two.certificate])
+    two.trust([one.certificate])
     assert shake_hands(one.client, two.server)
 
 
