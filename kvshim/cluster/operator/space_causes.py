@@ -13,6 +13,7 @@ from kvshim.base.advice import Step
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, StoreFacts, is_near_quota
 from kvshim.cluster.operator.culprit_advice import cure, cure_under_alarm, describe
 from kvshim.cluster.upkeep.disk_space import is_nearly_full, spare_bytes
+from kvshim.cluster.upkeep.reserve_rules import DiskRoom, disk_room
 from kvshim.cluster.upkeep.usage import name_list
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
@@ -28,11 +29,7 @@ def store_causes(facts: ClusterFacts) -> Iterator[Cause]:
     yield from _quota_causes(facts)
     for store in facts.stores:
         if store.space.disk_is_low:
-            text = (
-                f"the disk of {store.member} is nearly full, and only Leases, deletes and "
-                "some updates are allowed; as it fills further, `kubectl delete` is refused too"
-            )
-            yield StatusCode.NOSPACE.cause(text, _FREE_DISK, store.member_id)
+            yield _low_disk(facts, store)
         elif store.disk is not None and is_nearly_full(store.disk):
             left = store.disk.free >> 20
             text = (
@@ -40,6 +37,21 @@ def store_causes(facts: ClusterFacts) -> Iterator[Cause]:
                 "it fills up"
             )
             yield StatusCode.DISK_NEAR.cause(text, _FREE_DISK, store.member_id)
+
+
+def _low_disk(facts: ClusterFacts, store: StoreFacts) -> Cause:
+    """A front end refuses only its own clients, and raises no alarm when nothing fits."""
+    code, others_serve = StatusCode.NOSPACE, not all(s.space.disk_is_low for s in facts.stores)
+    effect = (
+        "only Leases, deletes and some updates are allowed; as it fills further, `kubectl delete` "
+        "is refused too"
+    )
+    if facts.on_front_ends and others_serve and store.member_id != facts.observer_id:
+        code, effect = StatusCode.DISK_NEAR, "it refuses writes of its own clients"
+    elif disk_room(store.disk) is DiskRoom.NONE:
+        effect = _STILL_SERVED
+    text = f"the disk of {store.member} is nearly full, and {effect}"
+    return code.cause(text, _FREE_DISK, store.member_id)
 
 
 def space_of(facts: ClusterFacts, member_id: int) -> SpaceReport:

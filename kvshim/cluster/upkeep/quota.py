@@ -93,7 +93,7 @@ class Quota:
             return 0
         cost, reserve = cost_of(command), self.reserve
         if await self._finds_full(cost):
-            if not self._is_raised:
+            if not self._is_raised and self._concerns_all():
                 await self._alarm.change_nospace(True)  # noqa: FBT003
             raise NoSpace
         if reserve is None or not reserve.may_apply:
@@ -134,7 +134,7 @@ class Quota:
             if not self._is_raised:
                 # `observe` sets it with the alarm, or `applied` again.
                 self._needs_attention.clear()
-                if await self._finds_full(0):
+                if await self._finds_full(0) and self._concerns_all():
                     await self._try_change(raised=True)
                 continue
             await asyncio.sleep(CHECK_SECONDS)
@@ -150,13 +150,16 @@ class Quota:
         return self.reserve is None or not self.reserve.applies or self.reserve.is_full()
 
     async def _finds_full(self, cost: int) -> bool:
-        """True if the alarm is due. In doubt the store has a reserve: the alarm stops everyone."""
+        """True if nothing fits. In doubt the store has a reserve: the alarm stops everyone."""
         reserve = self.reserve
         if reserve is not None and self._exceeds_limits(cost):
             await reserve.decide()
             if reserve.may_apply:
                 return reserve.is_full()
         return self._exceeds_limits(cost)
+
+    def _concerns_all(self) -> bool:
+        return self.reserve is None or not self.reserve.refuses_alone
 
     def _has_room(self) -> bool:
         if self.reserve is not None and self.reserve.applies:

@@ -144,10 +144,16 @@ class Reserve:
         await self._count_until(lambda: self._prefixes is not None)
 
     def is_full(self) -> bool:
-        """True if NOSPACE is due. Measures a low disk again, which a second of writes can fill."""
+        """True if no write fits. Measures a low disk again, which a second of writes can fill."""
         if self._disk_room() < DiskRoom.ENOUGH:
             self._disk.check()
         return self._level().stage is Stage.FULL or self._disk_room() is DiskRoom.NONE
+
+    @property
+    def refuses_alone(self) -> bool:
+        """True if `is_full` is no reason for NOSPACE: a front end's disk holds only a cache."""
+        is_front_end = bool(self._member.config.datastore_endpoint)
+        return is_front_end and self.may_apply and self._level().stage is not Stage.FULL
 
     def has_room(self) -> bool:
         """True if NOSPACE can be cleared."""

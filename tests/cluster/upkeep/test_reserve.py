@@ -341,3 +341,16 @@ async def test_one_of_several_voters_guards_its_disk_only_above_the_quota(member
     member.fill(WIDGETS, 33)
     assert not await member.put(POD)
     assert await member.put(LEASE)
+
+
+async def test_front_end_raises_the_alarm_for_the_store_but_not_for_its_disk(member):
+    member.is_sole_voter = False
+    await member.start("--datastore-endpoint=postgresql://localhost/kvshim")
+    member.leave_free(25)
+    member.fill(WIDGETS, 33)
+    assert not await member.put(LEASE)
+    await asyncio.sleep(5)
+    assert member.alarms == []
+    member.fill(WIDGETS, 49)
+    await asyncio.sleep(5)
+    assert member.alarms == [True]
