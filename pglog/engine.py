@@ -129,6 +129,16 @@ class PostgresEngine:
         """Are there so many unapplied entries that the log accepts nothing more?"""
         return self._replay.lags
 
+    @property
+    def handed_index(self) -> Index:
+        """The last entry that the state machine was given."""
+        return self._replay.position.index
+
+    def offer(self, news: Callable[[], None]) -> None:
+        """Queue what the next heartbeat would find too, unless it would pile up unread."""
+        if self.mailbox.empty or self.works():
+            self.mailbox.put(news)
+
     def works(self) -> bool:
         """False while the thread hangs for a reason other than the database.
 

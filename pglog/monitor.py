@@ -1,4 +1,4 @@
-"""The thread "pglog-monitor": sends this front end's heartbeats and replaces a dead writer.
+"""The thread "pglog-monitor": sends heartbeats, and replaces a dead or unfit writer.
 
 The thread has its own connection, so that a front end in a long commit does not look dead.
 """
@@ -13,6 +13,7 @@ from typing import Final, Protocol
 from pglog.connection import ThreadConnection
 from pglog.database import Database
 from pglog.engine import PostgresEngine
+from pglog.fitness import WriterFitness
 from pglog.front_ends import (
     ClusterView,
     FrontEndHeartbeat,
@@ -70,7 +71,10 @@ class Monitor:
         me: FrontEnd,
         options: PostgresOptions,
         observer: MonitorObserver,
+        *,
+        fitness: WriterFitness,
     ) -> None:
+        self._fitness = fitness
         self._database = database
         self._engine = engine
         self._options = options
@@ -80,7 +84,8 @@ class Monitor:
         self._rights = MissingRights()
         self._rights_due = 0.0
         self._standby = ""
-        self.me = me
+        self.me = self._row = me
+        self._is_writer = False
         self._liveness = Liveness(options.dead_seconds)
         self._connection = ThreadConnection(database, "monitor", BEAT_SECONDS_MAX)
         self._answered_at = time.monotonic()
@@ -126,6 +131,8 @@ class Monitor:
             self._connection.close()
 
     def _cycle(self) -> None:
+        info = self._fitness.measure(self.me.info, self._engine.handed_index)
+        self._row = FrontEnd(self.me.id, info)
         session = self._connected()
         try:
             self._beat(session)
@@ -140,8 +147,9 @@ class Monitor:
         engine = self._engine
         epoch, applied = engine.leadership[1], engine.commit_index
         went_back = False
-        if engine.works():
-            number = beat(session, self.me, epoch, applied)
+        # Silence makes any version replace a writer. After that, its row can say what is wrong.
+        if self._works() or (not self._is_writer and self._fitness.is_stalled(self._row)):
+            number = beat(session, self._row, epoch, applied)
             # A database that lost entries has lost the heartbeats that followed them too.
             went_back, self._number = number <= self._number, number
         view = read_view(session)
@@ -150,6 +158,7 @@ class Monitor:
         if outage_seconds > OUTAGE_SECONDS:
             self._liveness.pause(outage_seconds)
         record = view.record
+        self._is_writer = record.writer == self.me.id
         has_lost = record.epoch < epoch or (record.epoch == epoch and view.last_index < applied)
         if went_back or has_lost or outage_seconds > OUTAGE_SECONDS:
             engine.mailbox.put(engine.require_new_epoch)
@@ -158,6 +167,9 @@ class Monitor:
         self._answered_at = now
         self._observer.checked(self._diagnose(session, now))
         self._check_liveness(session, view, now)
+
+    def _works(self) -> bool:
+        return self._engine.works() and self._fitness.answers_calls()
 
     def _connected(self) -> PostgresSession:
         session = self._connection.get()
@@ -200,8 +212,8 @@ class Monitor:
     def _check_liveness(self, session: PostgresSession, view: ClusterView, now: float) -> None:
         liveness, record = self._liveness, view.record
         liveness.observe(view.beats, now)
-        live = [seen for seen in view.beats if liveness.is_alive(seen.front_end.id, now)]
-        self._observer.live(tuple(seen.front_end for seen in live))
+        live = tuple(s.front_end for s in view.beats if liveness.is_alive(s.front_end.id, now))
+        self._observer.live(live)
         self._notify_engine(record, view.beats)
         if record.writer != self.me.id and self._must_take_over(record, live, now):
             self._engine.mailbox.put(partial(self._engine.order_take_over, record, _ignore))
@@ -219,20 +231,23 @@ class Monitor:
             return
         confirmed = writer.commit_index if writer and writer.epoch == record.epoch else 0
         if record.epoch > engine.leadership[1] or confirmed > engine.commit_index:
-            engine.mailbox.put(partial(engine.observe_leader, record, confirmed))
+            engine.offer(partial(engine.observe_leader, record, confirmed))
 
-    def _must_take_over(
-        self, record: LeaderRecord, live: list[FrontEndHeartbeat], now: float
-    ) -> bool:
-        """Has the writer stopped or died, and is this front end the next one to take over?"""
-        ids = sorted(seen.front_end.id for seen in live if seen.front_end.id != record.writer)
-        if self.me.id not in ids or now < self._no_take_over_before:
+    def _must_take_over(self, record: LeaderRecord, live: tuple[FrontEnd, ...], now: float) -> bool:
+        """Is the writer stopped, dead or unfit, and is this front end the next one to take over?"""
+        others = [each for each in live if each.id != record.writer]
+        fit = [each for each in others if not self._fitness.is_stalled(each)]
+        ids = sorted(each.id for each in fit or others)
+        if self.me.id not in ids or now < self._no_take_over_before or not self._works():
             return False
         if not self._liveness.has_row(record.writer):
             # The writer's row is missing. After a failover that lost it, the row returns at once.
             self._gone += 1
             return record.writer == 0 or self._gone > 1
         self._gone = 0
+        if writer := next((each for each in live if each.id == record.writer), None):
+            follows = self._engine.verified_epoch == record.epoch
+            return follows and self._fitness.replaces(writer, live)
         wait_seconds = self._options.dead_seconds + ids.index(self.me.id) * TAKE_OVER_STEP_SECONDS
         return self._liveness.idle_seconds(record.writer, now) >= wait_seconds
 

@@ -20,6 +20,7 @@ from pglog.broadcaster import Broadcaster
 from pglog.database import Database
 from pglog.engine import PostgresEngine
 from pglog.entries import EntryPosition
+from pglog.fitness import WriterFitness
 from pglog.forwarder import Forwarder
 from pglog.identity import REPLACED, WalTimeline
 from pglog.leader_record import LeaderRecord
@@ -99,6 +100,7 @@ class PostgresLog(EngineObserver, MonitorObserver):
         options: PostgresOptions | None = None,
         hooks: NodeHooks | None = None,
         postgres_hooks: PostgresHooks | None = None,
+        fitness: WriterFitness | None = None,
     ) -> None:
         self._database = database
         self._me = FrontEnd(member_id, info)
@@ -108,6 +110,9 @@ class PostgresLog(EngineObserver, MonitorObserver):
         self._hooks = postgres_hooks or PostgresHooks()
         self.front_ends: tuple[FrontEnd, ...] = ()
         """The live front ends, including this one."""
+        self._newest_live: tuple[FrontEnd, ...] = ()
+        self._is_live_posted = False
+        self._fitness = fitness or WriterFitness()
         self._membership = Membership()
         self._failures = dict.fromkeys(("watch", "log", "read"), "")
         """By thread. The monitor comes first, since it looks for causes."""
@@ -180,7 +185,9 @@ class PostgresLog(EngineObserver, MonitorObserver):
             rest_seconds=self._options.snapshot_rest_seconds,
             report=partial(self._on_loop.call, self._hooks.on_snapshot),
         )
-        self._monitor = Monitor(self._database, self._engine, self._me, self._options, self)
+        self._monitor = Monitor(
+            self._database, self._engine, self._me, self._options, self, fitness=self._fitness
+        )
         self._database.timelines.on_change(partial(self._on_loop.call, self._broadcast_timeline))
         started: asyncio.Future[None] = loop.create_future()
 
@@ -224,11 +231,13 @@ class PostgresLog(EngineObserver, MonitorObserver):
     async def resign(self) -> None:
         """Transfer leadership to the front end that has most of the log, if this one leads.
 
-        Returns when that one leads, or when none can take over.
+        Returns when that one leads, or when none can take over. Stalled ones come last.
         """
         if self._engine.writes and (matches := self._broadcaster.matches):
+            stalled = {each.id for each in self.front_ends if self._fitness.is_stalled(each)}
+            *_, best = max((to not in stalled, index, to) for to, index in matches)
             with suppress(ProposalDropped, TimeoutError):
-                await self.transfer_leadership(max((index, to) for to, index in matches)[1])
+                await self.transfer_leadership(best)
 
     def request_snapshot(self) -> None:
         """If this front end is the writer, take a snapshot although none may be due."""
@@ -325,7 +334,7 @@ class PostgresLog(EngineObserver, MonitorObserver):
 
     async def _take_entries(self, payload: bytes) -> bytes:
         committed = _checked(CommittedEntries.decode, payload)
-        self._engine.mailbox.put(partial(self._engine.receive, committed))
+        self._engine.offer(partial(self._engine.receive, committed))
         return INDEX.pack(self._engine.commit_index)
 
     async def _take_proposals(self, payload: bytes) -> bytes:
@@ -403,8 +412,10 @@ class PostgresLog(EngineObserver, MonitorObserver):
     # -- MonitorObserver: called on the monitor's thread
 
     def live(self, front_ends: tuple[FrontEnd, ...]) -> None:
-        if front_ends != self.front_ends:
-            self._on_loop.call(self._take_front_ends, front_ends)
+        self._newest_live = front_ends
+        if front_ends != self.front_ends and not self._is_live_posted:  # the loop may be blocked
+            self._is_live_posted = True
+            self._on_loop.call(self._take_front_ends)
 
     def checked(self, failure: str) -> None:
         self._note_failure("watch", failure)
@@ -470,7 +481,7 @@ class PostgresLog(EngineObserver, MonitorObserver):
     def _fetch(self, position: EntryPosition) -> None:
         """Read the entries up to `position` from the database if the writer has not sent them."""
         if self._engine.commit_index < position.index:
-            self._engine.mailbox.put(partial(self._engine.confirmed, position))
+            self._engine.offer(partial(self._engine.confirmed, position))
 
     def _broadcast_timeline(self, timeline: WalTimeline) -> None:
         """Tell the other front ends of a timeline, in case their addresses lead to an older one."""
@@ -495,7 +506,9 @@ class PostgresLog(EngineObserver, MonitorObserver):
             raise NotLeader("this front end is not the writer")
         return record
 
-    def _take_front_ends(self, live: tuple[FrontEnd, ...]) -> None:
+    def _take_front_ends(self) -> None:
+        self._is_live_posted = False
+        live = self._newest_live
         self._membership = Membership.of(front_end.id for front_end in live)
         self._broadcaster.set_members(row.id for row in live if row.id != self._me.id)
         try:

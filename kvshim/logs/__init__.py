@@ -95,6 +95,7 @@ class LogEvent(StrEnum):
     LOG_CUT = "the log's database is cut again"
     LOG_MOVES = "the log moves to PostgreSQL"
     LOG_MOVED = "the log has moved to PostgreSQL"
+    WRITER_REPLACED = "taking over from a writer that holds up the other front ends"
     FORWARDING_FAILS = "cannot forward writes to the writer"
     FORWARDING_BACK = "writes reach the writer again"
     FRONT_END_UNREACHABLE = "a front end's peer address is unreachable"

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from pglog.database import Database
+from pglog.fitness import WriterFitness
 from pglog.identity import SeenTimelines
 from pglog.options import DatabaseNotes, FrontEnd, PostgresHooks, PostgresOptions, Replacement
 from pglog.postgres_log import PostgresLog
@@ -127,6 +128,7 @@ class Member:
         self.snapshots: list[str] = []
         self.notes: list[DatabaseNotes] = []
         self.fatal: list[LogError] = []
+        self.fitness = WriterFitness()
         self.log: PostgresLog
         self.transport: PeerTransport
 
@@ -150,6 +152,7 @@ class Member:
             directory=self.directory,
             last_term=lambda: self.ledger.place[1],
             options=self.options,
+            fitness=self.fitness,
             hooks=NodeHooks(
                 on_leader=lambda *leader: self.leaders.append(leader), on_fatal=self.fatal.append
             ),

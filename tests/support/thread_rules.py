@@ -203,7 +203,7 @@ class ThreadRules(ExitStack):
 
     def _watch_postgres(self, engine: PostgresEngine) -> None:
         for part in (engine, engine._role, engine._proposals):
-            names = _public(part, but="start works")
+            names = _public(part, but="start works offer")
             self._guard(ThreadRule.POSTGRES_LOG, lambda: _on("pglog"), part, names)
 
     def _watch_connection(self, connection: ThreadConnection) -> None:

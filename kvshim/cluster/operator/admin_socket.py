@@ -246,7 +246,8 @@ class AdminClient:
         except TimeoutError:
             raise NoAnswer(
                 f"the node on {self._path.parent} did not respond within {self._timeout_seconds:g} "
-                "seconds: check whether its process is suspended, overloaded or out of descriptors"
+                "seconds: check whether its process is suspended, overloaded or out of descriptors,"
+                " or its disk hangs"
             ) from None
         except OSError as error:
             reason = error.strerror or str(error)

@@ -1,12 +1,13 @@
-"""The diagnosis of front ends that cannot reach each other. Pure."""
+"""The diagnosis of front ends that cannot reach each other, or keep requests waiting. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from raft.stalls import HANG_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +40,17 @@ def peer_unreachable(caller: str, peer: PeerFacts) -> Cause:
         f" whenever {peer.name} is the writer"
     )
     return StatusCode.PEER_UNREACHABLE.cause(text, _advice(peer), peer.id)
+
+
+def delay_causes(peer: PeerFacts, delay_seconds: float, stalled_seconds: float) -> Iterator[Cause]:
+    """All front ends report these, so the texts have no figure that could differ."""
+    advice = "check the disk, the load and the kernel log of that machine"
+    if stalled_seconds >= HANG_SECONDS:
+        text = f"{peer.name} is stalled, probably by the disk of its cache, and its clients wait"
+        yield StatusCode.DISK_HANGS.cause(text, advice, peer.id)
+    elif delay_seconds >= HANG_SECONDS:
+        text = f"{peer.name} keeps its clients waiting, probably because its disk is slow"
+        yield StatusCode.SLOW_DISK.cause(text, advice, peer.id)
 
 
 def _name_and_address(peer: PeerFacts) -> str:

@@ -19,6 +19,7 @@ from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.proposals.proposer import Proposer
 from kvshim.pb.kvshim.member_pb2 import Member, MemberAttributesRequest
 from kvshim.store.apply.outcome import Effect
+from raft.stalls import HANG_SECONDS
 from raft.transport.failures import TlsReason
 from raft.transport.options import Hello, PeerCertificate
 
@@ -42,6 +43,15 @@ class FrontEndInfo:
     has_random_port: bool = False
     unreachable: tuple[int, ...] = ()
     """The ids of the front ends that it cannot connect to."""
+    delay_seconds: int = 0
+    stalled_seconds: int = 0
+    """See `kvshim.node.front_ends.delays.Delays`. Up to 0.5.0, rows have neither."""
+    snapshots_fail: bool = False
+
+    @property
+    def hangs(self) -> bool:
+        """Has it been stalled long enough to tell the operator?"""
+        return self.stalled_seconds >= HANG_SECONDS
 
     def encode(self) -> bytes:
         """The row as JSON, so that an administrator can read it."""
@@ -62,6 +72,9 @@ class FrontEndInfo:
                 failure_domain=str(row["failure_domain"]),
                 has_random_port=bool(row.get("has_random_port")),
                 unreachable=tuple(map(int, row.get("unreachable", ()))),
+                delay_seconds=int(row.get("delay_seconds", 0)),
+                stalled_seconds=int(row.get("stalled_seconds", 0)),
+                snapshots_fail=bool(row.get("snapshots_fail")),
             )
         except (KeyError, TypeError) as error:
             raise ValueError(f"incomplete front end record in the database: {error}") from None

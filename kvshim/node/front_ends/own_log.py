@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from kvshim.admin.status import Cause
 from kvshim.cluster.membership.cluster_version import ClusterVersion
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.peers import Peers
@@ -77,7 +78,10 @@ class FrontEndOwnLog(OwnLog):
         }
 
     def stalled_seconds(self) -> float:
-        return 0.0
+        return self._log.delays.stalled_seconds
+
+    def peer_causes(self) -> Sequence[Cause]:
+        return [*super().peer_causes(), *self._log.delay_causes()]
 
     def awaits_refill(self) -> bool:
         return False

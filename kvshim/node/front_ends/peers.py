@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from kvshim.admin.status import Cause
 from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.operator.front_end_causes import PeerFacts, delay_causes
 from kvshim.cluster.operator.outage import Outage
 from kvshim.logs import Logger
+from kvshim.node.front_ends.fitness import CacheFitness
 from kvshim.node.front_ends.members import FrontEndInfo, FrontEndRegistry
 from kvshim.node.front_ends.reachability import Reachability
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -61,6 +64,7 @@ class FrontEndLog(PostgresLog):
         options: PostgresOptions,
         hooks: NodeHooks,
         postgres_hooks: PostgresHooks,
+        fitness: CacheFitness,
         infos: Callable[[], Mapping[int, FrontEndInfo]],
         outage: Outage,
         logger: Logger,
@@ -75,10 +79,22 @@ class FrontEndLog(PostgresLog):
             options=options,
             hooks=hooks,
             postgres_hooks=postgres_hooks,
+            fitness=fitness,
         )
+        self.delays = fitness.delays
         self._row = info
+        self._infos = infos
         self.introduction = Introduction()
         self.reachability = Reachability(self, infos, outage, logger)
+
+    def delay_causes(self) -> Iterator[Cause]:
+        """From the rows, since a front end that waits for its disk may answer no call."""
+        for member, info in self._infos().items():
+            peer = PeerFacts(member, info.name)
+            if member == self.status().member_id:
+                yield from delay_causes(peer, self.delays.seconds, self.delays.stalled_seconds)
+            else:
+                yield from delay_causes(peer, info.delay_seconds, info.stalled_seconds)
 
     def set_row(self, row: bytes) -> None:
         """Set the row that `start` writes, once the listening addresses are known."""

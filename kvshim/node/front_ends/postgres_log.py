@@ -32,6 +32,7 @@ from kvshim.config import Config, Url
 from kvshim.config.own_host import own_host
 from kvshim.config.url import Scheme
 from kvshim.logs import LogEvent, Logger
+from kvshim.node.front_ends.fitness import CacheFitness
 from kvshim.node.front_ends.members import FrontEndInfo, FrontEndRegistry
 from kvshim.node.front_ends.own_log import FrontEndOwnLog
 from kvshim.node.front_ends.peers import FrontEndLink, FrontEndLog
@@ -91,11 +92,9 @@ class FrontEndNode:
         self._registry.set_front_ends({self.member_id: self._info})
         return self._registry
 
-    def open_log(self, hooks: NodeHooks) -> OwnLog:
-        """Create the log without starting it."""
+    def _new_log(self, hooks: NodeHooks) -> FrontEndLog:
         store = self._cache.store
-        self._database.timelines.on_change(partial(self._record_timelines, hooks.on_fatal))
-        log = FrontEndLog(
+        return FrontEndLog(
             self._database,
             member_id=self.member_id,
             info=self._info.encode(),
@@ -116,10 +115,22 @@ class FrontEndNode:
                 has_unannounced_loss=self._cache.has_unannounced_loss,
                 lost_history_command=partial(lost_history_command, store),
             ),
+            fitness=CacheFitness(
+                self.member_id,
+                self._directory,
+                lambda: store.applied_index,
+                self._outage,
+                self._logger,
+            ),
             infos=lambda: self._known.infos,
             outage=self._outage,
             logger=self._logger,
         )
+
+    def open_log(self, hooks: NodeHooks) -> OwnLog:
+        """Create the log without starting it."""
+        self._database.timelines.on_change(partial(self._record_timelines, hooks.on_fatal))
+        log = self._new_log(hooks)
         return FrontEndOwnLog(
             log,
             link=FrontEndLink(log, self._describe),

@@ -154,7 +154,13 @@ class Reachability(PeerChecks):
         """A follower refuses the proposal, which shows that it is reachable."""
         others = self._infos().keys() - {own}
         found = await asyncio.gather(*(_call(calls, m, 0, self._followers.get(m)) for m in others))
-        self._followers = {f.member: f for f in found if f is not None and not f.is_refusal}
+        failed = (f for f in found if f is not None and not f.is_refusal)
+        self._followers = {f.member: f for f in failed if not self._is_stalled(f.member)}
+
+    def _is_stalled(self, member: int) -> bool:
+        """If so, its silence says nothing about the network."""
+        info = self._infos().get(member)
+        return info is not None and info.stalled_seconds > 0
 
     async def _announce(self, own: int) -> None:
         failures = (self._writer, *self._followers.values())

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from kvshim.cli.cluster.status import ask_node
+from kvshim.cluster.upkeep.disk_space import GUARDED_DISK_BYTES_MIN
 from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.backend.backend import Backend
@@ -22,6 +25,7 @@ from tests.support.messages import says, wording
 from tests.support.postgres import Postgres
 from tests.support.process import StartError
 from tests.support.waiting import wait_until
+from tests.system.cluster import runaway
 from tests.system.cluster.small_disk import SmallDisk
 
 DISK_BYTES = 16 << 20
@@ -98,6 +102,39 @@ def test_writer_without_room_for_a_snapshot_says_so(start: Start, small_disk: Sm
     assert has_logged(LogEvent.LOG_GROWS)
     assert small_disk.mount(ROOM_BYTES)
     wait_until(lambda: is_written(writer, b"k", b"small") and has_logged(LogEvent.LOG_CUT), 30)
+
+
+@pytest.mark.nightly(part="databases")
+def test_writer_without_room_for_a_snapshot_is_replaced(
+    start: Start, small_disk: SmallDisk, postgres: Postgres
+) -> None:
+    assert small_disk.mount(COPY_TOO_LARGE_BYTES)
+    tight, other = start("--wal-bytes-max=1MiB"), start()
+    for _ in range(64):
+        tight.client.put(b"k", VALUE)
+    made = "select count(*) > 1 from kvshim.snapshots where complete"
+    wait_until(lambda: is_written(other, b"k", b"") and postgres.sql(made) == "t", 40, every=1)
+    assert tight.client.status().leader == other.id
+
+
+@pytest.mark.nightly(part="databases")
+def test_low_disk_in_the_reserve_refuses_only_its_own_clients(
+    start: Start, small_disk: SmallDisk
+) -> None:
+    assert small_disk.mount(GUARDED_DISK_BYTES_MIN)
+    low, other = start(runaway.QUOTA), start(runaway.QUOTA)
+    client = other.client
+    runaway.pile_up(client)
+    client.put(runaway.POD, runaway.VALUE)  # the caches' sizes differ by some pages
+    with (low.data_dir / "filler").open("wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(low.data_dir).free - (20 << 20))
+    wait_until(lambda: not runaway.takes(low.client, runaway.LEASE))
+    assert all(runaway.takes(client, runaway.LEASE) for _ in range(50))
+    assert LogEvent.ALARM_RAISED not in other.log.read_text()
+    for end, code in ((low, "nospace"), (other, "disk-near")):
+        health = ask_node(end.data_dir).health
+        assert (code, low.id) in {(cause.code, cause.member_id) for cause in health.causes}
+        assert health.can_write == (end is other)
 
 
 def cut_log(postgres: Postgres, end: FrontEnd) -> None:
