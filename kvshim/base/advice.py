@@ -113,7 +113,11 @@ class Machine:
         start = self.start()
         if self.runner is Runner.KUBEADM:
             return replace(start, command=f"{_LIST_ONLY_THIS_MEMBER} && {start.command}")
-        text = f"remove any other members from --initial-cluster, and {start.text}"
+        # Without the others, nothing else keeps it from beginning a cluster on an empty disk.
+        text = (
+            "remove any other members from --initial-cluster, set"
+            f" --initial-cluster-state=existing, and {start.text}"
+        )
         return replace(start, text=text)
 
     def restore(self, options: Sequence[str], text: str, loses: str) -> list[Step]:

@@ -110,6 +110,11 @@ def test_main_process_of_a_container_advises_for_it(has_kubeadm_ca, tmp_path):
         check=False,
     )
 
-    (step,) = steps_in(refused.stderr)
+    stop, step = steps_in(refused.stderr)
+    assert ("manifests" in stop.command) is has_kubeadm_ca
     assert step.command.startswith("etcd-run kvshim restore" if has_kubeadm_ca else "kvshim")
     assert ("--entrypoint" in step.line) is not has_kubeadm_ca
+
+
+def test_node_that_forgets_the_other_members_is_kept_from_beginning_empty():
+    assert "--initial-cluster-state=existing" in Machine().start_alone().text

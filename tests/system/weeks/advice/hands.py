@@ -6,6 +6,7 @@ import re
 import shlex
 from collections.abc import Callable
 
+from tests.support.messages import says, wording
 from tests.support.terminal import paste
 from tests.system.weeks import judge, membership
 from tests.system.weeks.advice import reading
@@ -102,6 +103,8 @@ class Hands:
     def start_alone(self, machine: Machine, step: Instruction) -> None:
         if self._site.by_flags:
             membership.set_peer_flags(self._site, machine, [machine])
+        if f"set {EXISTING}" in step.text:
+            machine.set_flags(EXISTING)
         self.start(machine, step)
 
     def start_empty(self, machine: Machine, step: Instruction) -> None:
@@ -111,7 +114,7 @@ class Hands:
         self.start_alone(machine, step)
 
     def move_aside(self, machine: Machine, step: Instruction) -> None:
-        if step.text.startswith("stop its node"):
+        if says(step.text, wording("recover.keep_old_data")):
             self.stop(machine, step)
         if machine.status():
             raise Violation(Broken.ADVICE, f"no step has stopped {machine.name} before: {step}")
@@ -138,7 +141,7 @@ class Hands:
             if lines and f"`{step.command}`" not in output.stderr:
                 raise Diverted(machine, lines)  # it has compared again, and found newer data
             raise Violation(Broken.ADVICE, f"`{step.command}` fails on {machine.name}: {output}")
-        if f"Start this node with its usual flags and {EXISTING}" in output.stdout:
+        if says(output.stdout, wording("recover.start_as_existing")):
             machine.set_flags(EXISTING)
         source = BACKUPS if "the backups" in step.text else machine.name
         loss = NamedLoss(step.loses, source, self._held or {})
@@ -243,7 +246,7 @@ _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {
     ".* as that command says": Hands.read_output,
     "start (it|the node) with the printed": Hands.start_added,
     "start (the|this) node": Hands.start,
-    "remove any other members from --initial-cluster, and start": Hands.start_alone,
+    "remove any other members from --initial-cluster, .*and start": Hands.start_alone,
     "start an empty cluster": Hands.start_empty,
     ".* aside, and add the machine as a new node": Hands.add_as_new,
     "for any other machines, stop each, move .* aside, and add it": Hands.add_others,

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from tests.support.messages import says, wording
 from tests.support.terminal import PrintedStep, lines_in
 
 EACH = "for each other machine in turn"
@@ -91,12 +92,12 @@ def after_new_cluster(output: str, *, has_peer_flags: bool) -> list[str]:
     _, is_offered, for_flags = output.partition("If the old members ran with --initial-cluster")
     if is_offered and has_peer_flags:
         return lines_in(for_flags.partition("Otherwise follow")[0])
-    if "Start this node with its usual flags" in output:
-        return lines_in(output.partition("Start this node with its usual flags")[2])
+    if after_recover := output.partition(wording("recover.start_as_existing"))[2]:
+        return lines_in(after_recover)
     if not (start := re.search(r"Start the node:\n  (kvshim .*)", output)):
         return ["start the node"] if re.search(r"Start (it|the node)\.", output) else []
     lines = [f"start the node: `{start[1]}`"]
-    if "stop their nodes, and move that data aside" in output:
+    if says(output, wording("restore.stop_old_members")):
         lines.append(f"{EACH}, stop its node, and move its data directory aside")
     if "etcdctl member add" in output[start.end() :]:
         lines.append(f"{EACH}, add it: `etcdctl member add NAME --peer-urls=URL`")

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 from tests.system.weeks.model import Effect
 from tests.system.weeks.network import run
-from tests.system.weeks.steps.harm import begins_empty, emptying
+from tests.system.weeks.steps.harm import begins_empty, emptying, is_last_founder
 from tests.system.weeks.steps.step import DISK, EXITS, FILES, PROCESS, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
@@ -60,6 +60,8 @@ hides_files = step(Effect.BREAKS, PROCESS, DISK, needs=(EXITS,), seconds=4, alar
 @only_raft
 @hides_files
 def unmounted_disk(site, machine):
+    if is_last_founder(site, machine):
+        return
     with (
         _begun_empty(site, machine) if begins_empty(site, machine) else _hidden(site, machine, "*")
     ):

@@ -17,6 +17,7 @@ from tests.system.weeks.steps.harm import (
     begins_empty,
     emptying,
     harming,
+    is_last_founder,
     rarely,
 )
 from tests.system.weeks.steps.step import FILES, only_raft, step
@@ -51,6 +52,8 @@ def lost_log_wal(site, machine):
 
 @rarely
 def lost_disk(site, machine):
+    if is_last_founder(site, machine):
+        return
     forgetting = harming(site, machine, Harm.FORGOT, signal.SIGKILL)
     with emptying(site, machine) if begins_empty(site, machine) else forgetting:
         machine.erase()

@@ -44,6 +44,14 @@ def begins_empty(site, machine):
     return not (EXISTING in machine.flags or "," in listed or Variant.POSTGRES in site.variants)
 
 
+def is_last_founder(site, machine):
+    """Founders that are all on empty disks cannot tell that from their first day."""
+    unmounted = {each.machine for each in site.model.conditions if each.step == "unmounted-disk"}
+    others = site.model.members - {machine.name}
+    are_empty = others and others <= unmounted | site.model.harmed(Harm.FORGOT)
+    return site.by_flags and are_empty and EXISTING not in machine.flags
+
+
 @contextmanager
 def emptying(site, machine):
     """For a machine that `begins_empty`, an empty disk is the oldest of all images."""
