@@ -149,6 +149,7 @@ class Database:
             session.close()
             raise
         stamp = self._note(server, state)
+        self.local_host = session.local_host
         self.timelines.use(server.timeline)
         lock = self._locks[thread] if thread else randbits(63)
         session.bind(Guard(server.started, state.table_oid, state.log_id, lock), stamp)

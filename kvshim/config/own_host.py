@@ -7,15 +7,16 @@ import socket
 from ipaddress import ip_address
 from typing import Final
 
-_REMOTE_HOST: Final = "192.0.2.1"
-"""A documentation address (RFC 5737), used only to look up the default route."""
+_REMOTE_HOSTS: Final = ("192.0.2.1", "2001:db8::1")
+"""Documentation addresses (RFC 5737 and 3849), used only to look up the default routes."""
 
 _DISCARD_PORT: Final = 9
 
 
 def own_host() -> str:
     """The local address by which this machine reaches others. Nothing is sent."""
-    return source_host(_REMOTE_HOST) or "127.0.0.1"
+    hosts = filter(None, map(source_host, _REMOTE_HOSTS))
+    return next((host for host in hosts if not host.startswith("fe80:")), "127.0.0.1")
 
 
 def source_host(remote: str) -> str | None:

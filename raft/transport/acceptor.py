@@ -77,8 +77,9 @@ def open_listeners(
             try:
                 sock = listen_tcp(host, port, elsewhere=others)
             except OSError as error:
+                shown = f"[{host}]" if ":" in host else host
                 raise LogError(
-                    f"cannot listen for peers on {host}:{port}: {describe(error)}"
+                    f"cannot listen for peers on {shown}:{port}: {describe(error)}"
                 ) from None
             listeners.append(Listener(sock, tls))
     except BaseException:

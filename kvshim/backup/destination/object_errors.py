@@ -7,11 +7,14 @@ codes are quoted.
 
 from __future__ import annotations
 
+import os
 import re
+import socket
 from typing import Final
 
 from kvshim.backup.destination.destinations import DestinationError
-from kvshim.backup.destination.object_settings import Cloud
+from kvshim.backup.destination.object_settings import Cloud, endpoint_host
+from raft.transport.resolver import Resolver, is_name
 
 _CODE: Final = re.compile(r"<Code>(\w{1,64})</Code>")
 _CODE_OF_FILE: Final = re.compile(r"request failed for key .*\(code: (\w{1,64})\)")
@@ -84,6 +87,9 @@ _INTERRUPTED: Final = (
     r"|partial response|CONTENT_RANGE|Requested \S+, got"
 )
 
+TIMED_OUT: Final = "did not respond in time"
+_LOOKUP_SECONDS: Final = 1.0
+
 _BY_TEXT: Final = (
     (
         r"169\.254\.|metadata\.google|/latest/api/token|/metadata/identity",
@@ -103,7 +109,7 @@ _BY_TEXT: Final = (
     (r"InvalidContentType", "does not use TLS: use http:// in {endpoint}"),
     (r"ConnectionRefused", "refused the connection: check {endpoint}"),
     (r"Unreachable", "is unreachable: check {endpoint} and the network"),
-    (r"TimedOut|kind: Timeout|operation timed out", "did not respond in time"),
+    (r"TimedOut|kind: Timeout|operation timed out", TIMED_OUT),
     (
         r"BadScheme",
         "has an http:// endpoint: set {prefix}ALLOW_HTTP=true to allow connections without TLS",
@@ -130,6 +136,17 @@ _BY_TEXT: Final = (
 
 class ConnectionInterrupted(DestinationError):
     """The connection was closed before the response was complete."""
+
+
+async def dns_note(cloud: Cloud) -> str:
+    """What to add to `TIMED_OUT`, since the library does not say which step it waited for."""
+    if is_name(host := endpoint_host(os.environ, cloud)):
+        try:
+            await Resolver().find(host, _LOOKUP_SECONDS)
+        except (OSError, ValueError) as error:
+            if isinstance(error, socket.gaierror) and error.errno == socket.EAI_AGAIN:
+                return f", and neither did the name server for {host}: check DNS"
+    return ""
 
 
 def lacks_bucket(error: Exception) -> bool:

@@ -30,9 +30,11 @@ from kvshim.backup.destination.destinations import (
 from kvshim.backup.destination.local_files import received, size_of
 from kvshim.backup.destination.object_clients import LIMITS, Clients, RequestTimes, client_files
 from kvshim.backup.destination.object_errors import (
+    TIMED_OUT,
     ConnectionInterrupted,
     describe_delete_error,
     describe_error,
+    dns_note,
     lacks_file,
     lacks_parts,
     wants_checksum,
@@ -294,8 +296,10 @@ class ObjectStore:
         except TimeoutError:
             if interruption is not None:
                 raise interruption from None
-            reason = "did not respond in time"
-            if not has_identity(os.environ, self._cloud):
+            reason = TIMED_OUT
+            if note := await dns_note(self._cloud):
+                reason += note
+            elif not has_identity(os.environ, self._cloud):
                 reason += f", or this machine has no cloud identity: set {self._cloud.credentials}"
             raise DestinationError(f"{self.id} {reason}") from None
 
@@ -306,6 +310,8 @@ class ObjectStore:
             raise
         except Exception as error:  # the library raises several unrelated types
             message = f"{self.id} {describe_error(error, self._cloud)}"
+            if message.endswith(TIMED_OUT):
+                message += await dns_note(self._cloud)
             kind = DestinationError
             if lacks_parts(error):
                 kind = _PartsLost

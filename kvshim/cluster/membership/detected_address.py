@@ -58,7 +58,7 @@ class DetectedAddress:
         first, *replacements = self._urls
         if not is_gone(first.host):
             return first
-        sources = _sources(peer_urls or ())
+        sources = _sources(peer_urls or (), first.host)
         keeps_any = peer_urls is None or not sources
         kept = (
             url
@@ -71,11 +71,13 @@ class DetectedAddress:
         return chosen
 
 
-def _sources(peer_urls: Iterable[str]) -> list[str]:
+def _sources(peer_urls: Iterable[str], old_host: str) -> list[str]:
     """This machine's addresses on its routes to the members, or else on its default route."""
     hosts = (source_host(url.host) for url in _parsed(peer_urls) if is_numeric(url.host))
     to_members = [host for host in hosts if host is not None and _is_routable(host)]
-    return to_members or list(filter(_is_routable, [own_host()]))
+    default = own_host()
+    awaits_dhcp = ":" in default and ":" not in old_host  # IPv6 is often up first
+    return to_members or ([default] if _is_routable(default) and not awaits_dhcp else [])
 
 
 def _is_routable(host: str) -> bool:

@@ -5,7 +5,6 @@ Event loop.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -26,11 +25,6 @@ from raft.transport import PeerTransport
 from raft.transport.resolver import is_name
 
 CHECK_SECONDS: Final = 5.0
-
-_NEW_ADDRESS: Final = (
-    "; if this machine's address has changed, set --listen-peer-urls and "
-    "--initial-advertise-peer-urls"
-)
 
 
 class PeerListener:
@@ -69,7 +63,7 @@ class PeerListener:
         try:
             bound = self.listen([url for url in urls if url not in self.missing])
         except LogError as error:
-            advice = "" if self._is_set_by_operator else _NEW_ADDRESS
+            advice = next((f"; {self.advice(url)}" for url in urls if self._is_gone(url)), "")
             raise StartupError(f"{error}{advice}") from error
         if len(self._registry.members) > 1 and not all(url.tls for url in urls):
             self._logger.warn(LogEvent.PEERS_IN_THE_CLEAR, urls=[str(url) for url in urls])
@@ -88,16 +82,13 @@ class PeerListener:
 
     async def run(self, on_move: Callable[[], None]) -> None:
         """Follow the machine's addresses, until cancelled."""
-        if self._is_set_by_operator:
-            await asyncio.Event().wait()
         await run_periodically(partial(self._check, on_move), CHECK_SECONDS)
 
     async def _check(self, on_move: Callable[[], None]) -> None:
-        if self._own.detect():
+        if not self._is_set_by_operator and self._own.detect():
             self._transport.announce_again()
             on_move()
-        # An unencrypted port is opened only at a start, which warns of it.
-        urls = [url for url in self._wanted() if url.tls]
+        urls = [url for url in self._wanted() if url.port]  # a front end moves its random port
         self._set_missing([url for url in urls if not await self._try_listening(url)])
 
     def _wanted(self) -> list[Url]:
@@ -117,10 +108,12 @@ class PeerListener:
         return self._own.is_detected or self._registry.is_sole_voter or is_named
 
     def _is_gone(self, url: Url) -> bool:
-        return is_gone(self._names.at(url).host)
+        return not url.is_local and is_gone(self._names.at(url).host)
 
     async def _try_listening(self, url: Url) -> bool:
         """Listen at a URL if that is possible, and return whether it is."""
+        if not url.tls or self._is_set_by_operator:  # only a start opens these, and warns
+            return url not in self.listening or not self._is_gone(url)
         if not await self._names.leads_here(url.host):
             return False
         try:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from kvshim.admin.status import Cause
+from kvshim.base.periodic import run_periodically
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.front_end_causes import PeerFacts, delay_causes
 from kvshim.cluster.operator.outage import Outage
@@ -23,6 +25,9 @@ from raft.core.messages import InstallSnapshot, Message
 from raft.interface import LogError, MemberId, StateMachine
 from raft.options import NodeHooks
 from raft.transport import CallPeer, CallRefused, Handler, NeverSent, PeerTransport
+from raft.transport.sockets import WILDCARDS
+
+ADDRESS_SECONDS: Final = 2.0
 
 INTRODUCED_SECONDS: Final = 0.7
 """After this long all others have read the database, and know the key of a new front end."""
@@ -161,14 +166,25 @@ class FrontEndLink:
     """`LogLink` for a log in PostgreSQL, which needs only calls."""
 
     def __init__(
-        self, log: FrontEndLog, describe: Callable[[Sequence[tuple[str, int]]], bytes]
+        self,
+        log: FrontEndLog,
+        describe: Callable[[Sequence[tuple[str, int]]], bytes],
+        new_host: Callable[[], str],
     ) -> None:
-        """`describe` builds this front end's row from the addresses where it listens."""
+        """`describe` builds this front end's row from the addresses where it listens.
+
+        `new_host` returns the address to advertise instead of one that the machine has lost, or "".
+        """
+        self._new_host = new_host
+        self._addresses: Sequence[tuple[str, int]] = ()
+        self._transport: PeerTransport | None = None
+        self._following: asyncio.Task[None] | None = None
         self._log = log
         self._describe = describe
 
     def connect(self, machine: StateMachine, transport: PeerTransport) -> None:
         """See `LogLink.connect`."""
+        self._transport = transport
         introduction = self._log.introduction
         introduction.connect(transport)
         for method, handler in self._log.handlers.items():
@@ -176,13 +192,25 @@ class FrontEndLink:
 
     def listens(self, addresses: Sequence[tuple[str, int]]) -> None:
         """See `LogLink.listens`."""
+        self._addresses = addresses
         self._log.set_row(self._describe(addresses))
 
     async def start(self) -> None:
-        """Nothing to prepare."""
+        """Begin to follow the machine's address."""
+        self._following = asyncio.create_task(run_periodically(self._follow, ADDRESS_SECONDS))
 
     async def stop(self) -> None:
-        """Nothing to stop."""
+        """See `LogLink.stop`."""
+        if self._following is not None:
+            self._following.cancel()
+
+    async def _follow(self) -> None:
+        assert self._transport is not None
+        if host := self._new_host():
+            with suppress(LogError):  # the next check tries again
+                if self._addresses[0][0] not in WILDCARDS:
+                    self._addresses = self._transport.bind([(host, 0, True)])
+                await self._log.announce(self._describe([(host, p) for _, p in self._addresses]))
 
     def received(self, messages: Sequence[Message]) -> None:
         """Front ends send no messages."""

@@ -18,6 +18,7 @@ from typing import Final
 
 from kvshim.base.errors import StartupError, StorageError
 from kvshim.base.version import FORMAT_VERSION
+from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.operator.database_causes import (
     START_TIME_HIDDEN,
     SYSTEM_HIDDEN,
@@ -29,8 +30,8 @@ from kvshim.cluster.operator.database_causes import (
 from kvshim.cluster.operator.outage import Outage
 from kvshim.cluster.proposals.proposer import Proposer
 from kvshim.config import Config, Url
-from kvshim.config.own_host import own_host
-from kvshim.config.url import Scheme
+from kvshim.config.own_host import is_gone, own_host
+from kvshim.config.url import Scheme, parse_url
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.front_ends.fitness import CacheFitness
 from kvshim.node.front_ends.members import FrontEndInfo, FrontEndRegistry
@@ -68,6 +69,7 @@ class FrontEndNode:
     ) -> None:
         self.member_id = MemberId(randbits(63) | 1)
         self._host = database.local_host or own_host()
+        self._is_host_detected = not flags_name_host(config)
         self.config = with_peer_address(config, self._host)
         self._directory = directory
         self._database = database
@@ -133,7 +135,7 @@ class FrontEndNode:
         log = self._new_log(hooks)
         return FrontEndOwnLog(
             log,
-            link=FrontEndLink(log, self._describe),
+            link=FrontEndLink(log, self._describe, self._new_host),
             transport=TransportOptions(
                 self._directory,
                 server_tls=self._tls.server,
@@ -167,6 +169,14 @@ class FrontEndNode:
         self._info = replace(self._info, peer_urls=tuple(map(str, urls)))
         self._known.set_front_ends({self.member_id: self._info})
         return self._info.encode()
+
+    def _new_host(self) -> str:
+        """This machine's address towards the database, if it has lost the advertised one."""
+        urls = self._info.peer_urls
+        if not (self._is_host_detected and urls and is_gone(parse_url(urls[0]).host)):
+            return ""
+        host = self._database.local_host or own_host()
+        return "" if is_gone(host) or Url(Scheme.HTTPS, host, 0).is_local else host
 
     def _advertised_host(self, host: str) -> str:
         """The host by which others reach an address that this node listens on."""

@@ -15,6 +15,7 @@ from kvshim.backup.destination.object_store import PART_BYTES, ObjectStore
 from kvshim.backup.destination.opening import open_destination
 from tests.backup.mock_s3 import URL, MockS3, mock_s3
 from tests.support.messages import pattern, says, wording
+from tests.support.names import Names
 
 LARGE = random.Random(7).randbytes(PART_BYTES + 77)
 NAMES = [f"c/{at:04}" for at in range(300)]
@@ -154,6 +155,17 @@ async def test_failed_delete_is_not_called_refused(s3: MockS3, code: str, messag
         await (await open_destination(URL)).delete(["c/5"])
     assert not isinstance(failure.value, DeleteRefused)
     assert list(s3.requests) == ["bulk_delete"]
+
+
+@pytest.mark.parametrize("is_dns_down", [True, False])
+async def test_timeout_names_dns_only_if_that_is_silent_too(s3: MockS3, monkeypatch, is_dns_down):
+    s3.silence = threading.Event()
+    place = await ObjectStore.open(URL, RequestTimes(small=0.2))
+    monkeypatch.setattr("kvshim.backup.destination.object_errors.endpoint_host", lambda *_: "nas")
+    Names(monkeypatch, nas="127.0.0.1").is_down = is_dns_down
+    with pytest.raises(DestinationError) as failure:
+        await place.get("c/5")
+    assert bool(says(str(failure.value), wording("dns.silent_too", host="nas"))) is is_dns_down
 
 
 async def test_every_call_to_a_silent_server_says_that_it_does_not_answer(s3: MockS3, large: Path):

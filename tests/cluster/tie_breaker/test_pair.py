@@ -30,6 +30,15 @@ async def test_check_that_is_forgotten_while_it_runs_is_not_reused(pair, leader,
 
 
 @on_a_pair
+async def test_check_may_take_longer_only_while_dns_is_slow(pair, leader, follower):
+    follower.box.is_local = lambda: sleep(5, result=False)
+    assert (await follower.tie_breaker.pair.check(0)).state is BallotState.UNKNOWN
+    follower.box.lookup_seconds = lambda: sleep(0, result=5.0)
+    await sleep(1)
+    assert (await follower.tie_breaker.pair.check(0)).state is BallotState.OPEN
+
+
+@on_a_pair
 async def test_callers_wait_for_only_one_failing_check(pair, leader, follower):
     follower.box.fails = lambda _: True
     earlier = create_task(follower.tie_breaker.pair.check(0))

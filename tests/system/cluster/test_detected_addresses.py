@@ -66,6 +66,17 @@ def test_address_of_a_fallback_uplink_is_given_up(machine: MakeMachine, role: st
 
 
 @NIGHTLY
+def test_machine_with_only_ipv6_prints_that_address_in_its_join_command(machine: MakeMachine):
+    voter = machine(1)
+    voter.lose_address()
+    for line in ("address add fd09::1/64 nodad dev eth0", "route add default via fd09::254"):
+        ip("-n", voter.space, *line.split())
+    voter.start()
+    voter.wait(lambda status: status["can_write"])
+    assert shlex.split(voter.command("add-node"))[2].startswith("[fd09::1]:2380#")
+
+
+@NIGHTLY
 @pytest.mark.parametrize("number", [1, 11], ids=["same", "new"])
 def test_sole_voter_serves_until_its_address_comes(machine: MakeMachine, number: int) -> None:
     form(voter := machine(1), standby := machine(2))
