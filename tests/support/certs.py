@@ -92,12 +92,19 @@ def write_timeless_certs(
     directory.mkdir(parents=True, exist_ok=True)
     authority = _make_authority(_ALWAYS)
     (directory / "ca.crt").write_bytes(_pem(authority.cert))
-    hosts = x509.SubjectAlternativeName(map(x509.IPAddress, map(ipaddress.ip_address, addresses)))
+    hosts = x509.SubjectAlternativeName(map(_host, addresses))
     usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     files = {name: (directory / f"cn-{name}.crt", directory / f"cn-{name}.key") for name in names}
     for name, out in files.items():
         _issue(authority, _name(name, organization="story"), usages, out, hosts)
     return directory / "ca.crt", files
+
+
+def _host(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host))
+    except ValueError:
+        return x509.DNSName(host)
 
 
 def _make_authority(dates: _Dates | None = None) -> _Authority:

@@ -43,7 +43,7 @@ class DatabaseMachine:
 
     def _require_tls(self, home: Path) -> Path:
         """Returns the CA's file."""
-        host, data = self.link.peer_host, self.server.data
+        host, data = self.link.peer_host.strip("[]"), self.server.data
         ca, files = write_timeless_certs(home, [host], [host])
         for file, name in zip(files[host], ("server.crt", "server.key"), strict=True):
             shutil.chown(shutil.copy(file, data / name), data.owner())

@@ -190,7 +190,8 @@ def check_removed(site: Site) -> None:
         names = [machine.name for machine in site.named(site.model.retired) if machine.is_enabled]
         return f"{names} were removed, and have not exited with {NEVER_AGAIN}" if names else ""
 
-    if not {"join", "replace", "replaced-member-returns", "new-address"}.intersection(site.taken):
+    moves = {"join", "replace", "replaced-member-returns", "new-address", "all-new-addresses"}
+    if not moves.intersection(site.taken):
         _require(site, Broken.EXIT, objection)
 
 

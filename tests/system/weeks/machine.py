@@ -88,6 +88,10 @@ class Machine(Server):
         by_name = {flag.partition("=")[0]: flag for flag in (*self.flags, *flags)}
         self.flags = list(by_name.values())
 
+    @property
+    def peer_flags(self) -> str:
+        return " ".join(flag for flag in self.flags if "-peer-urls=" in flag)
+
     def shift_clock(self, seconds: int) -> None:
         with (self.home / "clock").open("r+b") as file:
             file.write(struct.pack("q", seconds))

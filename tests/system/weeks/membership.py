@@ -28,7 +28,10 @@ def peer_url(site: Site, machine: Machine) -> str:
 def set_peer_flags(site: Site, machine: Machine, members: Iterable[Machine]) -> None:
     url = peer_url(site, machine)
     everyone = ",".join(f"{member.name}={peer_url(site, member)}" for member in members)
-    machine.set_flags(f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}")
+    listens = (
+        url.replace(machine.link.peer_host, "0.0.0.0") if Variant.DNS in site.variants else url
+    )
+    machine.set_flags(f"--listen-peer-urls={listens}", f"--initial-advertise-peer-urls={url}")
     if site.by_flags:
         machine.set_flags(f"--initial-cluster={everyone}")
 
@@ -135,7 +138,12 @@ def retire(site: Site, machine: Machine) -> None:
 
 def _try_join(site: Site, machine: Machine, voter: Machine, line: str) -> str:
     replace = f" --replace {site.ids[machine.name]:x}" if machine.name in site.ids else ""
-    printed = voter.run(line or f"kvshim add-node{replace}")
+    address = ""
+    if Variant.DNS in site.variants:
+        set_peer_flags(site, machine, ())
+        if len(site.ids) == 1 and not voter.peer_flags:
+            address = f" --address {voter.link.peer_host}"
+    printed = voter.run(line or f"kvshim add-node{replace}{address}")
     if not (printed.refusal or replace):
         voter.set_flags(EXISTING)  # as `add-node` says on a terminal
     refusal = printed.refusal or run_join(machine, printed.stdout.strip())

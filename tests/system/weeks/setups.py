@@ -33,7 +33,7 @@ DIMENSIONS: tuple[dict[Variant, float], ...] = (
     # their releases
     {Variant.MIXED: 0.1},
     # addresses
-    {Variant.DNS: 0, Variant.IPV6: 0},
+    {Variant.DNS: 0.25, Variant.IPV6: 0.15},
     # clients
     {Variant.USERS: 0.3},
     # backups, or a database instead

@@ -82,7 +82,7 @@ class Site:
         """The log index of the member list in the model."""
         sources = (clocks.SOURCE, Path(__file__).with_name("slow_syncs.c"))
         network.run("gcc", "-shared", "-fPIC", *sources, "-o", self.memory / LIBRARY)
-        network.make_switches()
+        network.make_switches(self.memory, self.variants)
         self.destination = self._make_destination()
         hosts = (f"{network.CLIENTS}.{number}" for number, _ in enumerate(NAMES + COPY, 1))
         self.logins = Logins(self.memory / "pki", hosts) if Variant.USERS in self.variants else None
@@ -99,7 +99,7 @@ class Site:
 
     def _make_destination(self) -> BackupShare | BackupBucket | None:
         if Variant.BUCKET in self.variants:
-            return BackupBucket(self.memory, self.logs, network.OWN_HOST)
+            return BackupBucket(self.memory, self.logs, network.service_host())
         return BackupShare(self.memory) if self.has_backups else None
 
     def new_machine(self, name: str) -> Machine:
@@ -200,9 +200,9 @@ class Site:
         status = client.etcd.status()
         if status.raftAppliedIndex < self.listed_index:
             return
-        hosts = {f"//{m.link.peer_host}": m.name for m in self.machines.values()}
+        hosts = {f"{m.link.peer_host}:2380": m.name for m in self.machines.values()}
         listed = {
-            member.name or hosts.get(member.peerURLs[0].split(":")[1], ""): member
+            member.name or hosts.get(member.peerURLs[0].partition("//")[2], ""): member
             for member in client.etcd.members(linearizable=False).members
         }
         voters = {name for name, member in listed.items() if not member.isLearner}

@@ -103,6 +103,8 @@ class Run:
             return
         name = machine.name if step.hits is None else step.hits
         self._free(self._parts((*step.holds, *step.needs), name))
+        while rivals := [each for each in self._lasting if step.ends(STEPS[each.condition.step])]:
+            self._end(rivals[-1])
         condition = Condition(step.name, name, step.effect, self._parts(step.holds, name))
         was_calm = model.is_calm
         is_promised = model.is_pair and was_calm and judge.may_fail(machine.status())

@@ -88,6 +88,8 @@ def replaced_member_returns(site, machine):
 
 
 def _may_copy(site, machine):
+    if Variant.DNS in site.variants and len(site.members) > 1 and not machine.peer_flags:
+        return False  # it listens at its name, which its copy cannot
     model = site.model
     is_plain = not (model.had_previous_release or model.harms or model.exceeded or model.joining)
     has_company = site.has_backups or len(model.members) > 1

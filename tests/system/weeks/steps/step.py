@@ -40,6 +40,8 @@ class Step:
     """Can later steps begin before it ends?"""
     alarms: bool = False
     """Must a message be sent if it lasts?"""
+    beside: tuple[str, ...] | None = None
+    """If given, it ends before any step but these, and all others end before it begins."""
     members_min: int = 1
     needs_company: bool = False
     """Does it need either a second member or backups?"""
@@ -54,6 +56,10 @@ class Step:
     @property
     def name(self) -> str:
         return self.action.__name__.replace("_", "-")
+
+    def ends(self, earlier: Step) -> bool:
+        is_unwelcome = earlier.beside is not None and self.name not in earlier.beside
+        return self.beside is not None or is_unwelcome
 
     def why_senseless(self, variants: Collection[Variant]) -> str:
         variants = with_implied(variants)
