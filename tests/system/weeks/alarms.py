@@ -76,8 +76,6 @@ BY_STEP = {
     "share-mounted-afresh": BACKUP,
     "share-unmounted": BACKUP | codes("backup-not-mounted"),
     "heartbeat-check-deleted": codes("heartbeat-failed"),
-    "database-restart": OUTAGE,
-    "database-crash": OUTAGE,
     "runaway": codes("quota-near quota-refusing"),
     "tie-breaker": codes("tie-breaker"),
     "database-restart": OUTAGE,
