@@ -102,7 +102,9 @@ STARVED_SECONDS, STARVED_WITHIN_SECONDS = 8, 30
 _FINDING = re.compile(
     r"(?m)^(?:What happened|Another problem|No longer the case): (.*?) \[([a-z-]+)\](?:;|$)"
 )
-_SUBJECT = re.compile(r"(?<!\S)([a-z]) (?:is|was|has|can|cannot|keeps|refuses|shows|are)\b")
+_SUBJECT = re.compile(
+    r"(?<!\S)([a-z])(?:, at| (?:is|was|has|can|cannot|keeps|refuses|shows|are))\b"
+)
 _SENDER = re.compile(r"(?m)^From (\S+) on ")
 
 

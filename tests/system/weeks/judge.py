@@ -166,7 +166,7 @@ def require_message(site: Site, about: str, since: int = 0, machine: str = "") -
         told = alarms.told(site.inbox.messages, since)
         if any(alarms.is_about(each, about, name, model) for each in told for name in machines):
             return ""
-        return f"nothing was sent about {about} {' '.join(machines)}, only {sorted(told)}"
+        return f"nothing was sent about {' '.join((about, *machines)).strip()}, only {sorted(told)}"
 
     site.patience.require(Broken.NO_MESSAGE, MESSAGE_SECONDS, objection)
 

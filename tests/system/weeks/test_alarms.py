@@ -9,7 +9,7 @@ from kvshim.notifications.messages import Occasion, compose, signature
 from tests.support.datastore import REPOSITORY
 from tests.support.receiver import Received
 from tests.system.weeks import alarms
-from tests.system.weeks.model import NOBODY, Condition, Effect, Model
+from tests.system.weeks.model import NOBODY, Condition, Effect, Harm, Model
 from tests.system.weeks.steps import STEPS
 
 KILL, SHARE = Condition("kill", "a", Effect.STOPS), Condition("share-down", NOBODY, Effect.WARNS)
@@ -44,6 +44,15 @@ def test_message_must_name_the_right_problem_and_machine(condition, message, is_
     (finding,) = alarms.findings(message)
     assert alarms.is_about(finding, condition.step, condition.machine, model) == is_right
     assert explanations.unexplained(message) == ([] if is_right else [finding])
+
+
+def test_damage_explains_only_the_repair_of_its_machine():
+    model, explanations = cluster(), alarms.Explanations()
+    model.harms["a"] = {Harm.STORE}
+    explanations.note(alarms.explained(model), 0, 0)
+    for name in "ab":
+        message = sent("repaired", f"the store of {name}, at noon", occasion=Occasion.REPAIRED)
+        assert bool(explanations.unexplained(message)) == (name == "b")
 
 
 def test_fault_explains_an_absence_only_for_a_while():
