@@ -217,7 +217,8 @@ class Admission:
         await refuse_running(self._cluster, replaces)
         async with self._address_lock:  # a concurrent call may also open the address
             address = self._own_address()
-            moves = wanted not in ("", address, address.rpartition(":")[0])
+            host = address.rpartition(":")[0]
+            moves = wanted not in ("", address, host, host.strip("[]"))
             is_alone = len(self._cluster.members()) == 1
             reopens = is_alone and (moves or not self._is_listening())
             if self._open_address is not None and (not address or reopens):

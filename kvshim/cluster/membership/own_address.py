@@ -20,6 +20,7 @@ from kvshim.base.errors import KvshimError, StartupError, StorageError
 from kvshim.cluster.membership.detected_address import DetectedAddress
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.config import Config, Url
+from kvshim.config.own_host import is_numeric
 from kvshim.config.url import parse_url
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.backend.member_file import change_member, read_member
@@ -112,6 +113,8 @@ class OwnAddress:
 
 def peer_url(address: str) -> Url:
     """Make a peer URL of HOST or HOST:PORT. Raises `KvshimError`."""
+    if ":" in address and is_numeric(address):
+        address = f"[{address}]"
     try:
         if not urlsplit(f"//{address}").port:
             address += f":{PEER_PORT}"
