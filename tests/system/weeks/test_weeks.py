@@ -15,15 +15,15 @@ from tests.support.process import serving
 from tests.support.waiting import wait_until
 from tests.system.operators.planted import IN_BAD_WEEKS, program
 from tests.system.weeks.launch import STORY, launch, why_unavailable
-from tests.system.weeks.plan import Week
+from tests.system.weeks.plan import Week, choose
 from tests.system.weeks.verdicts import Broken, Verdict
 
 pytestmark = pytest.mark.timeout(900)
 
 FIXED = (
     "three/flags 1 share-hung+2 switch-off pause:leader",
-    "pair 2 slow-disk:follower+2 power-cut:leader+1 compaction",
-    "standby 3 thin-link:b+2 flipped-bit:b compaction",
+    "pair/5m 2 slow-disk:follower+2 power-cut:leader+1 compaction",
+    "standby/users 3 thin-link:b+2 flipped-bit:b compaction",
 )
 
 
@@ -90,10 +90,12 @@ def test_search_prints_a_shorter_week_that_fails_too(tmp_path):
     faulty = tmp_path / "kvshim"
     faulty.write_text(f'#!/bin/sh\nexec {shlex.join(program("a-lost-log-is-made-anew"))} "$@"\n')
     faulty.chmod(0o755)
-    search = "make bad-weeks SEED=7 MINUTES=0.05 JOBS=1 SHRINK=2 SHAPES=three"
+    weeks = (choose(seed, ["lost-log", "compaction"], ["three"]) for seed in range(10_000))
+    seed = next(w.seed for w in weeks if str(w).startswith(f"three {w.seed} lost-log:c "))
+    search = f"make bad-weeks SEED={seed} MINUTES=0.05 JOBS=1 SHRINK=2 SHAPES=three"
     found = failing(*search.split(), "STEPS=lost-log compaction", f"KVSHIM_PROGRAM={faulty}")
     replay = shlex.split(re.search("replay: (.*)", found)[1])
-    assert "WEEK=three 7 lost-log:c" in replay
+    assert f"WEEK=three {seed} lost-log:c" in replay
     failing(*replay)
 
 
