@@ -71,7 +71,8 @@ class Situation:
         return site.ledger.allows_loss and not site.has(self.speaker.name, key, serializable=True)
 
     def needs_no_backups(self) -> bool:
-        return self.is_last_resort or not self.misses_writes()
+        is_real = self.speaker is not self.site.copy
+        return is_real and (self.is_last_resort or not self.misses_writes())
 
     def is_copy_running(self) -> bool:
         return self.site.copy is not None and self.site.copy.running

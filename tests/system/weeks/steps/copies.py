@@ -55,9 +55,11 @@ def copy_boots_beside(site, machine):
     copy.start()
     if len(site.members) > 1:
         _require_end(site, copy, f"runs beside {machine.name}")
-        _require_writes(site)
-        machine.stop()  # or the week would have to wait ten minutes for the warning to end
-        machine.start()
+    else:
+        _settle(site, copy, copy)
+    _require_writes(site)
+    machine.stop()  # or its warnings would take ten minutes to come and go
+    machine.start()
     _settle(site, machine, copy)
     yield
 
@@ -150,7 +152,7 @@ def _settle(site, machine, copy):
     def objection():
         copy.supervise()
         operator.follow(site, [machine])
-        return f"{machine.name} has not advised to stop its copy" if copy.is_enabled else ""
+        return f"{machine.name} has not advised to stop the copy" if copy.is_enabled else ""
 
     _require_writes(site)
     site.patience.require(Broken.STATUS, 2 * SECONDS_MAX, objection, 3)
