@@ -29,7 +29,7 @@ def test_seeds_reach_each_pair_of_shape_variant_and_step_that_makes_sense():
         for variants in weighted(shape):
             steps = [name for name, step in STEPS.items() if step.fits(size, variants)]
             possible |= pairs(shape, variants, steps)
-    assert {word for pair in possible for word in pair} >= {*SIZES, *STEPS}
+    assert {word for pair in possible for word in pair} == {*SIZES, *Variant, *STEPS}
     reached = set()
     for week in map(choose, range(100_000)):
         reached |= pairs(week.shape, week.variants, [turn.step for turn in week.turns])
