@@ -122,7 +122,7 @@ def quorum_causes(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> Iterat
     elif not facts.reads:
         yield _reads_fail(facts, reported)
     elif not facts.writes:
-        yield StatusCode.WRITES_STUCK.cause(
+        yield _own_damage(reported) or StatusCode.WRITES_STUCK.cause(
             "reads succeed, but writes time out before a quorum has synced them to disk",
             "check the voters' disks, and look for `slow fdatasync` in their logs",
         )
@@ -141,6 +141,12 @@ def quorum_causes(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> Iterat
     if facts.reads:
         yield from tie_breaker_causes(facts)
     yield from _voter_count_causes(facts, quorum)
+
+
+def _own_damage(reported: Sequence[Cause]) -> Cause | None:
+    """A damaged store may stop applying writes, however fast the disks are."""
+    own = (cause for cause in reported if cause.severity is Severity.CRITICAL)
+    return next((cause for cause in own if cause.code == StatusCode.STORE_DAMAGED), None)
 
 
 def _reads_fail(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> Cause:

@@ -12,6 +12,7 @@ import pytest
 
 from kvshim.admin.calls import StatusRequest
 from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import ClusterHasNoLeader, StorageError
 from kvshim.base.json_values import to_json
 from kvshim.base.version import AUTOMATIC_VERSION
@@ -221,6 +222,15 @@ async def test_status_with_a_hanging_disk_can_read_and_not_write() -> None:
     node.writes = False
     found = await node.found()
     assert (found.can_write, found.can_read, found.codes) == (False, True, ["writes-stuck"])
+
+
+async def test_status_blames_no_disk_for_writes_that_a_damaged_store_cannot_apply() -> None:
+    node = FakeMember()
+    node.log.lead(ME)
+    node.writes = False
+    node.reported = [StatusCode.STORE_DAMAGED.cause("it is damaged", "rebuild it", ME)]
+    found = await node.found()
+    assert (found.can_write, found.codes) == (False, ["store-damaged"])
 
 
 async def test_status_without_a_majority_does_not_wait_for_an_election() -> None:
