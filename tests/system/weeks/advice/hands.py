@@ -197,6 +197,7 @@ class Hands:
         self._insist(lambda: membership.try_member_add(site, machine))
 
     def start_added(self, machine: Machine, _: Instruction) -> None:
+        machine.stop()  # a service that keeps failing gets new settings only by a restart
         membership.welcome(self._site, machine)
         self._insist(lambda: self._site.write_error(machine.name))
 

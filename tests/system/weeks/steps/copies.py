@@ -110,7 +110,7 @@ def copy_of(site, machine):
     own = [flag for flag in copy.flags if re.match("--(data-dir|.*(client|metrics)-urls)=", flag)]
     copy.flags = machine.flags
     copy.set_flags(*own)
-    if any("-peer-urls=" in flag for flag in copy.flags):
+    if copy.peer_flags:
         membership.set_peer_flags(site, copy, site.members)
     machine.stop()
     copy.erase()
