@@ -1,9 +1,23 @@
-"""What the model demands of front ends."""
+"""What the model demands of front ends, and one real week of them."""
+
+import re
+import subprocess
+from pathlib import Path
 
 import pytest
 
+from tests.support.logs import log_tail
+from tests.support.waiting import wait_until
 from tests.system.weeks.front_ends import FrontEndModel
+from tests.system.weeks.launch import STORY, launch, why_unavailable
 from tests.system.weeks.model import EVERYONE, Condition, Effect, Harm
+from tests.system.weeks.plan import Week
+from tests.system.weeks.verdicts import Verdict
+
+WEEK = (
+    "three/postgres 1 frozen-disk:leader+2 partition:leader+1 database-crash all-images "
+    "database-vanishes+1 lost-disk:a database-restart dead-page:leader"
+)
 
 
 def three(*conditions, **harms):
@@ -33,3 +47,17 @@ def test_only_a_damaged_cache_excuses_an_exit():
     model = three(a={Harm.FORGOT}, b={Harm.ROLLBACK}, c={Harm.STORE})
     assert model.writers == {"a", "b"}
     assert set(filter(model.may_exit, model.members)) == {"c"}
+
+
+@pytest.mark.nightly(part="weeks")
+@pytest.mark.timeout(900)
+def test_week_of_front_ends_is_clean_and_leaves_no_database(tmp_path):
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    result = launch(week := Week.parse(WEEK), tmp_path)
+    assert result.verdict == Verdict.CLEAN, log_tail(tmp_path / STORY)
+    assert result.taken == [turn.step for turn in week.turns]
+    assert not result.limits
+    data = re.search(r"postgres -D (\S+)", (tmp_path / "processes.txt").read_text())[1]
+    assert not Path(data).exists()
+    wait_until(lambda: subprocess.run(["pgrep", "--full", data], check=False).returncode == 1, 60)

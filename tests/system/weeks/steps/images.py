@@ -20,7 +20,7 @@ from tests.system.weeks.verdicts import Broken, Limit
 
 @at_its_end
 def stopped_image(site, machine):
-    if machine.name not in site.model.harms:
+    if machine.name not in site.model.harmed(*Harm):
         revision = site.revision_of(machine.name)
         machine.stop()
         image = take_image(machine)
@@ -30,7 +30,7 @@ def stopped_image(site, machine):
 
 @at_its_end
 def live_image(site, machine):
-    if machine.name not in site.model.harms and machine.running:
+    if machine.name not in site.model.harmed(*Harm) and machine.running:
         revision = site.revision_of(machine.name)
         time.sleep(0.2)  # a leader may apply an entry before its own log has it
         machine.send_signal(signal.SIGSTOP)

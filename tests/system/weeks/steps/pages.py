@@ -84,7 +84,11 @@ def damaged_page(site, machine):
         return
     old = _store(machine).read_bytes()
     yield
-    if not _store(machine) or machine.name not in site.ids or machine.name in site.model.harms:
+    if (
+        not _store(machine)
+        or machine.name not in site.ids
+        or machine.name in site.model.harmed(*Harm)
+    ):
         return
     with harming(site, machine, Harm.STORE):
         path = _store(machine)
