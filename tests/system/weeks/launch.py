@@ -35,8 +35,8 @@ def why_unavailable(variants: Collection[Variant] = ()) -> str:
         return "needs gofakes3: run `make programs/weeks`, or search with VARIANTS=-bucket"
     if missing := [name for name in PROGRAMS if not shutil.which(name)]:
         return f"needs {', '.join(missing)}"
-    if find_programs() is None:
-        return "needs PostgreSQL"
+    if Variant.POSTGRES in variants and find_programs() is None:
+        return "needs PostgreSQL: install it, or search with VARIANTS=-postgres"
     return disk.why_unavailable("ext4") if os.path.exists("/dev/fuse") else "needs /dev/fuse"
 
 

@@ -52,9 +52,10 @@ def test_only_a_damaged_cache_excuses_an_exit():
 @pytest.mark.nightly(part="weeks")
 @pytest.mark.timeout(900)
 def test_week_of_front_ends_is_clean_and_leaves_no_database(tmp_path):
-    if reason := why_unavailable():
+    week = Week.parse(WEEK)
+    if reason := why_unavailable(week.variants):
         pytest.skip(reason)
-    result = launch(week := Week.parse(WEEK), tmp_path)
+    result = launch(week, tmp_path)
     assert result.verdict == Verdict.CLEAN, log_tail(tmp_path / STORY)
     assert result.taken == [turn.step for turn in week.turns]
     assert not result.limits
