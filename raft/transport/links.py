@@ -114,7 +114,9 @@ def _backlog_seconds(connection: FrameConnection) -> float:
     """
     state, backlog = tcp_state(connection.sock), unacknowledged_bytes(connection.sock)
     is_moving = state.in_flight_bytes > 0 and state.silent_seconds < STALL_SECONDS
-    is_thin = state.in_flight_bytes <= _THIN_WINDOW_BYTES_PER_SECOND * state.round_trip_seconds
+    # After a timeout one packet is in flight on any link, and delayed ACKs look like 40 ms.
+    window_bytes = max(state.in_flight_bytes, _BACKLOG_BYTES_MIN)
+    is_thin = window_bytes <= _THIN_WINDOW_BYTES_PER_SECOND * state.round_trip_seconds
     if is_moving and is_thin and backlog >= _BACKLOG_BYTES_MIN:
         return state.round_trip_seconds * backlog / state.in_flight_bytes
     return 0.0

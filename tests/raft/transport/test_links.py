@@ -41,6 +41,7 @@ async def test_acknowledged_backlog_is_progress_although_no_report_arrives(measu
         pytest.param(TcpState(1.2, 0.3, 0), 90_000, id="the-receiver-does-not-read"),
         pytest.param(TcpState(1.2, 0.3, 1_448), 2_000, id="only-heartbeats"),
         pytest.param(TcpState(0.2, 0.3, 14_480), 1 << 20, id="far-but-not-thin"),
+        pytest.param(TcpState(0.07, 1.9, 1_448), 9_000, id="behind-a-ping-to-a-dead-machine"),
     ],
 )
 async def test_other_backlogs_are_no_progress(measured, state, backlog):
