@@ -116,8 +116,8 @@ class Dialler:
             drop_tracebacks(error)
             failures.append(error)
         routes = filter(None, [named, *((host,) for host in others if host not in named)])
-        last_good = self.whereabouts.last_good(target)
-        for hosts in sorted(routes, key=lambda hosts: last_good not in hosts):
+        likeliest = self.whereabouts.likeliest(target, named)
+        for hosts in sorted(routes, key=lambda hosts: likeliest not in hosts):
             try:
                 return await self._open_at(hosts, url, target, purpose, context)
             except OSError as error:

@@ -25,6 +25,11 @@ class Whereabouts:
         """Where the member has last answered; empty if it never has."""
         return self._answered.get(member, "")
 
+    def likeliest(self, member: MemberId, named: tuple[str, ...]) -> str:
+        """`last_good`, unless the member has confirmed its name by connecting from there."""
+        came = self._came.get(member, "")
+        return came if came in named else self.last_good(member)
+
     def of(self, member: MemberId) -> list[str]:
         """The addresses that are worth a try, the best first."""
         return list(dict.fromkeys(filter(None, (self.last_good(member), self._came.get(member)))))

@@ -64,6 +64,20 @@ async def test_other_member_at_the_last_address_is_refused_and_a_late_answer_win
         assert await dial(dialler, moved) == 2
 
 
+async def test_member_that_came_from_its_new_address_is_dialled_there_first(tmp_path, names):
+    """The old address of a restarted container is silent, and would cost a timeout."""
+    dialler = dialler_of_one(tmp_path)
+    async with hosts(await host(2, tmp_path)) as [two]:
+        await dial(dialler, two)
+        async with hosts(await host(2, tmp_path, address=ELSEWHERE, port=two.port)) as [moved]:
+            names.hosts["two"] = ELSEWHERE
+            await dialler.resolver.find("two", 10)
+            await async_wait_until(lambda: not dialler.resolver.is_pending("two"), 30)
+            dialler.whereabouts.came_from(2, ELSEWHERE)
+            await dial(dialler, moved)
+    assert dialler.whereabouts.last_good(2) == ELSEWHERE
+
+
 async def test_tls_gets_the_name_also_at_the_last_address(tmp_path, names, ca):
     dialler, contexts, asked = dialler_of_one(tmp_path, **ca.contexts(1)), ca.contexts(2), []
     contexts["server_tls"].sni_callback = lambda _, name, __: asked.append(name)
