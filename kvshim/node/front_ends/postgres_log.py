@@ -167,7 +167,7 @@ class FrontEndNode:
             is_random = any(url.port == 0 for url in self.config.listen_peer_urls)
             self._info = replace(self._info, has_random_port=is_random)
         self._info = replace(self._info, peer_urls=tuple(map(str, urls)))
-        self._known.set_front_ends({self.member_id: self._info})
+        self._known.set_front_ends({**self._known.infos, self.member_id: self._info})
         return self._info.encode()
 
     def _new_host(self) -> str:
