@@ -40,7 +40,7 @@ def run_cluster(nodes, key):
 
 
 def start_alone(node):
-    node.flags = [*node.flags, listing([node])]
+    node.flags = [*node.flags, listing([node]), "--initial-cluster-state=existing"]
     node.start()
 
 
