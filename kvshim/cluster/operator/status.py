@@ -198,9 +198,7 @@ class ClusterStatus:
         failing = {member for member, answer in answers.items() if _fails(answer)}
         if self._on_front_ends:
             failing |= {m.id for m in view.members} - probe.answers.keys() - {here.member_id}
-            failing |= {
-                m for m, a in answers.items() if a.writes is False or impairments(a.reported)
-            }
+            failing |= {m for m, a in answers.items() if _is_impaired_front_end(a)}
         return with_diagnosis(
             self._node_status(view),
             reads=probe.reads,
@@ -509,6 +507,12 @@ def _active_alarms(own: MemberView, leaders: MemberView) -> Sequence[Alarm] | No
 
 def _fails(answer: PeerReport) -> bool:
     return any(cause.severity is Severity.CRITICAL for cause in answer.reported)
+
+
+def _is_impaired_front_end(answer: PeerReport) -> bool:
+    """All front ends report a hung disk, which impairs only the one that the cause names."""
+    own = (cause for cause in answer.reported if cause.code != StatusCode.DISK_HANGS)
+    return answer.writes is False or bool(impairments(own))
 
 
 def _stalled(view: MemberView) -> Cause:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import grpc
 import pytest
 
 from kvshim.logs import LogEvent
@@ -37,9 +38,12 @@ def frozen(disk: LoopDisk, writer: FrontEnd, thread: str) -> Iterator[None]:
     assert disk.root.is_mount()
     time.sleep(2 * COMMIT_SECONDS)
     if thread == "loop":
-        writer.client.put(b"short")
+        for _ in range(3):  # the first after a checkpoint is committed at once
+            writer.client.put(b"short")
     subprocess.run(["fsfreeze", "--freeze", disk.root], check=True)
     try:
+        if thread == "loop":
+            is_written(writer, b"short", b"in case the freeze came too late")
         time.sleep(2 * COMMIT_SECONDS)
         yield
     finally:
@@ -52,7 +56,7 @@ def test_frozen_writer_is_replaced_and_reported(disk: LoopDisk, start: Start, th
     sick, client = writer.id, other.client
     assert client.status().leader == sick
     with frozen(disk, writer, thread):
-        wait_until(lambda: is_written(other, b"long", bytes(1 << 20)), 30)
+        wait_until(lambda: client.put(b"long", bytes(1 << 20)), 30, ignoring=grpc.RpcError)
         wait_until(lambda: client.status().leader != sick, 30)
         client.put(b"leased", lease=client.grant(2).ID)
         wait_until(lambda: not client.range(b"leased").count, 30)
