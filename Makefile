@@ -86,7 +86,7 @@ MINUTES ?= 30
 
 STORIES := stacked stacked-upgrade stacked-recovery etcd-habits pair migration external external-recovery front-ends
 STORY ?= $(STORIES)
-PARTS := seeds simulation clusters weeks damaged-pages databases power-cuts sources packages wheels debian arm64 debian-arm64
+PARTS := seeds simulation clusters weeks planted-bugs damaged-pages databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))
 PARTS += conformance pairs runaways undo suites users browser versions soaks searches demos
 PARTS += $(addprefix real-cluster-,$(STORIES))
@@ -319,6 +319,9 @@ part/wheels part/debian part/arm64 part/debian-arm64: part/%: $(SETUP)
 part/weeks: $(SETUP) $(if $(shell command -v go),programs/weeks) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="weeks")' -n $(JOBS) -q
 	$(MAKE) --no-print-directory bad-weeks MINUTES=15 SHRINK=0
+
+part/planted-bugs: $(SETUP) $(if $(shell command -v go),programs/weeks)
+	$(PYTEST) tests -m 'nightly(part="planted-bugs")' -n $(JOBS) -q
 
 part/damaged-pages: $(SETUP) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="damaged-pages")' -q -s

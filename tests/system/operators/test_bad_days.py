@@ -2,9 +2,10 @@
 
 import pytest
 
+from tests.support.planted import planted_program
 from tests.system.operators.bad_days import BAD_DAYS
 from tests.system.operators.fleet import Fault, formed_fleet
-from tests.system.operators.planted import ON_BAD_DAYS, program
+from tests.system.operators.planted import ON_BAD_DAYS
 from tests.system.operators.prediction import live_through
 
 IN_CI = ("bad-page-of-1", "reimaged-of-1", "lost-store-of-3")
@@ -28,7 +29,8 @@ def test_cluster_heals_or_its_advice_keeps_every_write(day, tmp_path):
 
 @pytest.mark.parametrize("name", ON_BAD_DAYS)
 def test_bad_day_reveals_the_planted_fault(name, tmp_path):
-    day = BAD_DAYS[name]
-    with formed_fleet(tmp_path, day.size, program(name)) as fleet, pytest.raises(Fault) as found:
+    day, (edit, kind) = BAD_DAYS[name], ON_BAD_DAYS[name]
+    program = planted_program(tmp_path / "source", [edit])
+    with formed_fleet(tmp_path, day.size, program) as fleet, pytest.raises(Fault) as found:
         live_through(day, fleet)
-    assert found.value.kind == ON_BAD_DAYS[name][1], found.value
+    assert found.value.kind == kind, found.value

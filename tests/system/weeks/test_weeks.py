@@ -11,12 +11,13 @@ import pytest
 
 from tests.support.datastore import REPOSITORY
 from tests.support.logs import log_tail
+from tests.support.planted import planted_program
 from tests.support.process import serving
 from tests.support.waiting import wait_until
-from tests.system.operators.planted import IN_BAD_WEEKS, program
 from tests.system.weeks.launch import STORY, launch, why_unavailable
 from tests.system.weeks.plan import Week, choose
-from tests.system.weeks.verdicts import Broken, Verdict
+from tests.system.weeks.planted import BUGS
+from tests.system.weeks.verdicts import Verdict
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -33,13 +34,21 @@ def _machine():
         pytest.skip(reason)
 
 
+def decided(week, directory, **options):
+    """The result and the end of the story. An undecided week gets a second try."""
+    if reason := why_unavailable(week.variants):
+        pytest.skip(reason)
+    result = launch(week, logs := directory / "first", **options)
+    if result.verdict == Verdict.UNDECIDED:
+        result = launch(week, logs := directory / "second", **options)
+    return result, log_tail(logs / STORY)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("week", [Week.parse(line) for line in FIXED], ids=lambda week: week.shape)
 def test_fixed_week_is_clean(week, tmp_path):
-    result = launch(week, logs := tmp_path / "first")
-    if result.verdict == Verdict.UNDECIDED:
-        result = launch(week, logs := tmp_path / "second")
-    assert result.verdict == Verdict.CLEAN, log_tail(logs / STORY)
+    result, story = decided(week, tmp_path)
+    assert result.verdict == Verdict.CLEAN, story
     assert result.taken == [turn.step for turn in week.turns]
     assert result.overlaps
     assert not result.limits
@@ -62,14 +71,21 @@ def test_week_without_an_intact_store_is_healed_by_its_advice(line, advised, tmp
     assert advised in (tmp_path / STORY).read_text()
 
 
-@pytest.mark.nightly(part="weeks")
-@pytest.mark.parametrize("name", IN_BAD_WEEKS)
-def test_week_reveals_the_planted_fault(name, tmp_path):
-    week = Week.parse(IN_BAD_WEEKS[name][1])
-    result = launch(week, tmp_path, program=program(name))
-    kinds = [Broken.STATUS] if name.startswith("status") else [Broken.NOT_REFUSED, Broken.ADVICE]
-    assert result.kind in kinds, log_tail(tmp_path / STORY)
-    assert len(result.taken) == len(week.turns)
+@pytest.mark.nightly(part="planted-bugs")
+@pytest.mark.parametrize("name", BUGS)
+def test_week_finds_the_planted_bug(name, tmp_path):
+    bug = BUGS[name]
+    program = planted_program(tmp_path / "source", bug.edits)
+    result, story = decided(bug.week, tmp_path, program=program)
+    assert bug.explains(result), story
+
+
+@pytest.mark.nightly(part="planted-bugs")
+@pytest.mark.parametrize("week", list(dict.fromkeys(bug.week for bug in BUGS.values())), ids=str)
+def test_week_is_clean_without_its_bug(week, tmp_path):
+    result, story = decided(week, tmp_path, program=planted_program(tmp_path / "source", ()))
+    assert result.verdict == Verdict.CLEAN, story
+    assert result.taken == [turn.step for turn in week.turns]
 
 
 @pytest.mark.nightly(part="weeks")
@@ -88,9 +104,7 @@ def test_search_prints_a_shorter_week_that_fails_too(tmp_path):
         assert f" {Verdict.FAILED} in " in done.stdout, done.stdout + done.stderr
         return done.stdout
 
-    faulty = tmp_path / "kvshim"
-    faulty.write_text(f'#!/bin/sh\nexec {shlex.join(program("a-lost-log-is-made-anew"))} "$@"\n')
-    faulty.chmod(0o755)
+    (faulty,) = planted_program(tmp_path / "source", BUGS["lost-log-is-recreated"].edits)
     weeks = (choose(seed, ["lost-log", "compaction"], ["three"]) for seed in range(10_000))
     seed = next(w.seed for w in weeks if str(w).startswith(f"three {w.seed} lost-log:c "))
     search = f"make bad-weeks SEED={seed} MINUTES=0.05 JOBS=1 SHRINK=2 SHAPES=three"

@@ -1,0 +1,49 @@
+"""The planted bugs still fit the source, and cover the manual. test_weeks.py runs their weeks."""
+
+import re
+from dataclasses import replace
+
+from tests.support.datastore import REPOSITORY
+from tests.system.operators.planted import ON_BAD_DAYS
+from tests.system.weeks.planted import BUGS
+from tests.system.weeks.setups import Variant
+from tests.system.weeks.verdicts import Broken, Result, Verdict
+
+
+def test_every_bug_applies_to_the_source():
+    edits = [edit for bug in BUGS.values() for edit in bug.edits]
+    for edit in (*edits, *(edit for edit, _ in ON_BAD_DAYS.values())):
+        compile(edit.applied(), edit.file, "exec")
+
+
+def test_every_promise_has_a_bug():
+    page = (REPOSITORY / "docs/fault-tolerance.md").read_text().replace("\n  ", " ")
+    promises = re.findall(r"(?m)^- (.*)", page.partition("\n## ")[0])
+    quoted = {bug.promise for bug in BUGS.values()}
+    assert promises
+    assert not [promise for promise in promises if not any(words in promise for words in quoted)]
+    assert not [words for words in quoted if words not in page]
+
+
+def test_every_setup_has_a_bug():
+    setups = [{bug.week.shape, *bug.week.variants} for bug in BUGS.values()]
+    assert not {"one", "standby", "pair", "three", *Variant}.difference(*setups)
+    assert any(setup.isdisjoint({Variant.NO_BACKUPS, Variant.BUCKET}) for setup in setups)
+
+
+def test_manual_lists_the_bugs():
+    page = (REPOSITORY / "docs/bad-weeks.md").read_text()
+    section = page.partition("\n## Planted bugs")[2].partition("\n## ")[0]
+    rows = re.findall(r"(?m)^\| `(\S+)` \| `(.*)` \|", section)
+    assert dict(rows) == {name: str(bug.week) for name, bug in BUGS.items()}
+
+
+def test_failure_for_another_reason_does_not_count():
+    bug = BUGS["reads-without-a-quorum"]
+    found = Result("", Verdict.FAILED, Broken.STALE, "b reads without a majority", taken=["kill"])
+    assert bug.explains(found)
+    assert not bug.explains(replace(found, verdict=Verdict.EXCUSED))
+    assert not bug.explains(replace(found, kind=Broken.HARNESS))
+    assert not bug.explains(replace(found, text="a lacks a key"))
+    assert not bug.explains(replace(found, taken=[]))
+    assert not replace(bug, limit="rollback").explains(found)
