@@ -369,6 +369,9 @@ def check_initial_cluster(config: Config) -> None:
         chain.from_iterable(urls for name, urls in config.initial_cluster if name == config.name)
     )
     if config.initial_cluster_given and addresses_differ(given, config.initial_advertise_peer_urls):
+        is_existing = config.initial_cluster_state is ClusterState.EXISTING
+        if is_existing and not (config.advertise_peer_urls_given or config.peer_urls_given):
+            raise _no_data_error(config)  # a joined node, whose flag only says where others moved
         raise ConfigError(
             f"--initial-cluster has {config.name}={','.join(map(str, given))}, but"
             " --initial-advertise-peer-urls is"
