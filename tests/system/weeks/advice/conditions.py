@@ -103,6 +103,7 @@ _CONDITIONS: dict[str, Callable[..., object]] = {
     "if the other side has stopped, and you want its data": Situation.misses_writes,
     "if you do not need the data in those backups": Situation.needs_no_backups,
     "if you keep this side's data, and need none of the other's": Situation.needs_no_backups,
+    "if nobody needs them": lambda s: s.is_last_resort and not s.misses_writes(),
     # The clients use the real machine, and not its copy.
     "if both sides are running": Situation.is_copy_running,
     "if this history should continue": lambda s: True,

@@ -261,6 +261,6 @@ _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {
     "etcdctl member add": Hands.add,
     "kvshim repair --member NAME": Hands.decide,
     "try the same repair on": Hands.repair_others,
-    "kvshim (repair|backup now|backup dismiss)": Hands.attempt,
+    "kvshim (repair|backup now|backup dismiss|backup prune --cluster)": Hands.attempt,
 }
 """By the beginning of a step's command or text. The first that fits counts."""

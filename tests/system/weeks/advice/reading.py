@@ -80,7 +80,10 @@ def in_error(text: str) -> list[str]:
 
 
 def in_cause(cause: Mapping[str, Any]) -> list[str]:
-    return [*_in_prose(cause["advice"]), *cause.get("steps", ())]
+    lines = [*_in_prose(cause["advice"]), *cause.get("steps", ())]
+    if label := re.search(r"contains backups of ([\w-]+)", cause["text"]):
+        return [line.replace("--cluster CLUSTER", f"--cluster {label[1]}") for line in lines]
+    return lines
 
 
 def in_comparison(output: str) -> list[str]:
