@@ -52,12 +52,16 @@ class ObjectBallotBox(BallotBox):
     def __init__(self, store: ObjectStore, folder: str) -> None:
         self._store, self._folder = store, folder
         self._checks = _CheckWriter(store)
-        self._host = endpoint_host(os.environ, CLOUDS[store.id.partition(":")[0]])
+        self._cloud = CLOUDS[store.id.partition(":")[0]]
+        self._host = endpoint_host(os.environ, self._cloud)
         self._resolver = Resolver()
 
     async def lookup_seconds(self) -> float:
         if not self._host:
-            return DEAD_NAME_SERVER_SECONDS  # only the library knows the cloud's name
+            with suppress(OSError):  # only the time counts
+                await self._resolver.find(self._cloud.domain, FRESH_SECONDS)
+            is_slow = self._resolver.is_pending(self._cloud.domain)
+            return DEAD_NAME_SERVER_SECONDS if is_slow else 0.0
         began = time.monotonic()
         await self._addresses()
         is_slow = self._resolver.is_pending(self._host) or time.monotonic() - began > FRESH_SECONDS

@@ -22,6 +22,8 @@ class Cloud:
     """The environment variables of one kind of object store."""
 
     prefix: str
+    domain: str
+    """A name of the cloud's own, by which to time a lookup. Only obstore knows the bucket's."""
     credentials: str
     """The credential variables, as error messages name them."""
     endpoints: tuple[str, ...]
@@ -35,6 +37,7 @@ class Cloud:
 CLOUDS: Final = {
     "s3": Cloud(
         prefix="AWS_",
+        domain="s3.amazonaws.com",
         credentials="AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
         endpoints=("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
         identity=(
@@ -46,6 +49,7 @@ CLOUDS: Final = {
     ),
     "gs": Cloud(
         prefix="GOOGLE_",
+        domain="storage.googleapis.com",
         credentials="GOOGLE_APPLICATION_CREDENTIALS",
         endpoints=("GOOGLE_BASE_URL",),
         identity=(
@@ -58,6 +62,7 @@ CLOUDS: Final = {
     ),
     "az": Cloud(
         prefix="AZURE_",
+        domain="blob.core.windows.net",
         credentials="AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
         endpoints=("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"),
         identity=(

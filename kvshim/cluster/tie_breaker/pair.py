@@ -106,9 +106,10 @@ class PairView:
         own = self._context.registry.own_id
         others = [member.id for member in self._context.registry.members if member.id != own]
         worst, seen = BallotState.OPEN, 0
+        seconds = ANSWER_SECONDS * max(1, len(ballots))
         try:
             box = await self.box()
-            seconds = ANSWER_SECONDS * max(1, len(ballots)) + await box.lookup_seconds()
+            seconds += await box.lookup_seconds()
             async with asyncio.timeout(seconds):
                 is_local = await box.is_local()
                 for ballot in ballots:
@@ -119,7 +120,7 @@ class PairView:
                             await write_mark(files, own, others, mark)
                         seen = await read_mark(files, self.partner) if mark else 0
         except (KvshimError, OSError) as error:
-            failure = str(error) or f"it did not answer within {ANSWER_SECONDS:.0f} s"
+            failure = str(error) or f"it did not answer within {seconds:.0f} s"
             check = BallotCheck(ballots, BallotState.UNKNOWN, failure)
         else:
             check = BallotCheck(ballots, worst, failure="", is_local=is_local, mark=mark, seen=seen)

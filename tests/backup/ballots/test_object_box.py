@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -120,3 +121,17 @@ async def test_claim_stays_while_a_ticket_cannot_be_deleted(s3):
     with pytest.raises(DeleteRefused):
         await box.delete(BALLOT)
     assert f"{BALLOT_FOLDER}/claim" in s3.files
+
+
+@pytest.mark.parametrize("scheme", object_box.CLOUDS)
+@pytest.mark.parametrize(
+    ("error", "is_pending", "seconds"), [(None, False, 0), (OSError, False, 0), (OSError, True, 5)]
+)
+async def test_cloud_gets_more_time_only_while_dns_is_slow(
+    monkeypatch, scheme, error, is_pending, seconds
+):
+    resolver = Mock(find=AsyncMock(side_effect=error), is_pending=lambda _: is_pending)
+    monkeypatch.setattr(object_box, "Resolver", lambda: resolver)
+    monkeypatch.setattr(object_box, "endpoint_host", lambda *_: "")
+    box = object_box.ObjectBallotBox(Mock(id=f"{scheme}://bucket"), "")
+    assert await box.lookup_seconds() == seconds

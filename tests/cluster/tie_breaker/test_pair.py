@@ -45,3 +45,10 @@ async def test_callers_wait_for_only_one_failing_check(pair, leader, follower):
     await sleep(REQUEST_SECONDS / 2)
     await gather(earlier, follower.tie_breaker.pair.check(0))
     assert len(follower.box.sent) == 1
+
+
+@on_a_pair
+async def test_check_that_times_out_says_how_long_it_has_waited(pair, leader, follower):
+    follower.box.is_local = lambda: sleep(60)
+    follower.box.lookup_seconds = lambda: sleep(0, result=5.0)
+    assert (await follower.tie_breaker.pair.check(0)).failure.endswith(" 8 s")
