@@ -114,7 +114,7 @@ def explains_failures(cause: Cause) -> bool:
 def quorum_causes(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> Iterator[Cause]:
     """The causes about voters and the leader."""
     if facts.on_front_ends:
-        yield from _writer_causes(facts)
+        yield from _writer_causes(facts, reported)
         return
     quorum = facts.quorum
     if not facts.writes and facts.needs_bad_links:
@@ -163,14 +163,18 @@ def _reads_fail(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> Cause:
     return StatusCode.LEADER_SILENT.cause(text, advice, leader.id)
 
 
-def _writer_causes(facts: ClusterFacts) -> Iterator[Cause]:
+def _writer_causes(facts: ClusterFacts, reported: Sequence[Cause]) -> Iterator[Cause]:
     """The counterpart of `quorum_causes` for front ends, of which one writes."""
     if not facts.reads:
         yield _reads_fail(facts)
     elif not facts.writes:
         text = "reads succeed, but writes time out waiting for PostgreSQL to commit"
         advice = "check the disk of the PostgreSQL server, and its synchronous standbys"
-        yield StatusCode.WRITES_STUCK.cause(text, advice)
+        needed = facts.observer_id, facts.leader_id
+        for cause in reported:
+            if cause.code == StatusCode.DISK_HANGS and cause.member_id in needed:
+                text, advice = f"reads succeed, but writes time out: {cause.text}", cause.advice
+        yield _own_damage(reported) or StatusCode.WRITES_STUCK.cause(text, advice)
     elif Quorum.of(facts.members).voters == 1:
         text = "only one front end is running, so none can take over if it fails"
         advice = "start another with the same --datastore-endpoint"

@@ -25,7 +25,7 @@ from kvshim.admin.status import (
     RemoteStatus,
     View,
 )
-from kvshim.admin.status_codes import FAULTY_LINK_CODES, LINK_CODES
+from kvshim.admin.status_codes import FAULTY_LINK_CODES, LINK_CODES, StatusCode
 from kvshim.base.advice import Machine
 from kvshim.base.damage_steps import find_newest_data
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts, Quorum, StoreFacts
@@ -94,7 +94,7 @@ def with_diagnosis(
     if between := sum(c.code in FAULTY_LINK_CODES and not c.member_id for c in reported):
         facts = replace(facts, tolerated_max=max(0, facts.failures_tolerated - between))
     found = diagnose(facts, reported)
-    quorum = _quorum(facts, list(filter(explains_failures, reported)))
+    quorum = _quorum(facts, reported)
     return replace(
         status,
         view=replace(status.view, quorum=quorum),
@@ -124,14 +124,16 @@ def why_leaderless(members: Iterable[MemberSummary], pair: PairState, here: Mach
     return why_no_leader([_member(member) for member in members], pair, find_newest_data(here))
 
 
-def _quorum(facts: ClusterFacts, explanations: Sequence[Cause] = ()) -> QuorumStatus:
+def _quorum(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> QuorumStatus:
+    of_disks = [c for c in reported if c.code in (StatusCode.STORE_DAMAGED, StatusCode.DISK_HANGS)]
+    causes = list(filter(explains_failures, reported)) or quorum_causes(facts, of_disks)
     quorum = facts.quorum
     return QuorumStatus(
         voters=quorum.voters,
         majority=quorum.majority,
         failures_tolerated=facts.failures_tolerated,
         voters_reached=quorum.reached,
-        warnings=[cause.sentence for cause in dict.fromkeys(explanations or quorum_causes(facts))],
+        warnings=[cause.sentence for cause in dict.fromkeys(causes)],
     )
 
 

@@ -231,6 +231,7 @@ async def test_status_blames_no_disk_for_writes_that_a_damaged_store_cannot_appl
     node.reported = [StatusCode.STORE_DAMAGED.cause("it is damaged", "rebuild it", ME)]
     found = await node.found()
     assert (found.can_write, found.codes) == (False, ["store-damaged"])
+    assert found.quorum["warnings"] == [node.reported[0].sentence]
 
 
 async def test_status_without_a_majority_does_not_wait_for_an_election() -> None:

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Step
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cluster.operator.cluster_facts import (
@@ -352,3 +353,21 @@ def test_last_resort_is_the_observers_own_and_a_spare_names_another_member() -> 
     spare = MemberFacts(6, "f", votes=False, reached=True, is_spare=True)
     cause = only(diagnose(replace(state, members=[*state.members, spare], observer_id=6), [of_0_5]))
     assert (cause.plan[-1].machine.name, commands_in(cause.advice)) == ("b", [])
+
+
+@pytest.mark.parametrize(
+    ("code", "member_id", "is_reason"),
+    [
+        (StatusCode.STORE_DAMAGED, 2, True),
+        (StatusCode.DISK_HANGS, 1, True),
+        (StatusCode.DISK_HANGS, 2, True),
+        (StatusCode.DISK_HANGS, 3, False),
+    ],
+)
+def test_diagnosis_does_not_blame_the_database_for_a_front_ends_cache(code, member_id, is_reason):
+    front_ends = [replace(each, is_front_end=True) for each in members(True, True, True)]
+    reported = code.cause("its cache fails", "check its cache", member_id)
+    causes = diagnose(facts(front_ends, writes=False, observer_id=2), [reported]).causes
+    assert {c.advice == reported.advice for c in causes if c.severity is Severity.CRITICAL} == {
+        is_reason
+    }
