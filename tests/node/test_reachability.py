@@ -143,3 +143,15 @@ def test_writers_reason_for_refusing_is_passed_on():
         assert not ends.checks[1].causes(), "it is reached"
 
     run(scenario)
+
+
+def test_front_end_with_a_new_address_repeats_whom_it_cannot_reach():
+    async def scenario(ends):
+        moved = replace(ends.rows[1], peer_urls=("https://192.0.2.9:1",))
+        ends.failures[3] = REFUSED
+        await asyncio.sleep(7)
+        ends.rows[1] = moved
+        await asyncio.sleep(2)
+        assert ends.rows[1] == replace(moved, unreachable=(3,))
+
+    run(scenario)

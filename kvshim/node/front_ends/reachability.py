@@ -77,7 +77,8 @@ class Reachability(PeerChecks):
         """Outlasts a change of writer, since the next one may be unreachable too."""
         self._followers: dict[int, _Failure] = {}
         self._checked = asyncio.Event()
-        self._announced: tuple[int, ...] = ()
+        self._announced: FrontEndInfo | None = None
+        """The whole row while it lists anyone, since a new address overwrites that list."""
         self._logged_obstacle: tuple[str, int] | None = None
         self._logged_warnings: set[Cause] = set()
         self._task: asyncio.Task[None] | None = None
@@ -165,9 +166,10 @@ class Reachability(PeerChecks):
     async def _announce(self, own: int) -> None:
         failures = (self._writer, *self._followers.values())
         members = tuple(sorted(f.member for f in failures if f and f.lasts and not f.is_refusal))
-        if members != self._announced:
-            self._announced = members
-            await self._log.announce(replace(self._infos()[own], unreachable=members).encode())
+        row = replace(self._infos()[own], unreachable=members)
+        if (listing := row if members else None) != self._announced:
+            self._announced = listing
+            await self._log.announce(row.encode())
 
     def _log_changes(self) -> None:
         obstacle = self.obstacle()
