@@ -52,6 +52,9 @@ PASSING = ABSENT | WEAKENED | OUTAGE | DISK
 TIMEOUTS = PASSING | SENDING | BACKUP
 """What a lack of CPU explains."""
 
+WORKERS_TIMEOUTS = SENDING | (BACKUP - {"tie-breaker"})
+"""What it explains if only niced processes lack it."""
+
 SHARED = WEAKENED | BACKUP | HISTORIES | TLS | codes("clock-skew link-loses-large-packets")
 """These may name another machine than the one with the fault."""
 
@@ -171,9 +174,10 @@ def explained(model: Model) -> Iterator[tuple[str, frozenset[str]]]:
 
 
 class Explanations:
-    """Remembers what has happened. Its times are those of `Patience`."""
+    """Remembers what has happened, on one clock of `Patience`, whose stops explain `timeouts`."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeouts: frozenset[str] = TIMEOUTS) -> None:
+        self._timeouts = timeouts
         self._last_seen: dict[tuple[str, str], float] = {}
         self._clocks: deque[tuple[float, float]] = deque()
         self._fair = 0.0
@@ -186,7 +190,7 @@ class Explanations:
         while self._clocks[0][0] < fair - STARVED_WITHIN_SECONDS:
             self._clocks.popleft()
         if starved - self._clocks[0][1] >= STARVED_SECONDS:
-            causes = [*causes, (EVERYONE, TIMEOUTS)]
+            causes = [*causes, (EVERYONE, self._timeouts)]
         for machine, explained_codes in causes:
             for code in explained_codes:
                 self._last_seen[EVERYONE if code in SHARED else machine, code] = fair

@@ -18,7 +18,7 @@ from tests.system.weeks import alarms
 from tests.system.weeks.client import CALL_SECONDS
 from tests.system.weeks.machine import Machine
 from tests.system.weeks.model import EVERYONE, SLOWING, Condition, Effect, Harm
-from tests.system.weeks.site import Site, say
+from tests.system.weeks.site import NOTIFY_SECONDS, Site, say
 from tests.system.weeks.verdicts import Broken, Limit, Undecided, Violation
 
 FAILOVER_SECONDS = 10
@@ -175,19 +175,26 @@ class Recipient:
     """Reads each message as it arrives, on a thread of its own, and reports false alarms."""
 
     def __init__(self, site: Site) -> None:
-        self._site, self._explanations = site, alarms.Explanations()
-        self._count = 0
+        self._site, self._count, self._forms_until = site, 0, 0.0
+        self._explanations = {
+            site.patience: alarms.Explanations(),
+            site.patience.workers: alarms.Explanations(alarms.WORKERS_TIMEOUTS),
+        }
 
     def read(self) -> None:
-        site, patience = self._site, self._site.patience
+        site, now = self._site, self._site.patience.workers.fair_seconds
         arrived = site.inbox.messages[self._count :]
         self._count += len(arrived)
-        causes = alarms.explained(site.model) if site.taken else ()
-        self._explanations.note(causes, patience.fair_seconds, patience.starved_seconds)
+        if not site.taken:  # a message about a slow join may be under way at the first step
+            self._forms_until = now + NOTIFY_SECONDS
+        causes = list(alarms.explained(site.model)) if site.taken else []
+        for clock, explanations in self._explanations.items():
+            explanations.note(causes, clock.fair_seconds, clock.starved_seconds)
         for message in arrived:
             say("  message:", message.title)
-            for finding in self._explanations.unexplained(message):
-                if site.old_key or finding.code not in alarms.PASSING:  # else it is still forming
+            by_clock = (set(each.unexplained(message)) for each in self._explanations.values())
+            for finding in sorted(set.intersection(*by_clock)):
+                if now > self._forms_until or finding.code not in alarms.PASSING:
                     text = f"sends {finding.code}, which no step explains: {message.body}"
                     site.ledger.report(Broken.FALSE_ALARM, finding.sender, text)
 
@@ -198,13 +205,13 @@ class Silence:
     STARVED_SECONDS_MAX = 5
 
     def __init__(self, site: Site) -> None:
-        self._site = site
-        self._messages, self._starved = len(site.inbox.messages), site.patience.starved_seconds
+        self._site, self._clock = site, site.patience.workers
+        self._messages, self._starved = len(site.inbox.messages), self._clock.starved_seconds
 
     def check(self) -> None:
         for message in self._site.inbox.messages[self._messages :]:
             if message.event == "problem":
-                if self._site.patience.starved_seconds - self._starved > self.STARVED_SECONDS_MAX:
+                if self._clock.starved_seconds - self._starved > self.STARVED_SECONDS_MAX:
                     raise Undecided(f"{Broken.FALSE_ALARM}: {message.body}")
                 raise Violation(Broken.FALSE_ALARM, message.body)
 

@@ -38,6 +38,7 @@ NEVER_AGAIN = 4
 
 EXISTING = "--initial-cluster-state=existing"
 LIBRARY = "faults.so"
+_PF_EXITING = 4
 
 
 class Output(NamedTuple):
@@ -115,9 +116,9 @@ class Machine(Server):
         if process is None or process.poll() is not None:
             return False
         with suppress(OSError):
-            has_memory = Path(f"/proc/{process.pid}/cmdline").read_bytes()
+            flags = int(Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()[6])
             waits_in = Path(f"/proc/{process.pid}/wchan").read_text()
-            return self._is_ending or (not has_memory and waits_in != "0")
+            return self._is_ending or bool(flags & _PF_EXITING and waits_in != "0")
         return False
 
     @property

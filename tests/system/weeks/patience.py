@@ -22,19 +22,43 @@ def run_queue_seconds() -> dict[str, float]:
     for path in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
             if os.getpriority(os.PRIO_PROCESS, int(path.name)) <= os.nice(0):
-                waits[path.name] = int((path / "schedstat").read_text().split()[1]) / 1e9
+                waits[path.name] = _waited(path)
     return waits
 
 
-class Patience:
-    """One thread calls `sample` every `SAMPLE_SECONDS`, and another waits."""
+def worker_queue_seconds() -> dict[str, float]:
+    """Also the threads of niced processes, which send backups and notifications."""
+    waits = run_queue_seconds()
+    for path in Path("/proc").glob("[0-9]*"):
+        if path.name not in waits:
+            with suppress(OSError):
+                waits |= {task.name: _waited(task) for task in (path / "task").iterdir()}
+    return waits
 
-    def __init__(self, waits: Callable[[], dict[str, float]] = run_queue_seconds) -> None:
+
+def _waited(task: Path) -> float:
+    return int((task / "schedstat").read_text().split()[1]) / 1e9
+
+
+class Patience:
+    """One thread calls `sample` every `SAMPLE_SECONDS`, and another waits.
+
+    `workers` also stops for niced processes. It has all deadlines but those for writes.
+    """
+
+    def __init__(
+        self,
+        waits: Callable[[], dict[str, float]] = run_queue_seconds,
+        workers: Patience | None = None,
+    ) -> None:
+        self.workers = workers or self
         self.fair_seconds = self.starved_seconds = 0.0
         self._read_waits = waits
         self._waits, self._sampled = waits(), time.monotonic()
 
     def sample(self) -> None:
+        if self.workers is not self:
+            self.workers.sample()
         waits, now = self._read_waits(), time.monotonic()
         elapsed = now - self._sampled
         longest = max(seconds - self._waits.get(pid, 0.0) for pid, seconds in waits.items())
@@ -48,11 +72,12 @@ class Patience:
         self, kind: Broken, seconds: float, objection: Callable[[], str], every: float = 0.5
     ) -> None:
         """Wait until `objection` returns "". Raises `Violation` with its text, or `Undecided`."""
-        deadline, text = self.fair_seconds + seconds, ""
+        clock = self if kind is Broken.NO_WRITES else self.workers
+        deadline, text = clock.fair_seconds + seconds, ""
 
         def is_met() -> bool:
             nonlocal text
-            is_last_try = self.fair_seconds > deadline
+            is_last_try = clock.fair_seconds > deadline
             text = objection()
             if text and is_last_try:
                 raise Violation(kind, f"after {seconds:g} s, {text}")
@@ -61,7 +86,7 @@ class Patience:
             return not text
 
         def late() -> Exception:
-            if self.fair_seconds > deadline:
+            if clock.fair_seconds > deadline:
                 return Violation(kind, f"after {seconds:g} s, {text}")
             return Undecided(f"{kind}: {text}")
 

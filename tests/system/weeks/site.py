@@ -23,7 +23,7 @@ from tests.system.weeks.destinations import BackupBucket, BackupShare
 from tests.system.weeks.ledger import Ledger
 from tests.system.weeks.machine import COPY, LIBRARY, NAMES, Machine
 from tests.system.weeks.model import Effect, Model
-from tests.system.weeks.patience import Patience
+from tests.system.weeks.patience import Patience, worker_queue_seconds
 from tests.system.weeks.setups import Variant, with_implied
 from tests.system.weeks.stranger import Stranger
 from tests.system.weeks.users import API_SERVER, NO_LOGIN, ROOT, Logins
@@ -54,7 +54,8 @@ class Site:
         self, logs: Path, program: Sequence[str], flags: Sequence[str], variants: Iterable[Variant]
     ) -> None:
         self.logs, self.memory, self.program = logs, logs / MEMORY, program
-        self.model, self.ledger, self.patience = Model(), Ledger(), Patience()
+        self.model, self.ledger = Model(), Ledger()
+        self.patience = Patience(workers=Patience(worker_queue_seconds))
         self.random = Random(0)
         self.variants = with_implied(tuple(variants))
         self.by_flags = Variant.FLAGS in self.variants

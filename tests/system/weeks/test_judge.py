@@ -186,6 +186,15 @@ def test_missed_deadline_of_a_process_that_had_a_cpu_is_a_failure():
         patience.require(Broken.NO_WRITES, 0.05, lambda: patience.sample() or "late", 0.06)
 
 
+@pytest.mark.parametrize(
+    ("kind", "verdict"), [(Broken.BACKUPS, Undecided), (Broken.NO_WRITES, Violation)]
+)
+def test_starved_worker_excuses_a_late_backup_but_no_late_write(kind, verdict):
+    patience = Patience(lambda: {"1": 0.0}, Patience(lambda: {"2": 1e9 * time.monotonic()}))
+    with pytest.raises(verdict):
+        patience.require(kind, 0.05, lambda: time.sleep(0.06) or patience.sample() or "late", 0)
+
+
 def test_manual_lists_every_limit_and_step():
     limits = (REPOSITORY / "docs/fault-tolerance.md").read_text()
     assert set(re.findall(r"(?m)^\| `(.*?)`", limits)) == set(Limit)

@@ -8,7 +8,6 @@ from kvshim.logs import LogEvent
 from kvshim.node.startup.set_aside import copies_in
 from kvshim.store.mvcc.offline import opened_store
 from raft.storage.log_storage import LogStorage
-from tests.support.waiting import wait_until
 from tests.system.weeks.model import Effect, Harm
 from tests.system.weeks.network import run
 from tests.system.weeks.site import say
@@ -74,7 +73,10 @@ def unused_snapshot(site, machine):
     logged = machine.log.stat().st_size
     machine.start()
     event = LogEvent.SNAPSHOT_SET_ASIDE.encode()
-    wait_until(lambda: event in machine.log.read_bytes()[logged:], 60)
+    text = f"{machine.name} has not set its unused snapshot aside"
+    site.patience.require(
+        Broken.LAST_COPY, 60, lambda: "" if event in machine.log.read_bytes()[logged:] else text
+    )
     if not any(kept.read_bytes() == content for kept in copies_in(machine.data)):
         raise Violation(Broken.LAST_COPY, f"{machine.name} did not keep its unused snapshot")
     yield

@@ -6,7 +6,6 @@ import time
 from contextlib import ExitStack
 
 from kvshim.store.mvcc.store import REVISIONS_SKIPPED
-from tests.support.waiting import wait_until
 from tests.system.weeks.model import BACKUPS, EVERYONE, Effect, Harm
 from tests.system.weeks.steps.harm import (
     at_its_end,
@@ -52,7 +51,9 @@ def all_images(site, _machine):
     images = [take_image(machine, "image-of-all") for machine in machines]
     for machine in machines:
         machine.start()
-    wait_until(site.write_anywhere, 60)
+    site.patience.require(
+        Broken.NO_WRITES, 60, lambda: "" if site.write_anywhere() else "nobody writes"
+    )
     for _ in range(10):  # after a start, it takes a while until a member sends backups
         model.witness = write_witness(site)
         is_backed_up = model.witness and BACKUPS in model.witness.holders

@@ -7,7 +7,7 @@ from tests.support.clocks import HOUR, TO_1970, YEAR
 from tests.support.waiting import repeating
 from tests.system.real_cuts.disk import Writeback
 from tests.system.weeks.model import EVERYONE, Effect
-from tests.system.weeks.network import dropping
+from tests.system.weeks.network import EVERYTHING, dropping
 from tests.system.weeks.steps.step import CLOCK, DISK, EXITS, FILES, PROCESS, step
 
 
@@ -56,7 +56,7 @@ def power_cut(site, machine):
 @step(Effect.STOPS, needs=FILES, hits=EVERYONE, lasts=False, seconds=0, weight=0.5)
 def blackout(site, _):
     machines = [machine for machine in site.members if machine.is_enabled]
-    with dropping("ether type ip"):
+    with dropping(EVERYTHING):
         _cut_power(site, machines)
     yield
     for machine in machines:
