@@ -3,8 +3,11 @@
 from dataclasses import replace
 
 from kvshim.admin.status import BackupReport
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.json_values import from_json
 from kvshim.cluster.operator.backup_causes import cannot_take_over, causes_of, is_backup_outage
+from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
+from kvshim.cluster.operator.diagnosis import diagnose
 from tests.support.messages import wording
 
 ONE, TWO, THREE = 1, 2, 3
@@ -72,6 +75,15 @@ def test_backup_causes_warn_of_what_the_sender_found_in_the_destination():
         "backup-key-changed",
         "backup-shared",
     ]
+
+
+def test_other_history_is_reported_once_although_the_sender_does_not_lead():
+    members = [MemberFacts(each, NAMES[each], votes=True, reached=True) for each in NAMES]
+    facts = ClusterFacts(members, ONE, reads=True, writes=True)
+    (leaders,) = causes_of([state_of(TWO, sends=True, other_clusters=["a-0badc0de"])], {})
+    senders = StatusCode.BACKUP_SHARED.cause("it started empty", "dismiss it", TWO)
+    assert diagnose(facts, [leaders]).causes == [leaders]
+    assert diagnose(facts, [leaders, senders]).causes == [senders]
 
 
 def test_longer_send_interval_is_no_lag():

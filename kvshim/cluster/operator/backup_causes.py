@@ -19,6 +19,7 @@ LOSS_SECONDS_MAX: Final = 10.0
 """The data loss bound in the manual. A new timeline cannot meet it before its full backup."""
 
 _TAKE_OVER_ADVICE_OF_0_4: Final = "fix this before the member that sends them stops"
+_ALSO_CONTAINS: Final = "the backup destination also contains backups of"
 
 
 def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> Iterator[Cause]:
@@ -89,6 +90,12 @@ def is_backup_outage(cause: Cause) -> bool:
     return cause.stops_backups
 
 
+def without_guess(causes: Sequence[Cause]) -> Sequence[Cause]:
+    """The leader can only guess what another history is. If the sender says it, that is enough."""
+    rest = [cause for cause in causes if not cause.text.startswith(_ALSO_CONTAINS)]
+    return rest if any(cause.code == StatusCode.BACKUP_SHARED for cause in rest) else causes
+
+
 def not_mounted(member: str, member_id: int, mount_point: str) -> Cause:
     """The member sends backups to a bare mount point."""
     text = (
@@ -130,7 +137,7 @@ def _housekeeping_causes(report: BackupReport, name: str) -> Iterator[Cause]:
         )
     if others := report.other_clusters:
         yield StatusCode.BACKUP_SHARED.cause(
-            f"the backup destination also contains backups of {', '.join(others)}, which has the "
+            f"{_ALSO_CONTAINS} {', '.join(others)}, which has the "
             "same cluster ID but different data: either a second site, or this cluster before it "
             "lost its data",
             [

@@ -14,6 +14,7 @@ from kvshim.admin.status import Cause, PairMode, Severity
 from kvshim.admin.status_codes import StatusCode, Trait, has_trait, hides
 from kvshim.base.advice import Machine, Step, under
 from kvshim.cluster.operator.alarm_causes import alarm_causes
+from kvshim.cluster.operator.backup_causes import without_guess
 from kvshim.cluster.operator.cluster_facts import (
     LAG_ENTRIES_MAX,
     ClusterFacts,
@@ -59,7 +60,7 @@ class Diagnosis:
 
 def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
     """Diagnose a cluster from `facts`, and from causes that other modules have `reported`."""
-    reported = tuple(reported)
+    reported = without_guess(tuple(reported))
     reported = _not_hidden(reported, by=reported)
     apart = {cause.member_id for cause in reported if has_trait(cause, Trait.OTHER_HISTORY)}
     facts = replace(facts, members=[replace(m, is_apart=m.id in apart) for m in facts.members])
