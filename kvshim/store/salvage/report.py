@@ -63,6 +63,7 @@ _COUNTED: Final = {
     LossKind.AUTH: ("the authentication setting",) * 2,
     LossKind.SETTING: ("cluster settings",) * 2,
 }
+_UNPROVEN: Final = "any writes that the damage has hidden"
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +97,7 @@ class Report:
         if self.loses_history:
             parts.append("old versions of keys")
         if not parts:
-            return "nothing" if self.grade is Grade.WHOLE else "nothing that is known"
+            return "nothing" if self.grade is Grade.WHOLE else _UNPROVEN
         return " and ".join(filter(None, (", ".join(parts[:-1]), parts[-1])))
 
 
