@@ -15,6 +15,10 @@ GIVE_UP_VALUE: Final = Step(
     loses="the damaged value, and all earlier revisions",
 )
 
+MOUNT_DISK: Final = Step(
+    "mount it, and restart the node", condition="if the data directory's disk is not mounted"
+)
+
 MAKE_SPACE: Final = (
     Step("make space (docs/damaged-store.md#not-enough-space), and repeat this command"),
     replace(GIVE_UP_VALUE, condition="if there is none, and the running node names a damaged key"),
@@ -34,11 +38,13 @@ def start_empty(machine: Machine) -> list[Step]:
         "start an empty cluster: start the node without --initial-cluster-state=existing, other"
         " members in --initial-cluster, or peer flags that kvshim has printed"
     )
-    others = "stop each, move its data directory aside, and add it as a new node"
+    others = "move each one's data directory aside, and add it as a new node"
     steps = [
         machine.stop(),
+        Step("also stop any other members"),
         Step("move any files of the data directory aside", machine=machine),
         Step(text, machine=machine, loses="all data of the old cluster, including its users"),
+        Step("set --initial-cluster-state=existing for its later starts", machine=machine),
         Step(f"for any other machines, {others}"),
     ]
     return under("if no copy of the data is left anywhere", steps)

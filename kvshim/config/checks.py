@@ -16,7 +16,7 @@ from kvshim.base.advice import (
     Step,
     under,
 )
-from kvshim.base.damage_steps import start_empty
+from kvshim.base.damage_steps import MOUNT_DISK, start_empty
 from kvshim.base.lazy import install_advice
 from kvshim.base.runner import own_machine
 from kvshim.base.text import shell
@@ -397,7 +397,7 @@ def restore_advice(config: Config, *, has_files: bool = False) -> list[Step]:
     )
     if (backup := config.backup) is None:
         find = Step("find a backup or a snapshot for kvshim restore", condition=condition)
-        return [find, *start_empty(machine)]
+        return [MOUNT_DISK, find, *start_empty(machine)]
     key = ("--key-file", str(backup.key_file.absolute())) if backup.key_file else ()
     options = ("--from", backup.url, *key)
     text, loses = "restore the backups", "any writes that the backups lack"
@@ -406,7 +406,7 @@ def restore_advice(config: Config, *, has_files: bool = False) -> list[Step]:
     else:  # without --replace, the command refuses once the disk is mounted
         command = machine.kvshim("restore", *options)
         steps = [Step(text, command, machine, loses=loses, needs=Needs.STOPPED_NODE)]
-    return under(condition, [machine.stop(), *steps])
+    return [MOUNT_DISK, *under(condition, [machine.stop(), *steps])]
 
 
 def _no_data_error(config: Config) -> ConfigError:

@@ -110,7 +110,7 @@ def test_main_process_of_a_container_advises_for_it(has_kubeadm_ca, tmp_path):
         check=False,
     )
 
-    stop, step = steps_in(refused.stderr)
+    _mount, stop, step = steps_in(refused.stderr)
     assert ("manifests" in stop.command) is has_kubeadm_ca
     assert step.command.startswith("etcd-run kvshim restore" if has_kubeadm_ca else "kvshim")
     assert ("--entrypoint" in step.line) is not has_kubeadm_ca

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from kvshim.base.damage_steps import start_empty
+from kvshim.base.damage_steps import MOUNT_DISK, start_empty
 from kvshim.config import NoticeKind, TlsVersion
 from kvshim.config.model import RetentionFlags
 from tests.config.helpers import config_of, loaded, notices_of, refusal
@@ -533,12 +533,18 @@ def test_backup_flags_without_backup_to_are_a_warning():
 
 
 def test_node_without_data_or_backups_is_told_how_to_begin_again():
-    find, *steps = refusal(["--initial-cluster-state=existing", "--data-dir=/no/such/dir"]).steps
+    guard = "--initial-cluster-state=existing"
+    mount, find, *steps = refusal([guard, "--data-dir=/no/such/dir"]).steps
+    assert mount == MOUNT_DISK
     assert not find.loses
     assert steps == start_empty(steps[0].machine)
+    (at,) = (at for at, step in enumerate(steps) if step.loses)
+    assert guard in steps[at + 1].text
+    assert not any("stop" in step.text for step in steps[at:])
 
 
 def test_node_without_data_is_stopped_before_its_restore(tmp_path):
     flags = ["--initial-cluster-state=existing", "--data-dir=/no/such/dir"]
-    stop, restore = refusal([*flags, f"--backup-to={tmp_path}"]).steps
+    mount, stop, restore = refusal([*flags, f"--backup-to={tmp_path}"]).steps
+    assert mount == MOUNT_DISK
     assert stop.text == restore.machine.stop().text

@@ -12,7 +12,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from kvshim.base.advice import Machine, Needs, Runner, Step, under
-from kvshim.base.damage_steps import start_empty
+from kvshim.base.damage_steps import MOUNT_DISK, start_empty
 from kvshim.base.errors import DataLost
 from kvshim.cluster.operator.member_steps import (
     IF_COPY,
@@ -262,10 +262,9 @@ class DataComparison:
         match self.choices:
             case []:
                 text = "find a backup or a snapshot for kvshim restore: no usable data was found"
-                steps = [
-                    Step(text),
-                    *(() if self.unchecked or self.running else start_empty(self.here)),
-                ]
+                steps = [Step(text)]
+                if not (self.unchecked or self.running):
+                    steps += [MOUNT_DISK, *start_empty(self.here)]
             case [intact] if damaged := self._damaged_but_newer():
                 steps = [_WEIGH, *self._one_of([intact, *damaged])]
             case [newest]:

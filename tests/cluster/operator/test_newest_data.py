@@ -6,7 +6,7 @@ from itertools import combinations, permutations
 import pytest
 
 from kvshim.base.advice import Machine, Runner, Step, one_line
-from kvshim.base.damage_steps import start_empty
+from kvshim.base.damage_steps import MOUNT_DISK, start_empty
 from kvshim.cluster.operator import node_setup
 from kvshim.cluster.operator.newest_data import (
     Candidate,
@@ -136,6 +136,6 @@ def test_damaged_store_is_advised_beside_intact_data_only_if_it_is_newer(entry):
 
 
 def test_empty_cluster_is_offered_only_if_nothing_else_can_have_data():
-    assert DataComparison().advice()[1:] == start_empty(Machine())
+    assert DataComparison().advice()[1:] == [MOUNT_DISK, *start_empty(Machine())]
     for doubt in (DataComparison(unchecked=["the backups"]), DataComparison(running=["b"])):
         assert not any(step.loses for step in doubt.advice())

@@ -64,6 +64,10 @@ class Situation:
             self.is_last_resort and is_gone and self.is_nobody_left() and not site.has_outside_copy
         )
 
+    def are_all_damaged(self) -> bool:
+        model = self.site.model
+        return model.members <= model.harmed(Harm.STORE) and not self.site.has_outside_copy
+
     def misses_writes(self) -> bool:
         """Are objects gone that the backups should have?"""
         site, witness = self.site, self.site.model.witness
@@ -85,6 +89,10 @@ _CONDITIONS: dict[str, Callable[..., object]] = {
     "if those members are permanently lost": lambda s: s.is_last_resort and not s.others_write(),
     r"if ((?:\w+, )*(?:\w|[0-9a-f]+)) (?:is|are) permanently lost": Situation.are_lost,
     r"if the data of (\w) is lost": Situation.is_lost,
+    r"if (\w) is permanently lost and no standby takes over": (
+        lambda s, name: s.is_last_resort and s.is_lost(name)
+    ),
+    "if there is no intact copy": Situation.are_all_damaged,
     "if you give up the data of (.*)": Situation.are_lost,
     "if its data is lost": lambda s: s.is_lost(s.speaker.name),
     "if its data is lost, and no other member is left": Situation.is_nobody_left,

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from tests.support.messages import says, wording
 from tests.support.terminal import paste
 from tests.system.weeks import judge, membership
-from tests.system.weeks.advice import reading
+from tests.system.weeks.advice import giving_up, reading
 from tests.system.weeks.advice.conditions import names_in
 from tests.system.weeks.advice.losses import NamedLoss
 from tests.system.weeks.advice.new_cluster import NewCluster, keys_held
@@ -113,6 +113,9 @@ class Hands:
         self.new = NewCluster(self._site, machine, NamedLoss(step.loses, "", self._held or {}), "")
         self.start_alone(machine, step)
 
+    def set_existing(self, machine: Machine, _: Instruction) -> None:
+        machine.set_flags(EXISTING)
+
     def move_aside(self, machine: Machine, step: Instruction) -> None:
         if says(step.text, wording("recover.keep_old_data")):
             self.stop(machine, step)
@@ -189,6 +192,13 @@ class Hands:
         self._site.model.joining.add(machine.name)
         self._insist(lambda: membership.try_remove(self._site, machine))
 
+    def remove_lost(self, _voter: Machine, step: Instruction) -> None:
+        """The week keeps its machines, so this one returns as a new node."""
+        machine = self._member(step.command.split()[-1], step)
+        voter = membership.other_voter(self._site, machine)
+        if voter and not voter.run(step.command).refusal:
+            self.add_as_new(machine, step)
+
     def add(self, here: Machine, step: Instruction) -> None:
         site, (name, url) = self._site, shlex.split(step.command)[-2:]
         machine = here if name == "NAME" else self._member(name, step)
@@ -229,6 +239,16 @@ class Hands:
         others = self._site.named(names_in(step.text))
         self.has_acted |= any(not other.run("kvshim repair").refusal for other in others)
 
+    def disarm(self, machine: Machine, _: Instruction) -> None:
+        self.has_acted |= not giving_up.try_disarm(self._site, machine)
+
+    def compact(self, machine: Machine, step: Instruction) -> None:
+        revision = int(step.command.split()[-1])
+        self.has_acted |= not giving_up.try_compact(self._site, machine, revision)
+
+    def give_up_value(self, machine: Machine, _: Instruction) -> None:
+        self.has_acted |= giving_up.give_up_named_key(self._site, machine)
+
     def attempt(self, machine: Machine, step: Instruction) -> None:
         refusal = machine.run(step.command).refusal
         say("   ", refusal or "done")
@@ -249,8 +269,9 @@ _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {
     "start (the|this) node": Hands.start,
     "remove any other members from --initial-cluster, .*and start": Hands.start_alone,
     "start an empty cluster": Hands.start_empty,
+    f"set {EXISTING}": Hands.set_existing,
     ".* aside, and add the machine as a new node": Hands.add_as_new,
-    "for any other machines, stop each, move .* aside, and add it": Hands.add_others,
+    "for any other machines, move .* aside, and add it": Hands.add_others,
     "(stop its node, and )?move .* data directory aside$": Hands.move_aside,
     "check what a restore would lose": Hands.dry_run,
     "kvshim (recover --from-this-node|restore (?!.* --dry-run))": Hands.found,
@@ -259,6 +280,10 @@ _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {
     "run the join command on that machine": Hands.join,
     "etcdctl member remove": Hands.remove,
     "etcdctl member add": Hands.add,
+    "kvshim remove-node": Hands.remove_lost,
+    "etcdctl alarm disarm": Hands.disarm,
+    "remove the damaged old version": Hands.compact,
+    "follow docs/self-repair.md#a-damaged-value": Hands.give_up_value,
     "kvshim repair --member NAME": Hands.decide,
     "try the same repair on": Hands.repair_others,
     "kvshim (repair|backup now|backup dismiss|backup prune --cluster)": Hands.attempt,
