@@ -236,6 +236,8 @@ class PeerReport:
     reads: Annotated[bool | None, OMIT_NONE] = None
     writes: Annotated[bool | None, OMIT_NONE] = None
     """Whether a read and a write have just succeeded; None if it has not tried them."""
+    backup_configured: bool = False
+    """It runs with --backup-to. Versions before 0.6.0 do not say."""
 
 
 @dataclass(frozen=True, slots=True)

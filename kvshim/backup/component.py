@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from kvshim.backup.sending.sender import BackupSender
 
 KNOWN_SECONDS: Final = 20.0
-"""A member that is connected this long without asking for an assignment has no --backup-to."""
+"""A member with --backup-to and data asks for an assignment within this time of connecting."""
 
 _NOT_COMPARED: Final = StatusCode.BACKUP_NOT_COMPARED.cause(
     "the backup destination has not answered yet, so it is unknown whether it has newer data",
@@ -144,7 +144,8 @@ class Backups:
         if not self._context.leadership.leads:
             return own
         explained = {cause.code for cause in own}
-        others = causes_of(self.reports(), self._settled_holders())
+        names = {member.id: member.name for member in self._context.registry.holders}
+        others = causes_of(self.reports(), names, self._unsettled())
         own += self._missing_mounts()
         return [*own, *(cause for cause in others if cause.code not in explained)]
 
@@ -222,17 +223,14 @@ class Backups:
             raise CallRefused("refused", "the request cannot be read") from None
         return to_json(self._assignment.ask(request))
 
-    def _settled_holders(self) -> Mapping[int, str]:
-        """Names of the members that hold data and have had time to ask for an assignment, by id."""
+    def _unsettled(self) -> set[int]:
+        """The members that hold data, and have had no time to ask for an assignment."""
         now, registry = self._now(), self._context.registry
-        long_ago = now - KNOWN_SECONDS
-        if self._context.leadership.since > long_ago:
-            return {}
         since = {**self._peers.connections().since, registry.own_id: 0.0}
         return {
-            member.id: member.name
+            member.id
             for member in registry.holders
-            if since.get(member.id, now) < long_ago
+            if max(since.get(member.id, now), self._context.leadership.since) > now - KNOWN_SECONDS
         }
 
 

@@ -1,13 +1,17 @@
 """The causes that `kvshim status` reports for backups."""
 
 from dataclasses import replace
+from math import inf
+from unittest.mock import MagicMock
 
 from kvshim.admin.status import BackupReport
 from kvshim.admin.status_codes import StatusCode
+from kvshim.backup.component import Backups
 from kvshim.base.json_values import from_json
 from kvshim.cluster.operator.backup_causes import cannot_take_over, causes_of, is_backup_outage
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
 from kvshim.cluster.operator.diagnosis import diagnose
+from kvshim.pb.kvshim.member_pb2 import Member
 from tests.support.messages import wording
 
 ONE, TWO, THREE = 1, 2, 3
@@ -112,3 +116,17 @@ def test_outage_is_told_by_its_advice_only_if_an_older_member_reports_it():
     for cause in (outage, cannot_take_over("two", TWO, "403")):
         assert is_backup_outage(replace(cause, advice="reworded")) == (cause is outage)
         assert is_backup_outage(replace(cause, stops_backups=None)) == (cause is outage)
+
+
+async def test_new_leader_names_the_member_that_cannot_send_and_waits_for_the_others():
+    context, peers = MagicMock(), MagicMock()
+    context.config.backup, context.leadership.since = None, inf
+    context.registry.holders = [Member(id=member, name=name) for member, name in NAMES.items()]
+    context.store.read_meta().__enter__().meta.return_value = None
+    peers.connections().since = dict.fromkeys(NAMES, -inf)
+    backups = Backups(context, peers, MagicMock(), MagicMock())
+    backups.reports = lambda: [state_of(TWO, sends=True, trouble="it is full")]
+    (cause,) = backups.causes()
+    assert cause.text == wording("backup_sender.cannot_send", member="two", error="it is full")
+    context.leadership.since = -inf
+    assert [cause.code for cause in backups.causes()] == ["backup-partial", "backup-failing"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -22,15 +22,17 @@ _TAKE_OVER_ADVICE_OF_0_4: Final = "fix this before the member that sends them st
 _ALSO_CONTAINS: Final = "the backup destination also contains backups of"
 
 
-def causes_of(reports: Sequence[BackupReport], holders: Mapping[int, str]) -> Iterator[Cause]:
+def causes_of(
+    reports: Sequence[BackupReport], holders: Mapping[int, str], excused: Collection[int] = ()
+) -> Iterator[Cause]:
     """What is wrong with backups.
 
     `reports` come from the members that run with --backup-to. `holders` are the names, by id, of
-    the members that are reachable and hold the data.
+    the members that hold the data. The `excused` ones may have that flag without a report.
     """
     if not reports:
         return
-    senders = {each.member_id for each in reports}
+    senders = {each.member_id for each in reports}.union(excused)
     missing = [name or f"{member:x}" for member, name in holders.items() if member not in senders]
     if missing:
         yield StatusCode.BACKUP_PARTIAL.cause(

@@ -281,7 +281,7 @@ def requests_stalled(member: str, member_id: int, behind: int, *, sees_leader: b
     """
     name = member or f"{member_id:x}"
     if sees_leader:
-        reason = f"it still has {behind} entries to apply"
+        reason = f"it still has {behind} entries to apply" if behind else "it is slow to answer"
         advice = "it should catch up automatically; if not, check its log"
     else:
         reason = "it has lost contact with the leader, although other members have not"

@@ -230,7 +230,8 @@ class ClusterStatus:
         """Answer another member."""
         view = self._view()
         view = replace(view, space=view.space.for_peers() if view.space else None)
-        status = PeerReport(view, self._reported())
+        backs_up = self._context.config.backup is not None
+        status = PeerReport(view, self._reported(), backup_configured=backs_up)
         if request != TRY:
             return status
         reads, writes = await asyncio.gather(
@@ -331,7 +332,11 @@ class ClusterStatus:
             reports[member] = answer.reported if explains else as_warnings(answer.reported)
         if self._on_front_ends:
             return list(attributed(reports, self._survey.names()))
-        return [cause for causes in reports.values() for cause in causes]
+        merged = [cause for causes in reports.values() for cause in causes]
+        if self._context.config.backup and all(each.backup_configured for each in answers.values()):
+            # The leader goes by silence, but a member also is silent while it waits for its data.
+            return [cause for cause in merged if cause.code != StatusCode.BACKUP_PARTIAL]
+        return merged
 
     def _symptoms(self, probe: _Probe, proof: WriteProof | None) -> Iterator[Cause]:
         """The members that the probe has found stuck, in a cluster that serves."""

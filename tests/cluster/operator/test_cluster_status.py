@@ -105,7 +105,8 @@ class LeadersLog(Log):
 class FakeMember:
     """One of three voters. The `others` answer its calls, unless `views` has their answer."""
 
-    def __init__(self, own_id: int = ME, voters: int = 3) -> None:
+    def __init__(self, own_id: int = ME, voters: int = 3, flags: tuple[str, ...] = ()) -> None:
+        self._flags = flags
         self.log = LeadersLog(own_id)
         self.reached = {ME, OTHER, THIRD}
         self.tie_breaker = FakeTieBreaker()
@@ -147,7 +148,7 @@ class FakeMember:
         )
 
     def _context(self, registry: MemberRegistry) -> MemberContext:
-        loaded = load(["--quota-backend-bytes=-1"], {})
+        loaded = load(["--quota-backend-bytes=-1", *self._flags], {})
         assert isinstance(loaded, LoadedConfig)
         sizes = Sizes(1 << 20, 1 << 20, 0, 0)
         store = SimpleNamespace(
@@ -540,3 +541,18 @@ async def test_win_after_the_survey_counts_on_the_follower_too() -> None:
 
 async def test_status_without_a_tie_breaker_has_no_key_for_it() -> None:
     assert not hasattr(await FakeMember().found(), "tie_breaker")
+
+
+@pytest.mark.parametrize("lacking", [None, ME, THIRD])
+async def test_status_advises_the_backup_flag_only_if_a_member_lacks_it(lacking) -> None:
+    members = {
+        member: FakeMember(member, flags=() if member == lacking else ("--backup-to=/backups",))
+        for member in (ME, OTHER, THIRD)
+    }
+    node = members[ME]
+    node.log.lead(ME)
+    node.others, node.reported = (
+        members,
+        [StatusCode.BACKUP_PARTIAL.cause("it is silent", "set it")],
+    )
+    assert (await node.found()).codes == (["backup-partial"] if lacking else [])
