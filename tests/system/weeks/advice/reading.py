@@ -80,7 +80,10 @@ def in_error(text: str) -> list[str]:
 
 
 def in_cause(cause: Mapping[str, Any]) -> list[str]:
-    lines = [*_in_prose(cause["advice"]), *cause.get("steps", ())]
+    """A single step is only in `advice`."""
+    advice = cause["advice"]
+    single = [advice] if re.fullmatch(r"[^`]*: `[^`]*`", advice) else []
+    lines = [*_in_prose(advice), *cause.get("steps", single)]
     if label := re.search(r"contains backups of ([\w-]+)", cause["text"]):
         return [line.replace("--cluster CLUSTER", f"--cluster {label[1]}") for line in lines]
     return lines

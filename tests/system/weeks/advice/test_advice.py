@@ -2,12 +2,14 @@
 
 import pytest
 
-from kvshim.base.advice import Machine, lines
+from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import Machine, Step, lines
 from kvshim.base.damage_steps import salvage_with_members, start_empty
+from kvshim.base.json_values import to_json
 from kvshim.cli.data.rejoin_steps import rejoin_by_flags
 from kvshim.cluster.operator.newest_data import Candidate, DataComparison, End, Origin
 from tests.system.weeks.advice.losses import EVERYTHING, NamedLoss
-from tests.system.weeks.advice.reading import procedures
+from tests.system.weeks.advice.reading import in_cause, procedures
 
 HERE = Machine("/data", name="a")
 OWN = Candidate(Origin.THIS_NODE, "member a", End(2, 9), HERE)
@@ -29,6 +31,12 @@ def test_printed_steps_are_read_back():
         for step in each.steps
     ]
     assert read == [(s.condition, s.machine.name, s.text, s.loses, s.command) for s in steps]
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_all_steps_of_a_cause_are_read(count):
+    steps = count * [Step("rebuild the store", "kvshim repair", HERE)]
+    assert in_cause(to_json(StatusCode.CORRUPT.cause("text", steps))) == lines(steps)
 
 
 def test_empty_start_is_known_to_lose_everything():
