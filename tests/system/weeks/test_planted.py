@@ -18,7 +18,7 @@ def test_every_bug_applies_to_the_source():
 
 def test_every_promise_has_a_bug():
     page = (REPOSITORY / "docs/fault-tolerance.md").read_text().replace("\n  ", " ")
-    promises = re.findall(r"(?m)^- (.*)", page.partition("\n## ")[0])
+    promises = re.findall(r"(?m)^- (.*)", page.partition("\n## Not tested")[0])
     quoted = {bug.promise for bug in BUGS.values()}
     assert promises
     assert not [promise for promise in promises if not any(words in promise for words in quoted)]
