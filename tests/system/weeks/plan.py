@@ -53,7 +53,7 @@ class Week:
 
     @classmethod
     def parse(cls, line: str) -> Week:
-        match = re.fullmatch(rf"({'|'.join(SIZES)})(/\S*|) (\d+)( .*|)", line)
+        match = re.fullmatch(rf"({'|'.join(SIZES)})(/\S*|) (\d+)( .*|)", " ".join(line.split()))
         if not match:
             raise ValueError(f"a week begins with a shape ({', '.join(SIZES)}) and a seed")
         turns = tuple(map(Turn.parse, match[4].split()))
@@ -95,6 +95,9 @@ def _setups(
     """The shapes with variants that may be chosen, and their shares."""
     required = {_variant(word) for word in wanted if not word.startswith("-")}
     excluded = {_variant(word[1:]) for word in wanted if word.startswith("-")}
+    reasons = [why_impossible(shape, sorted(required)) for shape in shapes or SIZES]
+    if all(reasons):
+        raise ValueError(reasons[0])
     shares = {
         (shape, variants): share
         for shape in shapes or SIZES

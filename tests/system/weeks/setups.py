@@ -65,6 +65,10 @@ def with_implied(variants: Collection[Variant]) -> frozenset[Variant]:
 
 
 def why_impossible(shape: str, variants: Collection[Variant]) -> str:
+    if len(set(variants)) < len(variants):
+        return "name each variant only once"
+    if {Variant.POSTGRES, Variant.NO_BACKUPS}.issubset(variants):
+        return "postgres never has backups: omit no-backups"
     for dimension in DIMENSIONS:
         if len(rivals := [variant for variant in variants if variant in dimension]) > 1:
             return f"choose one of {' and '.join(rivals)}"

@@ -62,11 +62,19 @@ def test_search_can_be_restricted():
         ("one/bucket/no-backups 1", "choose one of bucket and no-backups"),
         ("pair/no-backups 1", "pair cannot go with no-backups"),
         ("one/bucket 1 share-unmounted", "share-unmounted makes no sense with /bucket"),
+        (" one/postgres  1 share-down", "share-down makes no sense with /postgres"),
+        ("one/postgres/no-backups 1", "omit no-backups"),
+        ("one/dns/dns 1", "only once"),
     ],
 )
 def test_impossible_line_is_refused(line, reason):
     with pytest.raises(ValueError, match=reason):
         Week.parse(line)
+
+
+def test_search_says_which_variants_conflict():
+    with pytest.raises(ValueError, match="postgres cannot go with 5m"):
+        choose(0, wanted=["postgres", "5m"])
 
 
 def test_shrinking_drops_needless_variants_within_its_tries():

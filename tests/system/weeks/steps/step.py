@@ -62,10 +62,9 @@ class Step:
         return self.beside is not None or is_unwelcome
 
     def why_senseless(self, variants: Collection[Variant]) -> str:
-        variants = with_implied(variants)
         if missing := [variant for variant in self.only_with if variant not in variants]:
             return f"{self.name} needs /{missing[0]} after the shape"
-        if wrong := [variant for variant in self.not_with if variant in variants]:
+        if wrong := [variant for variant in variants if with_implied([variant]) & {*self.not_with}]:
             return f"{self.name} makes no sense with /{wrong[0]}"
         return ""
 
