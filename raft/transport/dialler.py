@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -84,7 +85,13 @@ class Dialler:
         address. A member whose name does not lead to it is also dialled where it was last met.
         """
         others = self.whereabouts.of(target) if is_name(Address.of(url).host) else []
-        return await self._open(url, target, purpose, tls, others)
+        try:
+            return await self._open(url, target, purpose, tls, others)
+        except socket.gaierror as error:
+            recalled = self.whereabouts.recalled(target)
+            if error.errno != socket.EAI_AGAIN or recalled in ("", *others):
+                raise
+        return await self._open(url, target, purpose, tls, [recalled])
 
     async def verify(self, url: str, member: MemberId) -> None:
         """Return if the URL itself leads to the member. Raises as `open` does."""

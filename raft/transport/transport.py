@@ -90,6 +90,7 @@ class PeerTransport:
         self._traffic = TrafficByMember()
         self._dialler = Dialler(identity, options, self._hooks, runs, traffic=self._traffic)
         self.link_times = self._dialler.links
+        self.whereabouts = self._dialler.whereabouts
         self._listeners: list[Listener] = []
         self._peers: dict[MemberId, PeerChannels] = {}
         self._started = False
@@ -114,7 +115,7 @@ class PeerTransport:
             self._traffic,
             self.link_times,
             self._suspect_link,
-            self._dialler.whereabouts,
+            self.whereabouts,
         )
 
     def bind(self, addresses: Sequence[tuple[str, int, bool]]) -> list[tuple[str, int]]:

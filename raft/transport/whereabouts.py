@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from raft.transport.runs import MEMBERS_MAX
 from raft.types import MemberId
 
@@ -12,6 +14,15 @@ class Whereabouts:
     def __init__(self) -> None:
         self._answered: dict[MemberId, str] = {}
         self._came: dict[MemberId, str] = {}
+        self._recalled: Mapping[int, str] = {}
+
+    def recall(self, hosts: Mapping[int, str]) -> None:
+        """Set where members answered before this process started."""
+        self._recalled = hosts
+
+    def recalled(self, member: MemberId) -> str:
+        """Only for when no name server answers: a copied machine may have other peers by now."""
+        return "" if member in self._answered else self._recalled.get(member, "")
 
     def answered_at(self, member: MemberId, host: str) -> None:
         """The member was dialled by its name, and has answered at this address."""

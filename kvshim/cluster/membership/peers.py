@@ -20,6 +20,7 @@ from kvshim.cluster.membership.other_run import OtherRunAnswers
 from kvshim.cluster.membership.own_address import OwnAddress
 from kvshim.cluster.membership.peer_addresses import PeerAddresses
 from kvshim.cluster.membership.peer_events import PeerEvents
+from kvshim.cluster.membership.peer_hosts import PeerHosts
 from kvshim.cluster.membership.peer_listener import PeerListener
 from kvshim.cluster.membership.peer_times import PeerTimes
 from kvshim.cluster.membership.reconfiguration import PeerConnections, keeps_majority
@@ -91,6 +92,9 @@ class Peers:
             hooks=PeerEvents(context.logger, removal, self._addresses, self.duplicates, times),
         )
         self.listener = PeerListener(context, self.transport, own_address, listen_urls)
+        self._hosts = PeerHosts(
+            context.data_dir, self.transport.whereabouts, lambda: (m.id for m in registry.members)
+        )
         self.calls = MemberCalls(self.transport, registry.own_id, self.leader_id)
         self.calls.answer(CLUSTER_INFO, self._cluster_info)
         self.calls.answer(RUNS_TWICE, self.duplicates.handle)
@@ -133,6 +137,7 @@ class Peers:
             self.duplicates.run(),
             self._addresses.run(self.transport),
             self._newer.run(),
+            self._hosts.run(),
             self.listener.run(on_move=self._addresses.check),
         )
 

@@ -105,6 +105,8 @@ class MemberNote:
     """The peer addresses that kvshim has detected for this member, the oldest first."""
     own_names: Mapping[str, str] = field(default_factory=dict)
     """For each name at which this member listens, the address that it last had."""
+    peer_hosts: Mapping[int, str] = field(default_factory=dict)
+    """For each other member with a name, the address at which it last answered."""
     forked_members: Mapping[int, str] = field(default_factory=dict)
     """The advice of each other member that has reported a fork."""
     other_cluster_writes: bool = False
@@ -185,8 +187,8 @@ def _decode(name: str, kept: Any) -> Any:  # noqa: ANN401
         return {int(member, 16): int(incarnation, 16) for member, incarnation in kept.items()}
     if name == "certificate_ranks":
         return {int(member, 16): int(rank) for member, rank in kept.items()}
-    if name == "forked_members":
-        return {int(member, 16): str(advice) for member, advice in kept.items()}
+    if name in ("forked_members", "peer_hosts"):
+        return {int(member, 16): str(text) for member, text in kept.items()}
     if name in ("setup", "own_names"):
         return {key: str(value) for key, value in kept.items()}
     if name == "timelines":
@@ -207,7 +209,7 @@ def _encode(name: str, value: object) -> object:
 def _omitted(note: MemberNote) -> list[str]:
     """The fields that do not apply to this member."""
     optional = "setup", "certificate_ranks", "has_ballots", "unclean_starts", "detected_peer_urls"
-    names = [name for name in (*optional, "own_names") if not getattr(note, name)]
+    names = [name for name in (*optional, "own_names", "peer_hosts") if not getattr(note, name)]
     if not note.forked_members:
         names.append("forked_members")
     if not note.other_cluster_writes:

@@ -8,6 +8,7 @@ from raft.transport import Identity, TransportHooks, TransportOptions
 from raft.transport.dialler import Dialler
 from raft.transport.handshake import HandshakeRefused
 from raft.transport.options import Purpose
+from raft.transport.resolver import NameNotResolved
 from raft.transport.runs import Runs
 from tests.raft.transport.members import CLUSTER, ca, host, hosts
 from tests.support.messages import says, wording
@@ -76,6 +77,19 @@ async def test_member_that_came_from_its_new_address_is_dialled_there_first(tmp_
             dialler.whereabouts.came_from(2, ELSEWHERE)
             await dial(dialler, moved)
     assert dialler.whereabouts.last_good(2) == ELSEWHERE
+
+
+async def test_address_from_before_a_restart_is_dialled_only_without_a_name_server(tmp_path, names):
+    dialler = dialler_of_one(tmp_path)
+    dialler.whereabouts.recall({2: HERE})
+    async with hosts(await host(2, tmp_path)) as [two]:
+        names.hosts = {}
+        with pytest.raises(NameNotResolved):
+            await dial(dialler, two)
+        names.is_down = True
+        with pytest.raises(NameNotResolved):
+            await dialler.verify(f"http://two:{two.port}", 2)
+        assert await dial(dialler, two) == 2
 
 
 async def test_tls_gets_the_name_also_at_the_last_address(tmp_path, names, ca):

@@ -10,13 +10,14 @@ from tests.system.weeks.steps.links import require_all_connected
 from tests.system.weeks.steps.step import DESTINATION, LINK, step
 from tests.system.weeks.verdicts import Broken
 
-CUT_SECONDS = 4
+CUT_SECONDS = 6
+"""Also long enough for the members to record each other's addresses."""
 
 KEEP_PROCESSES = (
     *("partition", "switch-off", "one-way", "thin-link", "small-packets", "pause", "slow-disk"),
     *("move-leader", "compaction", "scrub", "database-restart", "database-crash", "database-down"),
 )
-"""A process that starts without DNS, and without a member that knows it, may wait."""
+"""A front end does not start without DNS."""
 
 KEEP_DATA = (*KEEP_PROCESSES, "kill", "stop", "power-cut", "blackout", "full-backup")
 
@@ -25,7 +26,7 @@ of_dns = partial(step, only_with=(Variant.DNS,))
 
 @of_dns(Effect.WARNS, DESTINATION, hits=NOBODY, beside=KEEP_PROCESSES, weight=2)
 def dns_down(site, machine):
-    """As when a router dies: all connections break too. Then one member restarts."""
+    """As when a router dies: all connections break too. Then all members restart."""
     if not _is_undisturbed(site):
         return
     require_all_connected(site)
@@ -34,8 +35,10 @@ def dns_down(site, machine):
             time.sleep(CUT_SECONDS)
         require_all_connected(site)
         if Variant.POSTGRES not in site.variants:
-            machine.stop()
-            machine.start()
+            for member in site.members:
+                member.stop()
+            for member in site.members:
+                member.start()
             require_all_connected(site)
             _require_blame(site, machine)
         yield
