@@ -20,6 +20,7 @@ def follow(site: Site, machines: Iterable[Machine]) -> bool:
     """Follow the first advice that applies, that of harmed machines first. Was there any?"""
     machines = sorted(machines, key=lambda machine: machine.name not in site.model.harms)
     pieces = [(machine, lines) for machine in machines for lines in _advice_of(machine)]
+    pieces = [piece for at, piece in enumerate(pieces) if piece not in pieces[:at]]
     return (
         any(follow_lines(site, *piece) for piece in pieces)
         or _upgrade(site, machines)
