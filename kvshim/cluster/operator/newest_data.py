@@ -172,8 +172,8 @@ class DataComparison:
                 parts.append(f"the entries after term {one.end.term}")
         if one.origin is Origin.THIS_NODE and (surplus := self.choices[0].surplus):
             parts = [*(f"{part} ({surplus})" for part in parts), "any later writes"]
-        if not parts and (one.end is None or one.may_lack_more):
-            parts.append("any recent writes that this data lacks")
+        elif one.end is None or one.may_lack_more:
+            parts.append("any later writes" if parts else "any recent writes that this data lacks")
         if len(self.choices) > 1 or self.has_fork:
             parts.append("what only the other histories have")
         if unknown := [*self.silent, *self.unverified]:

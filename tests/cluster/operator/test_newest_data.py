@@ -48,6 +48,12 @@ def test_forks_are_never_ranked(entry):
     assert commands_in(one_line(found.advice())) == [f"{HERE} --accept-data-loss", *RESTORE]
 
 
+def test_count_of_lost_entries_is_no_upper_bound_if_the_end_of_the_log_is_unknown():
+    unsure = replace(OWN, may_lack_more=True)
+    counted = DataComparison([OWN], reached=11).loss(OWN)
+    assert DataComparison([unsure], reached=11).loss(unsure) == f"{counted}, and any later writes"
+
+
 def test_quorum_does_not_outrank_what_it_has_lost():
     assert have_forked(End(2, 10), 10, End(3, 6), 6)
     assert not have_forked(End(2, 10), 5, End(3, 6), 6)
