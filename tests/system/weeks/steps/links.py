@@ -79,6 +79,7 @@ def all_new_addresses(site, _):
     ):
         return
     require_all_connected(site)
+    pinned = [each for each in site.members if _has_address_in_flags(each)]
     were_off = site.members if site.random.random() < 0.5 else []
     for machine in were_off:
         machine.crash()
@@ -91,10 +92,19 @@ def all_new_addresses(site, _):
     def objection():
         for machine in site.members:
             _set_advised_flags(site, machine)
+        for machine in pinned:  # a single node keeps serving, but would not start again
+            if not _has_address_in_flags(machine):
+                return f"{machine.name} keeps its old flags, and says {_advice(machine)}"
         return _apart(site) or _listed_elsewhere(site)
 
     site.patience.require(Broken.ADVICE, MOVE_SECONDS, objection, 3)
+    if site.by_flags and len(site.members) == 1:  # on new data, --initial-cluster must match them
+        set_peer_flags(site, site.members[0], site.members)
     yield
+
+
+def _has_address_in_flags(machine):
+    return f"//{machine.link.peer_address}:" in machine.peer_flags
 
 
 def require_all_connected(site):
