@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -70,8 +70,8 @@ class Housekeeping:
         self._unpublished_since: float | None = None
         self._keys_needed: Sequence[str] = ()
         self._failure = ""
-        self.other_clusters: Sequence[str] = ()
-        """Labels of other histories with this cluster's id."""
+        self.other_clusters: Mapping[str, str] = {}
+        """Labels of other histories with this cluster's id, and the markers that dismiss them."""
         self.left_behind: Sequence[LeftBehind] = ()
         """The histories with writes that this cluster lacks."""
         self._reads_all_clusters = True
@@ -189,14 +189,15 @@ class Housekeeping:
         )
 
     async def dismiss(self) -> list[str]:
-        """End the warnings about `left_behind`, and return its labels. Raises `KvshimError`."""
+        """End the warnings about other histories, and return their labels. Raises `KvshimError`."""
         await self._survey(dry_run=True)
         destination = await self._progress.destination.open()
-        dismissed = [other.head for other in self.left_behind]
-        for head in dismissed:
-            await destination.put(head.dismissal, b"")
+        dismissed = {other.head.label: other.head.dismissal for other in self.left_behind}
+        dismissed = dismissed or dict(self.other_clusters)  # until then, status may hide these
+        for marker in dismissed.values():
+            await destination.put(marker, b"")
         await self._survey(dry_run=True)
-        return [head.label for head in dismissed]
+        return list(dismissed)
 
     async def _check(self) -> None:
         """Ask for a survey if the newest full backup has disappeared."""
@@ -260,11 +261,11 @@ class Housekeeping:
         progress.observe_stamp(0 if own is None else own.stamp_ms)
         self._keys_needed = () if own is None else own.keys
         known = () if own is None else (own.label, *own.replaced)
-        self.other_clusters = [
-            history.label
+        self.other_clusters = {
+            history.label: history.dismissal
             for history in histories
             if history.position and history.label not in known and not history.is_dismissed
-        ]
+        }
         lost = list(left_behind(surveyed.heads, self._host, resumed, self._clock.wall_ms()))
         reported = {other.head.label for other in self.left_behind}
         for label in {other.head.label for other in lost} - reported:

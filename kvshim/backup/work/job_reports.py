@@ -55,6 +55,8 @@ class FoundHistory:
     is_dismissed: bool = False
     preceding: Sequence[EntryName] = ()
     """The entries before an empty last one, while a member must choose among several histories."""
+    dismissal: str = ""
+    """The marker that would dismiss it; empty without a `position`."""
 
 
 @dataclass(frozen=True, slots=True)

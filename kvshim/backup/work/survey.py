@@ -121,6 +121,7 @@ async def _describe(
         recorded_ms=recorded_ms,
         revision_max=await highest_revision(destination, [history]),
         is_dismissed=history.is_dismissed,
+        dismissal="" if position is None else Restorable.of(history).dismissal,
     )
 
 

@@ -9,6 +9,7 @@ from typing import Final
 from kvshim.admin.status import BackupReport, Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import (
+    Machine,
     Step,
 )
 
@@ -140,11 +141,17 @@ def _housekeeping_causes(report: BackupReport, name: str) -> Iterator[Cause]:
     if others := report.other_clusters:
         yield StatusCode.BACKUP_SHARED.cause(
             f"{_ALSO_CONTAINS} {', '.join(others)}, which has the "
-            "same cluster ID but different data: either a second site, or this cluster before it "
-            "lost its data",
+            "same cluster ID but different data: a second site, a start without the data disk, or "
+            "this cluster before it lost its data",
             [
                 Step("inspect them", "kvshim backup list"),
                 Step("give each site its own --backup-to", condition="if there are two sites"),
+                Step(
+                    "dismiss this warning",
+                    "kvshim backup dismiss",
+                    Machine(name=name),
+                    condition="if you do not need the data in those backups",
+                ),
                 Step(
                     "restore them as docs/restoring.md says",
                     condition="if they hold the data that you need",

@@ -160,6 +160,8 @@ async def test_two_sites_with_one_id_keep_apart_and_both_warn(pair, tmp_path):
     finally:
         await other.kill()
         source.close()
+    assert len(await pair.member.sender.dismiss()) == 1
+    assert not pair.member.sender.report().other_clusters
     assert len(await pair.timelines()) == 2
     assert len(await copies(pair)) == before + 1
 
