@@ -116,6 +116,10 @@ class _Visit:
                 operator.retry_notifications(self._site, status)
                 self._retries_at = time.monotonic() + RETRY_SECONDS
             return "\n".join(judge.problems(status)) or "not healthy"
+        reports = status.get("backups") or ()
+        is_only_sender = self._site.has_backups and len(status["members"]) == 1
+        if is_only_sender and not any(each["sends"] and each["sent_ms"] for each in reports):
+            return "it has not reported on its backups, which may hold another history"
         return "" if all(member["reached"] for member in status["members"]) else "not all reached"
 
     def _roles_objection(self) -> str:
