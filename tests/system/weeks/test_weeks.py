@@ -17,7 +17,7 @@ from tests.support.waiting import wait_until
 from tests.system.weeks.launch import STORY, launch, why_unavailable
 from tests.system.weeks.plan import Week, choose
 from tests.system.weeks.planted import BUGS
-from tests.system.weeks.verdicts import Limit, Verdict
+from tests.system.weeks.verdicts import Verdict
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -51,8 +51,7 @@ def test_fixed_week_is_clean(week, tmp_path):
     assert result.verdict == Verdict.CLEAN, story
     assert result.taken == [turn.step for turn in week.turns]
     assert result.overlaps
-    # A member behind a thin link may take a moment to clear the alarm for its damage.
-    assert set(result.limits) <= ({Limit.ALARM} if "flipped-bit" in result.taken else set())
+    assert not result.limits
 
 
 @pytest.mark.nightly(part="weeks")
