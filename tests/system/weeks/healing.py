@@ -18,7 +18,7 @@ from tests.system.weeks.ledger import Listing
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN, Machine
 from tests.system.weeks.model import BACKUPS, Harm
 from tests.system.weeks.site import COMPARE_SECONDS, SCRUB_SECONDS, SEND_SECONDS, Site, say
-from tests.system.weeks.verdicts import Broken, Violation
+from tests.system.weeks.verdicts import Broken, Limit, Violation
 
 HEAL_SECONDS = 180
 SELF_REPAIR_SECONDS = 75
@@ -29,7 +29,7 @@ RETRY_SECONDS = 45
 ADVICE_MAX = 6
 AGREE_SECONDS = 45
 SECOND_HISTORIES = {"copy-boots-first", "copy-boots-beside", "unmounted-disk", "lost-disk"}
-"""After these steps, a restore may ask which history is wanted."""
+"""After these steps, as after a rollback, a restore may ask which history is wanted."""
 
 
 class _DamageNoticed(Exception):
@@ -231,7 +231,8 @@ def _restore_objection(site: Site, new: Machine, stored: Listing) -> str:
     line = f"kvshim restore --rehearse {site.destination.source} --data-dir {new.data}"
     output = new.run(line)
     histories = re.findall(r"--cluster (\S+): \S+ to (\S+),", output.refusal)
-    if histories and SECOND_HISTORIES.intersection(site.taken):  # the other one has stopped
+    may_have_two = Limit.ROLLBACK in site.limits or SECOND_HISTORIES.intersection(site.taken)
+    if histories and may_have_two:  # the other one has stopped
         label, _ = max(histories, key=lambda history: history[1])
         output = new.run(f"{line} --cluster {label}")
     if output.refusal:
