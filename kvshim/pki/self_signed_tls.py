@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import ssl
+import sys
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -84,10 +85,12 @@ class SelfSignedTls:
 @contextmanager
 def _key_file() -> Iterator[tuple[IO[bytes], str]]:
     """`ssl` loads keys from files. With one in memory, a full disk locks no new peer out."""
-    try:
-        os.stat(_OWN_FILES)
-        descriptor = os.memfd_create("kvshim-key")
-    except (AttributeError, OSError):  # not Linux, or not permitted
+    descriptor: int | None = None
+    if sys.platform == "linux":
+        with suppress(AttributeError, OSError):  # built for an old libc, or not permitted
+            os.stat(_OWN_FILES)
+            descriptor = os.memfd_create("kvshim-key")
+    if descriptor is None:
         with tempfile.NamedTemporaryFile(prefix="kvshim-") as on_disk:
             yield on_disk, on_disk.name
     else:
