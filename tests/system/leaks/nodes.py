@@ -85,6 +85,15 @@ class Kind:
             return 1
         return 2 if "TLS" in self.name and ": call" not in self.name else 8
 
+    def repeat_under_load(self, count: int) -> None:
+        """A spare closes its clients when its voter is silent for seconds. They connect again."""
+        try:
+            self.repeat(count)
+        except (EOFError, ConnectionError, ssl.SSLEOFError):
+            if "at spare" not in self.name:
+                raise
+            self.repeat(count)
+
 
 @dataclass(frozen=True, slots=True)
 class Site:
@@ -140,7 +149,8 @@ class Site:
         kinds = sorted(self.kinds(), key=lambda kind: kind.name[::-1])  # mixes the ports
         with ThreadPoolExecutor(CLIENTS) as clients, ThreadPoolExecutor(1) as alone:
             runs = [
-                (alone if k.at_limit else clients).submit(k.repeat, count * k.weight) for k in kinds
+                (alone if k.at_limit else clients).submit(k.repeat_under_load, count * k.weight)
+                for k in kinds
             ]
         for run in runs:
             run.result()

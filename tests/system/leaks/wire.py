@@ -60,7 +60,8 @@ def expect(sock: socket.socket, text: bytes) -> socket.socket:
     data = b""
     while text not in data:
         more = sock.recv(1 << 16)
-        assert more, f"no {text!r} in {data[:500]!r}"
+        if not more:
+            raise EOFError(f"no {text!r} in {data[:500]!r}")
         data += more
     return sock
 
@@ -143,7 +144,8 @@ class Http2:
     def _read(self, count: int) -> bytes:
         while len(self._unread) < count:
             more = self.sock.recv(1 << 16)
-            assert more, "the node closed the connection"
+            if not more:
+                raise EOFError("the node closed the connection")
             self._unread += more
         data, self._unread = self._unread[:count], self._unread[count:]
         return data
