@@ -96,7 +96,7 @@ RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' --all '
 
 .DEFAULT_GOAL := help
 .PHONY: demo-undo kubernetes-types surface released-stores other-python
-.PHONY: docs help-all pair-faults bench-pair
+.PHONY: docs help-all pair-faults bench-pair bench-cold
 .PHONY: help setup run run-cluster fmt lint type proto compatibility lock demo-ha demo-backup demo-install
 .PHONY: clean test test-long conformance test-all test-parts coverage suites users differential
 .PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators bad-weeks many versions wheel deb
@@ -503,6 +503,9 @@ bench-pair: $(SETUP) $(TESTED) ## compare the writes of a pair with a tie-breake
 
 bench-backups: $(SETUP) $(TESTED) ## measure the cost of a day, a week and a year of backups for a node, list and restore (6 minutes)
 	$(AS_TESTED) $(BIN)/python -m bench.backup_age
+
+bench-cold: $(SETUP) $(TESTED) programs/etcd ## count the reads and CPU time of each job on a store that exceeds the page cache (needs root): make bench-cold BENCH='--mib 600 --only list'
+	$(AS_TESTED) $(BIN)/python -m bench.cold $(BENCH)
 
 bench-slow-disks: $(SETUP) $(TESTED) ## compare elections and failover with etcd's when syncs take up to 2 s; needs strace
 	$(AS_TESTED) $(BIN)/python -m bench.slow_disks

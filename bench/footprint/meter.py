@@ -11,7 +11,7 @@ import psutil
 
 from bench import usage
 from bench.footprint.backups import SECONDS_MAX
-from bench.footprint.volume import WRITEBACK_SECONDS, Volume
+from tests.support.volume import WRITEBACK_SECONDS, Volume
 from tests.support.waiting import wait_until
 
 SAMPLE_SECONDS = 0.1

@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
-from bench.footprint.volume import volume
 from bench.load import cpu_us, together_per_second
 from bench.trial import SHORT_ROUNDS, Measurement, Outcome, Trial
+from tests.support.volume import volume
 
 
 def disk(trial: Trial) -> Outcome:

@@ -18,12 +18,12 @@ from bench import load
 from bench.footprint.backups import backup_command, full_backup, with_backups
 from bench.footprint.meter import Cost, Meter
 from bench.footprint.stores import running
-from bench.footprint.volume import volume
 from bench.load import LOADGEN, LoadError
 from bench.scale import Scale
 from bench.trial import Contender, Figures, Measurement, Outcome, SideBySide
 from kvshim.backup.sending.housekeeping import SURVEY_SECONDS
 from tests.support.datastore import Datastore, Kind
+from tests.support.volume import volume
 
 DAY_SECONDS = 86_400
 CYCLE_SECONDS = 300

@@ -16,13 +16,13 @@ from typing import Any
 
 from bench.footprint.control_plane import ControlPlane, control_plane
 from bench.footprint.stores import Reading, Store, running
-from bench.footprint.volume import WRITEBACK_SECONDS, Volume, volume
 from bench.load import LoadError
 from bench.measure.day import DAY_SECONDS
 from bench.scale import Scale
 from bench.trial import Contender, Measurement, Outcome, SideBySide
 from conformance.kubernetes import controllers
 from tests.support.datastore import Kind
+from tests.support.volume import WRITEBACK_SECONDS, Volume, volume
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,6 @@ from pathlib import Path
 
 from bench.footprint.backups import SECONDS_MAX, full_backup, with_backups
 from bench.footprint.meter import Cost, Meter
-from bench.footprint.volume import volume
 from bench.load import LoadError
 from bench.scale import Scale
 from bench.trial import Contender, Measurement, Outcome, SideBySide
@@ -19,6 +18,7 @@ from bench.usage import MIB
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Datastore
 from tests.support.grpc_client import EtcdClient, prefix_end
+from tests.support.volume import volume
 
 PREFIX = b"/registry/pods/"
 OBJECT_BYTES = 2100

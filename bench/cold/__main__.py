@@ -1,0 +1,68 @@
+"""Counts the reads, bytes and CPU time of each job on a store that exceeds the page cache."""
+
+from __future__ import annotations
+
+import argparse
+import signal
+import sys
+
+from bench.cold.card import JobCost
+from bench.cold.jobs import JOBS, NOT_IN_ETCD
+from bench.cold.sites import ColdCase, ColdProgram, cold_site
+from bench.load import LoadError
+from bench.usage import MIB
+from tests.support import cold_machine
+from tests.support.datastore import Kind
+from tests.support.process import ServerError
+from tests.support.program import KVSHIM
+
+COLUMNS = ("reads", "MiB read", "MiB requested", "writes", "MiB written", "CPU s", "card s", "s")
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m bench.cold", description=__doc__)
+    add = parser.add_argument
+    add("--programs", nargs="+", default=[str(KVSHIM), "etcd"], help="paths, releases, or etcd")
+    add("--only", nargs="+", choices=JOBS, default=list(JOBS), help="the jobs; by default, all")
+    add("--mib", nargs="+", type=int, default=[60, 600], help="the sizes of the store")
+    add("--memory", type=int, default=200, help="MiB for a node's processes and page cache")
+    add("--changes", type=float, default=3600, help="seconds of writes before the full backup")
+    add("--throttle", action="store_true", help="slow the disks down to the card's speed")
+    return parser.parse_args()
+
+
+def row(name: str, cost: JobCost) -> str:
+    counts = cost.counts
+    reading = (counts.reads, counts.read_bytes / MIB, counts.requested_bytes / MIB)
+    cells = [f"{number:,.0f}" for number in (*reading, counts.writes, counts.written_bytes / MIB)]
+    cells += [f"{number:,.1f}" for number in (counts.cpu_seconds, cost.card_seconds, cost.seconds)]
+    return f"| {name} | {' | '.join(cells)} |"
+
+
+def report(title: str, case: ColdCase, jobs: list[str]) -> None:
+    print(f"\n| {title} | {' | '.join(COLUMNS)} |\n|---|{'--:|' * len(COLUMNS)}", flush=True)
+    for job in jobs:
+        if case.program.kind is Kind.ETCD and job in NOT_IN_ETCD:
+            continue
+        with cold_site(case) as site:
+            for name, cost in JOBS[job](site):
+                print(row(name, cost), flush=True)
+
+
+def main() -> None:
+    options = parse()
+    if not cold_machine.is_available():
+        sys.exit(f"this benchmark {cold_machine.NEEDS}")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))  # unmounts the disks
+    try:
+        programs = {name: ColdProgram.named(name) for name in options.programs}
+        for mib in options.mib:
+            for name, program in programs.items():
+                case = ColdCase(program, mib, options.memory, options.changes, options.throttle)
+                report(f"{name}, {mib} MiB", case, options.only)
+    except (LoadError, ServerError) as error:
+        sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    main()
