@@ -123,15 +123,22 @@ def choice_of_cluster(recovered: MemberFacts) -> list[Step]:
 
 
 def if_started_empty(members: Iterable[MemberFacts]) -> list[Step]:
-    """A step for an unreachable first node. On an empty disk it runs, but has no peer port."""
-    return [
-        Step(
-            "stop it, since it may now serve an empty cluster, and mount its disk",
-            condition=f"if {member.display_name} was restarted on an empty disk",
-        )
-        for member in members
-        if member.is_first_node and member.reached is False and not member.is_apart
-    ]
+    """Steps for an unreachable first node. If it knows no members, it runs without a peer port."""
+    for member in members:
+        if member.is_first_node and member.reached is False and not member.is_apart:
+            name = member.display_name
+            return [
+                Step(
+                    "stop it, since it may now serve an empty cluster, and mount its disk",
+                    condition=f"if {name} was restarted on an empty disk",
+                ),
+                Step(
+                    "stop it, since it serves old data, and treat it as permanently lost unless "
+                    "you can put its current disk back",
+                    condition=f"if {name} runs from an old image and lists no other member",
+                ),
+            ]
+    return []
 
 
 def _too_few_can_vote(

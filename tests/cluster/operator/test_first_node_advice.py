@@ -15,4 +15,5 @@ def test_advice_names_an_empty_disk_only_for_the_first_node(voters, is_first_nod
     serves = voters > 1
     facts = ClusterFacts([lost, *others], 2 if serves else 0, serves, serves, has_own_ca=True)
     advice = diagnose(facts).causes[0].advice
+    assert bool(says(advice, wording("diagnosis.if_old_image", name="one"))) == is_first_node
     assert bool(says(advice, wording("diagnosis.if_started_empty", name="one"))) == is_first_node

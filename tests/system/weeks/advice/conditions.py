@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from tests.support.messages import says, wording
 from tests.system.weeks.machine import Machine
 from tests.system.weeks.model import BACKUPS, Harm
 from tests.system.weeks.site import Site
@@ -33,10 +34,16 @@ class Situation:
     def is_lost(self, name: str) -> bool:
         """Does it stay down, with its machine and network in order?"""
         site, machine = self.site, self.site.machines[name]
-        if name not in site.model.members or name in site.emptied:
+        if name not in site.model.members or name in site.emptied or self._runs_alone(name):
             return True
         is_explained = name in site.model.harms or (machine.last_exit and site.ledger.allows_loss)
         return bool(is_explained) and not machine.status()
+
+    def _runs_alone(self, name: str) -> bool:
+        """Has the speaker said that it counts as lost on an old image, and is that the case?"""
+        if not says(str(self.speaker.status()), wording("diagnosis.if_old_image", name=name)):
+            return False
+        return len(self.site.machines[name].status().get("members", ())) == 1
 
     def are_lost(self, names: str) -> bool:
         return all(map(self.is_lost, names_in(names)))
