@@ -1,6 +1,7 @@
 """Advice for the operator, which is data until it is printed (docs/adr/0059). Pure.
 
 Only this module knows how a command is run for a shell, the service, a container or kubeadm.
+`kvshim.base.pod` has the commands for a pod of the Helm chart.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, StrEnum, auto
 from typing import Final, TypeAlias
 
+from kvshim.base.pod import ChartPod
 from kvshim.base.text import shell
 
 ERROR_PREFIX: Final = "kvshim: "
@@ -78,6 +80,20 @@ class Machine:
     data_dir: str = ""
     runner: Runner = Runner.SHELL
     name: str = ""
+    pod: ChartPod | None = None
+    """If the container is the chart's: its pod, or with `name` any pod of its StatefulSet."""
+
+    @property
+    def pod_name(self) -> str:
+        """Empty outside the chart, and if `name` is a description such as "a working voter"."""
+        if self.pod is None:
+            return ""
+        name = self.name or self.pod.name
+        return "" if self.pod.ordinal(name) is None else name
+
+    def other(self, name: str) -> Machine:
+        """Another machine, on which the node presumably runs in the same way."""
+        return Machine(runner=self.runner, name=name, pod=self.pod)
 
     def kvshim(self, *words: str) -> str:
         """A command for this machine's node."""
@@ -90,6 +106,10 @@ class Machine:
 
     def stop(self) -> Step:
         """The step that stops the node, and keeps it from being restarted."""
+        if self.pod and (name := self.pod_name):
+            if self.pod.is_stopped and name == self.pod.name:
+                return Step("keep the node stopped", machine=self)
+            return Step("stop the node", f"{self.pod.stop(name)} && {self.pod.wait(name)}", self)
         text, command = {
             Runner.SHELL: ("stop the node", ""),
             Runner.SERVICE: ("stop the node", "systemctl stop kvshim"),
@@ -100,6 +120,8 @@ class Machine:
 
     def start(self) -> Step:
         """The step that starts the node again, with its usual settings."""
+        if self.pod and self.pod_name:
+            return Step("start the node", self.pod.start(self.pod_name), self)
         text, command = {
             Runner.SHELL: ("start the node", ""),
             Runner.SERVICE: ("start the node", "systemctl start kvshim"),
@@ -111,6 +133,8 @@ class Machine:
     def start_alone(self) -> Step:
         """The step that starts the node on restored data, which lists no other member."""
         start = self.start()
+        if self.pod:
+            return start
         if self.runner is Runner.KUBEADM:
             return replace(start, command=f"{_LIST_ONLY_THIS_MEMBER} && {start.command}")
         # Without the others, nothing else keeps it from beginning a cluster on an empty disk.
@@ -129,7 +153,14 @@ class Machine:
         ]
 
     def move_data_aside(self) -> Step:
-        """The step that gives a stopped node an empty directory, and keeps the old files."""
+        """The step that gives a stopped node an empty directory, and keeps the old files.
+
+        A pod has no other place for them, so its step loses them.
+        """
+        if self.pod and (name := self.pod_name):
+            command = f"{self.pod.delete_volumes(name)} && {self.pod.wait(name)}"
+            loses = "any write that only this volume has"
+            return Step("delete the pod's volume", command, self, loses=loses)
         if self.runner is Runner.CONTAINER:
             return Step("keep the node's volume, and give its container an empty one", machine=self)
         command = ""
@@ -137,6 +168,13 @@ class Machine:
             folder = shell(f"{self.data_dir}.old-XXXX")
             command = f'old=$(mktemp -d {folder}) && mv {shell(self.data_dir)}/* "$old"'
         return Step("move the files of the data directory aside", command, self)
+
+    def remove_file(self, path: str) -> str:
+        """A command that deletes a file. The images have Python, but no `rm`."""
+        if self.runner is not Runner.CONTAINER:
+            return shell("rm", path)
+        command = shell("python3", "-c", "import os, sys; os.remove(sys.argv[1])", path)
+        return f"{self.pod.exec(self.pod_name)} {command}" if self.pod else command
 
     def rejoin_by_kubeadm(self) -> Step:
         """The step that adds a stopped control plane node, whose data was moved aside."""
@@ -262,7 +300,9 @@ def last_error(output: Sequence[str]) -> tuple[str, list[Step]]:
 
 
 def _instruction(step: Step) -> str:
-    text = f"on {step.machine.name}, {step.text}" if step.machine.name else step.text
+    text = step.text
+    if name := step.machine.name:  # kubectl runs outside the pod
+        text = f"for {name}, {text}" if step.machine.pod_name else f"on {name}, {text}"
     if step.loses:
         text += f" (this loses {step.loses})"
     if not step.command:
@@ -276,6 +316,8 @@ def _way_to_run(step: Step) -> tuple[str, str]:
 
     A process cannot see its container's name, image or engine, so those are described in words.
     """
+    if step.machine.pod and step.needs is not Needs.NOTHING:
+        return "", f"{step.machine.pod.exec(step.machine.pod_name)} "
     match step.machine.runner, step.needs:
         case Runner.CONTAINER, Needs.RUNNING_NODE:
             return ", in the node's container (exec -it)", ""

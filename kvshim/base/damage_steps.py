@@ -34,6 +34,11 @@ def find_newest_data(machine: Machine) -> list[Step]:
 
 def start_empty(machine: Machine) -> list[Step]:
     """The last resort. The flags of a node that has run may forbid a new cluster."""
+    condition = "if no copy of the data is left anywhere"
+    loses = "all data of the old cluster, including its users"
+    if machine.pod:
+        text = "install the chart again, with new volumes and an empty backup destination"
+        return [Step(text, condition=condition, loses=loses)]
     text = (
         "start an empty cluster: start the node without --initial-cluster-state=existing, other"
         " members in --initial-cluster, or peer flags that kvshim has printed"
@@ -43,11 +48,11 @@ def start_empty(machine: Machine) -> list[Step]:
         machine.stop(),
         Step("also stop any other members"),
         Step("move any files of the data directory aside", machine=machine),
-        Step(text, machine=machine, loses="all data of the old cluster, including its users"),
+        Step(text, machine=machine, loses=loses),
         Step("set --initial-cluster-state=existing for its later starts", machine=machine),
         Step(f"for any other machines, {others}"),
     ]
-    return under("if no copy of the data is left anywhere", steps)
+    return under(condition, steps)
 
 
 def salvage_store(machine: Machine, loses: str) -> list[Step]:
@@ -79,8 +84,11 @@ def salvage_with_members(machine: Machine) -> list[Step]:
     """Make a new cluster of a damaged member. The others run meanwhile, to give what it lacks."""
     loses = "what the command lists, and any writes that this node lacks"
     stop, recover, start = salvage_store(machine, loses)
+    stop = replace(stop, text=f"{stop.text}, and keep the other members running")
+    if machine.pod:
+        return [stop, recover, Step("follow the steps that this command prints")]
     return [
-        replace(stop, text=f"{stop.text}, and keep the other members running"),
+        stop,
         recover,
         Step("stop the other members"),
         start,

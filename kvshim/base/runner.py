@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.advice import Machine, Runner
+from kvshim.base.pod import ChartPod
 
 UNIT: Final = "kvshim.service"
 PROGRAM_NAMES: Final = (b"kvshim\n", b"etcd\n")
@@ -20,7 +21,29 @@ _FIRST_PROCESS: Final = Path("/proc/1/comm")
 
 def own_machine(data_dir: Path, name: str = "") -> Machine:
     """The machine of the node that is this process. A command uses `NodeSetup.machine`."""
-    return Machine(str(data_dir.absolute()), own_runner(), name)
+    return Machine(str(data_dir.absolute()), own_runner(), name, pod_of(data_dir))
+
+
+def own_pod() -> ChartPod | None:
+    """The chart's pod in which this process runs. `kubectl exec` passes on its variables."""
+    return ChartPod.of(os.environ)
+
+
+def pod_data_dir() -> Path | None:
+    """The data directory of the chart's pod, whether or not its node runs."""
+    path = os.environ.get("ETCD_DATA_DIR")
+    return Path(path).resolve() if path and own_pod() else None
+
+
+def pod_backups(data_dir: Path) -> str:
+    """The backup destination of the pod that uses this directory; empty without one."""
+    return os.environ.get("KVSHIM_BACKUP_TO", "") if pod_of(data_dir) else ""
+
+
+def pod_of(data_dir: Path) -> ChartPod | None:
+    """The pod whose node uses this directory. Advice about a copy must not touch the volumes."""
+    used = pod_data_dir()
+    return own_pod() if used is not None and used == data_dir.resolve() else None
 
 
 def in_container() -> bool:
@@ -30,6 +53,8 @@ def in_container() -> bool:
 
 def container_or_shell() -> Runner:
     """Where this process runs."""
+    if own_pod():
+        return Runner.CONTAINER
     if not in_container():
         return Runner.SHELL
     return Runner.KUBEADM if os.path.exists(KUBEADM_CA) else Runner.CONTAINER

@@ -26,11 +26,12 @@ from kvshim.backup.layout.catalog import clusters
 from kvshim.backup.layout.encryption import Keyring, keys_in
 from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.names import PIN_NAME, cluster_named
+from kvshim.base.runner import pod_backups
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refuse_unreadable
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
-from kvshim.cluster.operator.admin_socket import NoAnswer
+from kvshim.cluster.operator.admin_socket import AdminError, NoAnswer
 from kvshim.config.backup_url import check_backup_url
 from kvshim.config.normalize import normalize_variable
 from kvshim.config.service_variables import service_data_dir, service_variables
@@ -84,9 +85,14 @@ class BackupSource:
         if url is not None:
             require_response(url)
             return cls(url, key_files)
+        directory = data_dir()
         try:
-            node = node_at(data_dir()).call(BACKUP_SETTINGS, Empty())
-        except NoAnswer as error:
+            node = node_at(directory).call(BACKUP_SETTINGS, Empty())
+        except AdminError as error:  # a pod that waits for a cluster refuses the call
+            if of_pod := pod_backups(directory):
+                return cls.of(of_pod, key_files, data_dir)
+            if not isinstance(error, NoAnswer):
+                raise
             raise NoAnswer(
                 f"{error}; without a running node, pass the backup destination (the value of"
                 " --backup-to) as an argument"

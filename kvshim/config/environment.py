@@ -6,8 +6,10 @@ error, and an unknown `ETCD_*` variable gets a warning. Works on a mapping that 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 
+from kvshim.base.pod import POD_VARIABLE, STOP_PREFIX, ChartPod
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.errors import ConfigError
 from kvshim.config.flag_tables import BY_NAME, env_name
@@ -25,6 +27,7 @@ from kvshim.config.settings import (
 _BY_VARIABLE = {env_name(flag): flag for flag in BY_NAME.values()}
 _SPECIAL = frozenset({"ETCD_VERSION", "ETCD_UNSUPPORTED_ARCH"})
 _PREFIXES = ("ETCD_", "KVSHIM_")
+_SERVICE_LINK = re.compile(r"(\w+?)_(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT(?:_\d+_\w+)?)")
 
 CONFIG_FILE_VARIABLE = "ETCD_CONFIG_FILE"
 
@@ -46,7 +49,7 @@ def apply_environment(settings: Settings, environ: Mapping[str, str]) -> list[Se
             continue
         flag, text = _BY_VARIABLE.get(variable), environ[variable]
         if variable in _SPECIAL or flag is None:
-            if variable != "ETCD_UNSUPPORTED_ARCH":
+            if not _is_expected(variable, environ):
                 notices.append(_unrecognized(variable))
             continue
         if settings.sources.get(flag.name) is SettingSource.FLAG:
@@ -73,6 +76,16 @@ def as_flags(argv: Sequence[str], environ: Mapping[str, str]) -> list[str]:
         return [f"--config-file={file}"]
     apply_environment(settings, normalize_names(environ))
     return [f"--{name}={text}" for name, text in settings.texts.items() if name not in SECRET_FLAGS]
+
+
+def _is_expected(variable: str, environ: Mapping[str, str]) -> bool:
+    """Is it no flag's variable on purpose? Kubernetes sets some for a Service named etcd-…."""
+    if variable == "ETCD_UNSUPPORTED_ARCH":
+        return True
+    if variable == POD_VARIABLE or re.fullmatch(rf"{STOP_PREFIX}\d+", variable):
+        return ChartPod.of(environ) is not None
+    link = _SERVICE_LINK.fullmatch(variable)
+    return link is not None and f"{link[1]}_SERVICE_HOST" in environ
 
 
 def _unrecognized(variable: str) -> SettingWarning:

@@ -59,6 +59,7 @@ class LogEvent(StrEnum):
     CONVERTING = "converting the data that etcdutl restored"
     CONVERTED = "converted the data that etcdutl restored"
     ETCD_DATA_UNUSED = "starting without data, beside etcd data that was set aside"
+    POD_STOPPED = "the node of this pod is stopped"
     UNCLEAN_STARTS = "starting after repeated crashes"
     NO_ADMIN_SOCKET = "cannot create the admin socket"
     CERTIFICATE_CREATED = "created cert file"

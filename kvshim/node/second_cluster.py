@@ -17,7 +17,7 @@ from typing import Final
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
-from kvshim.base.advice import Machine, Step
+from kvshim.base.advice import Step
 from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.base.etcd_steps import join_others
@@ -240,9 +240,9 @@ class SecondCluster:
 
     def _replacement(self, member: Member) -> list[Step]:
         is_own = member.id == self._registry.own_id
-        machine = self._machine if is_own else Machine(runner=self._machine.runner)
+        machine = self._machine if is_own else self._machine.other("")
         machine = replace(machine, name=member.name or f"{member.id:x}")
-        voter = Machine(runner=machine.runner, name="another voter")
+        voter = machine.other("another voter")
         new = MemberReplacement(member.id, member.name, machine, voter)
         if Pki.of(self._context.data_dir).exists():
             return [machine.stop(), new.move_aside(), new.by_token()]

@@ -16,7 +16,9 @@ from kvshim.backup.destination.folder import SECONDS_MAX
 from kvshim.backup.destination.opening import open_destination
 from kvshim.backup.layout.encryption import AgeCipher, Cipher, KeyFileError, read_key_file
 from kvshim.backup.sending.host import BackupHost
+from kvshim.base.advice import Runner
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
+from kvshim.base.runner import own_runner
 from kvshim.config import BackupConfig
 from kvshim.logs import LogEvent
 
@@ -101,7 +103,13 @@ class ConfiguredDestination:
             self.key_error = str(error)
 
     def _warn_once(self, reasons: tuple[str, ...], mode: int) -> None:
-        if mode & 0o077:
+        if own_runner() is Runner.CONTAINER:  # fsGroup lets the pod's own group read a Secret
+            if mode & 0o007:
+                reasons += (
+                    f"{self._key_file} is accessible to other users: mount it with mode 0440"
+                    " (defaultMode of a Secret)",
+                )
+        elif mode & 0o077:
             reasons += (f"{self._key_file} is accessible to other users: run chmod 600 on it",)
         for reason in reasons:
             if reason not in self._warned:

@@ -15,6 +15,7 @@ import click
 from kvshim.admin.calls import STATUS, StatusRequest
 from kvshim.admin.status import NOT_DIAGNOSED, NodeStatus, Status
 from kvshim.base.json_values import to_json
+from kvshim.base.runner import own_machine, own_pod
 from kvshim.base.text import shell, utc
 from kvshim.cli.admin_options import (
     CommandUsageError,
@@ -101,16 +102,29 @@ def run(
         try:
             found = ask()
         except NoAnswer as error:
+            if not named and (here := own_machine(data_dir)).pod and here.pod.is_stopped:
+                raise NoAnswer("the node of this pod is stopped").with_advice(
+                    [here.start()]
+                ) from None
             raise NoAnswer(f"{error}{'' if named else _if_stopped(data_dir)}") from None
     if output == "json":
         say_json(to_json(found))
     elif check:
         say(check_line(found), styles={})
     else:
-        say(*lines(found), styles=STYLES)
+        shown = list(lines(found))
+        say(*shown, *_where_commands_run(shown), styles=STYLES)
     if not found.health.can_write:
         return CANNOT_WRITE
     return NEEDS_ATTENTION if check and not found.health.healthy else 0
+
+
+def _where_commands_run(shown: Sequence[str]) -> list[str]:
+    """A sentence of advice names a command, but not the way into a pod."""
+    pod = own_pod()
+    if pod is None or not any("`kvshim " in line or "`etcdctl " in line for line in shown):
+        return []
+    return ["", f"Run kvshim and etcdctl in a pod: {pod.exec(pod.name)} COMMAND"]
 
 
 def _if_stopped(data_dir: Path) -> str:

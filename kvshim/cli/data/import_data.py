@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
@@ -9,9 +10,10 @@ from pathlib import Path
 import click
 
 from kvshim.base.advice import Machine, Step, labelled, printed
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.etcd_steps import MEMBER_OPTION, SET_ASIDE_OPTION, join_others
-from kvshim.base.runner import own_machine
+from kvshim.base.pod_steps import continue_from_pod
+from kvshim.base.runner import own_machine, pod_data_dir
 from kvshim.base.text import shell
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
@@ -28,6 +30,7 @@ from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
 from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
 from kvshim.config.datastore_url import SCHEMES
+from kvshim.inspection.scratch import scratch_dir
 from kvshim.node.importing.files import import_files
 from kvshim.node.importing.in_place import (
     InPlaceRequest,
@@ -38,6 +41,7 @@ from kvshim.node.importing.in_place import (
 from kvshim.node.importing.options import ImportChecks, ImportOptions, ImportReport
 from kvshim.node.importing.own_store import newer_data_warnings
 from kvshim.node.importing.postgres import import_postgres
+from kvshim.node.startup.import_staging import check_unoccupied
 from kvshim.node.startup.second_writer import ALLOW_RUNNING
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.exchange.dqlite.directory import is_dqlite_directory
@@ -59,10 +63,20 @@ def run(arguments: Sequence[str]) -> int:
     return run_command(_import, arguments)
 
 
+def _or_of_pod(context: click.Context, parameter: click.Parameter, given: Path | None) -> Path:
+    if (data_dir := given or pod_data_dir()) is None:
+        raise click.MissingParameter(ctx=context, param=parameter)
+    return data_dir
+
+
 @click.command("import")
 @click.argument("sources", nargs=-1, metavar="[SOURCE]...", type=click.Path(readable=False))
 @click.option(
-    "--data-dir", required=True, type=DataDirPath(), metavar="DIR", help="Data directory to create."
+    "--data-dir",
+    callback=_or_of_pod,
+    type=DataDirPath(),
+    metavar="DIR",
+    help="Data directory to create. Required, except in a pod of the Helm chart.",
 )
 @click.option(
     "--strict",
@@ -146,7 +160,7 @@ def _import(
 
     SOURCE is an etcd snapshot, kine's SQLite file (state.db in K3s), an archive of `microk8s dbctl
     backup`, or a kvshim kv-N.db. The format is detected, and a file may be packed as .zip, .gz or
-    .tar.gz.
+    .tar.gz. With - as SOURCE, the file is read from standard input, and copied to TMPDIR.
 
     SOURCE may also be the data directory of a stopped etcd or Dqlite. One member may lack writes,
     so pass the directories of all members, or at least of a majority: the newest is used. If
@@ -199,9 +213,14 @@ def _import(
 
         login = Credentials(cacert, cert, key, user, ask_password() if user is not None else "")
         report = import_endpoint(from_endpoint, login, data_dir, options)
+    elif sources == ("-",):
+        report = _import_stdin(data_dir, options)
     else:
         report = _import_paths(list(map(Path, sources)), data_dir, options)
     _print_report(report)
+    if in_pod := continue_from_pod(own_machine(data_dir)):
+        say("Next:", *printed(in_pod))
+        return
     if kubeadm.manages_etcd():
         say(*kubeadm.after_import(data_dir), "If kubeadm does not manage this node:")
     say(f"Start the node, adding your own flags: kvshim --data-dir {shell(data_dir)}")
@@ -220,7 +239,8 @@ def _import_in_place(data_dir: Path, request: InPlaceRequest, options: ImportOpt
     here = own_machine(data_dir)
     program = Step("check that the node's unit, manifest or command runs kvshim, not etcd")
     others = join_others(here) if request.member else []
-    say("Next:", *printed([program, here.start_alone(), *others, *way_back]))
+    steps = continue_from_pod(here) or [program, here.start_alone(), *others]
+    say("Next:", *printed([*steps, *way_back]))
 
 
 def convert_in_place(data_dir: Path, request: InPlaceRequest, options: ImportOptions) -> list[Step]:
@@ -235,6 +255,27 @@ def restore_options(*, accepts_loss: bool) -> ImportOptions:
     return ImportOptions(
         accept_lost_entries=accepts_loss, progress=progress_bar, loss_option="--allow-missing"
     )
+
+
+def _import_stdin(data_dir: Path, options: ImportOptions) -> ImportReport:
+    """The images have no tar, so `kubectl cp` cannot bring a file into a pod."""
+    if sys.stdin is None or sys.stdin.isatty():
+        raise CommandUsageError(
+            "standard input is not a file: add < FILE, and run kubectl exec with -i instead of -it"
+        )
+    check_unoccupied(data_dir)
+    with scratch_dir() as folder:
+        copy = folder / "stdin"
+        with (
+            os_errors_as(KvshimError, "cannot copy standard input to TMPDIR"),
+            copy.open("wb") as file,
+        ):
+            shutil.copyfileobj(sys.stdin.buffer, file)
+        if not copy.stat().st_size:
+            raise CommandUsageError(
+                "standard input is empty: add < FILE, and run kubectl exec with -i"
+            )
+        return import_files([copy], data_dir, options)
 
 
 def _import_paths(sources: Sequence[Path], data_dir: Path, options: ImportOptions) -> ImportReport:

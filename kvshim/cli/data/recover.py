@@ -20,6 +20,7 @@ from kvshim.base.advice import (
     printed,
 )
 from kvshim.base.errors import DataLost
+from kvshim.base.pod_steps import continue_from_pod
 from kvshim.base.text import printable
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
@@ -185,7 +186,9 @@ def run(
     name_losses(plan)
     if compared.is_pair or found.has_tie_breaker:
         say(*AFTER_A_PAIR)
-    _print_next_steps(data_dir, has_own_ca=found.has_own_ca, others=bool(found.others))
+    _print_next_steps(
+        data_dir, has_own_ca=found.has_own_ca, others=[each.name for each in found.others]
+    )
     if ca:
         _print_client_steps(data_dir)
 
@@ -397,9 +400,15 @@ def _uncertain(found: OfflineMember) -> Iterator[str]:
         )
 
 
-def _print_next_steps(data_dir: Path, *, has_own_ca: bool, others: bool = True) -> None:
+def _print_next_steps(
+    data_dir: Path, *, has_own_ca: bool, others: Sequence[str] | None = None
+) -> None:
+    """`others` are the names of the old cluster's other members, if they are known."""
     say("")
     here = NodeSetup.recorded(data_dir).machine(data_dir)
+    if here.pod:
+        say("Next:", *printed(continue_from_pod(here, others or ())))
+        return
     if here.runner is Runner.KUBEADM:
         say(*kubeadm.after_recovery(data_dir))
         return
@@ -409,7 +418,7 @@ def _print_next_steps(data_dir: Path, *, has_own_ca: bool, others: bool = True) 
         "Start this node with its usual flags and --initial-cluster-state=existing, so that it",
         "never creates an empty cluster if its disk is not mounted. --initial-cluster is ignored.",
     )
-    if not others:
+    if others is not None and not others:
         say(*printed([here.start()]))
     elif has_own_ca:
         say(*printed([here.start(), *rejoin_by_token(here)]), *added_node_lines(data_dir))

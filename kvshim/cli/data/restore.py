@@ -16,6 +16,7 @@ from pathlib import Path
 import click
 
 from kvshim.base.advice import printed
+from kvshim.base.runner import pod_data_dir
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError, DataDirPath, click_command
 from kvshim.cli.backup_source import (
@@ -54,6 +55,7 @@ from kvshim.cli.data.restore_steps import (
     member_lines,
     new_cluster_lines,
     old_flags_lines,
+    pod_lines,
     rehearsal_lines,
     start_lines,
     unknown_flags_lines,
@@ -157,6 +159,7 @@ def run(
             f"unexpected argument {shell(flags[0])}: quote values that contain spaces, as in"
             " --at '10m ago', and pass the node's flags after --"
         )
+    data_dir = data_dir or (None if rehearse or (dry_run and not replaces) else pod_data_dir())
     if data_dir is None and not dry_run:
         raise CommandUsageError("missing --data-dir: pass a new directory to restore into")
     if replaces and start:
@@ -230,6 +233,9 @@ def _dry_run(source: str, file: Path | None, choice: Choice, replaced: Path | No
 
 
 def _say_snapshot_steps(node: NodeFlags, *, starts: bool) -> None:
+    if in_pod := pod_lines(node.config.data_dir, OldCluster()):
+        say(*in_pod)
+        return
     if is_under_kubeadm(node, OldCluster(), starts=starts):
         say(*kubeadm_lines(node))
         return
@@ -258,6 +264,9 @@ def _restore_backup(
     with target as path:
         replaces = path != node.config.data_dir
         made = run_cancellable(_make_member(source, path, choice, new, replaces=replaces))
+    if in_pod := pod_lines(node.config.data_dir, made.old):
+        say(*in_pod)
+        return node
     if is_under_kubeadm(node, made.old, starts=starts):
         say(*kubeadm_lines(node))
         return node

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 from kvshim.base.advice import (
     Machine,
     printed,
 )
-from kvshim.base.runner import container_or_shell
+from kvshim.base.pod_steps import continue_from_pod
+from kvshim.base.runner import container_or_shell, own_machine
 from kvshim.base.text import shell
 from kvshim.cli import kubeadm
 from kvshim.cli.data.rejoin_steps import rejoin_by_flags
@@ -38,6 +40,12 @@ def is_under_kubeadm(flags: NodeFlags, old: OldCluster, *, starts: bool) -> bool
     """Whether a static pod will start the node, with flags that this command does not know."""
     knows_flags = starts or flags.as_service or flags.in_file or flags.config.peer_urls_given
     return not knows_flags and _may_be_formed_by_flags(old) and kubeadm.manages_etcd()
+
+
+def pod_lines(data_dir: Path, old: OldCluster) -> list[str]:
+    """The steps in a pod of the chart; nothing elsewhere."""
+    steps = continue_from_pod(own_machine(data_dir), (member.name for member in old.members))
+    return ["Next:", *printed(steps)] if steps else []
 
 
 def kubeadm_lines(flags: NodeFlags) -> Iterator[str]:

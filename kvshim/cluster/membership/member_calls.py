@@ -22,6 +22,7 @@ from kvshim.admin.status import PeerReport
 from kvshim.base.advice import Machine, Runner
 from kvshim.base.errors import ClusterHasNoLeader, RequestError, StorageError
 from kvshim.base.json_values import from_json, to_json
+from kvshim.base.pod import POD_VARIABLE, ChartPod
 from kvshim.cluster.membership.integrity_messages import (
     AppliedEntries,
     CheckReply,
@@ -201,12 +202,14 @@ class LogEndReply:
     """It has recorded a fork, and follows no leader."""
     runner: str = ""
     """A `Runner`. Versions before 0.6.0 send only `is_service`."""
+    pod: str = ""
+    """NAMESPACE/NAME, in the Helm chart."""
 
     def machine(self, name: str) -> Machine:
         """The member's machine, for advice."""
         otherwise = Runner.SERVICE if self.is_service else Runner.SHELL
         runner = next((known for known in Runner if known == self.runner), otherwise)
-        return Machine(self.data_dir, runner, name)
+        return Machine(self.data_dir, runner, name, ChartPod.of({POD_VARIABLE: self.pod}))
 
 
 LOG_END: Final = MemberCall(

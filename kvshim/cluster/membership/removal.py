@@ -13,7 +13,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.advice import Step, under
 from kvshim.base.errors import MemberRemoved
+from kvshim.base.runner import own_machine
 from kvshim.base.shortage import outlast_shortage
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.logs import LogEvent, Logger
@@ -30,6 +32,12 @@ def refuse_removed(data_dir: Path) -> None:
     """Raise `MemberRemoved` if this data belongs to a member that has recorded its removal."""
     note = read_member(data_dir)
     if note is not None and note.removed:
+        if (here := own_machine(data_dir)).pod:
+            shrink = Step("lower replicas in the chart's values", condition="if you are shrinking")
+            rejoin = under("if this pod should join again", [here.move_data_aside()])
+            raise MemberRemoved(
+                f"this volume belongs to the removed member {note.member_id:x}"
+            ).with_advice([shrink, *rejoin])
         raise MemberRemoved(
             f"member {note.member_id:x} was permanently removed from cluster {note.cluster_id:x}: "
             f"to reuse this machine, empty {data_dir} and add it as a new member"

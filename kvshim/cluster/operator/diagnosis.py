@@ -23,6 +23,7 @@ from kvshim.cluster.operator.cluster_facts import (
 )
 from kvshim.cluster.operator.leader_causes import (
     choice_of_cluster,
+    if_scaled_down,
     if_started_empty,
     missing_voters,
     recovery_steps,
@@ -155,7 +156,9 @@ def _reads_fail(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> Cause:
     quorum = facts.quorum
     leader = next((m for m in facts.members if m.id == facts.leader_id), None)
     if leader is None or quorum.reached + quorum.not_asked < quorum.majority:
-        return why_no_leader(facts.members, facts.pair, recovery_steps(facts, reported))
+        return why_no_leader(
+            facts.members, facts.pair, recovery_steps(facts, reported), facts.machine
+        )
     text = f"the leader, {leader.display_name}, is not responding"
     advice = (
         f"check whether {leader.display_name} is overloaded, stopped or partitioned from the "
@@ -337,9 +340,11 @@ def _bring_back(members: Sequence[MemberFacts]) -> list[str]:
 
 def _if_lost(facts: ClusterFacts, members: Iterable[MemberFacts]) -> list[Step]:
     """Advice on replacing those of the members that are unreachable."""
+    lost = list(filter(_may_be_lost, members))
+    if lost and facts.machine.pod and facts.reads:
+        return _if_pods_lost(facts, lost)
     if not (facts.has_own_ca and facts.reads):
         return []
-    lost = list(filter(_may_be_lost, members))
     steps = if_started_empty(lost)
     for member in lost:
         name = member.display_name
@@ -349,6 +354,14 @@ def _if_lost(facts: ClusterFacts, members: Iterable[MemberFacts]) -> list[Step]:
         # `kvshim join` refuses the data of the cluster that a first node may have begun.
         aside = [new.move_aside()] if member.is_first_node else []
         steps += under(f"if the data of {name} is lost", [*aside, new.by_token()])
+    return steps
+
+
+def _if_pods_lost(facts: ClusterFacts, lost: Iterable[MemberFacts]) -> list[Step]:
+    steps = if_scaled_down(facts.members, facts.machine)
+    for member in lost:
+        delete = facts.machine.other(member.display_name).move_data_aside()
+        steps += under(f"if the volume of {member.display_name} is permanently lost", [delete])
     return steps
 
 

@@ -10,6 +10,7 @@ from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Machine, Step, under
 from kvshim.base.damage_steps import find_newest_data
+from kvshim.base.pod_steps import raise_replicas
 from kvshim.base.text import shell
 from kvshim.cluster.operator.cluster_facts import (
     ClusterFacts,
@@ -79,6 +80,11 @@ def no_leader(
     )
     text = "no leader" if quorum.not_asked else f"no leader, although {reached}"
     return StatusCode.NO_LEADER.cause(text, advice)
+
+
+def if_scaled_down(members: Iterable[MemberFacts], here: Machine) -> list[Step]:
+    """In the chart, the first thing to check about members that are unreachable."""
+    return raise_replicas(here.pod, {member.name: member.reached for member in members})
 
 
 def _if_all_moved(members: Iterable[MemberFacts]) -> Step:

@@ -25,7 +25,7 @@ def only_on(name: str) -> str:
 
 def any_voter(here: Machine) -> Machine:
     """Where the member list is changed, in advice that may be read on any member."""
-    return Machine(runner=here.runner, name="a working voter")
+    return here.other("a working voter")
 
 
 def remove_step(member: MemberFacts, here: Machine, condition: str) -> Step:
@@ -60,7 +60,9 @@ class MemberReplacement:
         return replace(self._on_voter(text, command), loses=only_on(self._shown))
 
     def by_etcdctl(self, peer_urls: Sequence[str]) -> list[Step]:
-        """In a cluster that was formed by flags."""
+        """In a cluster that was formed by flags. In the chart, an empty pod replaces its member."""
+        if self.machine.pod:
+            return [self.move_aside(), self.machine.start()]
         name, etcdctl = self._shown, self.voter.etcdctl
         remove = self._on_voter(
             f"remove {name}", etcdctl("member", "remove", f"{self.member_id:x}")
@@ -78,7 +80,7 @@ class MemberReplacement:
         ]
 
     def move_aside(self) -> Step:
-        """The files are kept, but the cluster never gets their writes."""
+        """Even where the files are kept, the cluster never gets their writes."""
         return replace(self.machine.move_data_aside(), loses=only_on(self._shown))
 
     @property

@@ -25,7 +25,7 @@ from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Machine
 from kvshim.base.errors import Code, KvshimError, RequestError
-from kvshim.base.runner import own_runner
+from kvshim.base.runner import own_pod, own_runner
 from kvshim.cluster.joining.admission import AdmissionRefused, find_member
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.operator.member_steps import MemberReplacement
@@ -75,12 +75,16 @@ def handlers_without_ca(registry: MemberRegistry) -> list[AdminHandler]:
     async def add_node(request: AddNodeRequest) -> AddNodeReply:
         if request.replace:
             old = find_member(registry.members, request.replace)
-            runner = own_runner()
-            there = Machine(runner=runner, name=old.name or f"{old.id:x}")
-            replacement = MemberReplacement(old.id, old.name, there, Machine(runner=runner))
+            here = Machine(runner=own_runner(), pod=own_pod())
+            there = here.other(old.name or f"{old.id:x}")
+            replacement = MemberReplacement(old.id, old.name, there, here)
             raise AdmissionRefused(
                 "this cluster was bootstrapped with peer flags, so it does not use join tokens"
             ).with_advice([there.stop(), *replacement.by_etcdctl(old.peer_urls)])
+        if own_pod():
+            raise AdmissionRefused(
+                "new pods join by themselves: raise replicas in the chart's values"
+            )
         raise AdmissionRefused(
             "this cluster was bootstrapped with peer flags such as --initial-cluster, so it does "
             "not use join tokens: run `etcdctl member add NAME --peer-urls=URL`, and start the new "

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from kvshim.base.advice import Machine, Needs, Runner, Step, under
 from kvshim.base.damage_steps import MOUNT_DISK, start_empty
 from kvshim.base.errors import DataLost
+from kvshim.base.pod_steps import stop_other_pods
 from kvshim.cluster.operator.member_steps import (
     IF_COPY,
     only_on,
@@ -96,7 +97,9 @@ class Candidate:
         """
         machine, text = self.machine, f"continue from {self.title}"
         steps = [machine.stop()]
-        if others := [name for name in running if name != machine.name]:
+        if machine.pod:
+            steps += stop_other_pods(machine.pod, running)
+        elif others := [name for name in running if name != machine.name]:
             steps.append(Step(f"also stop {', '.join(others)}"))
         if self.source:
             steps += machine.restore(self.source, text, loses)

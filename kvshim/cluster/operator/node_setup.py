@@ -13,7 +13,7 @@ from typing import Self
 
 from kvshim.base.advice import Machine, Runner
 from kvshim.base.errors import StartupError
-from kvshim.base.runner import container_or_shell, own_runner
+from kvshim.base.runner import container_or_shell, own_runner, pod_of
 from kvshim.config import Config
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import last_backup
@@ -64,7 +64,8 @@ class NodeSetup:
     def machine(self, data_dir: Path) -> Machine:
         """This machine, for commands on `data_dir`."""
         is_service = self.service_dir == str(data_dir.resolve())
-        return Machine(_absolute(data_dir), Runner.SERVICE if is_service else container_or_shell())
+        runner = Runner.SERVICE if is_service else container_or_shell()
+        return Machine(_absolute(data_dir), runner, pod=pod_of(data_dir))
 
     def restore_options(self, data_dir: Path, peer_urls: Sequence[str]) -> list[str]:
         """The options of `kvshim restore` that keep the node's backups, key and peer address."""

@@ -7,10 +7,10 @@ from typing import Final
 
 from kvshim.admin.status import Cause, PairMode
 from kvshim.admin.status_codes import StatusCode
-from kvshim.base.advice import Advice, Step, steps_of
+from kvshim.base.advice import Advice, Machine, Step, steps_of
 from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
-from kvshim.cluster.operator.leader_causes import no_leader
+from kvshim.cluster.operator.leader_causes import if_scaled_down, no_leader
 from kvshim.cluster.operator.member_steps import (
     remove_step,
 )
@@ -62,6 +62,17 @@ def tie_breaker_causes(facts: ClusterFacts) -> Iterator[Cause]:
 
 
 def why_no_leader(
+    members: Sequence[MemberFacts], pair: PairState, recovery: Sequence[Step], here: Machine
+) -> Cause:
+    """Why the cluster has no leader, with the advice for a member that runs `here`."""
+    cause = _no_leader_of_pair(members, pair, recovery)
+    is_recovered = any(member.recovered_into for member in members)
+    if cause.code != StatusCode.NO_QUORUM or is_recovered:
+        return cause
+    return cause.with_advice([*if_scaled_down(members, here), *cause.plan])
+
+
+def _no_leader_of_pair(
     members: Sequence[MemberFacts], pair: PairState, recovery: Sequence[Step]
 ) -> Cause:
     """Like `no_leader`. For a pair, it says why the remaining voter does not continue alone."""

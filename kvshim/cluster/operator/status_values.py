@@ -121,7 +121,9 @@ def reaches_majority(members: Iterable[MemberSummary]) -> bool:
 
 def why_leaderless(members: Iterable[MemberSummary], pair: PairState, here: Machine) -> Cause:
     """Why these members have no leader."""
-    return why_no_leader([_member(member) for member in members], pair, find_newest_data(here))
+    return why_no_leader(
+        [_member(member) for member in members], pair, find_newest_data(here), here
+    )
 
 
 def _quorum(facts: ClusterFacts, reported: Sequence[Cause] = ()) -> QuorumStatus:

@@ -7,14 +7,17 @@ interrupted, the draft remains: no node starts on it, and the next command remov
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, TypeVar
 
+from kvshim.base.advice import Machine, Runner, Step, under
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import rename_durably, sync
+from kvshim.base.runner import own_machine
 from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import remove_database, side_files
@@ -122,11 +125,32 @@ def check_unoccupied(path: Path) -> None:
     names = [name for name in files.own if path / name not in spared] + files.conflicts
     if "member" in files.foreign:
         names.append("member")
+    here = own_machine(path)
+    if names and (here.pod or (here.runner is Runner.CONTAINER and os.getpid() == 1)):
+        raise StagingError(f"{path} is not empty (found {names[0]})").with_advice(
+            _in_container(here)
+        )
     if names:
         raise StagingError(
             f"{path} is not empty: move it away, or choose a new data directory with --data-dir"
             f" (found {names[0]})"
         )
+
+
+def _in_container(here: Machine) -> list[Step]:
+    """A container repeats its command at every start. Nothing proves where the data came from."""
+    keep = Step(
+        "remove it from any init container or startup command, and start the node",
+        here.start().command,
+        condition="if this command has already succeeded",
+    )
+    replace = [here.stop(), Step("repeat this command with --replace, which keeps the old files")]
+    again = [here.stop(), here.move_data_aside(), Step("repeat this command")]
+    return [
+        keep,
+        *under("if you are restoring over other data", replace),
+        *under("if you are importing, and do not need the data that is there", again),
+    ]
 
 
 def _fill(draft: Path, fill: Callable[[Store], _T]) -> _T:

@@ -159,6 +159,7 @@ class QuorumAdvice:
             data_dir=self._machine.data_dir,
             is_service=self._machine.runner is Runner.SERVICE,
             runner=self._machine.runner,
+            pod=self._machine.pod.address if self._machine.pod else "",
             contradicts=histories.is_forked,
             leads_pair=context.leadership.leads and bool(status.membership.ballots),
             has_fork=status.fork is not None,
@@ -202,7 +203,8 @@ class QuorumAdvice:
         except Exception as error:  # a bug in advice must not stop a member that has no quorum
             context.logger.error(LogEvent.FAULT, where="the advice", exc_info=error)
             return []
-        compared = replace(compared, running=["all other members"])
+        pods = [member.name for member in context.registry.members] if self._machine.pod else []
+        compared = replace(compared, running=pods or ["all other members"])
         if has_fork:
             return compared.choice_of_history()
         return [] if compared.rejoin else compared.last_resort()

@@ -17,6 +17,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from kvshim.base.advice import (
+    Machine,
+    Needs,
     Step,
     under,
 )
@@ -159,7 +161,8 @@ def read_member(data_dir: Path) -> MemberNote | None:
 
 def nothing_left(data_dir: Path, damage: str) -> StartupError:
     """The refusal of a directory without a log, whose other files do not say whose it was."""
-    restore = own_machine(data_dir).restore(
+    here = own_machine(data_dir)
+    restore = here.restore(
         ["--from", "BACKUPS"], "restore the backups", "any writes that the backups lack"
     )
     return StartupError(f"{damage}, and {data_dir / RAFT_NAME} is empty or missing").with_advice(
@@ -168,9 +171,13 @@ def nothing_left(data_dir: Path, damage: str) -> StartupError:
             Step(
                 "replace this member from another voter, and do what it says",
                 "kvshim add-node --replace NAME",
+                here.other("a working voter") if here.pod else Machine(),
                 condition="if the other members have a quorum",
+                needs=Needs.RUNNING_NODE,
             ),
-            *under("if no other member has the data", restore),
+            *under(
+                "if no other member has the data", [here.stop(), *restore] if here.pod else restore
+            ),
         ]
     )
 

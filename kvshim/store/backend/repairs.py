@@ -25,7 +25,7 @@ from typing import Final
 from kvshim.base.errors import StorageError
 from kvshim.base.files import create_private, publish, sync, write_text_durably
 from kvshim.base.json_values import from_json, to_json
-from kvshim.base.text import shell
+from kvshim.base.runner import own_machine
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.own_files import DAMAGED_FOLDER, remove_own
 from raft.paths import exists
@@ -92,10 +92,10 @@ def repair_obstacle(data_dir: Path, part: Part, *, enabled: bool) -> str:
     recent = [record for record in ended if abs(now - record.began_at) < REPAIR_DAYS * 86400]
     if len(recent) < REPAIRS_MAX:
         return ""
+    forget = own_machine(data_dir).remove_file(str(data_dir.absolute() / RECORD_NAME))
     return (
         f"automatic repairs have stopped after {REPAIRS_MAX} in {REPAIR_DAYS} days: replace the "
-        f"disk of {data_dir}{_device(data_dir)}, or allow more repairs with `rm "
-        f"{shell(data_dir.absolute() / RECORD_NAME)}`"
+        f"disk of {data_dir}{_device(data_dir)}, or allow more repairs with `{forget}`"
     )
 
 

@@ -1,0 +1,55 @@
+"""Steps for several pods of the Helm chart, in which an empty pod joins by itself. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from kvshim.base.advice import Machine, Step, under
+from kvshim.base.pod import ChartPod
+
+
+def stop_other_pods(pod: ChartPod, members: Iterable[str] = ()) -> list[Step]:
+    """It does not wait for their successors, which a lost volume may keep from starting."""
+    others = pod.others(members)
+    return [Step(f"stop the nodes of {', '.join(others)}", pod.stop(*others))] if others else []
+
+
+def continue_from_pod(here: Machine, old_members: Iterable[str] = ()) -> list[Step]:
+    """What follows a restore, an import or a recovery; nothing outside the chart.
+
+    A majority of old volumes would serve the old cluster behind the same Service.
+    """
+    if (pod := here.pod) is None:
+        return []
+    if not (others := pod.others(old_members)):
+        return [here.start()]
+    delete = Step(
+        "delete the other pods' volumes",
+        pod.delete_volumes(*others),
+        loses="any write that only those volumes have",
+    )
+    start = Step("start their nodes, which join by themselves", pod.start(*others))
+    rejoin = under("if the new cluster has the data that you need", [delete, start])
+    return [*stop_other_pods(pod, others), here.start(), *rejoin]
+
+
+def raise_replicas(pod: ChartPod | None, reached: Mapping[str, bool | None]) -> list[Step]:
+    """The way back from too few replicas, if the member with the highest ordinal is silent.
+
+    A pod cannot see the number of replicas, so the operator decides.
+    """
+    if pod is None:
+        return []
+    by_ordinal = {pod.ordinal(name): answers for name, answers in reached.items()}
+    last = max((ordinal for ordinal in by_ordinal if ordinal is not None), default=0)
+    if not last or by_ordinal[last] is not False:
+        return []
+    replicas = last + 1
+    steps = [
+        Step("raise them again, which brings back the pods with their data", pod.scale(replicas)),
+        Step(
+            f"set replicas to {replicas} in the chart's values too; to shrink, first remove the"
+            " last members with kvshim remove-node"
+        ),
+    ]
+    return under(f"if the replicas were lowered below {replicas}", steps)
