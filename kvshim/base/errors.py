@@ -564,6 +564,10 @@ def client_error(failure: Exception) -> RequestError:
     return DataDamaged() if isinstance(failure, CorruptStore) else InternalError()
 
 
+class ScanCancelled(StorageError):
+    """A hash, check or copy of the whole store was cancelled. That says nothing about the store."""
+
+
 class StoreNotOpened(StorageError):
     """SQLite could not open a file of the store. That says nothing about its content."""
 

@@ -32,9 +32,8 @@ from kvshim.serving.api.header import Headers
 from kvshim.serving.api.snapshots import Snapshots
 from kvshim.store.apply.commands import Command
 from kvshim.store.backend.backend import Sizes
-from kvshim.store.mvcc.hashing import hash_all
 from kvshim.store.mvcc.store import Store
-from kvshim.store.mvcc.store_hash import hash_store
+from kvshim.store.mvcc.store_hash import hash_everything, hash_store
 from raft.interface import MemberId, ProposalDropped, ReplicatedLog
 
 _NUMBER = r"0*(\d{1,19})"
@@ -131,7 +130,7 @@ class MaintenanceService:
     async def hash(self, _request: rpc_pb2.HashRequest, _call: Call) -> Reply:
         """A hash of the complete store, to compare members of one version."""
         began = time.perf_counter()
-        revision, value = await self._reader.read(lambda view: (view.revision, hash_all(view)))
+        revision, value = await self._reader.on_thread(partial(hash_everything, self._store))
         self._metrics.hash_seconds.observe(time.perf_counter() - began)
         return rpc_pb2.HashResponse(header=self._headers.make(revision), hash=value)
 

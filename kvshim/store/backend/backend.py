@@ -24,7 +24,7 @@ from kvshim.store.backend.opening import open_or_create
 from kvshim.store.backend.options import COMMIT_SECONDS, BackendOptions
 from kvshim.store.backend.readers import ReaderPool, ShortReaders
 from kvshim.store.backend.redo_session import RedoSession
-from kvshim.store.backend.session import Session, open_reader, open_writer, storage_error
+from kvshim.store.backend.session import Session, carry_on, open_reader, open_writer, storage_error
 from kvshim.store.backend.wal_mark import renew
 from kvshim.store.backend.writer import Writer
 
@@ -136,34 +136,30 @@ class Backend:
         with suppress(OSError):  # The next start tries again.
             remove_database(self.path)
 
-    def copy(self, path: Path, inside: Callable[[Session], _T]) -> _T:
+    def copy(
+        self, path: Path, inside: Callable[[Session], _T], on_step: Callable[[], None] = carry_on
+    ) -> _T:
         """Write the database as of one moment to a new file, which is not synced. Any thread.
 
         `inside` reads additional data as of the same moment. Raises `StorageError`, also if the
-        disk has no space for the copy.
+        disk has no space for the copy, and what `on_step` raises.
         """
         self._writer.before_read()
-        session = self._open_reader()
-        ticket = self.gate.enter_copy()
         try:
-            found = copy_live_database(session, path, self.options.vfs, inside)
+            with self.long_read() as session:
+                return copy_live_database(session, path, self.options.vfs, inside, on_step)
         except apsw.Error as error:
             raise storage_error(error) from error
         except OSError as error:
             raise StorageError(f"cannot write {path}: {error.strerror or error}") from error
-        finally:
-            session.close()
-            self.gate.leave_copy(ticket)
-            self.checkpointer.wake()
-        return found
 
-    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
-        """`Session.check_pages`, on a new connection, which has no page cached. Any thread."""
-        self._writer.commit_pending()
+    @contextmanager
+    def long_read(self) -> Iterator[Session]:
+        """A new connection, which has no page cached, and which no write waits for. Any thread."""
         session = self._open_reader()
         ticket = self.gate.enter_copy()
         try:
-            return session.check_pages(is_cancelled)
+            yield session
         finally:
             session.close()
             self.gate.leave_copy(ticket)

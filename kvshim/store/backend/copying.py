@@ -1,7 +1,7 @@
 """A complete kv.db as one file: written as of one moment of the store, and checked on arrival.
 
-The copy is SQLite's backup in a single step, since a stepwise one restarts with every write. A file
-with many free pages is rebuilt by `VACUUM INTO` instead. Neither holds the GIL, and writers
+The copy is SQLite's backup, which reads the file once and in order, within one read transaction. A
+file with many free pages is rebuilt by `VACUUM INTO` instead. Neither holds the GIL, and writers
 continue. Any thread; each call uses connections of its own.
 """
 
@@ -21,8 +21,15 @@ from kvshim.store.backend.disk_reserve import RESERVE_BYTES, require_space
 from kvshim.store.backend.files import remove_database, side_files
 from kvshim.store.backend.opening import examine
 from kvshim.store.backend.options import BackendOptions
+from kvshim.store.backend.page_check import (
+    QUICK_CHECK,
+    RunReader,
+    check_pages,
+    check_pages_behind,
+    is_large,
+)
 from kvshim.store.backend.schema import RESUME_AT_CURSOR
-from kvshim.store.backend.session import Session, open_writer, storage_error
+from kvshim.store.backend.session import Session, carry_on, open_writer, storage_error
 from raft.paths import exists
 
 _T = TypeVar("_T")
@@ -30,11 +37,20 @@ _T = TypeVar("_T")
 FREE_SHARE_MAX: Final = 0.05
 """Up to this share of a file, copying its free pages costs less than leaving them out."""
 
-_ALL_PAGES: Final = -1
+LARGE_FREE_SHARE_MAX: Final = 0.25
+"""The same for a large store, which rebuilding may have to read from the disk three times."""
+
+_STEP_PAGES: Final = 1024
+_VACUUM_STEPS: Final = 500
+"""Instructions of SQLite, for about a hundred rows."""
 
 
 def copy_live_database(
-    source: Session, path: Path, vfs: str | None, inside: Callable[[Session], _T]
+    source: Session,
+    path: Path,
+    vfs: str | None,
+    inside: Callable[[Session], _T],
+    on_step: Callable[[], None],
 ) -> _T:
     """`Backend.copy`, by a read-only connection that the caller closes afterwards.
 
@@ -43,25 +59,45 @@ def copy_live_database(
     db = source.db
     source.run("BEGIN")
     pages, free = db.pragma("page_count"), db.pragma("freelist_count")
+    page_bytes = db.pragma("page_size")
+    is_cheaper_whole = is_large(source) and _has_ample_space(path.parent, pages * page_bytes)
+    free_max = pages * (LARGE_FREE_SHARE_MAX if is_cheaper_whole else FREE_SHARE_MAX)
     # Rebuilding a damaged file would hide the damage from those who check the copy.
-    rebuilds = free > pages * FREE_SHARE_MAX and source.one("PRAGMA quick_check(1)") == ("ok",)
-    size = (pages - free if rebuilds else pages) * db.pragma("page_size")
+    rebuilds = free > free_max and not _quick_check(source, on_step)
+    size = (pages - free if rebuilds else pages) * page_bytes
     require_space(path.parent, size, min(size, RESERVE_BYTES))  # a full disk stops the node
     if not rebuilds:
         found = inside(source)
-        copy_database(db, path, vfs)
+        copy_database(db, path, vfs, on_step)
         return found
     source.run("COMMIT")  # VACUUM takes its own snapshot, so `inside` must read the copy
     source.run("PRAGMA synchronous = OFF")  # the copy inherits it
     with _new_file(path):
-        source.run("VACUUM INTO ?", (str(path.absolute()),))
+        source.all_watched("VACUUM INTO ?", (str(path.absolute()),), on_step, _VACUUM_STEPS)
         with closing(_open_copy(path, vfs)) as target:
             found = inside(Session(target))
             target.pragma("journal_mode", "WAL")
     return found
 
 
-def copy_database(source: apsw.Connection, path: Path, vfs: str | None) -> None:
+def _has_ample_space(folder: Path, size: int) -> bool:
+    """A backup needs space for up to two more copies."""
+    try:
+        require_space(folder, size, 2 * size + RESERVE_BYTES)
+    except StorageError:
+        return False
+    return True
+
+
+def _quick_check(source: Session, on_step: Callable[[], None]) -> str:
+    if is_large(source):
+        return check_pages_behind(RunReader(), source, QUICK_CHECK, on_step)
+    return check_pages(source, QUICK_CHECK, on_step)
+
+
+def copy_database(
+    source: apsw.Connection, path: Path, vfs: str | None, on_step: Callable[[], None] = carry_on
+) -> None:
     """Write what `source`, which is in a read transaction, sees to a new file, which is not synced.
 
     Raises `apsw.Error` or `OSError`. Then the file is gone, unless it existed already.
@@ -71,7 +107,9 @@ def copy_database(source: apsw.Connection, path: Path, vfs: str | None) -> None:
         closing(_open_copy(path, vfs)) as target,
         target.backup("main", source, "main") as backup,
     ):
-        backup.step(_ALL_PAGES)
+        # Outside a transaction, each write would restart a backup in steps.
+        while not backup.step(_STEP_PAGES if source.in_transaction else -1):
+            on_step()
 
 
 @contextmanager

@@ -74,7 +74,7 @@ def read_existing(
 def read_untouched(path: Path, inside: Callable[[Session], _T]) -> _T:
     """Like `read_existing`, but creates no WAL, which would hide that one was lost."""
     with _errors(path), closing(UntouchedFile(path)) as file:
-        return inside(Session(file.db))
+        return inside(Session(file.db, lambda: Session(UntouchedFile(path).db)))
 
 
 @contextmanager

@@ -28,8 +28,9 @@ CACHE_KEPT_BYTES: Final = 256 << 10
 READER_LENGTH_MAX: Final = 256 << 20
 """Bytes of one value or one joined chunk on a reading connection. Longer results fail."""
 
-_CANCEL_STEPS: Final = 50_000
-"""Instructions of SQLite between two calls of a progress handler, each of which takes the GIL."""
+
+def carry_on() -> None:
+    """The `on_step` of a long job that nobody cancels. Another one may raise `ScanCancelled`."""
 
 
 def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
@@ -54,10 +55,12 @@ def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
 class Session:
     """Statements on one connection. Raises `StorageError` for every failure of SQLite."""
 
-    __slots__ = ("_cursor", "_db")
+    __slots__ = ("_cursor", "_db", "_reopen")
 
-    def __init__(self, db: apsw.Connection) -> None:
+    def __init__(self, db: apsw.Connection, reopen: Callable[[], Session] | None = None) -> None:
+        """`reopen` is for a file that `open_reader` must not open."""
         self._db = db
+        self._reopen = reopen
         # Statements that run to their end share a cursor: creating one costs as much as a small
         # statement.
         self._cursor = db.cursor()
@@ -110,17 +113,40 @@ class Session:
         except (apsw.Error, UnicodeDecodeError) as error:
             raise storage_error(error) from error
 
-    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
-        """The first error that SQLite finds in the pages and indexes, or "". Reads the whole file.
+    def number(self, sql: str) -> int:
+        """The result of a statement that computes one integer."""
+        return int(self.all(sql)[0][0])
 
-        Fails soon after `is_cancelled` returns True.
-        """
-        self._db.set_progress_handler(is_cancelled, _CANCEL_STEPS)
+    def all_watched(
+        self, sql: str, parameters: Row, on_step: Callable[[], None], steps: int
+    ) -> list[Row]:
+        """As `all`, with a call of `on_step`, which may raise, every `steps` instructions."""
+
+        def handler() -> bool:
+            on_step()
+            return False
+
+        self._db.set_progress_handler(handler, steps)
         try:
-            found = str(self.all("PRAGMA integrity_check(1)")[0][0])
+            return self.all(sql, parameters)
         finally:
             self._db.set_progress_handler(None)
-        return "" if found == "ok" else found.splitlines()[-1]
+
+    def pages_read_by(self, sql: str, parameters: Row) -> int:
+        """Empty this connection's cache, run a statement, and count the pages that it reads."""
+        self._db.release_memory()
+        self._db.status(apsw.SQLITE_DBSTATUS_CACHE_MISS, reset=True)
+        self.run(sql, parameters)
+        return self._db.status(apsw.SQLITE_DBSTATUS_CACHE_MISS)[0]
+
+    def open_another(self) -> Session:
+        """A new read-only connection to the same file, with a small cache."""
+        try:
+            if self._reopen is not None:
+                return self._reopen()
+            return open_reader(Path(self._db.filename), self._db.open_vfs, CACHE_KEPT_BYTES)
+        except (apsw.Error, UnicodeDecodeError) as error:
+            raise storage_error(error) from error
 
     def changes(self) -> int:
         """Rows changed by the last statement."""

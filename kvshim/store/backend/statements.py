@@ -361,10 +361,6 @@ ANY_ALIVE: Final = """SELECT EXISTS (SELECT 1 FROM kv WHERE create_id <= ?1)
 ANY_DELETED: Final = """SELECT EXISTS (SELECT 1 FROM history
     WHERE id >= ?1 AND id <= ?2 AND deleted)"""
 
-# The end of a slice of ?3 versions. Skipped versions count, since they cost time too.
-NTH_VERSION: Final = """SELECT max(id) FROM (SELECT id FROM history
-    WHERE id > ?1 AND id <= ?2 ORDER BY id LIMIT ?3)"""
-
 # Up to the compact revision only versions count that are alive at ?3, whether or not physical
 # compaction has removed the others yet. Those have no value here, but a row: they cost time too.
 HASHED_VERSIONS: Final = """SELECT id, CASE WHEN deleted THEN CAST(key AS BLOB) END,
@@ -376,9 +372,8 @@ HASHED_VERSIONS: Final = """SELECT id, CASE WHEN deleted THEN CAST(key AS BLOB) 
 
 # What a finished compaction leaves of the versions up to ?4, in order: everything above the compact
 # revision, the deletions made at it (?1 its first id, ?2 its last), and what is alive there. ?3 is
-# where the last slice ended.
-EXPORTED_VERSIONS: Final = f"""SELECT {_row("v")}, deleted FROM history v
-    WHERE id > ?3 AND id <= ?4 AND (id > ?2 OR CASE WHEN deleted THEN id >= ?1
-        ELSE NOT EXISTS (SELECT 1 FROM history n
-            WHERE n.create_id = v.create_id AND n.id > v.id AND n.id <= ?2) END)
-    ORDER BY id"""
+# where the last slice ended. The last column tells these from the others, which cost time too.
+EXPORTED_VERSIONS: Final = f"""SELECT {_row("v")}, deleted,
+        id > ?2 OR CASE WHEN deleted THEN id >= ?1 ELSE NOT EXISTS (SELECT 1 FROM history n
+            WHERE n.create_id = v.create_id AND n.id > v.id AND n.id <= ?2) END
+    FROM history v WHERE id > ?3 AND id <= ?4 ORDER BY id"""

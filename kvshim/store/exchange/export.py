@@ -21,6 +21,8 @@ from kvshim.base.errors import RevisionCompacted
 from kvshim.base.types import Revision
 from kvshim.store.apply.members import members_of, membership_of, removed_of
 from kvshim.store.backend import schema
+from kvshim.store.backend.session import Row
+from kvshim.store.backend.statements import HEAD, ID, VALUE
 from kvshim.store.backend.version_ids import first_id, last_id, revision_of, sub_of
 from kvshim.store.bbolt.writer import BboltWriter
 from kvshim.store.exchange import buckets
@@ -31,7 +33,7 @@ from kvshim.store.mvcc.view import ReadView
 
 STEP_ROWS: Final = 20_000
 STEP_BYTES: Final = 4 << 20
-"""Versions visited, and bytes written, in one read."""
+"""Versions and bytes visited in one read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,30 +99,30 @@ class Export:
     def _next_versions(self, view: ReadView, state: _State) -> list[tuple[bytes, bytes]] | None:
         """The next pairs of the bucket of versions, possibly none. None after the last."""
         compact, until = state.compact_revision, last_id(state.revision)
-        last = view.nth_version(self._after_id, until, STEP_ROWS)
-        if last is None:
-            return None
         bounds = (first_id(max(compact, 0)), last_id(compact))
         pairs: list[tuple[bytes, bytes]] = []
-        size = 0
-        with closing(view.exported_versions(bounds, self._after_id, last)) as rows:
-            self._after_id = last
+        size = visited = 0
+        with closing(view.exported_versions(bounds, self._after_id, until)) as rows:
             for row in rows:
-                _, version_id, _, _, value, head, tail, key, _, deleted = row
-                if not is_intact_change(row):
-                    raise damaged(key, version_id)
-                revision, sub = revision_of(version_id), sub_of(version_id)
-                if deleted:
-                    tombstone = encode_tombstone(key)
-                    pairs.append((buckets.tombstone_key(revision, sub), tombstone))
-                else:
-                    pair = unframe(head) + value + tail
-                    pairs.append((buckets.revision_key(revision, sub), pair))
-                size += len(head) + len(value)
-                if size >= STEP_BYTES:
-                    self._after_id = version_id
+                if row[-1]:
+                    pairs.append(_exported(row))
+                self._after_id = row[ID]
+                size += len(row[HEAD] or b"") + len(row[VALUE] or b"")
+                visited += 1
+                if size >= STEP_BYTES or visited >= STEP_ROWS:
                     break
-        return pairs
+        return pairs if visited else None
+
+
+def _exported(row: Row) -> tuple[bytes, bytes]:
+    """A version as a pair of etcd's bucket. Raises `DamagedRow`."""
+    _, version_id, _, _, value, head, tail, key, _, deleted, _ = row
+    if not is_intact_change(row):
+        raise damaged(key, version_id)
+    revision, sub = revision_of(version_id), sub_of(version_id)
+    if deleted:
+        return buckets.tombstone_key(revision, sub), encode_tombstone(key)
+    return buckets.revision_key(revision, sub), unframe(head) + value + tail
 
 
 def _check_not_compacted(view: ReadView, compact_revision: Revision) -> None:

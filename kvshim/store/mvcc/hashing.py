@@ -30,6 +30,7 @@ from kvshim.store.mvcc.view import ReadView
 
 _BUCKET: Final = b"key"
 _TOMBSTONE: Final = b"t"
+_ZEROS_BYTES: Final = 64 << 10
 _revision_key: Final = struct.Struct(">QcQ").pack
 
 STEP_ROWS: Final = 20_000
@@ -67,6 +68,8 @@ class HashRun:
         self.dead: list[int] = []
         """The first versions up to `compact` that are dead at `at`, for physical compaction."""
         self._dead_max = DEAD_MAX if alive_at == at else 0
+        self._bytes_hashed = 0
+        self._windows: list[tuple[int, int]] = []
 
     @classmethod
     def of_revision(cls, view: ReadView, revision: int) -> HashRun:
@@ -108,12 +111,12 @@ class HashRun:
                 if value is not None:
                     start: bytes = _revision_key(version_id >> SUB_BITS, b"_", version_id & SUB_MAX)
                     if deleted_key is None:
-                        start += unframe(row[2])
-                        crc = extend(crc, b"".join((start, value, tail)))
+                        hashed = b"".join((start, unframe(row[2]), value, tail))
                     else:
-                        start += _TOMBSTONE + encode_tombstone(deleted_key)
-                        crc = extend(crc, start)
-                    size += len(start) + len(value)
+                        hashed = start + _TOMBSTONE + encode_tombstone(deleted_key)
+                    crc = extend(crc, hashed)
+                    size += len(hashed)
+                    self._bytes_hashed += len(hashed)
                 elif len(self.dead) < self._dead_max:
                     self.dead.append(version_id)
                 self._crc, self.after_id = crc, version_id
@@ -128,6 +131,25 @@ class HashRun:
             self.step(view)
         return self.result()
 
+    def prepend_window(self, view: ReadView, after_id: int, until_id: int) -> None:
+        """Hash the versions in a window of ids, for a reader that goes from the last to the first.
+
+        It has no effect before `join_windows`. Raises `RevisionCompacted`.
+        """
+        compact_id, at_id, alive_id = self._bounds
+        window = HashRun(self.compact_revision, self.at, self.at)
+        window._bounds = (compact_id, min(at_id, until_id), alive_id)
+        window._crc, window.after_id = 0, after_id
+        window.finish(view)
+        self._windows.append((window._crc, window._bytes_hashed))
+
+    def join_windows(self) -> None:
+        """Finish the run, once its windows cover all ids. `dead` stays as it is."""
+        self._crc = extend(0, _BUCKET)
+        for crc, size in reversed(self._windows):
+            self._crc = _joined(self._crc, crc, size)
+        self.finished = True
+
     def dead_until(self) -> int:
         """The id up to which `dead` is complete, in a finished run."""
         return self._bounds[0] if len(self.dead) < self._dead_max else max(self.dead, default=0)
@@ -135,6 +157,15 @@ class HashRun:
     def result(self) -> KeyValueHash:
         """The hash of a finished run."""
         return KeyValueHash(self._crc, self.compact_revision, self.at)
+
+
+def _joined(first: int, second: int, second_bytes: int) -> int:
+    """The CRC of two texts end to end. A CRC is affine, so zeros can stand in for the second."""
+    of_zeros = 0
+    for done in range(0, second_bytes, _ZEROS_BYTES):
+        zeros = bytes(min(_ZEROS_BYTES, second_bytes - done))
+        first, of_zeros = extend(first, zeros), extend(of_zeros, zeros)
+    return first ^ of_zeros ^ second
 
 
 class CompactionHashes:

@@ -2,22 +2,35 @@
 
 SQLite checks the pages and its own indexes, in one long read. The other steps are short reads of
 bounded size, and each holds within its snapshot, so writes and compactions may run between them.
+A large store's rows are checked during the long read, which passes their pages anyway; the short
+reads then follow only to name the damage (docs/adr/0066).
+
 A mismatch means that a disk changed or lost what was written (docs/adr/0011). One thread at a time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from kvshim.base.errors import DamagedRow, StorageError
+from kvshim.base.errors import CorruptStore, DamagedRow, ScanCancelled, StorageError
 from kvshim.store.backend import scrub_statements as sql
 from kvshim.store.backend.opening import is_damage
-from kvshim.store.backend.schema import HAS_AUTH
+from kvshim.store.backend.page_check import (
+    INTEGRITY_CHECK,
+    RunReader,
+    check_pages,
+    check_pages_behind,
+    is_large,
+)
+from kvshim.store.backend.schema import HAS_AUTH, READ_STATE
+from kvshim.store.backend.session import Session, carry_on
+from kvshim.store.backend.statements import COUNT_VERSIONS
 from kvshim.store.backend.version_ids import revision_of, sub_of
 from kvshim.store.mvcc.encoding import checksum, encode_deletion, encode_put
+from kvshim.store.mvcc.hashing import HashRun
 from kvshim.store.mvcc.store import REVISIONS_SKIPPED
 from kvshim.store.mvcc.view import ReadView
 
@@ -43,15 +56,29 @@ class Readable(Protocol):
     def read_committed(self) -> AbstractContextManager[ReadView]:
         """A snapshot of what the files hold."""
 
-    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
-        """See `Session.check_pages`."""
+    def long_read(self) -> AbstractContextManager[Session]:
+        """A connection that may read for minutes."""
+
+    def raise_if_cancelled(self) -> None:
+        """Raise `ScanCancelled` if the store's user is stopping."""
 
 
 class Scrub:
     """One pass over the store. Call `step` until `finished`."""
 
-    def __init__(self, store: Readable) -> None:
+    def __init__(
+        self,
+        store: Readable,
+        on_progress: Callable[[int], None] | None = None,
+        hashes: Sequence[HashRun] = (),
+    ) -> None:
+        """`on_progress` is called often, with the number of versions checked. It may raise.
+
+        The pass finishes `hashes` too if the store is large and intact, which saves reading it.
+        """
         self._store = store
+        self._on_progress = on_progress
+        self._row_proof = RowProof(hashes)
         self._steps = self._all_steps()
         self._is_cancelled = False
         self._newest_id = 0
@@ -72,20 +99,35 @@ class Scrub:
                 raise
             return [Damage("the file", str(error))]
         self.finished = found is None
+        if not found:
+            self._on_step()
         return found or []
 
     def cancel(self) -> None:
         """Make a long step fail soon. Any thread."""
         self._is_cancelled = True
 
-    def _was_cancelled(self) -> bool:
-        return self._is_cancelled
+    def _on_step(self) -> None:
+        if self._is_cancelled:
+            raise ScanCancelled("the check of the store was cancelled")
+        self._store.raise_if_cancelled()
+        if self._on_progress is not None:
+            self._on_progress(max(self.versions_total, self._row_proof.versions))
+
+    def _check_pages(self) -> str:
+        with self._store.long_read() as session:
+            if is_large(session):
+                return check_pages_behind(self._row_proof, session, INTEGRITY_CHECK, self._on_step)
+            return check_pages(session, INTEGRITY_CHECK, self._on_step)
 
     def _all_steps(self) -> Iterator[list[Damage]]:
-        if problem := self._store.check_pages(self._was_cancelled):
+        if problem := self._check_pages():
             yield [Damage("the file", f"SQLite's integrity check failed: {problem}")]
             return
         yield self._check_small_tables()
+        if self._row_proof.holds:
+            self.versions_total = self._row_proof.versions
+            return
         while self._after_id < self._newest_id:
             yield self._check_versions()
         for statement, reason in (
@@ -145,9 +187,43 @@ class Scrub:
         return found
 
 
-def first_damage(view: ReadView) -> Damage | None:
-    """Check a whole database in one snapshot, up to the first finding. Raises `StorageError`."""
-    scrub = Scrub(_SingleView(view))
+class RowProof(RunReader):
+    """Shows in one pass over the versions that the short reads of a scrub would find nothing.
+
+    The last version of each life confirms one row of `kv` or `ended`, and no two the same. If those
+    tables have no more rows than that, no key needs to look up its version.
+    """
+
+    def __init__(self, hashes: Sequence[HashRun] = ()) -> None:
+        self._hashes = hashes
+        self.holds = False
+        self.versions = 0
+        self._confirmed_keys = 0
+
+    def read(self, session: Session, after_id: int, until_id: int) -> None:
+        with closing(session.iterate(sql.VERSIONS_AND_KEYS, (after_id, until_id))) as rows:
+            for row in rows:
+                if reason := _what_is_wrong(row):
+                    raise CorruptStore(reason)
+                self.versions += 1
+                if row[-1] == sql.CONFIRMS_KEY:
+                    self._confirmed_keys += 1
+        for run in self._hashes:
+            state = session.all(READ_STATE)[0]
+            view = ReadView(session, state[0], state[1], None, walked_id=state[6])
+            run.prepend_window(view, after_id, until_id)
+
+    def finish(self, session: Session) -> None:
+        has_seen_all = self.versions == session.number(COUNT_VERSIONS)
+        self.holds = has_seen_all and self._confirmed_keys == session.number(sql.COUNT_KEYS)
+        if self.holds:
+            for run in self._hashes:
+                run.join_windows()
+
+
+def first_damage(view: ReadView, on_step: Callable[[], None] = carry_on) -> Damage | None:
+    """Check a database that nobody changes, up to the first finding. Raises `StorageError`."""
+    scrub = Scrub(_SingleView(view, on_step))
     while not scrub.finished:
         if damage := scrub.step():
             return damage[0]
@@ -156,22 +232,26 @@ def first_damage(view: ReadView) -> Damage | None:
 
 def is_readable(view: ReadView) -> bool:
     """Is all damage, if any, of the kind that a read notices? Raises `StorageError`."""
-    scrub = Scrub(_SingleView(view))
+    scrub = Scrub(_SingleView(view, carry_on))
     while not scrub.finished:
         if any(damage.reason != _WRONG_CHECKSUM for damage in scrub.step()):
             return False
     return True
 
 
-@dataclass(frozen=True, slots=True)
 class _SingleView:
-    view: ReadView
+    def __init__(self, view: ReadView, on_step: Callable[[], None]) -> None:
+        self._view = view
+        self._on_step = on_step
 
     def read_committed(self) -> AbstractContextManager[ReadView]:
-        return nullcontext(self.view)
+        return nullcontext(self._view)
 
-    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
-        return self.view.check_pages(is_cancelled)
+    def long_read(self) -> AbstractContextManager[Session]:
+        return nullcontext(self._view.connection())
+
+    def raise_if_cancelled(self) -> None:
+        self._on_step()
 
 
 def _damaged_version(version_id: int, key: object, reason: str) -> Damage:

@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import threading
 from binascii import crc32
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
 from typing import Final, TypeVar
@@ -23,6 +24,7 @@ from kvshim.base.errors import (
     DamagedRow,
     FutureRevision,
     RevisionCompacted,
+    ScanCancelled,
     StorageError,
 )
 from kvshim.base.threads import start_thread
@@ -66,6 +68,7 @@ class Store:
     def __init__(self, backend: Backend) -> None:
         """Raises `StorageError` when the database cannot be read."""
         self._hooks = NO_HOOKS
+        self._scans_cancelled = False
         self.retained_revisions = RetainedRevisions(self._upkeep_due)
         self.vacuum = Vacuum(self._upkeep_due)
         self._lock = threading.Lock()
@@ -157,20 +160,32 @@ class Store:
 
         generation = self.enter()
         try:
-            return generation.backend.copy(path, read)
+            return generation.backend.copy(path, read, self.raise_if_cancelled)
         except CorruptStore as error:
             self.report_failure(generation, error)
             raise
         finally:
             generation.leave()
 
-    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
-        """See `Backend.check_pages`."""
+    @contextmanager
+    def long_read(self) -> Iterator[Session]:
+        """`Backend.long_read`, after a COMMIT of all batches."""
         generation = self.enter()
         try:
-            return generation.backend.check_pages(is_cancelled)
+            generation.backend.commit_pending()
+            with generation.backend.long_read() as session:
+                yield session
         finally:
             generation.leave()
+
+    def cancel_scans(self) -> None:
+        """Make hashes, checks and copies of the whole store fail soon, from now on. Any thread."""
+        self._scans_cancelled = True
+
+    def raise_if_cancelled(self) -> None:
+        """Raise `ScanCancelled` after `cancel_scans`. A long job calls this between its steps."""
+        if self._scans_cancelled:
+            raise ScanCancelled("this member is stopping")
 
     def report_failure(self, generation: Generation | None, error: BaseException) -> None:
         """Report a read's error if it shows damage, unless that database has been replaced."""

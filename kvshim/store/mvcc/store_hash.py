@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvshim.base.types import Revision
-from kvshim.store.mvcc.hashing import HashRun
+from kvshim.store.mvcc.hashing import HashRun, hash_rest
 from kvshim.store.mvcc.records import KeyValueHash
 from kvshim.store.mvcc.store import Store
 
@@ -18,10 +18,20 @@ def hash_store(store: Store, revision: int) -> tuple[Revision, KeyValueHash]:
     return current, hash_content(store, revision or current)
 
 
+def hash_everything(store: Store) -> tuple[Revision, int]:
+    """(store's revision, `hashing.hash_all`), in one snapshot. Blocks. Raises `ScanCancelled`."""
+    with store.read() as view:
+        run = HashRun.of_revision(view, 0)
+        while not run.finished:
+            store.raise_if_cancelled()
+            run.step(view)
+        return view.revision, hash_rest(view, run.result().hash)
+
+
 def hash_content(store: Store, revision: int) -> KeyValueHash:
     """The hash computed from the stored rows, never a remembered one, to compare members.
 
-    Blocks.
+    Blocks. Raises `ScanCancelled`.
     """
     with store.read() as view:
         run = HashRun.of_revision(view, revision)
@@ -29,6 +39,7 @@ def hash_content(store: Store, revision: int) -> KeyValueHash:
         retained = store.retained_revisions.retain(run.compact_revision)
     try:
         while not run.finished:
+            store.raise_if_cancelled()
             store.retained_revisions.renew(retained)  # a large store takes minutes
             with store.read() as view:
                 run.step(view)

@@ -414,13 +414,6 @@ class ReadView:
         row = self._session.one(sql.ANY_DELETED, (first_id(revision), last_id(revision)))
         return row is not None and bool(row[0])
 
-    def nth_version(self, after_id: int, until_id: int, count: int) -> int | None:
-        """The id of the `count`-th version in a window of ids, or of its last; None if it is
-        empty.
-        """
-        row = self._session.one(sql.NTH_VERSION, (after_id, until_id, count))
-        return None if row is None else row[0]
-
     def compaction_hash(self, revision: int) -> KeyValueHash | None:
         """The hash made when a revision was compacted, or None."""
         return None if self._known_hash is None else self._known_hash(revision)
@@ -440,7 +433,8 @@ class ReadView:
     ) -> Generator[tuple[Any, ...], None, None]:
         """The rows that a finished compaction leaves, for the caller to verify.
 
-        `compact` are the first and last id of the compact revision.
+        `compact` are the first and last id of the compact revision. The other versions have a row
+        too, whose last column is false.
         """
         return self._session.iterate(sql.EXPORTED_VERSIONS, (*compact, after_id, until_id))
 
@@ -454,9 +448,9 @@ class ReadView:
         """As `rows`, one at a time. The caller must close the iterator."""
         return self._session.iterate(statement, parameters)
 
-    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
-        """See `Session.check_pages`."""
-        return self._session.check_pages(is_cancelled)
+    def connection(self) -> Session:
+        """For the check of the pages."""
+        return self._session
 
     # --- leases, alarms, meta ------------------------------------------------------------------
 

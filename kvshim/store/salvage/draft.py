@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager, closing
-from dataclasses import dataclass, replace
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 from kvshim.base.files import create_private
@@ -18,7 +17,6 @@ from kvshim.store.backend.version_ids import first_id
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.scrub import Scrub
 from kvshim.store.mvcc.store import Store
-from kvshim.store.mvcc.view import ReadView
 from kvshim.store.salvage.findings import SalvageFindings
 from kvshim.store.salvage.progress import SalvageProgress
 from kvshim.store.salvage.replaying import doubt_unshown_writes, replay_tail
@@ -91,29 +89,11 @@ def _settle_losses(store: Store, found: SalvageFindings, root_hash: bytes) -> No
             found.users.settle_losses(batch, root_hash)
 
 
-@dataclass(frozen=True, slots=True)
-class _Cancellable:
-    """SQLite's check of the pages is one step, which takes minutes on a slow disk."""
-
-    store: Store
-    progress: SalvageProgress
-
-    def read_committed(self) -> AbstractContextManager[ReadView]:
-        return self.store.read_committed()
-
-    def check_pages(self, is_cancelled: Callable[[], bool]) -> str:
-        try:
-            return self.store.check_pages(self.progress.is_cancelled)
-        finally:
-            self.progress.raise_if_cancelled()
-
-
 def _sweep_and_check(store: Store, versions: int, progress: SalvageProgress) -> None:
     while store.run_upkeep():
         progress.at(0, versions)
-    scrub = Scrub(_Cancellable(store, progress))
+    scrub = Scrub(store, lambda checked: progress.at(checked, versions))
     while not scrub.finished:
         if damage := scrub.step():
             raise SalvageError(f"the rebuilt store is damaged too: {damage[0].reason}")
-        progress.at(scrub.versions_total, versions)
     progress.end_phase()

@@ -25,6 +25,7 @@ from kvshim.store.mvcc.records import LeaseRecord
 from kvshim.store.mvcc.view import ReadView
 from kvshim.store.salvage.report import Grade, LossKind, Unsalvageable
 from tests.store.mvcc.conftest import Driver, seen
+from tests.store.mvcc.large_stores import passes_as_large
 from tests.support.damaged_store import Original, Outcome, busy_store, unreadable
 from tests.support.page_damage import PAGE_BYTES, damaged_pages
 from tests.support.plain_requests import ranged
@@ -86,6 +87,8 @@ def finder(path: Path, expected: list[object], small_hash: int | None) -> str:
         return "opening the store"
     with opened as store:
         if damage := find_damage(store):
+            is_in_small_table = damage.startswith(("the small tables", "the current revision"))
+            assert is_in_small_table or not passes_as_large(store), damage
             return re.sub(r"\d+", "N", damage.split(": ")[1])
         with store.read() as view:
             if small_hash not in (None, hash_small_tables(view)):

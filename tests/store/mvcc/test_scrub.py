@@ -10,6 +10,7 @@ import pytest
 from kvshim.base.errors import StorageError
 from kvshim.store.mvcc.scrub import STEP_BYTES, Damage, Scrub
 from tests.store.mvcc.conftest import Driver
+from tests.store.mvcc.large_stores import passes_as_large
 from tests.support.messages import says, wording
 
 
@@ -32,9 +33,11 @@ def filled(driver: Driver) -> Driver:
 
 def test_scrub_of_intact_store_finds_nothing(filled: Driver) -> None:
     assert scrub(filled) == []
+    assert passes_as_large(filled.store)
     filled.compact(200)
     filled.upkeep()
     assert scrub(filled) == []
+    assert passes_as_large(filled.store)
 
 
 @pytest.mark.parametrize(
@@ -81,6 +84,19 @@ def test_scrub_of_intact_store_finds_nothing(filled: Driver) -> None:
             "revision 200.0",
             wording("store.row_type"),
         ),
+        *(
+            (
+                f"UPDATE kv SET {column} = 7 WHERE id = 252 << 24",
+                "key b'key250'",
+                wording("store.row_link_wrong"),
+            )
+            for column in ("create_id", "version", "lease")
+        ),
+        (
+            "DELETE FROM history WHERE id = 252 << 24",
+            "key b'key250'",
+            wording("store.row_link_wrong"),
+        ),
         ("DELETE FROM kv WHERE id = 200 << 24", "revision 200.0", wording("store.row_unlinked")),
         (
             "DELETE FROM ended WHERE delete_id = 302 << 24",
@@ -100,6 +116,7 @@ def test_scrub_names_changed_row(filled: Driver, change: str, place: str, reason
     writer = filled.store.backend.writer
     writer.run(change)
     assert writer.changes() == 1
+    assert not passes_as_large(filled.store)
     faults = scrub(filled)
     assert any(fault.location.startswith(place) for fault in faults)
     assert says(" ".join(fault.reason for fault in faults), reason)
