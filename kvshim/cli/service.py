@@ -242,7 +242,8 @@ def install(flags: Sequence[str], data_dir: Path) -> None:
     if has_data and (file := texts.get("config-file")):
         _advise_existing(file)
     elif has_data:
-        _save_settings({"initial-cluster-state": ClusterState.EXISTING.value})
+        state = ClusterState(texts.get("initial-cluster-state", "new"))
+        _save_settings({"initial-cluster-state": state.without_founding.value})
     again = (
         "run kvshim install-service again once it is running: until then, it creates a new empty"
         " cluster if its disk is not mounted"
@@ -316,11 +317,11 @@ def _belongs_to_cluster(data_dir: Path) -> bool:
 def _advise_existing(file: str) -> None:
     """Advise the setting that `install` adds automatically if there is no config file."""
     loaded = load([f"--config-file={file}"], {})
-    if (
-        isinstance(loaded, LoadedConfig)
-        and loaded.config.initial_cluster_state is not ClusterState.EXISTING
-    ):
-        say(f"Add this line to {file}: initial-cluster-state: existing")
+    if not isinstance(loaded, LoadedConfig):
+        return
+    state = loaded.config.initial_cluster_state
+    if state is not state.without_founding:
+        say(f"Add this line to {file}: initial-cluster-state: {state.without_founding.value}")
         say("Without it, the node creates a new empty cluster if its disk is not mounted.")
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from importlib.util import find_spec
 from itertools import chain
 
@@ -25,7 +26,7 @@ from kvshim.config.ciphers import KNOWN_SUITES
 from kvshim.config.errors import ConfigError
 from kvshim.config.model import ClusterState, Config, TlsVersion, TransportKind
 from kvshim.config.settings import NoticeKind, Settings, SettingSource, SettingWarning
-from kvshim.config.url import Url, bind_problem
+from kvshim.config.url import Url, bind_problem, parse_url
 
 ELECTION_MS_MAX = 50_000
 DOMAIN_CHARACTERS_MAX = 128
@@ -46,6 +47,8 @@ def check(config: Config, settings: Settings, *, joins: bool = False) -> list[Se
     notices += _check_certificates(config, settings)
     _check_peer_certificates(config)
     _check_shared_ports(config)
+    if config.datastore_endpoint:
+        _refuse_auto(config)
     if not joins and _has_no_data(config):
         check_initial_cluster(config)
     _check_sizes(config)
@@ -55,6 +58,14 @@ def check(config: Config, settings: Settings, *, joins: bool = False) -> list[Se
         check_front_end(config)
     _check_backup_libraries(config)
     return notices
+
+
+def _refuse_auto(config: Config) -> None:
+    if (state := config.initial_cluster_state).is_auto:
+        raise ConfigError(
+            f"--initial-cluster-state={state.value} cannot be used with --datastore-endpoint: a"
+            " front end needs no data to start, so use new at first, and then existing"
+        )
 
 
 def check_front_end(config: Config) -> None:
@@ -356,6 +367,12 @@ def check_initial_cluster(config: Config) -> None:
     knows_others = len(config.initial_cluster) > 1 or config.datastore_endpoint
     if config.initial_cluster_state is ClusterState.EXISTING and not knows_others:
         raise _no_data_error(config)
+    has_peer_flags = config.initial_cluster_given and config.peers_by_flags
+    if (state := config.initial_cluster_state).is_auto and not has_peer_flags:
+        raise ConfigError(
+            f"--initial-cluster-state={state.value} needs --initial-cluster, --listen-peer-urls"
+            " and, for https://, --peer-cert-file and --peer-key-file"
+        )
     taken: dict[Url, str] = {}
     for name, urls in config.initial_cluster:
         for url in urls:
@@ -432,6 +449,19 @@ def _has_no_data(config: Config) -> bool:
 def same_addresses(one: Iterable[Url], other: Iterable[Url]) -> bool:
     """Are the addresses equal, however they are spelled? Host names are not looked up."""
     return set(map(_normalized, one)) == set(map(_normalized, other))
+
+
+def share_address(one: Iterable[str], other: Iterable[str]) -> bool:
+    """Is any valid URL in both, however it is spelled? Host names are not looked up."""
+
+    def addresses(texts: Iterable[str]) -> set[tuple[str, str, int]]:
+        found = set()
+        for text in texts:
+            with suppress(ValueError):
+                found.add(_normalized(parse_url(text)))
+        return found
+
+    return bool(addresses(one) & addresses(other))
 
 
 def addresses_differ(one: Sequence[Url], other: Sequence[Url]) -> bool:

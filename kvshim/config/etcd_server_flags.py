@@ -169,8 +169,10 @@ CLUSTERING: tuple[Flag, ...] = (
     ),
     Flag(
         _C, "initial-cluster-state", Kind.CHOICE, "new", _O, Passing.NEVER,
-        "'new' to create a cluster, 'existing' to join one. Ignored once the member has data.",
-        choices=("new", "existing"),
+        "'new' to create a cluster, 'existing' to join one. 'auto' joins by itself, or creates one"
+        " if all members are empty; 'auto-join' never creates one. Ignored once the member has"
+        " data.",
+        choices=("new", "existing", "auto", "auto-join"),
     ),
     Flag(
         _C, "initial-cluster-token", Kind.STRING, "etcd-cluster", _O, Passing.NEVER,

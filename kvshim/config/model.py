@@ -23,6 +23,18 @@ NO_QUOTA = -1
 class ClusterState(Enum):
     NEW = "new"
     EXISTING = "existing"
+    AUTO = "auto"
+    AUTO_JOIN = "auto-join"
+
+    @property
+    def is_auto(self) -> bool:
+        """Does a node without data join a running cluster by itself?"""
+        return self in (ClusterState.AUTO, ClusterState.AUTO_JOIN)
+
+    @property
+    def without_founding(self) -> ClusterState:
+        """The value for a node whose cluster exists."""
+        return ClusterState.AUTO_JOIN if self.is_auto else ClusterState.EXISTING
 
 
 class CompactionMode(Enum):

@@ -126,7 +126,7 @@ def test_bool_flag_takes_no_value_from_the_next_argument():
                 "flags.invalid_value",
                 text="old",
                 flag="initial-cluster-state",
-                reason=wording("value.not_a_choice") + "new or existing",
+                reason=wording("value.not_a_choice") + "new or existing or auto or auto-join",
             ),
         ),
         (

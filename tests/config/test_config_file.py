@@ -205,7 +205,10 @@ def test_config_file_keys_of_peer_tls_are_obeyed(file):
         ("heartbeat-interval: -1", wording("value.out_of_range", low="0…")),
         ("name: {a: b}", wording("config_file.nested_value", key="name")),
         ("client-transport-security: /a", "client-transport-security in "),
-        ("initial-cluster-state: old", wording("value.not_a_choice") + "new or existing"),
+        (
+            "initial-cluster-state: old",
+            wording("value.not_a_choice") + "new or existing or auto or auto-join",
+        ),
         ("discovery-config: {token: x, endpoints: [http://a:1]}", wording("flags.refused")),
         ("discovery: http://a", wording("flags.refused", name="--discovery")),
         ("force-new-cluster: true", wording("flags.refused", name="--force-new-cluster")),

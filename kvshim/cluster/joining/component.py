@@ -1,7 +1,7 @@
 """Admits joining nodes, and renews this member's certificate. Event loop.
 
 A cluster that started with one node has its own CA, and admits nodes by tokens. A cluster that was
-formed by flags has no CA, so `Joining` does nothing there.
+formed by flags has no CA, and admits those with `--initial-cluster-state=auto`.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.joining.admission import Admission
 from kvshim.cluster.joining.admission_calls import LoggedCluster
+from kvshim.cluster.joining.auto_admission import AutoAdmission
 from kvshim.cluster.joining.certificates import CertificateRenewer
 from kvshim.cluster.joining.member_tls import MemberTls
 from kvshim.cluster.membership.context import MemberContext
@@ -49,8 +50,6 @@ class Joining:
         self._renewer: CertificateRenewer | None = None
         self._admission: Admission | None = None
         self._trust = tls.trust
-        if tls.contexts is None or tls.trust is None:
-            return
         cluster = LoggedCluster(
             context.cluster_id,
             context.registry,
@@ -60,6 +59,9 @@ class Joining:
             pki=tls.pki,
             numbers=numbers,
         )
+        self._auto = AutoAdmission(context, peers, cluster)
+        if tls.contexts is None or tls.trust is None:
+            return
         self._admission = Admission(
             tls.pki,
             cluster,
@@ -82,7 +84,8 @@ class Joining:
         )
 
     async def run(self) -> None:
-        """Renew this member's certificate and record those of its peers, until cancelled."""
+        """Finish an automatic join, and then renew and record certificates, until cancelled."""
+        await self._auto.promote_self()
         if self._renewer is None or self._trust is None:
             await asyncio.Event().wait()
         else:

@@ -286,6 +286,11 @@ JOIN: Final = MemberCall(
 )
 """A joining node proves that it has the token, and gets a certificate."""
 
+AUTO_JOIN: Final = MemberCall(
+    "auto-join", _protobuf(member_pb2.Member), _protobuf(member_pb2.Members)
+)
+"""An empty node asks the leader to add it, under the id with which it calls. Unknown to 0.5.0."""
+
 RENEW: Final = MemberCall(
     "renew", _protobuf(join_pb2.RenewRequest), _protobuf(join_pb2.RenewAnswer)
 )

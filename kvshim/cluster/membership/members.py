@@ -163,6 +163,11 @@ class MemberRegistry:
         kind = ChangeKind.ADD_LEARNER if learner else ChangeKind.ADD_VOTER
         return member, await self._change(kind, member, self._check_add)
 
+    async def add_learner(self, member_id: int, name: str, peer_urls: Sequence[str]) -> None:
+        """Add a node that is running. As with `kvshim join`, --max-learners does not apply."""
+        member = Member(id=member_id, name=name, peer_urls=sorted(peer_urls), learner=True)
+        await self._change(ChangeKind.ADD_LEARNER, member, self._check_unique)
+
     async def remove(self, member_id: int) -> Sequence[Member]:
         """Remove a member permanently: its id is never used again."""
         return await self._remove(member_id, self._check_remove)
@@ -243,14 +248,17 @@ class MemberRegistry:
     def _voters(self) -> list[Member]:
         return [member for member in self._members if not member.learner]
 
-    def _check_add(self, member: Member) -> None:
-        if self._strict:
-            check_add(self._voters(), self.connections(), learner=member.learner)
+    def _check_unique(self, member: Member) -> None:
         taken = {url for other in self._members for url in other.peer_urls}
         if taken.intersection(member.peer_urls):
             raise PeerURLExists
         if any(other.id == member.id for other in self._members):
             raise MemberExists
+
+    def _check_add(self, member: Member) -> None:
+        if self._strict:
+            check_add(self._voters(), self.connections(), learner=member.learner)
+        self._check_unique(member)
         if member.learner and not member.managed:
             learners = sum(other.learner and not other.managed for other in self._members)
             if learners >= self._learners_max:

@@ -254,6 +254,7 @@ class Peers:
             members=Members(members=self._registry.members),
             member_id=self._registry.own_id,
             founders=self._founders,
+            leader_id=self.leader_id() if self._context.config.peers_by_flags else None,
         )
 
 

@@ -305,10 +305,10 @@ def _refusal_of(error: str | KvshimError | RequestError) -> JsonObject:
 
 def _error(answer: JsonObject) -> AdminError:
     message = str(answer["error"])
-    if answer.get("code") == NOT_BEGUN_CODE or message.startswith(NOT_BEGUN):
-        return NotBegun(message)
+    is_waiting = answer.get("code") == NOT_BEGUN_CODE or message.startswith(NOT_BEGUN)
+    kind = NotBegun if is_waiting else AdminError
     steps = [Step(str(line)) for line in answer.get("steps", ())]
-    return AdminError(str(answer.get("finding", message))).with_advice(steps)
+    return kind(str(answer.get("finding", message))).with_advice(steps)
 
 
 def _line(value: JsonObject) -> bytes:

@@ -24,6 +24,8 @@ from raft.interface import LogError, MemberId
 from raft.transport import CallRefused, Formats, Identity, PeerTransport, TransportOptions
 
 INFO_SECONDS: Final = 5.0
+NO_DATA_CODE: Final = "no-data"
+"""The refusal of an empty node that waits with --initial-cluster-state=auto."""
 
 _RETRY_SECONDS: Final = 1.0
 _LOG_AGAIN_SECONDS: Final = 60.0

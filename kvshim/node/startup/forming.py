@@ -6,7 +6,7 @@ only at the first start, as in etcd.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -18,15 +18,22 @@ from kvshim.config import ClusterState, Config, Url
 from kvshim.config.checks import check_initial_cluster, restore_advice, same_addresses
 from kvshim.config.url import parse_url
 from kvshim.logs import Logger
+from kvshim.node.startup.auto_start import Admitted, auto_start
 from kvshim.node.startup.cluster_info import NoMemberAnswered, ask_cluster, wait_for_cluster
 from kvshim.node.startup.founding import wait_for_all
-from kvshim.node.startup.initial_members import Founder, bootstrapped, founding_id, initial_members
+from kvshim.node.startup.initial_members import (
+    Founder,
+    InitialMembers,
+    bootstrapped,
+    founding_id,
+    initial_members,
+)
 from kvshim.node.startup.restored_peers import apply_peer_flags
 from kvshim.node.startup.start_check import DataDirContents
-from kvshim.node.startup.storage import Storage
+from kvshim.node.startup.storage import FIRST_INDEX, Storage
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, Member
 from kvshim.pki.files import Pki
-from kvshim.store.backend.member_file import MemberNote, change_member, read_member
+from kvshim.store.backend.member_file import RESTORED, MemberNote, change_member, read_member
 from kvshim.store.backend.repairs import Part, begin_repair, end_repair, recorded_repairs
 from raft.types import MemberId
 
@@ -61,6 +68,7 @@ async def _form(storage: Storage, config: Config, directory: Path, logger: Logge
             if storage.found is DataDirContents.LOG_ALONE:
                 _record_rebuild(storage, directory)
             apply_peer_flags(storage, config, directory, logger)
+            await _wait_if_just_restored(storage, config, directory, logger)
             return Formation(*own)
         case DataDirContents.IMPORTED:
             return await _begin_alone(storage, config, directory, logger)
@@ -71,6 +79,9 @@ async def _form(storage: Storage, config: Config, directory: Path, logger: Logge
             return Formation(
                 MemberId(joined.member_id), ClusterID(joined.cluster_id), _introduced(joined)
             )
+        case DataDirContents.WAITING if _is_listed_with_auto(config):
+            async with auto_start(config, directory, logger) as start:
+                return Formation(*own, await start.members_of(log.cluster_id, log.member_id))
         case DataDirContents.WAITING:
             infos = await wait_for_cluster(_others(config), config, directory, logger)
             return Formation(*own, infos[0].members.members)
@@ -82,7 +93,24 @@ async def _form(storage: Storage, config: Config, directory: Path, logger: Logge
             check_initial_cluster(config)
             if config.initial_cluster_state is ClusterState.EXISTING:
                 return await _join(storage, config, directory, logger)
+            if config.initial_cluster_state.is_auto:
+                return await _join_or_found(storage, config, directory, logger)
             return await _found(storage, config, directory, logger)
+
+
+def _is_listed_with_auto(config: Config) -> bool:
+    """A member that has an identity also starts if the list has dropped it."""
+    return config.initial_cluster_state.is_auto and config.name in dict(config.initial_cluster)
+
+
+async def _wait_if_just_restored(
+    storage: Storage, config: Config, directory: Path, logger: Logger
+) -> None:
+    """etcd is restored on every member, but here that would make a cluster of each."""
+    is_first_run = _is_listed_with_auto(config) and storage.log.last_index == FIRST_INDEX
+    if is_first_run and (read_member(directory) or MemberNote()).began == RESTORED:
+        async with auto_start(config, directory, logger) as start:
+            await start.until_no_other_runs()
 
 
 def _complete(storage: Storage, config: Config, directory: Path) -> None:
@@ -148,9 +176,26 @@ async def _found(storage: Storage, config: Config, directory: Path, logger: Logg
     return await _begin(storage, config, directory, logger)
 
 
+async def _join_or_found(
+    storage: Storage, config: Config, directory: Path, logger: Logger
+) -> Formation:
+    async with auto_start(config, directory, logger) as start:
+        outcome = await start.join_or_found()
+    if not isinstance(outcome, Admitted):
+        return _bootstrap(storage, initial_members(config), outcome, directory)
+    storage.begin_joining(outcome.cluster_id, outcome.member_id)
+    return Formation(MemberId(outcome.member_id), ClusterID(outcome.cluster_id), outcome.members)
+
+
 async def _begin(storage: Storage, config: Config, directory: Path, logger: Logger) -> Formation:
     initial = initial_members(config)
     founders = await wait_for_all(initial, config, directory, logger)
+    return _bootstrap(storage, initial, founders, directory)
+
+
+def _bootstrap(
+    storage: Storage, initial: InitialMembers, founders: Mapping[int, int], directory: Path
+) -> Formation:
     change_member(directory, lambda note: replace(note, founders=founders))
     members = initial.members()
     storage.begin_cluster(
@@ -163,6 +208,12 @@ async def _begin_alone(
     storage: Storage, config: Config, directory: Path, logger: Logger
 ) -> Formation:
     """Bootstrap a new cluster on imported data, which other initial members would lack."""
+    if config.initial_cluster_state.is_auto:
+        check_initial_cluster(config)
+        async with auto_start(config, directory, logger) as start:
+            await start.until_others_are_empty()
+        own = tuple(entry for entry in config.initial_cluster if entry[0] == config.name)
+        config = replace(config, initial_cluster=own)
     if _joined(directory) is not None or len(config.initial_cluster) > 1:
         raise StartupError(
             f"the data in {config.data_dir} was imported, so the cluster must start with this "
@@ -183,6 +234,8 @@ def _remembered(config: Config, own_id: int, note: MemberNote) -> list[Member]:
     and must not make a sole voter of one of several founders.
     """
     members = initial_members(config).members()
+    if config.initial_cluster_state.is_auto and note.founders:  # the list grows with the cluster
+        members = [member for member in members if member.id in note.founders]
     if len(members) == 1 and len(note.founders) <= 1:
         own = _member(config, own_id)
         if note.peer_urls and not config.advertise_peer_urls_given:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -35,6 +35,7 @@ from raft.transport import (
     Identity,
     PeerCertificate,
     PeerTransport,
+    TransportHooks,
     TransportOptions,
 )
 
@@ -59,19 +60,26 @@ async def wait_for_all(
 
     Raises `StartupError` if another member knows this one already, or runs in another cluster.
     """
-    note = change_member(directory, _with_incarnation)
+    incarnation = own_incarnation(directory)
     if not initial.others:
-        return {initial.own.member_id: note.incarnation}
+        return {initial.own.member_id: incarnation}
     options = with_scaled_timeouts(peer_options(config, directory, logger), config.election_ms)
     client = ClusterInfoClient(options)
     founding = _Founding(
-        initial, note.incarnation, client, config=config, directory=directory, logger=logger
+        initial, incarnation, client, config=config, directory=directory, logger=logger
     )
+    identity = Identity(initial.cluster_id, initial.own.member_id)
+    refusing = replace(options, authorize=_not_yet)
     try:
-        async with _answering(founding, config, options):
+        async with answering(identity, founding.answer, config, refusing):
             return await founding.complete()
     finally:
         await client.stop()
+
+
+def own_incarnation(directory: Path) -> int:
+    """The incarnation of this disk, which the first call chooses and stores."""
+    return change_member(directory, _with_incarnation).incarnation
 
 
 def _with_incarnation(note: MemberNote) -> MemberNote:
@@ -79,24 +87,23 @@ def _with_incarnation(note: MemberNote) -> MemberNote:
 
 
 @asynccontextmanager
-async def _answering(
-    founding: _Founding, config: Config, options: TransportOptions
-) -> AsyncIterator[None]:
+async def answering(
+    identity: Identity,
+    answer: Callable[[ClusterInfoRequest, CallPeer], Awaitable[ClusterInfo]],
+    config: Config,
+    options: TransportOptions,
+    hooks: TransportHooks | None = None,
+) -> AsyncIterator[PeerTransport]:
     """Answer calls at the peer addresses while the block runs. Raises `StartupError`."""
-    initial = founding.initial
-    transport = PeerTransport(
-        Identity(initial.cluster_id, initial.own.member_id),
-        NoReceiver(),
-        options=replace(options, authorize=_not_yet),
-    )
-    answer_caller(transport, CLUSTER_INFO, founding.answer)
+    transport = PeerTransport(identity, NoReceiver(), options=options, hooks=hooks)
+    answer_caller(transport, CLUSTER_INFO, answer)
     try:
         transport.bind([(url.host, url.port, url.tls) for url in config.listen_peer_urls])
         await transport.start()
     except LogError as error:
         raise StartupError(str(error)) from error
     try:
-        yield
+        yield transport
     finally:
         await transport.stop()
 

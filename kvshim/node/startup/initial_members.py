@@ -101,14 +101,7 @@ def evaluate_answer(
 ) -> Verdict:
     """Evaluate the answer of `other`. Raises `StartupError` if this member must not bootstrap."""
     if info.founding:
-        if info.cluster_id != initial.cluster_id:
-            return Verdict(
-                "it is bootstrapping a different cluster: --initial-cluster and "
-                "--initial-cluster-token must be the same on all members"
-            )
-        if info.member_id != other.member_id:
-            return Verdict(f"a different member, {info.member_id:x}, is running at its address")
-        return Verdict(waits=True, incarnation=info.incarnation)
+        return founding_verdict(info, initial, other)
     if info.cluster_id != initial.cluster_id and (objection := _replaced(info, initial)):
         return Verdict(objection)
     _require_listed(info, initial, other, data_dir)
@@ -117,6 +110,20 @@ def evaluate_answer(
     if had_other_disk or has_started(info, initial.own.member_id):
         raise StartupError(bootstrapped(initial.own, data_dir))
     return Verdict() if recorded is None else Verdict(founders=dict(info.founders))
+
+
+def founding_verdict(info: ClusterInfo, initial: InitialMembers, other: Founder) -> Verdict:
+    """Evaluate the answer of a node that has no data either."""
+    if not info.cluster_id and info.objection:
+        return Verdict(info.objection)
+    if info.cluster_id != initial.cluster_id:
+        return Verdict(
+            "it is bootstrapping a different cluster: --initial-cluster and "
+            "--initial-cluster-token must be the same on all members"
+        )
+    if info.member_id != other.member_id:
+        return Verdict(f"a different member, {info.member_id:x}, is running at its address")
+    return Verdict(waits=True, incarnation=info.incarnation)
 
 
 def _replaced(info: ClusterInfo, initial: InitialMembers) -> str:

@@ -177,7 +177,7 @@ class ClusterInfoRequest(_message.Message):
     def __init__(self, founder_id: _Optional[int] = ...) -> None: ...
 
 class ClusterInfo(_message.Message):
-    __slots__ = ("cluster_id", "members", "member_id", "founding", "incarnation", "founders")
+    __slots__ = ("cluster_id", "members", "member_id", "founding", "incarnation", "founders", "leader_id", "objection")
     class FoundersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -191,13 +191,17 @@ class ClusterInfo(_message.Message):
     FOUNDING_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     FOUNDERS_FIELD_NUMBER: _ClassVar[int]
+    LEADER_ID_FIELD_NUMBER: _ClassVar[int]
+    OBJECTION_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     members: Members
     member_id: int
     founding: bool
     incarnation: int
     founders: _containers.ScalarMap[int, int]
-    def __init__(self, cluster_id: _Optional[int] = ..., members: _Optional[_Union[Members, _Mapping]] = ..., member_id: _Optional[int] = ..., founding: _Optional[bool] = ..., incarnation: _Optional[int] = ..., founders: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    leader_id: int
+    objection: str
+    def __init__(self, cluster_id: _Optional[int] = ..., members: _Optional[_Union[Members, _Mapping]] = ..., member_id: _Optional[int] = ..., founding: _Optional[bool] = ..., incarnation: _Optional[int] = ..., founders: _Optional[_Mapping[int, int]] = ..., leader_id: _Optional[int] = ..., objection: _Optional[str] = ...) -> None: ...
 
 class FollowRequest(_message.Message):
     __slots__ = ("state", "attributes", "format_version")
