@@ -23,12 +23,13 @@ import apsw
 from kvshim.base.errors import StorageError
 from kvshim.base.threads import start_thread
 from kvshim.store.backend.checkpoint_schedule import CheckpointSchedule, Due
-from kvshim.store.backend.database_sync import sync_database, sync_wal
 from kvshim.store.backend.disk_reserve import disk_usage
 from kvshim.store.backend.gate import Gate
 from kvshim.store.backend.hooks import NO_HOOKS, StoreHooks
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.backend.session import Session, storage_error
+from kvshim.store.backend.sqlite_file import sync_database, sync_wal
+from kvshim.store.backend.write_back import PacedCheckpoints
 from kvshim.store.backend.writer import Writer
 from raft.backoff import Backoff
 
@@ -46,7 +47,10 @@ AMPLE_SPACE_FACTOR: Final = 4
 """Commits and checkpoints are postponed only while this many times the WAL's limit is free."""
 
 REPEATS_MAX: Final = 4
-"""How often a postponed checkpoint is repeated while commits overlap it."""
+"""How often a postponed or slow checkpoint is repeated while commits overlap it."""
+
+SLOW_COPY_SECONDS: Final = 1.0
+"""What was written during a longer copy is too much for a RESTART, which keeps writes waiting."""
 
 PINNED_AFTER_SECONDS: Final = 2.0
 """After this long without progress or a read by this process, another process pins the WAL."""
@@ -86,6 +90,7 @@ class Checkpointer:
         self._writer = writer
         self._on_failure = on_failure
         session.db.set_busy_timeout(_BUSY_TIMEOUT_MS)
+        self._passive = PacedCheckpoints(session.db, writer.session.db, options)
         self._frame_bytes = options.page_size + _FRAME_HEADER_BYTES
         self._lock = threading.Lock()
         self._wake = threading.Event()
@@ -140,6 +145,7 @@ class Checkpointer:
     def stop(self) -> None:
         """End the thread, after the checkpoint under way."""
         self._stopping = True
+        self._passive.stop_pacing()
         self._wake.set()
         if self._worker is not None:
             self._worker.join()
@@ -295,12 +301,13 @@ class Checkpointer:
             if self._on_tick is not None:
                 self._on_tick()
 
-    def _copy(self) -> bool:
+    def _copy(self, repeats: int = REPEATS_MAX) -> bool:
         """True when everything is copied and the WAL is not too long."""
         applied, marks = self._writer.applied_index, self._writer.marks_committed
         self._needs_checkpoint = False
+        began = time.monotonic()
         try:
-            log, copied = self._session.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
+            log, copied = self._passive.run()
         except apsw.BusyError:
             return False  # Another program runs a checkpoint.
         self._frames_synced = log
@@ -311,6 +318,10 @@ class Checkpointer:
                 self._sync_database()
                 self.marks_copied = marks
         if log * self._frame_bytes > self._options.wal_bytes_max:
+            is_slow = time.monotonic() - began > SLOW_COPY_SECONDS
+            may_repeat = repeats > 0 and self.wal_has_space() and not self._stopping
+            if is_slow and may_repeat and copied == log < self._frames:
+                return self._copy(repeats - 1)
             return self._restart(log, copied)
         if log == copied:
             self._clear_pinned()

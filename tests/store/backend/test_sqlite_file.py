@@ -11,7 +11,7 @@ import pytest
 
 PROGRAM = """
 import sys, threading, time, apsw
-from kvshim.store.backend.database_sync import sync_database
+from kvshim.store.backend.sqlite_file import sync_database
 
 db = apsw.Connection(sys.argv[1])
 db.execute("pragma synchronous=off; create table t(x)")

@@ -1,0 +1,93 @@
+"""Sends a checkpoint's pages to the disk a few at a time, before SQLite syncs them.
+
+A sync queues all of them at once, and the log's next sync waits for the last one. This makes
+nothing durable, and replaces no sync (docs/adr/0065). For the thread that runs the checkpoint.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import time
+from contextlib import suppress
+from typing import Any, Final
+
+import apsw
+
+from kvshim.base.errors import StorageError
+from kvshim.store.backend.options import BackendOptions
+from kvshim.store.backend.session import storage_error
+from kvshim.store.backend.sqlite_file import ObservedCheckpoints, descriptor_of
+
+STEP_SECONDS: Final = 0.05
+"""A step that takes less is followed by one of twice the size, any other by one of half."""
+
+STEP_RUNS_MIN: Final = 16
+STEP_RUNS_MAX: Final = 128
+
+RUN_BYTES_MAX: Final = 128 << 10
+"""Adjacent pages up to this size count as one request to the disk."""
+
+_WRITE_AND_WAIT: Final = 7
+"""All three flags of Linux's `sync_file_range`."""
+
+
+class PacedCheckpoints:
+    """Runs the passive checkpoints of `db`; without pacing where the system has no means for it."""
+
+    def __init__(
+        self, db: apsw.Connection, writer: apsw.Connection, options: BackendOptions
+    ) -> None:
+        self._db = db
+        self._page_size: int = writer.pragma("page_size")
+        # Linux reports a failed write once to each descriptor, and the sync of `db` must see it.
+        self._descriptor = descriptor_of(writer)
+        self._sync_range: Any = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
+        self._observed: ObservedCheckpoints | None = None
+        if options.is_durable and self._descriptor is not None and self._sync_range is not None:
+            self._sync_range.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_int]
+            with suppress(MemoryError, RuntimeError):
+                self._observed = ObservedCheckpoints(db, self._write_back)
+
+    def run(self) -> tuple[int, int]:
+        """The frames in the WAL, and those copied. Raises `apsw.Error` and `StorageError`."""
+        observed = self._observed
+        if observed is None:
+            return self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
+        return observed.run()
+
+    def stop_pacing(self) -> None:
+        """Leave all further pages to the sync, because the store closes. Any thread."""
+        self._observed = None
+
+    def _write_back(self, pages: list[int]) -> None:
+        starts = run_starts(pages, self._page_size)
+        done, step = 0, STEP_RUNS_MIN
+        while done + step < len(starts) and self._observed is not None:  # the sync is the last step
+            began = time.monotonic()
+            self._write_range(starts[done], starts[done + step])
+            done += step
+            is_fast = time.monotonic() - began < STEP_SECONDS
+            step = min(2 * step, STEP_RUNS_MAX) if is_fast else max(step // 2, STEP_RUNS_MIN)
+
+    def _write_range(self, start: int, end: int) -> None:
+        if self._sync_range(self._descriptor, start, end - start, _WRITE_AND_WAIT) == 0:
+            return
+        code = ctypes.get_errno()
+        if code == errno.ENOSPC:
+            raise storage_error(apsw.FullError())
+        if code == errno.EIO:  # others, such as a sandbox's refusal, are left to the sync
+            raise StorageError(f"the store cannot be used: {os.strerror(code)}")
+
+
+def run_starts(pages: list[int], page_size: int) -> list[int]:
+    """The offset in the file of each run of adjacent pages. `pages` count from 1, in order."""
+    starts: list[int] = []
+    end = -1
+    for page in pages:
+        offset = (page - 1) * page_size
+        if offset != end or offset - starts[-1] >= RUN_BYTES_MAX:
+            starts.append(offset)
+        end = offset + page_size
+    return starts
