@@ -568,6 +568,10 @@ class ScanCancelled(StorageError):
     """A hash, check or copy of the whole store was cancelled. That says nothing about the store."""
 
 
+class StatementInterrupted(StorageError):
+    """A read of the store was cancelled, or took too long. The store is unharmed."""
+
+
 class StoreNotOpened(StorageError):
     """SQLite could not open a file of the store. That says nothing about its content."""
 

@@ -3,7 +3,7 @@
 A linearizable read waits until the store has applied the log's read index, and then opens its
 snapshot. Reads change nothing, so a read that a leader did not answer asks the next leader, until
 the request timeout. Single keys and short ranges are read on the event loop, in microseconds; any
-read that may be long runs on a reader thread. Event loop.
+read that may be long, or a range that waits for the disk, runs on a reader thread. Event loop.
 """
 
 from __future__ import annotations
@@ -266,6 +266,10 @@ class Reader:
         """The same, as soon as it does not hold up the event loop."""
         await self.wait_for_next_iteration()
         return self.read_on_loop(function)
+
+    def try_on_loop(self, function: Callable[[ReadView], _T]) -> _T | None:
+        """Like `read_on_loop`, for several keys. None if the disk makes that too slow."""
+        return self._shared_snapshot.try_read(function)
 
     @property
     def iteration_is_long(self) -> bool:

@@ -87,8 +87,11 @@ class KVService:
         return opened.encode(header)
 
     def _read_on_loop(self, request: Range) -> bytes | None:
-        """The reply, which is never empty, or None if the range is too long for the event loop."""
-        result = self._reader.read_on_loop(lambda view: execute_short_range(view, request))
+        """The reply, which is never empty, or None if the range is too slow for the event loop."""
+        if request.range_end:
+            result = self._reader.try_on_loop(lambda view: execute_short_range(view, request))
+        else:
+            result = self._reader.read_on_loop(lambda view: execute_short_range(view, request))
         return None if result is None else result.encode(self._headers.encode(result.revision))
 
     def put(self, request: Put, call: Call) -> PendingReply | Awaitable[Reply]:

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import apsw
 
-from kvshim.base.errors import CorruptStore, StorageError, StoreNotOpened
+from kvshim.base.errors import CorruptStore, StatementInterrupted, StorageError, StoreNotOpened
 from raft.storage.database import STATEMENTS_CACHED
 
 Row = tuple[Any, ...]
@@ -32,6 +32,11 @@ READER_LENGTH_MAX: Final = 256 << 20
 def carry_on() -> None:
     """The `on_step` of a long job that nobody cancels. Another one may raise `ScanCancelled`."""
 
+_DEADLINE_STEPS: Final = 500
+"""The same for a read with a deadline: about 16 keys of a list."""
+
+_T = TypeVar("_T")
+
 
 def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
     """The error as a message for the operator."""
@@ -44,6 +49,8 @@ def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
         # Apply checks before it inserts, so the tables disagree, as after a lost page write.
         case apsw.ConstraintError():
             return CorruptStore(f"the store is corrupt: {error}")
+        case apsw.InterruptError():
+            return StatementInterrupted(f"the store cannot be used: {error}")
         case apsw.CantOpenError():
             return StoreNotOpened(f"the store cannot be used: {error}")
         case apsw.BusyError() | apsw.LockedError():
@@ -147,6 +154,19 @@ class Session:
             return open_reader(Path(self._db.filename), self._db.open_vfs, CACHE_KEPT_BYTES)
         except (apsw.Error, UnicodeDecodeError) as error:
             raise storage_error(error) from error
+
+    def read_unless(self, is_late: Callable[[], bool], read: Callable[[], _T]) -> _T | None:
+        """What `read` returns, or None soon after `is_late` returns True.
+
+        It must not write: only an interrupted SELECT leaves the transaction as it was.
+        """
+        self._db.set_progress_handler(is_late, _DEADLINE_STEPS)
+        try:
+            return read()
+        except StatementInterrupted:
+            return None
+        finally:
+            self._db.set_progress_handler(None)
 
     def changes(self) -> int:
         """Rows changed by the last statement."""

@@ -20,6 +20,13 @@ from kvshim.store.mvcc.view import ReadView
 ITERATION_SECONDS_MAX: Final = 0.005
 """How long the reads of one iteration may take before longer ones should wait for the next."""
 
+READ_SECONDS_MAX: Final = 0.02
+"""A read of a few keys that takes longer is waiting for the disk, and belongs on a thread."""
+
+REST_FACTOR: Final = 4
+REST_SECONDS_MAX: Final = 2.0
+"""After such a read, no other is tried for this many times its duration."""
+
 _T = TypeVar("_T")
 
 
@@ -33,6 +40,8 @@ class SharedSnapshot:
         self._applied_index = 0
         self._end_scheduled = False
         self._began = 0.0
+        self._deadline = 0.0
+        self._rests_until = 0.0
 
     @property
     def is_long(self) -> bool:
@@ -52,6 +61,24 @@ class SharedSnapshot:
         except BaseException as error:
             self._end(error)
             raise
+
+    def try_read(self, function: Callable[[ReadView], _T]) -> _T | None:
+        """Like `read`, for one that is short only if its pages are cached. None if they are not."""
+        if perf_counter() < self._rests_until:
+            return None
+        return self.read(lambda view: self._read_in_time(view, function))
+
+    def _read_in_time(self, view: ReadView, function: Callable[[ReadView], _T]) -> _T | None:
+        began = perf_counter()
+        self._deadline = began + READ_SECONDS_MAX
+        result = view.read_unless(self._is_late, lambda: function(view))
+        now = perf_counter()
+        if now > self._deadline:
+            self._rests_until = now + min(REST_FACTOR * (now - began), REST_SECONDS_MAX)
+        return result
+
+    def _is_late(self) -> bool:
+        return perf_counter() > self._deadline
 
     def _begin(self) -> ReadView:
         self._end()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Generator, Iterator
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from kvshim.base.errors import (
     CorruptStore,
@@ -74,6 +74,8 @@ CHUNK_ROWS_MAX: Final = 4096
 U32: Final = (1 << 32) - 1
 U64: Final = 1 << 64
 I64_MAX: Final = (1 << 63) - 1
+
+_T = TypeVar("_T")
 
 _new: Final = tuple.__new__
 
@@ -153,6 +155,10 @@ class ReadView:
         row = self._session.one(schema.READ_FORMAT_VERSION)
         assert row is not None
         return int(row[0])
+
+    def read_unless(self, is_late: Callable[[], bool], read: Callable[[], _T]) -> _T | None:
+        """See `Session.read_unless`."""
+        return self._session.read_unless(is_late, read)
 
     # --- live keys -----------------------------------------------------------------------------
 

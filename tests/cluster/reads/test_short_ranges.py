@@ -6,8 +6,11 @@ import asyncio
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
 from typing import cast
 
+import apsw
 import pytest
 
 from kvshim.base.rpc import Call, reply_of
@@ -17,9 +20,11 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.api.client_proposals import ClientProposals
 from kvshim.serving.api.header import Headers
 from kvshim.serving.api.kv import KVService
+from kvshim.store.backend.options import BackendOptions
 from kvshim.store.mvcc import shared_snapshot
 from kvshim.store.mvcc.ranges import SHORT_RANGE_KEYS
 from raft.interface import ReplicatedLog
+from tests.store.backend.support import put
 from tests.store.mvcc.conftest import Driver, driver
 from tests.support.fake_log import ME, OTHER, Log, settle
 from tests.support.plain_requests import ranged
@@ -29,6 +34,12 @@ __all__ = ["driver"]
 NO_CALL = cast("Call", None)
 ALL = ranged(key=b"key", range_end=b"kez", serializable=True)
 ONE = ranged(key=b"key", serializable=True)
+
+
+@pytest.fixture(autouse=True)
+def no_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A busy machine must not look like a slow disk."""
+    monkeypatch.setattr(shared_snapshot, "READ_SECONDS_MAX", 3600.0)
 
 
 @pytest.fixture
@@ -108,3 +119,54 @@ async def test_follower_requests_one_read_index_for_each_list(driver: Driver, ke
             count_of(await reply_of(serving(driver, log, threads).range(request, NO_CALL))) == keys
         )
     assert log.questions == 1
+
+
+class ColdDisk(apsw.VFS):
+    """Counts the event loop's reads. On its clock, each takes a millisecond."""
+
+    def __init__(self) -> None:
+        super().__init__("cold", "")
+        self.loop_thread = threading.get_ident()
+        self.reads = 0
+
+    def xOpen(self, name: apsw.URIFilename, flags: list[int]) -> apsw.VFSFile:
+        file = ColdFile("", name, flags)
+        file.disk = self
+        return file
+
+
+class ColdFile(apsw.VFSFile):
+    def xRead(self, amount: int, offset: int) -> bytes:
+        self.disk.reads += threading.get_ident() == self.disk.loop_thread
+        return super().xRead(amount, offset)
+
+
+@pytest.mark.parametrize("keys_only", [False, True])
+@pytest.mark.parametrize("stays_open", [False, True])
+async def test_cold_lists_leave_the_event_loop(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, keys_only: bool, stays_open: bool
+):
+    disk, log = ColdDisk(), Log(voters=(ME,))
+    monkeypatch.undo()
+    monkeypatch.setattr(shared_snapshot, "perf_counter", lambda: disk.reads / 1000)
+    cold = Driver(tmp_path / "kv-1.db", BackendOptions(vfs="cold", checkpoint_seconds=3600))
+    with closing(cold), ThreadPoolExecutor(1) as threads:
+        cold.txn(*[("put", b"%d/%d" % (n % 3, n), bytes(2050), 0) for n in range(360)])
+        cold.reopen()
+        for index in (1, 2):
+            put(cold.store, b"key%d" % index, b"", index, stays_open=stays_open)
+        assert cold.store.has_pending == stays_open
+        service, disk.reads = serving(cold, log, threads), 0
+        for n in range(3):
+            fields = {"key": b"%d/" % n, "range_end": b"%d0" % n, "keys_only": keys_only}
+            reply = await reply_of(service.range(ranged(**fields, serializable=True), NO_CALL))
+            assert (
+                rpc_pb2.RangeResponse.FromString(reply).kvs
+                == cold.model.range(ranged(**fields)).kvs
+            )
+        assert disk.reads < 60
+        assert count_of(service.range(ONE, NO_CALL)) == 0
+
+        disk.reads += 1000
+        await settle()
+        assert count_of(service.range(ALL, NO_CALL)) == 2
