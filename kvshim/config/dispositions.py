@@ -55,6 +55,8 @@ def _replace_retired(settings: Settings, retired: RetiredFlag) -> SettingWarning
         if not wins:
             both = [settings.text("feature-gates"), f"{retired.gate}={text}"]
             _give_successor(settings, old, BY_NAME["feature-gates"], ",".join(filter(None, both)))
+        if retired.gate in feature_gates.EFFECTS:
+            return SettingWarning(NoticeKind.RENAMED, spelled, old.note)
         reason = f"{old.note}, and has no effect: {feature_gates.NOTES[retired.gate]}"
         return SettingWarning(NoticeKind.NO_EFFECT, spelled, reason)
     assert retired.successor is not None
@@ -78,7 +80,7 @@ def _gate_notices(settings: Settings, warned: set[str]) -> list[SettingWarning]:
     return [
         SettingWarning(NoticeKind.NO_EFFECT, f"--feature-gates={name}", feature_gates.NOTES[name])
         for name, on in settings.gates().items()
-        if on != feature_gates.KNOWN_GATES[name] and name not in warned
+        if on != feature_gates.KNOWN_GATES[name] and name in feature_gates.NOTES.keys() - warned
     ]
 
 

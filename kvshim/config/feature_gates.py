@@ -1,18 +1,20 @@
 """The feature gates of etcd 3.7, and their meaning in kvshim.
 
-Pure data. kvshim has no feature gates. It accepts etcd's, so that manifests with them start, and
-warns once if a gate asks for behaviour that differs from kvshim's.
+Pure data. Only `CompactHashCheck` has an effect. kvshim accepts the others, so that manifests with
+them start, and warns once if one asks for behaviour that differs from kvshim's.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
+COMPACT_HASH_CHECK = "CompactHashCheck"
+
 DEFAULTS: Mapping[str, bool] = {
     "StopGRPCServiceOnDefrag": False,
     "TxnModeWriteWithSharedBuffer": True,
     "InitialCorruptCheck": False,
-    "CompactHashCheck": False,
+    COMPACT_HASH_CHECK: False,
     "LeaseCheckpoint": False,
     "LeaseCheckpointPersist": False,
     "SetMemberLocalAddr": False,
@@ -25,17 +27,20 @@ _BETA = frozenset({"TxnModeWriteWithSharedBuffer", "FastLeaseKeepAlive"})
 
 KNOWN_GATES: Mapping[str, bool] = {**DEFAULTS, ALL_ALPHA: False, ALL_BETA: False}
 
+EFFECTS: Mapping[str, str] = {
+    COMPACT_HASH_CHECK: "each compaction hashes the store, also above 64 MiB of live data",
+}
+
 NOTES: Mapping[str, str] = {
     "StopGRPCServiceOnDefrag": "kvshim never needs defragmentation",
     "TxnModeWriteWithSharedBuffer": "it tunes bbolt, which kvshim does not use",
     "InitialCorruptCheck": "members' data is compared continuously at run time: see docs/status.md",
-    "CompactHashCheck": "members' hashes are always compared: see docs/status.md",
     "LeaseCheckpoint": "the remaining TTL of leases is always checkpointed",
     "LeaseCheckpointPersist": "the remaining TTL of leases is always persisted",
     "SetMemberLocalAddr": "the operating system chooses the source address of peer connections",
     "FastLeaseKeepAlive": "a lease renewal always waits until leadership is confirmed",
     "PriorityRequest": "kvshim has a single proposal queue",
-    ALL_ALPHA: "kvshim has no alpha features",
+    ALL_ALPHA: "kvshim has no alpha features other than CompactHashCheck",
     ALL_BETA: "kvshim has no beta features",
 }
 

@@ -78,7 +78,7 @@ def test_uncompiled_node_says_so_once_and_not_as_a_warning(node, monkeypatch, ca
 
 
 def test_other_flags_without_effect_are_warnings(node, capfd):
-    assert main(["--feature-gates=CompactHashCheck=true"]) == 0
+    assert main(["--feature-gates=PriorityRequest=true"]) == 0
     _, notice = [json.loads(line) for line in capfd.readouterr().err.splitlines()]
     assert (notice["level"], notice["msg"]) == ("warn", LogEvent.FLAG_NO_EFFECT)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kvshim.config.etcd_other_flags import IGNORED
 from kvshim.config.extra_flags import EXTRAS
-from kvshim.config.feature_gates import DEFAULTS, NOTES
+from kvshim.config.feature_gates import DEFAULTS, EFFECTS, NOTES
 from kvshim.config.flag import Disposition, Flag, Section
 from kvshim.config.flag_tables import ETCD_FLAGS, env_name
 from kvshim.config.retired_flags import RETIRED, RetiredFlag
@@ -95,7 +95,8 @@ def _what_became_of(row: RetiredFlag) -> str:
     if row.successor:
         return "now without `experimental-`"
     if row.gate:
-        return f"now `--feature-gates={row.gate}=<bool>`, which has no effect"
+        remark = "" if row.gate in EFFECTS else ", which has no effect"
+        return f"now `--feature-gates={row.gate}=<bool>`{remark}"
     if row.flag.disposition is Disposition.REFUSED:
         off = f" (`{row.flag.default}` is taken)" if row.flag.default else ""
         return f"refused{off}, because {row.flag.note}"
@@ -103,9 +104,9 @@ def _what_became_of(row: RetiredFlag) -> str:
 
 
 def _gates() -> Iterable[str]:
-    yield "| gate | etcd's default | why it has no effect |\n|---|---|---|"
+    yield "| gate | etcd's default | effect |\n|---|---|---|"
     for name, on in DEFAULTS.items():
-        yield f"| `{name}` | {str(on).lower()} | {NOTES[name]} |"
+        yield f"| `{name}` | {str(on).lower()} | {EFFECTS.get(name) or 'none: ' + NOTES[name]} |"
 
 
 def _extras() -> Iterable[str]:

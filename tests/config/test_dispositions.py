@@ -129,9 +129,10 @@ def test_flag_replaced_by_a_feature_gate_sets_the_gate_with_one_warning(name):
     outcome = loaded(argv)
     assert (row.gate in outcome.config.feature_gates) is not DEFAULTS[row.gate]
     [notice, *_] = outcome.notices
-    assert notice.kind is NoticeKind.NO_EFFECT
+    has_effect = row.gate == "CompactHashCheck"
+    assert notice.kind is (NoticeKind.RENAMED if has_effect else NoticeKind.NO_EFFECT)
     assert notice.name == f"--{name}"
-    assert NOTES[row.gate] in notice.reason
+    assert (row.gate if has_effect else NOTES[row.gate]) in notice.reason
     assert len(outcome.notices) == len(argv)
 
 
@@ -143,6 +144,10 @@ def test_feature_gate_wins_over_the_flag_that_it_replaced():
 def test_feature_gate_is_one_warning_if_it_is_changed():
     [notice] = notices_of(["--feature-gates=InitialCorruptCheck=true,CompactHashCheck=false"])
     assert notice.name == "--feature-gates=InitialCorruptCheck"
+
+
+def test_feature_gate_with_an_effect_is_no_warning():
+    assert notices_of(["--feature-gates=CompactHashCheck=true"]) == ()
 
 
 def test_feature_gate_group_sets_all_gates_that_are_not_named():

@@ -12,6 +12,7 @@ from typing import Final
 from kvshim.base.errors import StartupError
 from kvshim.base.types import ClusterID
 from kvshim.config import Config
+from kvshim.config.feature_gates import COMPACT_HASH_CHECK
 from kvshim.config.model import ClusterState
 from kvshim.logs import Logger
 from kvshim.node.front_ends.cache_rebuild import rebuild_cache
@@ -49,7 +50,11 @@ async def bootstrap_front_end(config: Config, data_dir: DataDir, logger: Logger)
     Raises `StartupError`, `LogError`.
     """
     # Without `--backend-batch-interval`: no log is beside a cache, which may be the last copy.
-    options = BackendOptions(wal_bytes_max=config.wal_bytes_max, reader_connections=READER_THREADS)
+    options = BackendOptions(
+        wal_bytes_max=config.wal_bytes_max,
+        reader_connections=READER_THREADS,
+        always_hashes=COMPACT_HASH_CHECK in config.feature_gates,
+    )
     forget_conversion(data_dir)
     note = read_cache_note(data_dir) or MemberNote()
     database = await _find(config, data_dir, note)

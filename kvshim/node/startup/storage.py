@@ -12,6 +12,7 @@ from pathlib import Path
 from kvshim.base.errors import StartupError, StorageError, os_errors_as
 from kvshim.base.files import sync
 from kvshim.config import Config
+from kvshim.config.feature_gates import COMPACT_HASH_CHECK
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.log_damage import begin_log_repair, drop_damaged_entries, restart_old_log
 from kvshim.node.startup.recovery_plan import forget_plan
@@ -72,6 +73,7 @@ class Storage:
             wal_bytes_max=config.wal_bytes_max,
             commit_seconds=config.batch_interval_s,
             reader_connections=READER_THREADS,
+            always_hashes=COMPACT_HASH_CHECK in config.feature_gates,
         )
         return cls.open_files(data_dir, LogOptions(), options, self_repair=config.self_repair)
 

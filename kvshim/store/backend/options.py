@@ -30,6 +30,12 @@ class BackendOptions:
     checkpoint_seconds: float = 5.0
     """The length of a tick of `checkpoint_schedule`."""
 
+    hashed_bytes_max: int = 64 << 20
+    """A compaction that leaves more live data than this makes no hash."""
+
+    always_hashes: bool = False
+    """It makes one nevertheless: `--feature-gates=CompactHashCheck=true`."""
+
     @property
     def has_long_interval(self) -> bool:
         """True if a transaction may stay open for longer than by default."""

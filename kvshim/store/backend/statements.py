@@ -336,13 +336,34 @@ OLDEST_LIFE_AT: Final = """SELECT min(create_id) FROM history INDEXED BY history
 
 # --- physical compaction -------------------------------------------------------------------------
 
-# Of the ?2 versions after the id ?1: the last id, and a JSON array of the ids that are dead at the
-# revision whose first and last id are ?3 and ?4. One row, since each row takes the GIL.
-DEAD_VERSIONS: Final = """SELECT max(id), json_group_array(id) FILTER (WHERE (deleted AND id < ?3)
-        OR EXISTS (SELECT 1 FROM history n
-            WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?4))
-    FROM (SELECT id, create_id, deleted FROM history
-        WHERE id > ?1 AND id <= ?4 ORDER BY id LIMIT ?2) h"""
+# A JSON array of the ids that are dead at the revision whose first and last id are ?3 and ?4. One
+# row, since each row takes the GIL.
+_DEAD: Final = """json_group_array(id) FILTER (WHERE (deleted AND id < ?3)
+    OR EXISTS (SELECT 1 FROM history n
+        WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?4))"""
+
+# Of the ?2 versions after the id ?1, with the last id.
+DEAD_VERSIONS: Final = f"""SELECT max(id), {_DEAD} FROM (SELECT id, create_id, deleted FROM history
+    WHERE id > ?1 AND id <= ?4 ORDER BY id LIMIT ?2) h"""
+
+# Of the versions in the JSON array ?1. A damaged index alone must not remove a version.
+DEAD_AMONG: Final = f"SELECT {_DEAD} FROM history h WHERE id IN (SELECT value FROM json_each(?1))"
+
+# These three read no page of the table `history`. The life of the ?3-th version after the life ?1:
+NTH_LIFE: Final = """SELECT max(create_id) FROM (SELECT create_id FROM history
+    INDEXED BY history_life WHERE create_id > ?1 AND create_id <= ?2 ORDER BY create_id LIMIT ?3)"""
+
+# At most ?4 versions, of the lives after ?1 and up to ?2, that were replaced up to the id ?3.
+REPLACED_IN_LIVES: Final = """SELECT json_group_array(id) FROM (SELECT id FROM history h
+    INDEXED BY history_life WHERE create_id > ?1 AND create_id <= ?2 AND id < ?3
+        AND (SELECT 1 FROM history n
+            WHERE n.create_id = h.create_id AND n.id > h.id AND n.id <= ?3) LIMIT ?4)"""
+
+# The key of the ?2-th ended life after ?1, and up to it at most ?4 deletions below the id ?3.
+ENDED_BEFORE: Final = """SELECT until, (SELECT json_group_array(CAST(delete_id AS INTEGER)) FROM (
+        SELECT delete_id FROM ended WHERE key > ?1 AND key <= until AND delete_id < ?3 LIMIT ?4))
+    FROM (SELECT max(key) AS until
+        FROM (SELECT key FROM ended WHERE key > ?1 ORDER BY key LIMIT ?2))"""
 
 # ?1 is a JSON array of ids.
 DELETE_VERSIONS: Final = "DELETE FROM history WHERE id IN (SELECT value FROM json_each(?1))"

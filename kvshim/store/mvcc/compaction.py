@@ -7,7 +7,8 @@ a life loses its oldest versions first. It waits while a revision below C is ret
 again after a restart (docs/adr/0047).
 
 Before the sweep, the versions that it will compact are hashed, as in etcd. There is no hash after a
-crash, or if a newer compaction began first, also as in etcd. Apply thread.
+crash, or if a newer compaction began first, also as in etcd. Nor is there one of a large store,
+whose sweep visits only the versions that the index names (docs/adr/0065). Apply thread.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from kvshim.store.backend.hooks import StoreHooks
 from kvshim.store.backend.session import Session
 from kvshim.store.backend.vacuum import make_wal_space
 from kvshim.store.backend.version_ids import first_id, last_id
+from kvshim.store.mvcc.compaction_plan import DeadCandidates, LiveSize
 from kvshim.store.mvcc.hashing import CompactionHashes, HashRun
 from kvshim.store.mvcc.records import KeyValueHash
 from kvshim.store.mvcc.retained_revisions import RetainedRevisions
@@ -74,12 +76,15 @@ class Compaction:
         self._hashes = hashes
         self._work = work
         self._began = time.perf_counter()
-        self._hash_run: HashRun | None = None
+        self._preparation: LiveSize | HashRun | DeadCandidates | None = None
+        """What runs before the sweep. The first decides between the other two."""
         self._hash: KeyValueHash | None = None
         self.finished = Revision(finished)
         self._target = self.finished
         self._searched: int | None = None
-        """The last id that the sweep has visited; None once it has visited all."""
+        """The last id that the sweep has visited; None if only candidates are left."""
+        self._candidates: list[int] = []
+        """The versions that it has yet to visit, if the index has named them."""
         self._dead: list[int] = []
         self.newest: tuple[Revision, Revision] | None = None
 
@@ -91,8 +96,8 @@ class Compaction:
             view = ReadView(session, revision, compact_revision, None)
             if self._target == self.finished:
                 self._begin(view)
-            if self._hash_run is not None:
-                self._hash_slice(view, self._hash_run)
+            if self._preparation is not None:
+                self._prepare_slice(view, session, self._preparation)
                 return True
             if self._needs_search():
                 self._search_slice(session)
@@ -109,25 +114,54 @@ class Compaction:
         self._target = view.compact_revision
         self._searched = 0
         self._hash = None
-        if self.newest == (self.finished, self._target):
-            self._hash_run = HashRun.of_compaction(view, self.finished, self._target)
+        options = self._backend.options
+        is_small = self._backend.bytes_in_use <= options.hashed_bytes_max
+        if self.newest != (self.finished, self._target):
+            self._preparation = None if is_small else DeadCandidates(self._target)
+        elif is_small or options.always_hashes:
+            self._preparation = HashRun.of_compaction(view, self.finished, self._target)
+        else:
+            self._preparation = LiveSize(self._target, options.hashed_bytes_max)
+
+    def _prepare_slice(
+        self, view: ReadView, session: Session, work: LiveSize | HashRun | DeadCandidates
+    ) -> None:
+        if isinstance(work, HashRun):
+            self._hash_slice(view, work)
+        elif work.step(session):
+            return
+        elif isinstance(work, DeadCandidates):
+            self._preparation = None
+            if work.ids is not None:
+                self._candidates, self._searched = work.ids, None
+        elif work.is_large:
+            self._preparation = DeadCandidates(self._target)
+        else:
+            self._preparation = HashRun.of_compaction(view, self.finished, self._target)
 
     def _hash_slice(self, view: ReadView, run: HashRun) -> None:
         run.step(view, _HASH_ROWS, _HASH_BYTES)
         if run.finished:
             self._hash = run.result()
             self._dead, self._searched = run.dead, run.dead_until()
-            self._hash_run = None
+            self._preparation = None
+
+    def _has_visited_all(self) -> bool:
+        return self._searched is None and not self._candidates
 
     def _needs_search(self) -> bool:
-        return self._searched is not None and len(self._dead) < _DEAD_ROWS
+        return not self._has_visited_all() and len(self._dead) < _DEAD_ROWS
 
     def _search_slice(self, session: Session) -> None:
         deadline = time.perf_counter() + SLICE_SECONDS
         first, last = first_id(self._target), last_id(self._target)
         while self._needs_search():
-            parameters = (self._searched, _SEARCH_ROWS, first, last)
-            ((self._searched, dead),) = session.all(sql.DEAD_VERSIONS, parameters)
+            if ids := self._candidates[:_DELETE_ROWS]:
+                ((dead,),) = session.all(sql.DEAD_AMONG, (str(ids), None, first, last))
+                del self._candidates[:_DELETE_ROWS]
+            else:
+                parameters = (self._searched, _SEARCH_ROWS, first, last)
+                ((self._searched, dead),) = session.all(sql.DEAD_VERSIONS, parameters)
             self._dead += sorted(json.loads(dead))
             if time.perf_counter() >= deadline:
                 break
@@ -136,7 +170,7 @@ class Compaction:
         began, target = time.perf_counter(), self._target
         with self._backend.upkeep() as session:
             removed = self._remove(session)
-            is_done = self._searched is None and removed == len(self._dead)
+            is_done = self._has_visited_all() and removed == len(self._dead)
             finished = target if is_done else self.finished
             session.run(schema.WRITE_COMPACTION, (finished, last_id(target) + is_done))
         del self._dead[:removed]
