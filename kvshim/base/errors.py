@@ -569,7 +569,7 @@ class ScanCancelled(StorageError):
 
 
 class StatementInterrupted(StorageError):
-    """A read of the store was cancelled, or took too long. The store is unharmed."""
+    """A short read has passed its deadline. The store is unharmed."""
 
 
 class StoreNotOpened(StorageError):

@@ -28,14 +28,14 @@ CACHE_KEPT_BYTES: Final = 256 << 10
 READER_LENGTH_MAX: Final = 256 << 20
 """Bytes of one value or one joined chunk on a reading connection. Longer results fail."""
 
+_DEADLINE_STEPS: Final = 500
+"""Instructions of SQLite between two looks at a deadline: about 16 keys of a list."""
+
+_T = TypeVar("_T")
+
 
 def carry_on() -> None:
     """The `on_step` of a long job that nobody cancels. Another one may raise `ScanCancelled`."""
-
-_DEADLINE_STEPS: Final = 500
-"""The same for a read with a deadline: about 16 keys of a list."""
-
-_T = TypeVar("_T")
 
 
 def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
