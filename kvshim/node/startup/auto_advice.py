@@ -11,6 +11,7 @@ from kvshim.base.runner import own_machine
 from kvshim.config import Config
 from kvshim.config.checks import restore_advice
 from kvshim.node.startup.auto_choice import PeerAnswers
+from kvshim.node.startup.initial_members import first_name
 
 
 def no_leader(peers: PeerAnswers, config: Config) -> KvshimError:
@@ -43,7 +44,7 @@ def not_admitted(leader: str, reason: str, config: Config) -> KvshimError:
 
 def may_not_found(reason: str, config: Config) -> KvshimError:
     """All members are empty, but there may have been a cluster."""
-    here, first = own_machine(config.data_dir), min(name for name, _ in config.initial_cluster)
+    here, first = own_machine(config.data_dir), first_name(config)
     if config.name != first:  # each restore makes a cluster of its own
         steps = [_status_on(first, config)]
     elif config.backup is None:
@@ -87,15 +88,15 @@ def others_not_empty(peers: PeerAnswers) -> KvshimError:
 
 
 def old_cluster_runs(peers: PeerAnswers, config: Config) -> KvshimError:
-    """Restored data would make a second cluster beside a running member."""
+    """Restored or imported data would make a second cluster beside a running member."""
     here = own_machine(config.data_dir)
     stops = [here.other(peer.name).stop() for peer in peers.running]
     stops.append(Step("start the other members again only on empty data directories"))
     steps = [
-        *under("if the restored data is to replace theirs", stops),
+        *under("if this node's data is to replace theirs", stops),
         *under("if you keep their data", [here.stop(), here.move_data_aside(), here.start()]),
     ]
-    return _waits("its restored data would start a second cluster", peers, steps)
+    return _waits("its restored or imported data would start a second cluster", peers, steps)
 
 
 def _start_others() -> Step:

@@ -25,6 +25,7 @@ from kvshim.node.startup.initial_members import (
     Founder,
     InitialMembers,
     bootstrapped,
+    first_name,
     founding_id,
     initial_members,
 )
@@ -211,7 +212,10 @@ async def _begin_alone(
     if config.initial_cluster_state.is_auto:
         check_initial_cluster(config)
         async with auto_start(config, directory, logger) as start:
-            await start.until_others_are_empty()
+            if config.name == first_name(config):
+                await start.until_no_other_runs()
+            else:  # a template may have imported on each member, and silence does not rule that out
+                await start.until_others_are_empty()
         own = tuple(entry for entry in config.initial_cluster if entry[0] == config.name)
         config = replace(config, initial_cluster=own)
     if _joined(directory) is not None or len(config.initial_cluster) > 1:

@@ -82,6 +82,11 @@ def initial_members(config: Config) -> InitialMembers:
     return InitialMembers(cluster_id, own, [founder for founder in founders if founder is not own])
 
 
+def first_name(config: Config) -> str:
+    """One listed member on which all agree, whatever the order of their lists."""
+    return min(name for name, _ in config.initial_cluster)
+
+
 @dataclass(frozen=True, slots=True)
 class Verdict:
     """What another initial member's answer means for the bootstrap."""

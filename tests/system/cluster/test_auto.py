@@ -228,17 +228,18 @@ def test_losing_every_volume_starts_an_empty_cluster_unless_auto_join_forbids_it
 
 
 @nightly
-def test_auto_starts_imported_data_only_once_the_others_are_empty(founded, tmp_path):
-    cluster = founded(3)
-    a, b, c = cluster.members
-    cluster.wait_same_revision()
-    b.stop()
-    kvshim("export", f"--data-dir={b.data_dir}", tmp_path / "snapshot.db")
-    wipe(b)
-    kvshim("import", tmp_path / "snapshot.db", f"--data-dir={b.data_dir}")
-    cluster.restart(b)
+def test_auto_makes_one_cluster_of_an_import_on_each_member(founded, tmp_path):
+    cluster = founded(1)
+    a, b = cluster.members[0], cluster.add_member()
+    a.stop()
+    kvshim("export", f"--data-dir={a.data_dir}", tmp_path / "snapshot.db")
+    wipe(a)
+    for member in (a, b):
+        kvshim("import", tmp_path / "snapshot.db", f"--data-dir={member.data_dir}")
+    cluster.start_all()
+    wait_until(lambda: is_ready(a), SECONDS_MAX, a.tail)
     waits(b, "auto.import_waits")
-    wipe(a, c)
+    wipe(a)
     a.flags = (AUTO_JOIN,)
     heals(cluster)
 
