@@ -16,12 +16,12 @@ HEADLINES = (  # a figure, its label, its unit, and whether the README has it
     ("day_scratch_gb", "Scratch files, if they reach the disk", "GB", False),
     ("day_cpu_minutes", "CPU time a day, with backups", "min", True),
     ("day_requests_rss_mib", "Memory (RSS) with 30,000 objects", "MiB", True),
-    ("day_requests_anonymous_mib", "The anonymous part of that", "MiB", True),
-    ("day_backup_anonymous_mib", "Anonymous memory during a backup", "MiB", True),
+    ("day_requests_anonymous_mib", "The anonymous part of that", "MiB", False),
+    ("day_backup_anonymous_mib", "Anonymous memory during a backup", "MiB", False),
     ("idle_rss_mib", "Memory (RSS) of an empty node", "MiB", True),
-    ("burst_cpu_seconds", "CPU time for 1,200 pods at once, 3 nodes", "s", True),
+    ("burst_cpu_seconds", "CPU time for 1,200 pods at once, 3 nodes", "s", False),
     ("kill_median", "Failover after the leader is killed", "ms", True),
-    ("three_writes_per_second", "Writes a second, 3 nodes", "", True),
+    ("three_writes_per_second", "Writes a second, 3 nodes", "", False),
     ("three_gets_per_second", "Reads a second, 3 nodes", "", False),
 )
 
@@ -32,6 +32,7 @@ _SERVERS = {
     "etcd-1s": "etcd, `1s`",
     "etcd-5m": "etcd, `5m`",
 }
+_PROJECTED = ("day_gb", "day_cpu_minutes")
 _BAR_LEFT, _BAR_WIDTH, _ROW_HEIGHT = 300, 340, 42
 _COLOURS = {"kvshim": "#0969da", "etcd": "#afb8c1"}
 
@@ -40,6 +41,7 @@ _COLOURS = {"kvshim": "#0969da", "etcd": "#afb8c1"}
 class Headline:
     """One figure, as the page prints it."""
 
+    name: str
     label: str
     in_readme: bool
     better: Better
@@ -64,7 +66,9 @@ def read(text: str) -> list[Headline]:
             for server in _SERVERS
         }
         version = titles["kvshim"].split()[1]
-        found.append(Headline(label, in_readme, figure.better, values, version, cells["runs"]))
+        found.append(
+            Headline(name, label, in_readme, figure.better, values, version, cells["runs"])
+        )
     return found
 
 
@@ -77,14 +81,21 @@ def summary(headlines: Sequence[Headline]) -> str:
 def readme(headlines: Sequence[Headline]) -> str:
     """Format the README's table. A figure of another version than the first says so."""
     version = headlines[0].version
-    rows = [
-        [f"[kvshim {version} and etcd 3.7, on 2 cores](docs/performance.md)", *_SERVERS.values()]
-    ]
+    scratch = next(one for one in headlines if one.name == "day_scratch_gb")
+    rows = [[f"[kvshim {version} and etcd 3.7, on 2 cores](docs/performance.md)", *_COLOURS]]
     for one in headlines:
         if one.in_readme:
             label = one.label if one.version == version else f"{one.label} ({one.version})"
-            rows.append([label, *one.values.values()])
+            values = [one.values[who] for who in _COLOURS]
+            if one.name == "day_gb":
+                values = [_with_scratch(one.values[who], scratch.values[who]) for who in _COLOURS]
+            rows.append([f"{label} (projected)" if one.name in _PROJECTED else label, *values])
     return _table(rows)
+
+
+def _with_scratch(written: str, scratch: str) -> str:
+    least, more = (float(value.split()[0]) for value in (written, scratch))
+    return f"{least:.1f} to {least + more:.1f} GB" if more else f"{least:.1f} GB"
 
 
 def _table(rows: Sequence[Sequence[str]]) -> str:

@@ -1,4 +1,4 @@
-"""Takes docs/ui.png, the README's picture of `kvshim ui`: `python -m scripts.ui_picture`.
+"""Takes docs/ui.png, the manual's picture of `kvshim ui`: `python -m scripts.ui_picture`.
 
 The data is written by a real control plane with a simulated node. It needs what `make demo-undo`
 and `make test-all PART=browser` need, and Debian's pngquant and fonts-inter.

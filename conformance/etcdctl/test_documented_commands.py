@@ -1,4 +1,4 @@
-"""The commands in README.md and in the banner work as printed, on kvshim and on etcd."""
+"""The commands in docs/first-steps.md and in the banner work as printed, on kvshim and etcd."""
 
 import os
 import re
@@ -16,12 +16,13 @@ from tests.support.datastore import ETCDCTL, REPOSITORY, Datastore, Kind
 from tests.support.waiting import wait_until
 
 SECONDS_MAX = 10
+PAGE = REPOSITORY / "docs/first-steps.md"
 TOUR_TITLE = "## One minute with etcdctl"
 
 
-def readme_commands() -> list[str]:
-    """The commands of the README's block, one on each line."""
-    section = (REPOSITORY / "README.md").read_text().split(TOUR_TITLE)[1].split("\n## ")[0]
+def tour_commands() -> list[str]:
+    """The commands of the page's block, one on each line."""
+    section = PAGE.read_text().split(TOUR_TITLE)[1].split("\n## ")[0]
     commands = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     assert len(commands) == 1
     return commands[0].splitlines()
@@ -61,13 +62,13 @@ class Shell:
 
 
 @pytest.mark.parametrize("kind", [Kind.KVSHIM, Kind.ETCD], ids=lambda kind: kind.value)
-def test_readme_commands_work(kind: Kind, tmp_path: Path):
+def test_tour_commands_work(kind: Kind, tmp_path: Path):
     said: dict[str, str] = {}
     watched = tmp_path / "watch.log"
     with Datastore(kind, tmp_path / "store") as store:
         shell = Shell(store, tmp_path)
         try:
-            for line in readme_commands():
+            for line in tour_commands():
                 # A background command prints at any time, even within another line, so its output
                 # goes to a file. A person also types more slowly than this.
                 behind = line.endswith("&")
@@ -112,9 +113,9 @@ def run_as_typed(command: str) -> str:
     return done.stdout
 
 
-def test_readme_commands_use_the_default_port_of_make_run():
+def test_tour_commands_use_the_default_port_of_make_run():
     """`make run` listens on etcdctl's default port, so the commands name no endpoint."""
     loaded = load([], {})
     assert isinstance(loaded, LoadedConfig)
     assert [str(url) for url in loaded.config.listen_client_urls] == ["http://127.0.0.1:2379"]
-    assert not any("--endpoints" in line for line in readme_commands())
+    assert not any("--endpoints" in line for line in tour_commands())

@@ -34,7 +34,9 @@ def test_readme_commands_use_the_same_data_directory() -> None:
         loaded = load(flags, {})
         assert isinstance(loaded, LoadedConfig)
         assert loaded.config.data_dir == used
-    assert f"sqlite3 -readonly {used}/kv-*.db" in README
+    first_steps = (ROOT / "docs/first-steps.md").read_text()
+    assert f"sqlite3 -readonly {used}/kv-*.db" in first_steps
+    assert set(re.findall(r"--data-dir (\S+)", first_steps)) == {str(used)}
 
 
 def test_readme_starts_its_node_with_backups_and_a_readable_log() -> None:
