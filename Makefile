@@ -84,7 +84,7 @@ CUTS ?= 200
 FAULTS ?= 100
 MINUTES ?= 30
 
-STORIES := stacked stacked-upgrade stacked-recovery etcd-habits pair migration external external-recovery front-ends
+STORIES := stacked stacked-upgrade stacked-recovery etcd-habits pair migration external external-recovery front-ends helm
 STORY ?= $(STORIES)
 PARTS := seeds simulation clusters weeks planted-bugs damaged-pages databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))

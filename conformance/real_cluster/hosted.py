@@ -1,4 +1,4 @@
-"""A hosted control plane: an API server in a pod, on front ends whose PostgreSQL is outside."""
+"""A hosted control plane: an API server in a pod, on front ends or on the Helm chart."""
 
 import base64
 import json
@@ -13,7 +13,7 @@ from conformance.real_cluster.images import VERSIONS
 from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.ledger import Ledger, Record
 from conformance.real_cluster.network import OUTSIDE
-from conformance.real_cluster.node import Node
+from conformance.real_cluster.node import CommandFailed, Node
 from tests.support.datastore import REPOSITORY
 from tests.support.postgres import Postgres
 
@@ -104,20 +104,25 @@ def service_address(node: Node) -> str:
     return node.run(f"{KUBECTL} get service kvshim -o jsonpath={{.spec.clusterIP}}")
 
 
-def start_api_server(lab: Lab) -> None:
-    """Start it and its ledger. The lab has no DNS, so the pod's /etc/hosts names the Service."""
+def api_server_pod(etcd_flags: list[str], client_secret: str = "kvshim-client") -> dict:
+    pod = yaml.safe_load(API_SERVER.replace("kvshim-client", client_secret))
+    image = f"registry.k8s.io/kube-apiserver:{VERSIONS[0]}"
+    pod["spec"]["containers"][0] |= {"image": image, "args": etcd_flags}
+    return pod
+
+
+def apply(node: Node, manifest: dict) -> None:
+    node.run(f"{KUBECTL} apply -f -", input=yaml.safe_dump(manifest))
+
+
+def start_api_server(lab: Lab, pod: dict, writers: int = WRITERS) -> None:
+    """Start it and its ledger."""
     node, token = lab[1], secrets.token_hex(16)
     node.run(SELF_SIGNED.format(name="hosted", address=node.address))
     node.write("tokens.csv", f"{token},admin,admin,system:masters\n")
     files = "--from-file=hosted.crt,hosted.key,tokens.csv"
     node.run(f"{KUBECTL} create secret generic hosted {files}")
-    pod = yaml.safe_load(API_SERVER)
-    pod["spec"]["hostAliases"] = [{"ip": service_address(node), "hostnames": ["kvshim.tenant.svc"]}]
-    pod["spec"]["containers"][0] |= {
-        "image": f"registry.k8s.io/kube-apiserver:{VERSIONS[0]}",
-        "args": yaml.safe_load(block("front-ends-api-server")),
-    }
-    node.run(f"{KUBECTL} apply -f -", input=yaml.safe_dump(pod))
+    apply(node, pod)
     node.run(f"{KUBECTL} create service nodeport api-server --tcp=6443 --node-port={NODE_PORT}")
     lab.notes["token"] = token
     node.wait(_get(lab, "/readyz"), 300)
@@ -126,7 +131,7 @@ def start_api_server(lab: Lab) -> None:
         "clusters": [{"cluster": {"certificate-authority-data": authority}}],
         "users": [{"user": {"token": token}}],
     }
-    servers = [f"{node.address}:{NODE_PORT}"] * WRITERS
+    servers = [f"{node.address}:{NODE_PORT}"] * writers
     record = Record(json.dumps(kubeconfig), servers, WRITE_SECONDS_MAX)
     lab.ledgers["hosted"] = Ledger(record, lab.network)
 
@@ -142,7 +147,7 @@ def etcd_requests(lab: Lab) -> tuple[int, int]:
 
 
 def pods(node: Node) -> list[dict]:
-    """The front ends, also those that are starting or stopping."""
+    """kvshim's pods, also those that are starting or stopping."""
     listed = node.run(f"{KUBECTL} get pods -l app.kubernetes.io/name=kvshim -o json")
     return json.loads(listed)["items"]
 
@@ -154,6 +159,19 @@ def is_ready(pod: dict) -> bool:
 
 def restarts(pod: dict) -> int:
     return sum(each["restartCount"] for each in pod["status"].get("containerStatuses", ()))
+
+
+def evict(node: Node, pod: str) -> bool:
+    """Returns whether the disruption budget allowed it."""
+    body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+    path = f"/api/v1/namespaces/tenant/pods/{pod}/eviction"
+    try:
+        node.run(f"kubectl create --raw {path} -f -", input=json.dumps(body))
+    except CommandFailed as error:
+        if "disruption budget" not in error.output:
+            raise
+        return False
+    return True
 
 
 def status(node: Node, target: str = "service/kvshim") -> dict:

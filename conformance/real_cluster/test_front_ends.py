@@ -1,6 +1,5 @@
 """The manifests of deploy/kubernetes, by docs/front-ends-on-kubernetes.md."""
 
-import json
 import re
 import shutil
 import time
@@ -10,9 +9,9 @@ import pytest
 import yaml
 
 from conformance.real_cluster import external, hosted, kubeadm
+from conformance.real_cluster.blocks import block
 from conformance.real_cluster.hosted import KUBECTL
 from conformance.real_cluster.network import OUTSIDE
-from conformance.real_cluster.node import CommandFailed
 from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.logs import LogEvent
 from tests.support.waiting import wait_until
@@ -95,7 +94,11 @@ def install(lab):
 
 
 def api_server(lab):
-    hosted.start_api_server(lab)
+    """This story has no DNS, so the pod's /etc/hosts names the Service."""
+    pod = hosted.api_server_pod(yaml.safe_load(block("front-ends-api-server")))
+    alias = {"ip": hosted.service_address(lab[1]), "hostnames": ["kvshim.tenant.svc"]}
+    pod["spec"]["hostAliases"] = [alias]
+    hosted.start_api_server(lab, pod)
 
 
 def scale(lab, replicas):
@@ -120,25 +123,12 @@ def rolling_restart(lab):
         assert not before & set(map(name_of, settle(lab, 3)))
 
 
-def evict(lab, pod):
-    """Returns whether the disruption budget allowed it."""
-    body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name_of(pod)}}
-    path = f"/api/v1/namespaces/tenant/pods/{name_of(pod)}/eviction"
-    try:
-        lab[1].run(f"kubectl create --raw {path} -f -", input=json.dumps(body))
-    except CommandFailed as error:
-        if "disruption budget" not in error.output:
-            raise
-        return False
-    return True
-
-
 def drain(lab):
     with no_failed_requests(lab):
         first, second, _ = settle(lab, 3)
         lab[1].run("kubectl cordon node-2 node-3")  # so that no replacement becomes ready
-        assert evict(lab, first)
-        assert not evict(lab, second)
+        assert hosted.evict(lab[1], name_of(first))
+        assert not hosted.evict(lab[1], name_of(second))
         lab[1].run("kubectl uncordon node-2; kubectl drain node-3 --delete-emptydir-data")
         assert {pod["spec"]["nodeName"] for pod in settle(lab, 3)} == {"node-2"}
         lab[1].run("kubectl uncordon node-3")
@@ -176,7 +166,7 @@ def database_outage(lab):
     lab.postgres.stop()
     until = time.monotonic() + LIVENESS_SECONDS
     wait_until_unready(lab)
-    assert not evict(lab, before[0])
+    assert not hosted.evict(lab[1], name_of(before[0]))
     time.sleep(max(0, until - time.monotonic()))
     with lab.network.entered():
         lab.postgres.start(OUTSIDE)

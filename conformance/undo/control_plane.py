@@ -20,13 +20,12 @@ from pathlib import Path
 from conformance.kubernetes import controllers
 from conformance.kubernetes.apiserver import ApiServer
 from conformance.kubernetes.client import ApiClient, ApiError
-from conformance.real_cluster import host
+from conformance.real_cluster import addons
 from tests.support.datastore import Datastore, Kind
 from tests.support.process import inherited_environment
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 
-HELM = "4.2.0"
 SECONDS_MAX = 180.0
 DESTRUCTIVE = re.compile(r"\bdelete\b.* (-f|pvc?|ns|crd|(persistentvol|namespace|customres)\w*)\b")
 MANAGER_FLAGS = (
@@ -124,11 +123,7 @@ def commands(plan: str) -> list[str]:
 
 def programs() -> list[Path]:
     """The folders with Kubernetes and Helm from conda-forge, which the first call installs."""
-
-    def install_helm(into: Path) -> None:
-        host.install_from_conda(into, f"kubernetes-helm={HELM}")
-
-    return [controllers.programs(), host.cached(f"helm-{HELM}", install_helm) / "env/bin"]
+    return [controllers.programs(), addons.helm().parent]
 
 
 @contextmanager
