@@ -70,7 +70,7 @@ def instructions(plan: Plan, steps: Steps, file: Path | None) -> Iterator[str]:
         secrets = ", with Secrets," if plan.has_secrets else ""
         done = f"Wrote {number}{secrets} to {file} and {steps.folder}/."
         script = shell(os.path.join(os.curdir, steps.folder, SCRIPT_NAME))
-        yield f"`bash {script}` runs all commands below, except those that create what exists."
+        yield f"`bash {script}` runs all commands below, and skips objects that already exist."
         if len(steps.parts) > 1:
             yield f"Note: To change a manifest, edit it in {steps.folder}/: no step reads {file}."
     elif plan.applied:
