@@ -3,7 +3,8 @@
 Every cause is built by `StatusCode.cause`. A member of another version may report a code that is
 not listed here, so `Cause.code` is a string, and `rule_of` accepts any.
 
-`python -m scripts.status_codes` generates the reference from this table and docs/status-codes.toml.
+`python -m scripts.status_codes` generates the reference from this table and
+kvshim/cli/status_codes.toml.
 """
 
 from __future__ import annotations

@@ -232,8 +232,9 @@ GROUPS: Final = {
         CliCommand("version", "version", "Show version information", (
             "kvshim version",
         )),
-        CliCommand("help", "help", "Show help for a command, or list the node's flags", (
+        CliCommand("help", "help", "Explain a command, a status code or the node's flags", (
             "kvshim help backup verify",
+            "kvshim help no-quorum",
             "kvshim help flags",
             "kvshim help man | man -l -",
         )),

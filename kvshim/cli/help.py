@@ -1,4 +1,4 @@
-"""`kvshim help`, `--help` and `-h`: the overview, the page of a command, and the node's flags.
+"""`kvshim help`, `--help` and `-h`: the overview, a command, a status code, and the node's flags.
 
 On a terminal the overview fits one screen. Piped, or called as `etcd`, it also lists every flag,
 because programs such as Kubernetes' envtest search `etcd --help` for the flags they may pass.
@@ -10,10 +10,11 @@ import os
 import shutil
 import sys
 import textwrap
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from kvshim.cli.code_help import explanations
 from kvshim.cli.commands import GROUPS, INSPECT, CliCommand, Option, Syntax, find, subcommands
 from kvshim.cli.output import Style, say
 from kvshim.cli.syntax import (
@@ -29,9 +30,9 @@ from kvshim.config.flag import Section
 from kvshim.config.flag_tables import nearest_of
 
 SYNTAX: Final = Syntax(
-    "[COMMAND | flags | man]",
-    "Show the list of commands, or the help of one command. `flags` lists the flags of a node, and"
-    " `man` prints the man page.",
+    "[COMMAND | CODE | flags | man]",
+    "Show the list of commands, or the help of one command. CODE is a code from `kvshim status` or"
+    " a notification. `flags` lists the flags of a node, and `man` prints the man page.",
     words=(*subcommands(), "flags", "man"),
 )
 
@@ -43,6 +44,12 @@ _STYLES: Final = {
     r"(?<=^  )(-\w, )?--[\w-]+|(?<=^.{7}  )[a-z][a-z-]+(?=  )": Style.CYAN,
 }
 
+_SHARED_LINES: Final = {
+    INSPECT: "See what is big or changed",
+    "Other": "A temporary etcd for tests; shell completion",
+}
+"""On a short terminal, the commands of these groups share a line, except for `undo`."""
+
 _MORE = ("help", "version")
 """The overview names these in its last line."""
 
@@ -51,7 +58,7 @@ def run(arguments: Sequence[str]) -> int:
     """Print the help on the topic that the arguments name."""
     topic = [word for word in arguments if not word.startswith("-")]
     if not topic:
-        _print(_overview() if _is_brief() else (*_overview(), "", *_every_flag()))
+        _print(_fitting_overview() if _is_brief() else (*_overview({}), "", *_every_flag()))
     elif topic == ["flags"]:
         _print(_flag_lines(flag_sections()))
     elif topic == ["man"]:
@@ -61,10 +68,21 @@ def run(arguments: Sequence[str]) -> int:
     elif (command := find(topic)) is not None:
         _print(_page(command))
     else:
-        guess = nearest_of(topic[0], SYNTAX.words)
-        hint = f"did you mean kvshim help {guess}?" if guess else "kvshim help lists the commands"
-        raise UsageError(f'unknown help topic "{topic[0]}": {hint}')
+        _print(_code_page(topic[0]))
     return 0
+
+
+def _code_page(topic: str) -> Iterator[str]:
+    known, code = explanations(), topic.strip("[]")  # status prints a code in brackets
+    if code not in known:
+        guess = nearest_of(code, (*SYNTAX.words, *known))
+        hint = f"did you mean kvshim help {guess}?" if guess else "kvshim help lists the commands"
+        raise UsageError(f'unknown help topic "{topic}": {hint}')
+    yield f"Status code {code}"
+    for heading, paragraphs in known[code].items():
+        yield from ("", f"{heading}:")
+        for paragraph in paragraphs:
+            yield from _wrapped(paragraph, indent=2)
 
 
 def _print(lines: Iterable[str]) -> None:
@@ -75,21 +93,27 @@ def _is_brief() -> bool:
     return sys.stdout.isatty() and Path(sys.argv[0]).name != "etcd"
 
 
-def _overview() -> Iterator[str]:
+def _fitting_overview() -> list[str]:
+    whole = list(_overview({}))
+    fits = len(whole) < shutil.get_terminal_size().lines
+    return whole if fits else list(_overview(_SHARED_LINES))
+
+
+def _overview(shared_lines: Mapping[str, str]) -> Iterator[str]:
     yield "Usage: kvshim [flags]      start an etcd v3 server; it takes etcd's flags"
     yield "       kvshim COMMAND ...  run one of these commands"
     for group, commands in GROUPS.items():
-        listed = (
+        listed = [
             each for each in commands if each.name in subcommands() and each.name not in _MORE
-        )
-        if group == INSPECT:  # a line for each would not fit the screen
-            names = " ".join(each.name for each in listed)
-            yield f"{group:<9}{names}  See what is big or changed"
-            continue
-        for number, command in enumerate(listed):
-            yield f"{'' if number else group:<9}{command.name:<17}{command.summary}"
+        ]
+        shared = [each for each in listed if group in shared_lines and each.name != "undo"]
+        rows = [f"{each.name:<17}{each.summary}" for each in listed if each not in shared]
+        if shared:
+            rows.insert(0, f"{' '.join(each.name for each in shared)}  {shared_lines[group]}")
+        for number, row in enumerate(rows):
+            yield f"{'' if number else group:<9}{row}"
     yield "Try it:  kvshim --data-dir kvshim.data --log-format console"
-    yield "More:    kvshim version | kvshim help COMMAND | kvshim help flags"
+    yield "More:    kvshim version | kvshim help COMMAND or CODE | kvshim help flags"
 
 
 def _page(command: CliCommand) -> Iterator[str]:

@@ -72,7 +72,7 @@ def compose(
         for cause in ordered:
             if cause not in first:
                 lines += _with_advice(f"Another problem: {cause.text_with_code};", cause)
-        lines += [f"Reference: docs/status-codes.md#{worst.code}"]
+        lines += [f"Reference: kvshim help {worst.code}"]
     summary = textwrap.shorten(printable(worst.text), _SUMMARY_CHARACTERS_MAX, placeholder="...")
     more = f" (and {len(ordered) - 1} more)" if len(ordered) > 1 else ""
     body = "\n".join(map(printable, [*lines, "", sender]))

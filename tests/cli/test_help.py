@@ -9,6 +9,7 @@ from importlib import import_module
 import click
 import pytest
 
+from kvshim.admin.status_codes import StatusCode
 from kvshim.cli.commands import COMMANDS, asks_for_help, find, subcommands
 from kvshim.cli.main import main
 from kvshim.cli.output import say
@@ -25,6 +26,7 @@ SGR = re.compile(r"\x1b\[\d+m")
 def printed(capsys, monkeypatch):
     """Runs a command in 80 columns, on a terminal if asked to, and returns its output."""
     monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("LINES", "24")
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.delenv("NO_COLOR", raising=False)
 
@@ -47,6 +49,28 @@ def test_help_on_a_terminal_fits_one_screen_and_names_every_command(word, printe
     assert max(map(len, text.splitlines())) <= 80
     assert [name for name in subcommands() if f" {name} " not in text] == []
     assert "kvshim help flags" in text
+    assert COMMANDS["undo"].summary in text
+
+
+def test_help_on_a_tall_terminal_says_what_each_command_does(printed, monkeypatch):
+    monkeypatch.setenv("LINES", "40")
+    text = printed("--help", terminal=True)
+    unexplained = {name for name, each in subcommands().items() if each.summary not in text}
+    assert unexplained == {"help", "version"}
+
+
+def test_help_explains_every_status_code_in_plain_text(printed):
+    for code in map(str, StatusCode):
+        page = printed("help", code)
+        assert page.splitlines()[0].split()[-1] == code  # no command has its name
+        assert len(re.findall(r"(?m)^\w.*:\n  \S", page)) == 4
+        assert not re.search(r"\]\(|\*\*|.{81}", page), page
+
+
+def test_help_takes_a_code_as_status_prints_it_and_suggests_a_similar_one(printed, capsys):
+    assert printed("help", "[no-quorum]") == printed("help", "no-quorum")
+    assert main(["help", "noquorum"]) == 2
+    assert says(capsys.readouterr().err, wording("help.similar_topic", guess="no-quorum"))
 
 
 def test_help_lists_every_flag_on_a_terminal_when_called_as_etcd(printed, monkeypatch):

@@ -4,6 +4,7 @@ import re
 from graphlib import TopologicalSorter
 
 from kvshim.admin.status_codes import StatusCode
+from kvshim.cli.code_help import sections
 from scripts import status_codes as reference
 from tests.project.sources import ROOT
 
@@ -19,7 +20,7 @@ def test_reference_is_current():
 
 
 def test_reference_has_each_code_once():
-    listed = [code for entries in reference.sections().values() for code in entries]
+    listed = [code for entries in sections().values() for code in entries]
     assert sorted(listed) == sorted(StatusCode)
 
 
