@@ -23,7 +23,15 @@ from kvshim.backup.work.job_reports import (
     Rebuilt,
     encode_report,
 )
-from kvshim.backup.work.jobs import AnyJob, RebuildJob, SurveyJob, UploadJob, decode_job
+from kvshim.backup.work.jobs import (
+    AnyJob,
+    ReadBackJob,
+    RebuildJob,
+    SenderJob,
+    SurveyJob,
+    UploadJob,
+    decode_job,
+)
 from kvshim.backup.work.priority import lower_priorities, reset_oom_score
 from kvshim.base.errors import KvshimError
 from kvshim.base.heap import return_large_blocks, share_one_heap
@@ -36,7 +44,7 @@ _LARGE_BYTES: Final = 512 << 10
 
 
 async def run_job(
-    job: UploadJob | SurveyJob, destination: Destination, report: OnReport, now: Callable[[], float]
+    job: SenderJob, destination: Destination, report: OnReport, now: Callable[[], float]
 ) -> None:
     """Run a job; `now` is the monotonic clock. Raises `KvshimError` and `OSError`."""
     if isinstance(job, UploadJob):
@@ -45,6 +53,10 @@ async def run_job(
         )
 
         await FullBackupUpload(job, destination, now).run(report)
+    elif isinstance(job, ReadBackJob):
+        from kvshim.backup.work.read_back import read_back
+
+        report(await read_back(job, destination, now))
     else:
         from kvshim.backup.work.survey import survey
 
@@ -58,7 +70,7 @@ def main() -> int:
     return_large_blocks(_LARGE_BYTES)
     job = decode_job(_read_job())
     prunes = isinstance(job, SurveyJob) and job.retention is not None
-    if prunes or isinstance(job, UploadJob):
+    if prunes or isinstance(job, UploadJob | ReadBackJob):
         lower_priorities()
     try:
         start_thread(_exit_with_node, "stdin")

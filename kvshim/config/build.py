@@ -188,10 +188,11 @@ def _backup(settings: Settings, notices: list[SettingWarning]) -> BackupConfig |
     for name, minimum in _BACKUP_SECONDS_MIN.items():
         if settings.seconds(name) < minimum:
             raise ConfigError(f"--{name} must be at least {minimum}s")
+    has_interval = settings.given("backup-copy-interval")
     return BackupConfig(
         url=absolute_destination(url),
         key_file=_path(settings, "backup-key-file"),
-        copy_interval_s=settings.seconds("backup-copy-interval"),
+        copy_interval_s=settings.seconds("backup-copy-interval") if has_interval else None,
         send_interval_s=settings.seconds("backup-send-interval"),
     )
 

@@ -210,7 +210,8 @@ EXTRAS: tuple[Flag, ...] = (
         "1h",
         Disposition.SUPPORTED,
         Passing.CLUSTER,
-        "Time between full backups.",
+        "Time between full backups. Unless it is set, a store of over 100 MiB waits longer, up to"
+        " 6h.",
     ),
     Flag(
         Section.KVSHIM,

@@ -22,7 +22,12 @@ from kvshim.config.normalize import expand_path
 from kvshim.config.settings import Settings
 from kvshim.config.url import ANYWHERE, Scheme, Url
 
-_DIFFER_FROM_UNSET: Final = ("election-timeout", "backup-keep", "backup-keep-daily")
+_DIFFER_FROM_UNSET: Final = (
+    "election-timeout",
+    "backup-copy-interval",
+    "backup-keep",
+    "backup-keep-daily",
+)
 """Setting one of these has an effect, even with its default value."""
 
 

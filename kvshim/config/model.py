@@ -184,7 +184,8 @@ class BackupConfig:
 
     url: str
     key_file: Path | None
-    copy_interval_s: float
+    copy_interval_s: float | None
+    """None unless it is set: then it depends on the size of the store."""
     send_interval_s: float
 
 

@@ -6,11 +6,12 @@ Everything goes into one private temporary folder. Methods raise `KvshimError` a
 from __future__ import annotations
 
 import os
+import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import IO, Final
+from typing import BinaryIO, Final
 
 from kvshim.backup.destination.destinations import Destination, DestinationError, ProgressCallback
 from kvshim.backup.layout import catalog
@@ -50,23 +51,31 @@ class BackupReader:
         self._keys = keys
         self._scratch = scratch
         self._progress = progress
-        self._indexes: IO[bytes] = tempfile.TemporaryFile(dir=scratch)  # noqa: SIM115
+        self._indexes: BinaryIO = tempfile.TemporaryFile(dir=scratch)  # noqa: SIM115
 
     async def stored_index(self, segment: Segment) -> IndexReader | None:
         """The segment's index from the destination; None if it has no usable one."""
         if (name := segment.index) is None:
             return None
         cipher = segment.timeline.cipher(self._keys)
+        begin, download = self._indexes.seek(0, os.SEEK_END), self._scratch / "index.download"
+        require_space(self._scratch, 0, SPARE_BYTES, _INSTEAD)  # which exceeds two of any index
         try:
-            data = await self._destination.get(segment.timeline.folder + name.file)
-            data = data if cipher is None else cipher.decrypt(data)
+            stored = segment.timeline.folder + name.file
+            await self._destination.get_file(stored, download, lambda _done, _total: None)
+            with download.open("rb") as source:
+                if cipher is None:
+                    shutil.copyfileobj(source, self._indexes)
+                else:
+                    cipher.decrypt_file(source, self._indexes)
         except (DestinationError, KeyFileError):  # the replay shows whether more is wrong
             return None
-        if not is_intact(data):
+        finally:
+            download.unlink(missing_ok=True)
+        end = self._indexes.tell()
+        if not is_intact(self._indexes, begin, end):
             return None
-        require_space(self._scratch, len(data), SPARE_BYTES, _INSTEAD)
-        begin = self._indexes.seek(0, os.SEEK_END)
-        index = IndexReader(self._indexes, begin, begin + self._indexes.write(data))
+        index = IndexReader(self._indexes, begin, end)
         found = index.format, index.first_revision, index.last_revision
         return index if found == (FORMAT, name.first_revision, name.last_revision) else None
 

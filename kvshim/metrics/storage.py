@@ -97,6 +97,10 @@ class BackupMetrics:
             "kvshim_backup_last_verified_timestamp_seconds",
             "Unix time of the latest verified full backup.",
         )
+        self.copy_interval = lazy.gauge(
+            "kvshim_backup_copy_interval_seconds",
+            "Usual time between full backups: as configured, or else by the size of the store.",
+        )
         self.not_deleted = lazy.gauge(
             "kvshim_backup_retention_failing", "1 if expired backups cannot be deleted, else 0."
         )

@@ -169,6 +169,9 @@ def _wire_backups(parts: Components) -> None:
     metrics.last_sent.read_from(read(lambda sender: sender.report().sent_ms / 1000))
     metrics.last_copy.read_from(read(lambda sender: sender.report().full_backup_ms / 1000))
     metrics.last_verified.read_from(read(lambda sender: sender.report().verified_ms / 1000))
+    metrics.copy_interval.read_from(
+        read(lambda sender: sender.full_backups.pacing.interval_seconds)
+    )
     metrics.not_deleted.read_from(read(lambda sender: bool(sender.report().not_deleted)))
     metrics.key_changed.read_from(read(lambda sender: bool(sender.report().key_problem)))
     metrics.other_clusters.read_from(read(lambda sender: len(sender.report().other_clusters)))

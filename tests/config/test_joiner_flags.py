@@ -69,6 +69,13 @@ def test_joiner_flags_pass_on_all_backup_flags() -> None:
     assert flags_for_joiner(config_of(["--backup-to=/mnt/nas"])) == ["--backup-to=/mnt/nas"]
 
 
+def test_backup_interval_of_an_hour_differs_from_none() -> None:
+    given = ["--backup-copy-interval=1h", "--backup-to=/mnt/nas"]
+    assert flags_for_joiner(config_of(given)) == given
+    assert config_of(given).backup.copy_interval_s == 3600
+    assert config_of(given[1:]).backup.copy_interval_s is None
+
+
 def test_joiner_flags_keep_loopback_addresses() -> None:
     argv = ["--listen-client-urls=https://127.0.0.1:1,https://10.0.0.1:2", "--auto-tls"]
     assert flags_for_joiner(config_of([*argv, "--advertise-client-urls=https://10.0.0.1:2"])) == [

@@ -107,6 +107,7 @@ class Member:
         self.cluster_id, self.member_id = source.cluster_id, number
         self.logger = KeptLog()
         self.copy_seconds = 0.3
+        self.store_bytes = 0
         self.send_seconds = 0.01
         self.key_file: Path | None = None
         self.kept = ClusterRetention(KEEP_MS_DEFAULT, KEEP_DAILY_MS_DEFAULT, ())
@@ -114,6 +115,8 @@ class Member:
         self.uptime_skipped = 0.0
         """Seconds that the monotonic clock is ahead."""
         self.uncommitted = 0
+        self.replaced_total = 0
+        self.hashes = [self._hashed]
         self.bytes_written = 0
         self.jobs: list[UploadJob | SurveyJob] = []
         self.sender: BackupSender | None = None
@@ -122,7 +125,9 @@ class Member:
     def make_sender(self) -> BackupSender:
         config = BackupConfig("s3://unused", self.key_file, self.copy_seconds, self.send_seconds)
         store = self.source.store
-        copier = Copier(self.directory, self.log_path, store, lambda: 0, lambda: [self._hashed])
+        copier = Copier(
+            self.directory, self.log_path, store, lambda: self.store_bytes, lambda: self.hashes
+        )
         self.sender = BackupSender(config, self, copier, self, self._run_job)
         return self.sender
 
@@ -200,6 +205,9 @@ class Member:
     async def caught_up(self) -> None:
         pass
 
+    def stores_replaced(self) -> int:
+        return self.replaced_total
+
     def can_send(self) -> bool:
         return True
 
@@ -229,6 +237,7 @@ def send_to(place: Flaky, monkeypatch: pytest.MonkeyPatch) -> None:
         "sending.progress.RETRY_SECONDS_MAX": 0.02,
         "sending.housekeeping.CHECK_SECONDS": 0.05,
         "sending.housekeeping.SURVEY_SECONDS": 0.2,
+        "sending.pacing.REPAIR_CHECK_SECONDS": 0.05,
         "work.copier.SPARE_BYTES": 0,
         "work.copier._POLL_SECONDS": 0.002,
         "work.full_backup_upload._POLL_SECONDS": 0.005,

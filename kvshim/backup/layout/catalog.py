@@ -84,7 +84,12 @@ class FullBackup:
     @property
     def uptime_ms(self) -> int | None:
         """The cluster's running time when it was taken; None if 0.2.0 took it."""
-        return max(map(int, self._values(UPTIME)), default=None)
+        return min(self.stamps_ms, default=None)
+
+    @property
+    def stamps_ms(self) -> list[int]:
+        """The running times when it was taken, and when the changes after it were read back."""
+        return [int(value) for value in self._values(UPTIME)]
 
     def _values(self, prefix: str) -> list[str]:
         return [

@@ -150,10 +150,12 @@ class IndexWriter:
         self._write(data)
 
 
-def is_intact(data: bytes) -> bool:
-    """Does an index match its checksum?"""
-    body = memoryview(data)[: -_NUMBER.size]
-    return len(body) > _NUMBER.size and data.endswith(_NUMBER.pack(zlib.crc32(body)))
+def is_intact(file: IO[bytes], begin: int, end: int) -> bool:
+    """Does the index in this part of a file match its checksum? Raises `OSError`."""
+    crc, body_end = 0, end - _NUMBER.size
+    for offset in range(file.seek(begin), body_end, BLOCK_BYTES):
+        crc = zlib.crc32(file.read(min(BLOCK_BYTES, body_end - offset)), crc)
+    return body_end - begin > _NUMBER.size and file.read(_NUMBER.size) == _NUMBER.pack(crc)
 
 
 class IndexBlockValues:

@@ -274,7 +274,7 @@ async def replay_changes(
     """
     run = _ReplayRun(timeline, store, index, revision, on_progress, observer=observer)
     while chain := run.chain():
-        async with aclosing(_fetched(destination, timeline, chain, cipher)) as files:
+        async with aclosing(fetched_changes(destination, timeline, chain, cipher)) as files:
             async for name, changes in files:
                 if run.take(name, changes):
                     break
@@ -319,7 +319,9 @@ class _ReplayRun:
 
     def take(self, name: ChangesName, changes: Changes | DamagedChanges) -> bool:
         """Apply a file, or discard it. Returns True if the chain must be recomputed."""
-        problem = self._mismatch(name, changes) if isinstance(changes, Changes) else str(changes)
+        problem = (
+            discontinuity(self._at, name, changes) if isinstance(changes, Changes) else str(changes)
+        )
         if problem:
             self._problem = self._problem or problem
             self._left.changes.remove(name)
@@ -350,20 +352,6 @@ class _ReplayRun:
             self._observer.after_file()
         self._replay.limit_growth()
 
-    def _mismatch(self, name: ChangesName, changes: Changes) -> str:
-        """Why the file does not continue from the last applied entry; empty if it does."""
-        before = changes.previous
-        if name.first <= self._at.index:
-            entry = changes.entries[self._at.index - name.first]
-            crc = entry_crc(entry.index, entry.term, entry.data, entry.kind)
-            before = EntryName(entry.index, entry.term, crc)
-        if before.agrees(self._at):
-            return ""
-        return (
-            f"{name.file} does not continue the preceding backup file: they disagree on entry "
-            f"{self._at.index}"
-        )
-
     def result(self) -> ReplayResult:
         """How far the replay got."""
         at = self._at
@@ -376,7 +364,22 @@ class _ReplayRun:
         return ReplayResult(at, at.index - self._first, max(reached, default=0), problem)
 
 
-async def _fetched(
+def discontinuity(at: EntryName, name: ChangesName, changes: Changes) -> str:
+    """Why the file does not continue from the entry `at`; empty if it does."""
+    before = changes.previous
+    if name.first <= at.index:
+        entry = changes.entries[at.index - name.first]
+        crc = entry_crc(entry.index, entry.term, entry.data, entry.kind)
+        before = EntryName(entry.index, entry.term, crc)
+    if before.agrees(at):
+        return ""
+    return (
+        f"{name.file} does not continue the preceding backup file: they disagree on entry "
+        f"{at.index}"
+    )
+
+
+async def fetched_changes(
     destination: Destination,
     timeline: Timeline,
     names: Sequence[ChangesName],

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Coroutine
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
+from typing import Any, Final, TypeVar
 
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.markers import TimelineOwner
@@ -13,6 +14,7 @@ from kvshim.backup.layout.names import KEYS, MANIFEST, PREDECESSOR, TimelineName
 from kvshim.backup.layout.position import Position
 from kvshim.backup.sending.host import NotCaughtUp
 from kvshim.backup.sending.housekeeping import Housekeeping
+from kvshim.backup.sending.pacing import BackupPacing
 from kvshim.backup.sending.progress import (
     RETRY_SECONDS,
     RETRY_SECONDS_MAX,
@@ -27,6 +29,8 @@ from kvshim.logs import LogEvent
 from raft.aio.futures import shielded
 from raft.backoff import Backoff
 from raft.interface import ProposalDropped
+
+_T = TypeVar("_T")
 
 REPLAY_ENTRIES_MAX: Final = 300_000
 """After this many entries a full backup is due: a restore applies them in 30 seconds."""
@@ -49,14 +53,15 @@ class FullBackups:
         self._progress = progress
         self._copier = copier
         self._housekeeping = housekeeping
+        self.pacing = BackupPacing(progress, copier.store_bytes)
         self._lock = asyncio.Lock()
-        self._tasks: set[asyncio.Task[UploadResult]] = set()
+        self._tasks: set[asyncio.Task[object]] = set()
         self._backoff = Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX)
         self.awaited_index = 0
         """A running verification is waiting for the changes up to this entry."""
         self.failures_total = 0
         self.failure = ""
-        """Why the last scheduled full backup could not be uploaded."""
+        """Why the last scheduled full backup could not be uploaded, or read-back not begin."""
         self.is_failure_transient = False
         self.unverified = ""
         """Why the newest one could not be verified."""
@@ -68,15 +73,22 @@ class FullBackups:
             return
         if self._is_later_backup_verified():
             self.unverified = ""
-        if not self._is_due():
-            if self._progress.position is not None:
-                self.failure = ""  # another member has taken the backup
-        elif not self._backoff.pause_left(self._progress.clock.now()):
-            self._start("").add_done_callback(self._record_result)
+        position = self._progress.position
+        may_start = not self._backoff.pause_left(self._progress.clock.now())
+        if self._is_due():
+            if may_start:
+                record = partial(self._record_result, "the full backup")
+                self._start(self._make("")).add_done_callback(record)
+        elif position is not None and self.pacing.is_read_back_due(position):
+            if may_start:
+                record = partial(self._record_result, "reading back the changes")
+                self._start(self._read_back(position)).add_done_callback(record)
+        elif position is not None:
+            self.failure = ""  # it is done, perhaps by another member
 
     async def make(self, pin: str = "") -> UploadResult:
         """Take a full backup now, even if another member is the sender. Raises `KvshimError`."""
-        return await shielded(self._start(pin))
+        return await shielded(self._start(self._make(pin)))
 
     async def finish(self) -> None:
         """Wait for the full backups in progress."""
@@ -92,10 +104,9 @@ class FullBackups:
         if position is None:
             return progress.next_timeline is not None
         entries = position.at.index - position.full_backup_index
-        age_ms = abs(progress.clock.wall_ms() - position.full_backup_ms)
         if not position.full_backup_index or entries >= REPLAY_ENTRIES_MAX:
             return True
-        return entries > 0 and age_ms >= progress.config.copy_interval_s * 1000
+        return self.pacing.is_full_backup_due(position)
 
     def _is_later_backup_verified(self) -> bool:
         """Has another member taken and verified a full backup since this member's last?"""
@@ -104,18 +115,25 @@ class FullBackups:
             return False
         return position.verified_ms == position.full_backup_ms
 
-    def _start(self, pin: str) -> asyncio.Task[UploadResult]:
-        task = asyncio.create_task(self._make(pin))
+    def _start(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
+        task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def _record_result(self, task: asyncio.Task[UploadResult]) -> None:
+    def _record_result(self, what: str, task: asyncio.Task[object]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            self.failure = f"the full backup failed: {self._progress.reason_for(error)}"
+            self.failure = f"{what} failed: {self._progress.reason_for(error)}"
             self.is_failure_transient = isinstance(error, NotCaughtUp)
             self._backoff.fail(self._progress.clock.now())
             self.failures_total += 1
+
+    async def _read_back(self, position: Position) -> None:
+        """A restore cannot get past damaged changes, unless a full backup follows them."""
+        if await self.pacing.read_back(position):
+            self._backoff.succeed()
+        else:
+            self.pacing.doubt()
 
     async def _make(self, pin: str) -> UploadResult:
         progress = self._progress
@@ -131,8 +149,10 @@ class FullBackups:
                 result = await progress.run_job(job, partial(self._handle_report, job))
             finally:
                 await asyncio.to_thread(self._copier.clean)
-        result.require(Uploaded)
         is_verified = result.find(Verified) is not None
+        if not is_verified:
+            self.pacing.doubt()
+        result.require(Uploaded)
         reason = "" if is_verified else result.error  # a later error costs only the index
         done = UploadResult(job.name.stem, local.revision, is_verified, reason)
         self.unverified = done.reason
@@ -213,6 +233,9 @@ class FullBackups:
     async def _job_for(self, local: LocalCopy, position: Position, pin: str) -> UploadJob:
         progress, entry = self._progress, local.entry
         job = progress.job()  # before anything is awaited, so its key is the timeline's
+        hashes, late = await self._copier.hashes_at(local.revision)
+        if late:
+            progress.host.logger.warn(LogEvent.BACKUP_HASH_LATE, reason=late, compared=len(hashes))
         return UploadJob(
             job=job,
             cluster_version=position.cluster_version,
@@ -220,9 +243,10 @@ class FullBackups:
             entry=(entry.index, entry.term, entry.crc),
             time_ms=local.time_ms,
             path=str(local.path),
-            hashes=await self._copier.hashes_at(local.revision),
+            hashes=hashes,
             send_seconds=progress.config.send_interval_s,
             pin=pin,
+            not_compared="" if hashes else late,  # one stuck member must not stop the retention
         )
 
     def _handle_report(self, job: UploadJob, report: JobReport) -> None:

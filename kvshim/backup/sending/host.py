@@ -73,6 +73,10 @@ class BackupHost(Protocol):
         """Wait until the store has applied everything committed so far. Raises `NotCaughtUp`."""
         ...
 
+    def stores_replaced(self) -> int:
+        """How often a repair has replaced the store since the start."""
+        ...
+
     def can_send(self) -> bool:
         """False while the store is missing, or may be wrong."""
         ...

@@ -144,6 +144,9 @@ class MemberHost:
                 "the cluster has no leader, or this member has not caught up"
             ) from None
 
+    def stores_replaced(self) -> int:
+        return self._corruption_handler.replaced_total
+
     def can_send(self) -> bool:
         """Is this member's data fit for a backup?
 

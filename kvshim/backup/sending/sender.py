@@ -1,4 +1,4 @@
-"""Sends a running member's backups: changes every few seconds, and a full backup hourly.
+"""Sends a running member's backups: changes every few seconds, and full backups (`pacing`).
 
 The leader assigns one sender among the members with `--backup-to` (`sender_assignment`). Failures
 are reported and retried; the node never waits for backups. Each of the four steps that `run`
@@ -179,6 +179,7 @@ class BackupSender:
             clock_ms=self._clock.wall_ms(),
             stamp_ms=progress.uptime.stamp_ms,
             mount_point=self._destination.disk.mount_point,
+            allows_pacing=self.full_backups.pacing.is_allowed,
         )
         try:
             answer = await host.ask_leader(request)
@@ -188,6 +189,7 @@ class BackupSender:
             return
         self._answered_at = self._clock.now()
         progress.observe_stamp(answer.stamp_ms)
+        self.full_backups.pacing.is_allowed_by_all = answer.allows_pacing
         keeps_sending = self.sends and answer.may_send
         if answer.position is not None and not keeps_sending:
             self._follow(answer.position, answer.clock_ms)
@@ -210,6 +212,7 @@ class BackupSender:
         """Apply retention, even while uploads fail: the destination may be full."""
         if self._destination.id:
             await self.housekeeping.read_keys()
+            await self.full_backups.pacing.look_for_repair()
             if self.sends:
                 await self.housekeeping.step()
             else:

@@ -43,6 +43,8 @@ class AssignmentRequest:
     """The newest running time that the member has seen on a full backup."""
     mount_point: str = ""
     """`DataDisk.mount_point`. Empty for an object store, and before 0.5.0."""
+    allows_pacing: bool = False
+    """`BackupPacing.is_allowed`. A member before 0.6.0 would not tell of its repairs."""
 
     def lacks_mount_of(self, other: AssignmentRequest) -> bool:
         """Is this member's folder a bare mount point, where the other has a disk or a share?
@@ -79,6 +81,8 @@ class Assignment:
     """The sender's wall clock now, as the leader estimates it."""
     stamp_ms: int = 0
     """The newest running time that a member of this destination has seen."""
+    allows_pacing: bool = False
+    """Do all members of this destination allow it?"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +148,7 @@ class SenderAssignment:
             position=state.position,
             clock_ms=int(state.clock_offset_ms + now * 1000),
             stamp_ms=max(rival.request.stamp_ms for rival in rivals.values()),
+            allows_pacing=all(rival.request.allows_pacing for rival in rivals.values()),
         )
 
     def candidates(self) -> Mapping[int, SenderCandidate]:

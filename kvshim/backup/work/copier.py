@@ -28,6 +28,8 @@ SPARE_BYTES: Final = 256 << 20
 _POLL_SECONDS: Final = 0.1
 _APPLY_SECONDS_MAX: Final = 10.0
 _HASH_SECONDS_MAX: Final = 600.0
+_HASH_BYTES_PER_SECOND: Final = 1 << 20
+"""Extends that limit. It is a tenth of the rate on an idle SD card."""
 
 HashSource = Callable[[int], HashReply | Awaitable[HashReply | None] | None]
 
@@ -59,7 +61,7 @@ class Copier:
         self._directory = directory
         self._log_path = log_path
         self._store = store
-        self._store_bytes = store_bytes
+        self.store_bytes = store_bytes
         self._hashes = hashes
         self._calls = BlockingCalls()
 
@@ -73,7 +75,7 @@ class Copier:
         Raises `StorageError`, also if disk space is short, and `DestinationError` while the store
         is behind.
         """
-        size = 2 * self._store_bytes()  # including the compressed copy
+        size = 2 * self.store_bytes()  # including the compressed copy
         await asyncio.to_thread(require_space, self._directory, size, SPARE_BYTES)
         until = time.monotonic() + _APPLY_SECONDS_MAX
         while self._store.applied_index < index:
@@ -96,22 +98,31 @@ class Copier:
             crc = 0
         return LocalCopy(path, EntryName(index, term, crc), revision, time_ms)
 
-    async def hashes_at(self, revision: int) -> list[tuple[int, int]]:
-        """Members' hashes at a revision, each with the compact revision that it covers.
+    async def hashes_at(self, revision: int) -> tuple[list[tuple[int, int]], str]:
+        """`UploadJob.hashes`, and a sentence if a member took too long.
 
-        A member that does not answer is left out.
+        A member that is unreachable, or has compacted the revision, is left out. To make the latter
+        rare, all are asked at once.
         """
-        answers = [await _answer(ask, revision) for ask in self._hashes()]
-        return [answer for answer in answers if answer is not None and answer[1] <= revision]
+        seconds = _HASH_SECONDS_MAX + self.store_bytes() / _HASH_BYTES_PER_SECOND
+        replies = await asyncio.gather(*(_reply(ask, revision, seconds) for ask in self._hashes()))
+        results = (reply.result for reply in replies if reply is not None)
+        hashes = [result for result in results if result is not None and result[1] <= revision]
+        if None not in replies:
+            return hashes, ""
+        who = "the member that took the backup" if replies[0] is None else "a second member"
+        return hashes, (
+            f"{who} did not hash its store within {seconds:.0f} seconds: check whether its disk is"
+            " slow or overloaded"
+        )
 
 
-async def _answer(ask: HashSource, revision: int) -> tuple[int, int] | None:
-    """A member's `HashReply.result` once it has hashed its content; None if that takes too long."""
-    until = time.monotonic() + _HASH_SECONDS_MAX
-    while time.monotonic() < until:
+async def _reply(ask: HashSource, revision: int, seconds_max: float) -> HashReply | None:
+    """A member's reply once it has hashed its content; None if that takes too long."""
+    until = time.monotonic() + seconds_max
+    while True:
         asked = ask(revision)
-        answer = await asked if isinstance(asked, Awaitable) else asked
-        if answer is not None:
-            return answer.result
+        reply = await asked if isinstance(asked, Awaitable) else asked
+        if reply is not None or time.monotonic() >= until:
+            return reply
         await asyncio.sleep(_POLL_SECONDS)
-    return None

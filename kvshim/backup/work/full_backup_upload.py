@@ -21,7 +21,7 @@ from kvshim.backup.layout.encryption import Cipher, cipher_for
 from kvshim.backup.layout.histories import History, group
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.names import MANIFEST, PIN, UPTIME, VERIFIED, TimelineName
-from kvshim.backup.restore.rebuild import opened_backup, replay_changes, unpacks_to
+from kvshim.backup.restore.rebuild import PACKED, opened_backup, replay_changes, unpacks_to
 from kvshim.backup.work.copier import SPARE_BYTES
 from kvshim.backup.work.index_upload import IndexUpload, index_bytes_max
 from kvshim.backup.work.job_reports import OnReport, Uploaded, Verified
@@ -64,6 +64,8 @@ class FullBackupUpload:
         self._timeline = Timeline(cluster_id, TimelineName(*job.timeline))
         self._stem = self._timeline.folder + job.name.stem
         self._path = Path(job.path)
+        self._index_path = self._path.with_name(self._path.name + PACKED)
+        """No download needs this name during or after the replay, and all releases clean it up."""
         self._index: IndexUpload | None = None
         self._damage = ""
         """What the whole check has found in the local copy."""
@@ -80,8 +82,14 @@ class FullBackupUpload:
             )
         sent, stamp_ms = await self.send()
         report(Uploaded(self._job.name.stem, stamp_ms))
+        try:
+            await self._verify_and_index(sent, report)
+        finally:
+            self._index_path.unlink(missing_ok=True)
+
+    async def _verify_and_index(self, sent: Manifest, report: OnReport) -> None:
         await self.verify(sent)
-        if pin:
+        if pin := self._job.pin:
             await self._destination.put(self._stem + PIN + pin, b"")
             await self._stored()
         report(Verified(self._job.name.stem))
@@ -94,7 +102,7 @@ class FullBackupUpload:
         Returns the manifest, and the cluster's running time that the backup is stamped with.
         """
         path = self._path
-        packed = path.with_name(path.name + ".packed")
+        packed = path.with_name(path.name + PACKED)
         with opened_store(path, SCRATCH) as store:
             self._damage = find_damage(store)  # a damaged backup is still better than none
         manifest = _check_local_copy(path, self._job)
@@ -131,6 +139,8 @@ class FullBackupUpload:
             window = await self._wait_for_changes(timeline, before)
             if await self._compare_unless_damaged(window, before, sent):
                 since = before.name.stem
+        if self._job.not_compared:
+            raise KvshimError(self._job.not_compared)
         record = json.dumps({"members_compared": sent.members_compared, "changes_since": since})
         await self._destination.put(self._stem + VERIFIED, record.encode() + b"\n")
 
@@ -228,8 +238,8 @@ class FullBackupUpload:
     async def _replay(self, timeline: Timeline, before: FullBackup, store: Store) -> str:
         """Apply and index the changes up to the new backup. Returns the problem, if any."""
         at = self._job.name.at
-        limit = await index_bytes_max(self._destination, timeline, before, at)
-        self._index = IndexUpload(store, before, at, limit)
+        limit = await index_bytes_max(self._destination, timeline, before, self._job.name)
+        self._index = IndexUpload(store, before, at, limit, self._index_path)
         replayed = await replay_changes(
             self._destination, timeline, self._cipher, store, index=at.index, observer=self._index
         )

@@ -7,38 +7,48 @@ replay the changes.
 from __future__ import annotations
 
 import asyncio
-import io
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
 from kvshim.backup.destination.destinations import Destination
+from kvshim.backup.destination.local_files import created
 from kvshim.backup.layout.catalog import FullBackup, Timeline
 from kvshim.backup.layout.encryption import Cipher
 from kvshim.backup.layout.index_format import IndexName
 from kvshim.backup.layout.markers import ABOUT, TimelineOwner
-from kvshim.backup.layout.names import CHANGES, EntryName
+from kvshim.backup.layout.names import CHANGES, EntryName, FullBackupName
 from kvshim.backup.restore.change_recorder import ChangeRecorder
 from kvshim.store.mvcc.store import Store
 
 BYTES_MAX = 16 << 20
-"""An index is made in memory, and given up as soon as it is larger."""
+HOURS_MAX: Final = 6
+"""An index is given up as soon as it exceeds `BYTES_MAX` for each hour, up to this many."""
 
 SMALL_BYTES = 16 << 10
 """A larger index must not exceed the files of changes that it covers."""
 
 UPLOAD_SECONDS_MAX: Final = 30.0
+"""For each `BYTES_MAX`."""
 
 
 class IndexUpload:
-    """The `ReplayObserver` of a verification. Its methods raise no error."""
+    """The `ReplayObserver` of a verification. Its methods raise no error.
 
-    def __init__(self, store: Store, before: FullBackup, last: EntryName, bytes_max: int) -> None:
+    It writes the new file `path`, which the caller removes.
+    """
+
+    def __init__(
+        self, store: Store, before: FullBackup, last: EntryName, bytes_max: int, path: Path
+    ) -> None:
         self._bytes_max = bytes_max
         self._store = store
         self._first, self._last = before.index, last
         self._revisions = store.revision, store.revision
-        self._data = io.BytesIO()  # which gives up its content without a copy
+        self._path = path
+        self._size = 0
         self._recorder: ChangeRecorder | None = ChangeRecorder(store, self._append)
 
     def at_moment(self, time_ms: int) -> None:
@@ -66,17 +76,23 @@ class IndexUpload:
             return
         name = IndexName(self._first, self._last, *self._revisions, encrypted=cipher is not None)
         with suppress(Exception):
-            async with asyncio.timeout(UPLOAD_SECONDS_MAX):
+            if cipher is not None:
+                self._encrypt(cipher)
+            async with asyncio.timeout(UPLOAD_SECONDS_MAX * math.ceil(self._size / BYTES_MAX)):
                 if await _is_marked(destination, timeline):
-                    data = self._data.getvalue()
-                    self._data.close()
-                    data = data if cipher is None else cipher.encrypt(data)
-                    await destination.put(timeline.folder + name.file, data)
+                    await destination.put_file(timeline.folder + name.file, self._path)
+
+    def _encrypt(self, cipher: Cipher) -> None:
+        with self._path.open("rb") as plain:
+            self._path.unlink()
+            with created(self._path) as encrypted:
+                cipher.encrypt_file(plain, encrypted)
 
     def _append(self, data: bytes) -> None:
-        if self._data.tell() + len(data) > self._bytes_max:
+        if self._size + len(data) > self._bytes_max:
             raise OverflowError
-        self._data.write(data)
+        with self._path.open("ab") if self._size else created(self._path) as file:
+            self._size += file.write(data)
 
     @contextmanager
     def _giving_up(self) -> Iterator[None]:
@@ -86,20 +102,20 @@ class IndexUpload:
             assert self._recorder is not None
             self._recorder.release()
             self._recorder = None
-            self._data.close()
 
 
 async def index_bytes_max(
-    destination: Destination, timeline: Timeline, before: FullBackup, last: EntryName
+    destination: Destination, timeline: Timeline, before: FullBackup, new: FullBackupName
 ) -> int:
     """The limit for an index, which at most doubles the space that its changes take."""
-    first, end = f"{before.index + 1:020}", f"{last.index + 1:020}"
+    first, end = f"{before.index + 1:020}", f"{new.at.index + 1:020}"
     size = 0
     with suppress(Exception):
         async with asyncio.timeout(UPLOAD_SECONDS_MAX):
             files = await destination.files(timeline.folder + CHANGES, first, end)
             size = sum(file.size for file in files)
-    return min(BYTES_MAX, max(SMALL_BYTES, size))
+    hours = round((new.time_ms - before.name.time_ms) / 3_600_000)
+    return min(BYTES_MAX * min(HOURS_MAX, max(1, hours)), max(SMALL_BYTES, size))
 
 
 async def _is_marked(destination: Destination, timeline: Timeline) -> bool:

@@ -33,6 +33,14 @@ class Verified:
 
 
 @dataclass(frozen=True, slots=True)
+class ChangesIntact:
+    """The changes were read back. `stamp_ms` is as in `Uploaded`."""
+
+    files: Annotated[int, Key("read_back")]
+    stamp_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class FoundHistory:
     """A history in the destination that has this cluster's id."""
 
@@ -99,7 +107,14 @@ class Failed:
 
 
 JobReport: TypeAlias = (
-    Uploaded | Verified | Surveyed | RetentionApplied | OpensOldTimelines | Rebuilt | Failed
+    Uploaded
+    | Verified
+    | ChangesIntact
+    | Surveyed
+    | RetentionApplied
+    | OpensOldTimelines
+    | Rebuilt
+    | Failed
 )
 OnReport: TypeAlias = Callable[[JobReport], None]
 
@@ -108,6 +123,7 @@ _R = TypeVar("_R", bound=JobReport)
 _KINDS: Final[dict[str, type[JobReport]]] = {
     "sent": Uploaded,
     "proved": Verified,
+    "read_back": ChangesIntact,
     "histories": Surveyed,
     "pruned": RetentionApplied,
     "opens_old": OpensOldTimelines,

@@ -90,11 +90,24 @@ class UploadJob:
     hashes: Sequence[tuple[int, int]]
     send_seconds: float = 0.0
     pin: str = ""
+    not_compared: str = ""
+    """Why no hash came in time. The backup then does not count as verified."""
 
     @property
     def name(self) -> FullBackupName:
         """The name of the full backup."""
         return FullBackupName(EntryName(*self.entry), self.time_ms)
+
+
+@dataclass(frozen=True, slots=True)
+class ReadBackJob:
+    """Check a timeline's changes after its newest full backup, up to the entry `last_index`."""
+
+    job: Job
+    timeline: tuple[int, int]
+    after: tuple[int, int, int] | None
+    """The entry up to which they are checked already."""
+    last_index: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,8 +135,9 @@ class RebuildJob:
     target: str
 
 
-AnyJob: TypeAlias = UploadJob | SurveyJob | RebuildJob
-JobRunner: TypeAlias = Callable[[UploadJob | SurveyJob, OnReport], Awaitable[JobResult]]
+SenderJob: TypeAlias = UploadJob | ReadBackJob | SurveyJob
+AnyJob: TypeAlias = SenderJob | RebuildJob
+JobRunner: TypeAlias = Callable[[SenderJob, OnReport], Awaitable[JobResult]]
 
 
 def encode_job(job: AnyJob) -> bytes:
@@ -136,6 +150,8 @@ def decode_job(line: bytes) -> AnyJob:
     values = json.loads(line)
     if "target" in values:
         return from_json(RebuildJob, values)
+    if "last_index" in values:
+        return from_json(ReadBackJob, values)
     return from_json(UploadJob, values) if "path" in values else from_json(SurveyJob, values)
 
 

@@ -107,7 +107,7 @@ def _emptied(
 def newest_uptime(history: History) -> int:
     """The highest running time stamped on any full backup."""
     backups = (backup for timeline in history.timelines for backup in timeline.all_full_backups)
-    return max((backup.uptime_ms or 0 for backup in backups), default=0)
+    return max((stamp for backup in backups for stamp in backup.stamps_ms), default=0)
 
 
 def _aged(history: History, uptime_ms: int) -> list[AgedBackup]:

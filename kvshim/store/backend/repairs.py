@@ -77,6 +77,14 @@ def recorded_repairs(data_dir: Path) -> list[RepairRecord]:
         return []
 
 
+def last_repair_time(data_dir: Path) -> float:
+    """When a repair last began or ended, in Unix seconds; 0 if none is recorded."""
+    try:
+        return (data_dir / RECORD_NAME).stat().st_mtime
+    except OSError:
+        return 0.0
+
+
 def has_unfinished_repair(data_dir: Path, part: Part) -> bool:
     return any(_is_unfinished(record, part) for record in recorded_repairs(data_dir))
 

@@ -111,6 +111,7 @@ def test_assignment_replaces_a_silent_sender(assignment, clock):
     clock.now += 1
     assert assignment.answer(THREE, state_of()) == {
         "turn": False,
+        "allows_pacing": False,
         "position": POSITION,
         "clock_ms": 6000,
         "stamp_ms": 7,

@@ -58,14 +58,14 @@ async def test_failure_of_the_recorder_costs_only_the_index(cluster, tmp_path, m
 
 @pytest.mark.parametrize("failure", ["refused", "hangs"])
 async def test_failure_of_the_upload_costs_only_the_index(cluster, tmp_path, monkeypatch, failure):
-    async def put(self, name, data, real=Folder.put):
+    async def put(self, name, data, real=Folder.put_file):
         if "/index/" not in name:
             return await real(self, name, data)
         if failure == "hangs":
             await asyncio.Event().wait()
         raise DestinationError("full")
 
-    monkeypatch.setattr(Folder, "put", put)
+    monkeypatch.setattr(Folder, "put_file", put)
     monkeypatch.setattr(index_upload, "UPLOAD_SECONDS_MAX", 0.2)
     await require_verified_without_index(cluster, tmp_path)
 
@@ -86,6 +86,15 @@ async def test_recording_ends_as_soon_as_the_index_is_too_large(cluster, tmp_pat
     monkeypatch.setattr(index_upload, "BYTES_MAX", 50)
     await require_verified_without_index(cluster, tmp_path)
     assert len(files) == 1
+
+
+async def test_index_of_six_hours_may_be_six_times_as_large(cluster, tmp_path, monkeypatch):
+    monkeypatch.setattr(index_upload, "BYTES_MAX", 2000)
+    put = rpc_pb2.PutRequest(key=b"long", value=random.Random(1).randbytes(5000))
+    cluster.source.apply([Command(id=1, put=put)])
+    cluster.source.wait(6 * 3600)
+    await cluster.back_up()
+    assert len(indexes_in(tmp_path)) == 1
 
 
 async def test_index_is_never_larger_than_its_changes(cluster, tmp_path):

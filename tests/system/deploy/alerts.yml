@@ -88,6 +88,23 @@ tests:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 5h
         exp_samples: [{labels: '{alertname="KvshimBackupsUnproved"}', value: 1}]
+  - name: a large store is verified less often
+    interval: 1m
+    input_series:
+      - {series: 'kvshim_backup_last_verified_timestamp_seconds{job="large",instance="a"}', values: '60x510'}
+      - {series: 'kvshim_backup_copy_interval_seconds{job="large",instance="a"}', values: '21600x510'}
+      - {series: 'kvshim_backup_last_verified_timestamp_seconds{job="small",instance="a"}', values: '60x510'}
+      - {series: 'kvshim_backup_copy_interval_seconds{job="small",instance="a"}', values: '3600x510'}
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="KvshimBackupsUnproved",alertstate="firing"})'
+        eval_time: 3h20m
+        exp_samples: [{labels: '{job="small"}', value: 1}]
+      - expr: 'count by (job) (ALERTS{alertname="KvshimBackupsUnproved",job="large"})'
+        eval_time: 8h
+        exp_samples: []
+      - expr: 'count by (job) (ALERTS{alertname="KvshimBackupsUnproved",alertstate="firing"})'
+        eval_time: 8h20m
+        exp_samples: [{labels: '{job="small"}', value: 1}, {labels: '{job="large"}', value: 1}]
   - name: a resource that each compaction admits for a moment
     interval: 1m
     input_series:

@@ -73,6 +73,7 @@ BY_STEP = {
     "dns-slow": codes("peer-dns tie-breaker last-majority backup-behind"),
     "dns-stale": codes("peer-dns address-gone"),
     "wrong-clock": CLOCKS | TLS | BACKUP,
+    "large-store": CLOCKS | TLS | BACKUP,
     "share-down": BACKUP,
     "share-full": BACKUP,
     "share-hung": BACKUP,

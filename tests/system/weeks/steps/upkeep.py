@@ -5,11 +5,14 @@ from contextlib import suppress
 
 import grpc
 
+from kvshim.backup.sending.pacing import BYTES_PER_HOUR
+from kvshim.logs import LogEvent
+from tests.support.clocks import HOUR
 from tests.support.grpc_client import prefix_end
 from tests.support.waiting import repeating
 from tests.system.weeks import healing, judge, membership
 from tests.system.weeks.client import new_key
-from tests.system.weeks.model import NOBODY, Effect
+from tests.system.weeks.model import EVERYONE, NOBODY, Effect
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import NOTIFY_SECONDS, SCRUB_SECONDS
 from tests.system.weeks.steps.step import only_raft, step
@@ -18,6 +21,7 @@ from tests.system.weeks.verdicts import Broken, Violation
 LOG_ENTRIES_KEPT = 5000
 QUOTA_BYTES, RUNAWAY_BYTES = 4 << 20, 64 << 10
 RUNAWAY = b"/registry/configmaps/"
+BALLAST = b"/ballast/"
 passes = step(Effect.NONE, hits=NOBODY, lasts=False, seconds=1)
 
 
@@ -40,6 +44,49 @@ def full_backup(site, _):
         else:
             voter.run("kvshim backup now", 10)
         yield
+
+
+@step(Effect.WARNS, hits=EVERYONE, beside=(), not_with=(Variant.NO_BACKUPS,), weight=0.3)
+def large_store(site, _):
+    """Its changes are read back after an hour, and a full backup follows later."""
+    if not site.model.is_calm or site.model.had_previous_release:
+        return
+    healing.heal(site)
+    voter = membership.other_voter(site)
+    if voter is None or any("--quota-backend-bytes" in flag for flag in voter.flags):
+        return
+    etcd, machines = site.clients[voter.name].etcd, site.machines.values()
+
+    def grow():
+        with suppress(grpc.RpcError):
+            etcd.put(new_key(BALLAST), bytes(1 << 20))
+            return ""
+        return "the store cannot grow"
+
+    def count(event):
+        return sum(machine.log.read_text().count(event) for machine in site.awake)
+
+    def pass_to(hour, *events):
+        before = sum(map(count, events))
+        for machine in machines:
+            machine.shift_clock(hour * HOUR)
+        lacking = f"hour {hour} has not ended with: {events[0]}"
+        site.patience.require(
+            Broken.BACKUPS, 120, lambda: "" if sum(map(count, events)) > before else lacking
+        )
+
+    for _ in range((BYTES_PER_HOUR >> 20) + 1):
+        site.patience.require(Broken.NO_WRITES, 60, grow)
+    if set(site.taken) - {"large-store"}:  # a fault may have made them hourly
+        pass_to(1, LogEvent.CHANGES_READ_BACK, LogEvent.BACKUP_COPIED)
+    else:
+        pass_to(1, LogEvent.CHANGES_READ_BACK)
+    pass_to(3, LogEvent.BACKUP_COPIED)
+    yield
+    with suppress(grpc.RpcError):
+        etcd.compact(etcd.delete(BALLAST, prefix_end(BALLAST)).header.revision)
+    for machine in machines:
+        machine.shift_clock(0)
 
 
 @passes
