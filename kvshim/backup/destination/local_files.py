@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -11,6 +12,19 @@ from typing import BinaryIO
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.base.blocking_calls import is_abandoned, stop_if_abandoned
 from kvshim.base.errors import os_errors_as
+
+
+class HashingReader:
+    """A file that computes the SHA-256 of what is read, which saves reading it again."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self.digest = hashlib.sha256()
+
+    def read(self, size: int = -1) -> bytes:
+        data = self._file.read(size)
+        self.digest.update(data)
+        return data
 
 
 def created(path: Path) -> BinaryIO:

@@ -24,7 +24,7 @@ from kvshim.backup.destination.destinations import (
     LostFile,
     ProgressCallback,
 )
-from kvshim.backup.destination.local_files import created
+from kvshim.backup.destination.local_files import HashingReader, created
 from kvshim.backup.layout.catalog import FullBackup, Timeline
 from kvshim.backup.layout.changes import Changes, TimeMark, decode_changes
 from kvshim.backup.layout.encryption import Cipher, KeyFileError
@@ -169,14 +169,16 @@ async def opened_backup(
         remove_database(path)
 
 
-def unpacks_to(manifest: Manifest, packed: Path, cipher: Cipher | None) -> bool:
-    """Would `fetch_full_backup` accept this file? Writes nothing. Raises `OSError`."""
+def sha256_if_restorable(manifest: Manifest, packed: Path, cipher: Cipher | None) -> str:
+    """The file's SHA-256, or "" if `fetch_full_backup` would refuse it. Raises `OSError`."""
     unpacking = _Decompression(None, manifest.size, lambda _: None)
     try:
-        unpacking.run(packed, cipher)
+        with packed.open("rb") as file:
+            source = HashingReader(file)
+            unpacking.read(cast(BinaryIO, source), cipher)
     except KeyFileError:
-        return False
-    return not _damage(unpacking, manifest)
+        return ""
+    return "" if _damage(unpacking, manifest) else source.digest.hexdigest()
 
 
 class _Decompression:
@@ -195,10 +197,15 @@ class _Decompression:
 
     def run(self, packed: Path, cipher: Cipher | None) -> None:
         """Blocks. Raises `OSError`, and `KeyFileError` for a wrong key."""
+        with packed.open("rb") as source:
+            self.read(source, cipher)
+
+    def read(self, source: BinaryIO, cipher: Cipher | None) -> None:
+        """`run`, for an open file."""
         from zstandard import ZstdDecompressor
 
         output = nullcontext() if self._path is None else created(self._path)
-        with output as self._file, packed.open("rb") as source:
+        with output as self._file:
             self._inside = ZstdDecompressor().stream_writer(cast(BinaryIO, _WriteSink(self._keep)))
             target = cast(BinaryIO, _WriteSink(self._unpack))
             if cipher is None:

@@ -25,6 +25,7 @@ from kvshim.backup.sending.resuming import LEADER_SECONDS_MAX
 from kvshim.backup.work.copier import Copier, LocalCopy
 from kvshim.backup.work.job_reports import JobReport, Uploaded, Verified
 from kvshim.backup.work.jobs import UploadJob
+from kvshim.base.errors import ScanCancelled
 from kvshim.logs import LogEvent
 from raft.aio.futures import shielded
 from raft.backoff import Backoff
@@ -123,9 +124,11 @@ class FullBackups:
 
     def _record_result(self, what: str, task: asyncio.Task[object]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
+            self._backoff.fail(self._progress.clock.now())
+            if isinstance(error, ScanCancelled):  # the node is stopping
+                return
             self.failure = f"{what} failed: {self._progress.reason_for(error)}"
             self.is_failure_transient = isinstance(error, NotCaughtUp)
-            self._backoff.fail(self._progress.clock.now())
             self.failures_total += 1
 
     async def _read_back(self, position: Position) -> None:

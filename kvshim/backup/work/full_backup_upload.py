@@ -11,17 +11,24 @@ import json
 import os
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final, cast
 
 from kvshim.backup.destination.destinations import Destination, DestinationError
+from kvshim.backup.destination.local_files import HashingReader
 from kvshim.backup.layout import catalog
 from kvshim.backup.layout.catalog import FullBackup, Timeline
 from kvshim.backup.layout.encryption import Cipher, cipher_for
 from kvshim.backup.layout.histories import History, group
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.names import MANIFEST, PIN, UPTIME, VERIFIED, TimelineName
-from kvshim.backup.restore.rebuild import PACKED, opened_backup, replay_changes, unpacks_to
+from kvshim.backup.restore.rebuild import (
+    PACKED,
+    opened_backup,
+    replay_changes,
+    sha256_if_restorable,
+)
 from kvshim.backup.work.copier import SPARE_BYTES
 from kvshim.backup.work.index_upload import IndexUpload, index_bytes_max
 from kvshim.backup.work.job_reports import OnReport, Uploaded, Verified
@@ -34,7 +41,7 @@ from kvshim.store.apply.members import founding_of
 from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import SCRATCH, SCRATCH_REPLAY
-from kvshim.store.mvcc.hashing import HashRun, hash_all, hash_rest
+from kvshim.store.mvcc.hashing import HashRun, hash_rest
 from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
@@ -103,16 +110,14 @@ class FullBackupUpload:
         """
         path = self._path
         packed = path.with_name(path.name + PACKED)
-        with opened_store(path, SCRATCH) as store:
-            self._damage = find_damage(store)  # a damaged backup is still better than none
-        manifest = _check_local_copy(path, self._job)
+        # A damaged backup is still better than none.
+        manifest, self._damage = _check_local_copy(path, self._job)
         try:
-            _pack(path, packed, self._cipher)
+            manifest = replace(manifest, sha256=_pack(path, packed, self._cipher))
             remove_database(path)
             name = self._job.name.file(encrypted=self._cipher is not None)
             await self._destination.put_file(self._timeline.folder + name, packed)
-            if unpacks_to(manifest, packed, self._cipher):
-                self._packed_sha256 = _sha256(packed)
+            self._packed_sha256 = sha256_if_restorable(manifest, packed, self._cipher)
         finally:
             packed.unlink(missing_ok=True)
         newest_ms = newest_uptime(await self._history())
@@ -229,10 +234,12 @@ class FullBackupUpload:
                 what += f" with the changes up to entry {last}"
                 if problem := await self._replay(timeline, backup, store):
                     raise BackupMismatch(f"{what} cannot be restored: {problem}")
-            if damage := find_damage(store):
+            with store.read() as view:
+                run = HashRun.of_revision(view, 0)
+            if damage := find_damage(store, hashes=[run]):
                 raise BackupMismatch(f"{what} was damaged when read back: {damage}")
             with store.read() as view:
-                if hash_all(view) != sent.content_hash:
+                if hash_rest(view, run.finish(view).hash) != sent.content_hash:
                     raise BackupMismatch(f"{what} had different content when read back")
 
     async def _replay(self, timeline: Timeline, before: FullBackup, store: Store) -> str:
@@ -262,50 +269,54 @@ async def founding_in(
             return founding_of(view)
 
 
-def _check_local_copy(path: Path, job: UploadJob) -> Manifest:
-    """Build the manifest. Raises `BackupMismatch` if the copy differs from the members' data."""
-    with opened_store(path, SCRATCH) as store, store.read() as view:
-        revision, compacted = view.revision, view.compact_revision
-        own = {at: _hash(view, Revision(at)) for at in {compacted, *(at for _, at in job.hashes)}}
-        for hashed, at in job.hashes:
-            if own[at] != hashed:
+def _check_local_copy(path: Path, job: UploadJob) -> tuple[Manifest, str]:
+    """The manifest without its SHA-256, and any damage that the whole check finds.
+
+    Raises `BackupMismatch` if the copy differs from the members' data.
+    """
+    with opened_store(path, SCRATCH) as store:
+        with store.read() as view:
+            revision, compacted = view.revision, view.compact_revision
+            starts = {compacted, *(at for _, at in job.hashes)}
+            runs = {at: _hash_run(view, Revision(at)) for at in starts}
+        damage = find_damage(store, hashes=list(runs.values()))
+        with store.read() as view:
+            own = {at: run.finish(view).hash for at, run in runs.items()}
+            if any(own[at] != hashed for hashed, at in job.hashes):
                 raise BackupMismatch(
                     f"the full backup at revision {view.revision} does not match the members' "
                     "data: run `kvshim status`"
                 )
-        content, keys = hash_rest(view, own[compacted]), view.count(_ALL_KEYS)
-    return Manifest(
+            content, keys = hash_rest(view, own[compacted]), view.count(_ALL_KEYS)
+    manifest = Manifest(
         revision=revision,
         compact_revision=compacted,
         hash=own[compacted],
         content_hash=content,
         size=path.stat().st_size,
-        sha256=_sha256(path),
+        sha256="",
         cluster_version=job.cluster_version,
         keys=keys,
         members_compared=len(job.hashes),
     )
+    return manifest, damage
 
 
-def _hash(view: ReadView, compacted: Revision) -> int:
+def _hash_run(view: ReadView, compacted: Revision) -> HashRun:
     """HashKV as computed by a member whose store is compacted at `compacted`."""
     newest = view.revision
-    run = HashRun(compacted, newest, newest if view.any_alive(newest) else compacted)
-    return run.finish(view).hash
+    return HashRun(compacted, newest, newest if view.any_alive(newest) else compacted)
 
 
-def _pack(path: Path, packed: Path, cipher: Cipher | None) -> None:
+def _pack(path: Path, packed: Path, cipher: Cipher | None) -> str:
+    """Compress and encrypt a file, and return its SHA-256."""
     from zstandard import ZstdCompressor
 
     descriptor = os.open(packed, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    with path.open("rb") as source, os.fdopen(descriptor, "wb") as target:
-        compressor = ZstdCompressor(level=_LEVEL)
+    with path.open("rb") as file, os.fdopen(descriptor, "wb") as target:
+        compressor, source = ZstdCompressor(level=_LEVEL), HashingReader(file)
         if cipher is None:
-            compressor.copy_stream(source, target)
+            compressor.copy_stream(cast(BinaryIO, source), target)
         else:
-            cipher.encrypt_file(compressor.stream_reader(source), target)
-
-
-def _sha256(path: Path) -> str:
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
+            cipher.encrypt_file(compressor.stream_reader(cast(BinaryIO, source)), target)
+    return source.digest.hexdigest()

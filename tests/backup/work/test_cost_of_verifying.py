@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -19,6 +20,8 @@ from kvshim.backup.work.full_backup_upload import BackupMismatch, FullBackupUplo
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply import replay
+from kvshim.store.mvcc import scrub
+from kvshim.store.mvcc.hashing import HashRun
 from kvshim.store.mvcc.store import Store
 from kvshim.store.mvcc.view import ReadView
 from tests.backup.work.support import ignore, job_for, source
@@ -81,6 +84,22 @@ async def test_verified_backup_syncs_nothing_and_hashes_two_stores(
     assert (len(synced), hashes.call_count) == (0, 2)  # the copy, and the replayed previous one
 
 
+async def test_each_local_file_is_read_once_and_the_checks_make_the_hashes(
+    source: Source, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scrub, "is_large", lambda _: True)
+    upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)
+    with mock.patch.object(
+        HashRun, "join_windows", autospec=True, side_effect=HashRun.join_windows
+    ) as joined:
+        with mock.patch.object(Path, "open", autospec=True, side_effect=Path.open) as opened:
+            sent, _ = await upload.send()
+        await upload.verify(sent)
+    names = [call.args[0].name for call in opened.call_args_list]
+    # The copy is also opened for its header, and the packed file for its size and its upload.
+    assert (names.count("copy.db"), names.count("copy.db.packed"), joined.call_count) == (2, 3, 2)
+
+
 async def test_replayed_copy_does_not_grow_with_the_changes(
     source: Source, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -96,7 +115,7 @@ async def test_replayed_copy_does_not_grow_with_the_changes(
     monkeypatch.setattr(
         full_backup_upload,
         "find_damage",
-        lambda store: sizes.append(store.backend.sizes().db_bytes),
+        lambda store, **_: sizes.append(store.backend.sizes().db_bytes),
     )
     await upload.run(ignore)
     assert sizes[-1] < 600_000
@@ -113,7 +132,7 @@ async def test_verification_writes_one_store_and_no_wal_in_few_commits(
     sent, _ = await upload.send()
     stores: list[tuple[int, int]] = []
 
-    def note(store: Store) -> None:
+    def note(store: Store, **_: object) -> None:
         commits = int.from_bytes(store.backend.path.read_bytes()[24:28])  # SQLite's change counter
         stores.append((store.backend.sizes().wal_bytes, commits))
 
@@ -140,8 +159,9 @@ async def test_backup_that_changed_in_the_destination_is_not_verified(
 async def test_backup_that_was_packed_wrongly_is_not_verified(
     source: Source, tmp_path: Path
 ) -> None:
-    def pack(path: Path, packed: Path, _cipher: None) -> None:
+    def pack(path: Path, packed: Path, _cipher: None) -> str:
         packed.write_bytes(zstandard.compress(path.read_bytes()[::-1]))
+        return hashlib.sha256(path.read_bytes()).hexdigest()
 
     upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)
     with mock.patch.object(full_backup_upload, "_pack", pack), pytest.raises(DamagedBackup):
