@@ -18,7 +18,11 @@ groups:
           summary: "Backups of {{ $labels.job }} are {{ $value | humanizeDuration }} behind"
           description: "Check that the connection to the backup destination is fast enough."
       - alert: KvshimBackupsUnproved
-        expr: time() - max by (job) (kvshim_backup_last_verified_timestamp_seconds > 0) > 3 * 3600
+        # After three hours, or two hours after a longer interval. A store that shrinks keeps its interval for those two.
+        expr: >-
+          time() - max by (job) (kvshim_backup_last_verified_timestamp_seconds > 0) > 3 * 3600
+          unless time() - max by (job) (kvshim_backup_last_verified_timestamp_seconds)
+          <= max by (job) (max_over_time(kvshim_backup_copy_interval_seconds[2h])) + 2 * 3600
         for: 10m
         labels: {severity: warning}
         annotations:
