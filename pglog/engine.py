@@ -33,6 +33,7 @@ from pglog.wire import CommittedEntries
 from raft.backoff import PAUSE_SECONDS, Backoff
 from raft.interface import Index, LogError, StateMachine, Term, UnexpectedLogError
 from raft.options import NodeHooks
+from raft.types import SnapshotCancelled
 
 SLEEP_SECONDS_MAX: Final = 2.0
 LAG_SECONDS: Final = 0.02
@@ -240,7 +241,8 @@ class PostgresEngine:
                 return
             self.running = True
             begun("")
-            self._serve()
+            with suppress(SnapshotCancelled):  # the node is stopping
+                self._serve()
         except Exception as error:
             self.running = False
             self._role.step_down()

@@ -19,6 +19,7 @@ from pglog.options import PostgresHooks, Replacement
 from pglog.session import DatabaseError, PostgresSession
 from raft.interface import Entry, Index, LogError, SnapshotMeta, StateMachine, Term
 from raft.shortage import cannot_open_now
+from raft.types import SnapshotCancelled
 
 SLICE_BYTES: Final = 8 << 20
 
@@ -137,6 +138,8 @@ class EntryReplay:
                 snapshots.load(session, stored, self._file)
                 self._hooks.before_replacing(Replacement(self._file, stored.meta.index, was_ahead))
                 generation = self._machine.accept(self._file, stored.meta)
+            except SnapshotCancelled:
+                raise
             except LogError as error:
                 failures[stored.id] = error
             else:

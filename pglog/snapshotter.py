@@ -20,6 +20,7 @@ from pglog.engine import PostgresEngine
 from pglog.entries import truncate
 from pglog.session import DatabaseError, PostgresSession
 from raft.interface import LogError, StateMachine
+from raft.types import SnapshotCancelled
 
 PAUSE_SECONDS: Final = 0.02
 
@@ -81,7 +82,7 @@ class Snapshotter:
             return
         try:
             self._make(session)
-        except _Stopped:
+        except (_Stopped, SnapshotCancelled):
             pass
         except (LogError, OSError, DatabaseError) as error:
             self._note_failure(error)

@@ -461,6 +461,10 @@ class RaftLog:
         """Does this member still lead in the term of the order?"""
         return self._status.leads and self._status.term == order.term
 
+    def snapshot_may_resume(self, order: SnapshotOrder) -> bool:
+        """Not after `offer_store`: the receiver's next process asks for a later index."""
+        return self.snapshot_is_due(order) and order.to not in self._offered
+
     def is_voter(self, member: MemberId) -> bool:
         """See `SnapshotUser.is_voter`."""
         return member in self._status.membership.voters

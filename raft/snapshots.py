@@ -8,7 +8,7 @@ not wait for them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Coroutine
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -17,6 +17,8 @@ from raft.core.messages import InstallSnapshot
 from raft.core.ready import SnapshotOrder
 from raft.interface import Index, LogError, MemberId, SnapshotMeta, StateMachine, Term
 from raft.snapshot_names import OUTGOING
+from raft.transport.interrupted import TransferInterrupted
+from raft.types import SnapshotCancelled
 
 APPLY_SECONDS_MAX: Final = 10.0
 """How long a copy may wait until the store has applied the entries that it must hold."""
@@ -44,6 +46,9 @@ class SnapshotUser(Protocol):
 
     def snapshot_is_due(self, order: SnapshotOrder) -> bool:
         """Is the order's term still current? Its receiver ignores the snapshot otherwise."""
+
+    def snapshot_may_resume(self, order: SnapshotOrder) -> bool:
+        """Would its receiver still need this very snapshot after a restart?"""
 
     def is_voter(self, member: MemberId) -> bool:
         """Is the member a voter?"""
@@ -90,9 +95,12 @@ class SnapshotSender:
         """Make a received, verified file a generation of the store.
 
         `SnapshotUser.snapshot_ready` follows. Raises `LogError` when the file cannot be used.
+        After `SnapshotCancelled` the file stays with the caller.
         """
         try:
             generation = await asyncio.to_thread(self._machine.accept, path, message.snapshot)
+        except SnapshotCancelled:
+            raise
         except _FAILURES as error:
             await _remove(path)
             self._user.snapshot_refused(str(error))
@@ -118,7 +126,7 @@ class SnapshotSender:
                 async with self._copy_lock:
                     snapshot = await asyncio.to_thread(self._machine.copy, path)
                 index = snapshot.index
-                await self._carrier.send_snapshot(order.to, order.term, snapshot, path)
+                await self._deliver(order, snapshot, path)
             reason = ""
         except _FAILURES as error:
             reason = str(error) or type(error).__name__
@@ -127,6 +135,17 @@ class SnapshotSender:
         finally:
             await _remove(path)
             self._user.snapshot_sent(order, index, reason)
+
+    async def _deliver(self, order: SnapshotOrder, snapshot: SnapshotMeta, path: Path) -> None:
+        """Keep the copy for a receiver that restarts, unless another order may be waiting."""
+        sending: Awaitable[None] = self._carrier.send_snapshot(order.to, order.term, snapshot, path)
+        while True:
+            try:
+                return await sending
+            except TransferInterrupted as interrupted:
+                if len(self._tasks) > 1 or not self._user.snapshot_may_resume(order):
+                    raise
+                sending = interrupted.resume()
 
     async def _pause_after_refusal(self, member: MemberId) -> None:
         if (refused_at := self._refused.pop(member, None)) is not None:

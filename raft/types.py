@@ -32,6 +32,10 @@ class LogError(Exception):
     """The log has failed or cannot be opened; the text is a message for the operator."""
 
 
+class SnapshotCancelled(LogError):
+    """The state machine is stopping, and has given up copying or checking a snapshot."""
+
+
 class LogDamaged(LogError):
     """The log's files lack what they once held. `finding` is the message without its advice."""
 

@@ -110,6 +110,7 @@ class LogEvent(StrEnum):
     PEER_CERTIFICATE_KEPT = "went on with the certificate for peers that was loaded before"
     SNAPSHOT_SENT = "sent a snapshot"
     SNAPSHOT_FAILED = "could not send a snapshot"
+    SLOW_CATCH_UP = "this member is still catching up, and a startup probe may end it"
     SNAPSHOT_SENDING = "sending database snapshot to client"
     SNAPSHOT_UNCONFIRMED = "the snapshot for a client may lack acknowledged writes"
     SNAPSHOT_SAVED = "successfully sent database snapshot to client"

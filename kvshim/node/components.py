@@ -170,6 +170,7 @@ class Components:
             self._end_watches_if_damaged,
             self.delivery.hub.close,  # watches never finish by themselves
             stop_listening,
+            context.store.cancel_scans,  # later steps wait for their threads
             self.backups.stop,  # after the last write, and while the log still answers
             context.proposer.stop,  # refuses what still waits for the log
             context.reader.stop,

@@ -176,6 +176,7 @@ class _Run:
         threading.excepthook = self._thread_failed
         self._shutdown.start(self._request_stop)
         progress = asyncio.create_task(self._progress.run())
+        probe_warning = asyncio.create_task(self._progress.warn_of_probe(self._logger))
         self._long_start = asyncio.create_task(
             self._progress.report_problems(self._config, self._logger)
         )
@@ -194,6 +195,7 @@ class _Run:
             raise StartupError(str(error)) from error  # a running node's errors go to `_fail`
         finally:
             progress.cancel()
+            probe_warning.cancel()
             self._long_start.cancel()
         if self._failure is not None:
             raise _as_operator_error(self._failure)
@@ -201,6 +203,7 @@ class _Run:
 
     async def _run_built(self, parts: Components, edge: Listeners) -> None:
         self._progress.watch(parts.context.log.status, parts.machine.applied_index)
+        self._progress.expect_catch_up(lambda: parts.context.leadership.has_leader)
         try:
             edge.bind()
             parts.peers.bind()
@@ -275,7 +278,7 @@ class _Run:
         try:
             jobs = [component.run() for component in parts.workers()]
             jobs.append(release_unused_memory([parts.delivery.hub, parts.context.store]))
-            jobs.append(_confirm_permissions(parts))
+            jobs.append(_confirm_permissions(parts, self._progress))
             await self._work([*jobs, edge.run(), self._become_ready(parts)])
         finally:
             sampler.stop()
@@ -359,7 +362,7 @@ class _Run:
             self._loop.call_soon_threadsafe(self._stop.set)
 
 
-async def _confirm_permissions(parts: Components) -> None:
+async def _confirm_permissions(parts: Components, progress: StartProgress) -> None:
     """Find out when this member has the users and roles that changed while it was down."""
     while True:
         await parts.context.leadership.wait_for_leader()
@@ -368,6 +371,7 @@ async def _confirm_permissions(parts: Components) -> None:
             break
         await asyncio.sleep(CONFIRM_RETRY_SECONDS)
     parts.auth.registry.caught_up()
+    progress.caught_up()
     await asyncio.Event().wait()  # a job that ends stops the node
 
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Final
 
 from kvshim.config import Config
-from kvshim.logs import Logger
+from kvshim.logs import LogEvent, Logger
 from kvshim.node.notify import READY, notify
 from raft.interface import Index, LogStatus
 
@@ -22,6 +22,14 @@ MORE_SECONDS: Final = 60
 
 HEAD_START_SECONDS = 5.0
 """How long a start waits for its message about repeated crashes."""
+
+PROBE_WARNING_SECONDS: Final = 200.0
+"""kubeadm's startup probe ends a member that is not ready after 240."""
+
+_PROBE_ADVICE: Final = (
+    "if Kubernetes restarts this member before it is ready, raise startupProbe.failureThreshold in"
+    " its pod's manifest (kubeadm: /etc/kubernetes/manifests/etcd.yaml)"
+)
 
 
 def ask_for_time(phase: str = "") -> None:
@@ -37,6 +45,7 @@ class StartProgress:
         self._phase: Callable[[], str] = lambda: (
             "opening the data directory, or waiting for the initial members"
         )
+        self._is_behind: Callable[[], bool] = lambda: False
         self._notified = False
         self._is_ready = False
         self._crashes_reported = asyncio.Event()
@@ -51,6 +60,22 @@ class StartProgress:
             return "waiting for quorum"
 
         self._phase = phase
+
+    def expect_catch_up(self, has_leader: Callable[[], bool]) -> None:
+        """Until `caught_up`, the member counts as behind whenever its log has a leader."""
+        self._is_behind = has_leader
+
+    def caught_up(self) -> None:
+        """The member has applied all that was committed before its start."""
+        self._is_behind = lambda: False
+
+    async def warn_of_probe(self, logger: Logger) -> None:
+        """Name the probe's setting shortly before the probe would end a member that is behind."""
+        await asyncio.sleep(PROBE_WARNING_SECONDS)
+        if self._is_behind():
+            logger.warn(
+                LogEvent.SLOW_CATCH_UP, after_seconds=PROBE_WARNING_SECONDS, advice=_PROBE_ADVICE
+            )
 
     async def run(self) -> None:
         """Notify every few seconds, until the node is ready."""

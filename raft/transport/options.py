@@ -234,6 +234,10 @@ class TransportOptions:
     snapshot_tries: int = 5
     """Sending a snapshot fails after this many consecutive attempts without progress."""
     snapshot_bytes_per_second: float | None = None
+    snapshot_resumable_bytes: int = 16 << 20
+    """From this size on, a transfer continues after a restart of its receiver."""
+    snapshot_restart_seconds: float = 60.0
+    """How long the sender waits for that restart, and the new process for the sender."""
 
 
 class Receiver(Protocol):

@@ -3,8 +3,8 @@
 The sender learns that a snapshot has arrived when the receiver has taken it. A leader that
 continued earlier would send entries that do not fit yet, and learn that another snapshot is needed.
 
-When a connection breaks, the received part is kept and the sender continues from there. Files of an
-earlier process are deleted, since it is unknown how much of them is valid. Event loop and threads.
+When a connection breaks, the received part is kept and the sender continues from there. A large
+one is kept across a restart too (`kept_snapshots`). Event loop and threads.
 """
 
 from __future__ import annotations
@@ -13,26 +13,30 @@ import asyncio
 import errno
 import hashlib
 import os
+import sys
 import time
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from google_crc32c import value as crc32c
 
+from raft.aio.futures import retrieve_error
 from raft.core.messages import InstallSnapshot
 from raft.fsync import sync_data, sync_file, sync_path
 from raft.pb import peer_pb2 as pb
-from raft.snapshot_names import INCOMING
+from raft.snapshot_names import RESUMABLE
 from raft.transport.compression import unpacked
 from raft.transport.connection import FrameConnection
 from raft.transport.failures import describe
 from raft.transport.frames import FrameKind, frame, parsed
+from raft.transport.kept_snapshots import KeptSnapshots, content_number
 from raft.transport.links import Links
 from raft.transport.options import Identity, Receiver, TransportHooks, TransportOptions
 from raft.transport.traffic import Timed, TrafficByMember
-from raft.types import Index, LogError, MemberId, Membership, SnapshotMeta, Term
+from raft.types import Index, LogError, MemberId, Membership, SnapshotCancelled, SnapshotMeta, Term
 
 _OFFER_BYTES_MAX: Final = 64 << 10
 _CHUNK_BYTES_MAX: Final = 4 << 20
@@ -49,20 +53,21 @@ class PartialSnapshot:
     """The file of a snapshot that is being received. Methods block: for threads, one at a time."""
 
     def __init__(self, offer: pb.SnapshotOffer, path: Path, sync_bytes: int) -> None:
-        """Raises `OSError`, and `LogError` when the disk is full."""
+        """Continues an existing file. Raises `OSError`, and `LogError` when the disk is full."""
         self.key = snapshot_key(offer)
         self.path = path
         self.size = offer.size
-        self.offset = 0
         self.synced_seconds = 0.0
         """Duration of the last sync, which covers the whole file."""
         self._sha256 = offer.sha256
         self._digest = hashlib.sha256()
         self._sync_bytes = sync_bytes
         self._unsynced = 0
-        path.unlink(missing_ok=True)
-        self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        free = _free_bytes(path.parent)
+        self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+        self.offset = os.lseek(self._file, 0, os.SEEK_END)
+        self.hashed = 0
+        self._was_kept = self.offset > 0
+        free = _free_bytes(path.parent) + self.offset
         if free < self.size:
             self.discard()
             raise LogError(
@@ -82,7 +87,11 @@ class PartialSnapshot:
         view = memoryview(data)
         while view:
             view = view[os.write(self._file, view) :]
-        self._digest.update(data)
+        if sys.platform == "linux":  # starts the write, or the sender's disk would idle in a sync
+            os.posix_fadvise(self._file, self.offset, len(data), os.POSIX_FADV_DONTNEED)
+        if not self._was_kept:
+            self._digest.update(data)
+            self.hashed += len(data)
         self.offset += len(data)
         self._unsynced += len(data)
         if self._unsynced >= self._sync_bytes:
@@ -90,14 +99,24 @@ class PartialSnapshot:
             sync_data(self._file)
             self._unsynced = 0
 
+    def hash_more(self) -> None:
+        """Read a piece of a file that an earlier process began. Raises `OSError`."""
+        size = min(_CHUNK_BYTES_MAX, self.offset - self.hashed)
+        self._digest.update(os.pread(self._file, size, self.hashed))
+        self.hashed += size
+
     def complete(self) -> Path:
-        """Verify and sync the whole file; returns its final path. Raises `LogError`."""
+        """Verify and sync the whole file; returns its final path.
+
+        Raises `LogError`, or `DamagedChunk` for a kept file, which a power cut may have damaged.
+        """
         if self._digest.digest() != self._sha256:
-            raise LogError("received a damaged snapshot: SHA-256 mismatch")
+            failure = DamagedChunk if self._was_kept else LogError
+            raise failure("received a damaged snapshot: SHA-256 mismatch")
         began = time.perf_counter()
         sync_file(self._file)
         self.synced_seconds = time.perf_counter() - began
-        self._close()
+        self.close()
         final = self.path.with_suffix(".received")
         self.path.replace(final)
         sync_path(final.parent)
@@ -105,10 +124,11 @@ class PartialSnapshot:
 
     def discard(self) -> None:
         """Delete the file."""
-        self._close()
+        self.close()
         self.path.unlink(missing_ok=True)
 
-    def _close(self) -> None:
+    def close(self) -> None:
+        """Close the file, and keep it."""
         file, self._file = self._file, -1
         if file >= 0:
             os.close(file)
@@ -135,23 +155,37 @@ class SnapshotInbox:
         self._receiver = receiver
         self._parts: dict[MemberId, PartialSnapshot] = {}
         self._locks: dict[MemberId, asyncio.Lock] = {}
+        self._kept = KeptSnapshots(options.snapshot_dir)
+        self._expiry: asyncio.Task[None] | None = None
 
-    def clean(self) -> None:
-        """Make the directory and delete files of an earlier process; blocks. Raises `LogError`."""
+    async def start(self) -> None:
+        """Make the directory, and sort out the files of an earlier process. Raises `LogError`."""
+        if await asyncio.to_thread(self._collect):
+            self._expiry = asyncio.create_task(self._expire())
+
+    def _collect(self) -> bool:
         directory = self._options.snapshot_dir
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            for path in directory.glob("snapshot-*"):
-                # pglog, which may be receiving by now, deletes its own draft.
-                if INCOMING.fullmatch(path.name) and path.suffix != ".tmp":
-                    path.unlink()
+            return self._kept.collect()
         except OSError as error:
             raise LogError(f"cannot use {directory}: {describe(error)}") from None
 
+    async def _expire(self) -> None:
+        await asyncio.sleep(self._options.snapshot_restart_seconds)
+        with suppress(OSError, RuntimeError):  # the next start tries again
+            await asyncio.to_thread(self._kept.discard)
+
     async def stop(self) -> None:
-        """Delete what is incomplete."""
-        for sender in list(self._parts):
-            await self._discard(sender)
+        """Delete what is incomplete, unless the next process can resume it."""
+        if self._expiry is not None:
+            self._expiry.cancel()
+            await asyncio.wait((self._expiry,))
+        for sender, part in list(self._parts.items()):
+            if RESUMABLE.fullmatch(part.path.name):
+                self._parts.pop(sender).close()
+            else:
+                await self._discard(sender)
 
     async def take(self, connection: FrameConnection, sender: MemberId) -> None:
         """Receive the snapshot on a connection. Raises `OSError`, `ProtocolError`."""
@@ -164,7 +198,7 @@ class SnapshotInbox:
                 on_done = partial(self._hooks.timed, sender, Timed.SNAPSHOT_RECEIVED)
                 with self._traffic.of(sender).snapshots_in.track(on_done):
                     part = await self._receive(connection, sender, offer)
-            except DamagedChunk as error:
+            except (DamagedChunk, SnapshotCancelled) as error:
                 _send_progress(connection, refusal=str(error), retry=True)
                 await connection.close_after_peer(str(error))
                 return
@@ -183,11 +217,15 @@ class SnapshotInbox:
         part = await self._partial(sender, offer)
         _send_progress(connection, offset=part.offset)
         await self._receive_chunks(connection, part)
-        path = await self._complete(connection, part)
+        path = await self._complete(connection, sender, part)
         self._hooks.timed(sender, Timed.SNAPSHOT_SYNCED, part.synced_seconds)
         del self._parts[sender]
         taking = self._receiver.snapshot_received(self._message(sender, offer), path)
-        await self._report_during(connection, part.size, taking)
+        try:
+            await self._report_during(connection, part.size, taking)
+        except SnapshotCancelled:
+            await asyncio.to_thread(self._kept.add, path)
+            raise
         return part
 
     async def _partial(self, sender: MemberId, offer: pb.SnapshotOffer) -> PartialSnapshot:
@@ -201,8 +239,11 @@ class SnapshotInbox:
                 f"rejected a snapshot of {offer.size} bytes at index {offer.index}: size or index"
                 " out of range"
             )
-        path = self._options.snapshot_dir / f"snapshot-{sender:016x}-{offer.index}.part"
+        is_resumable = offer.size >= self._options.snapshot_resumable_bytes
+        number = content_number(offer) if is_resumable else offer.index
+        path = self._options.snapshot_dir / f"snapshot-{sender:016x}-{number}.part"
         try:
+            await asyncio.to_thread(self._kept.claim, path)
             part = await asyncio.to_thread(
                 PartialSnapshot, offer, path, self._options.snapshot_sync_bytes
             )
@@ -211,9 +252,17 @@ class SnapshotInbox:
         self._parts[sender] = part
         return part
 
-    async def _complete(self, connection: FrameConnection, part: PartialSnapshot) -> Path:
+    async def _complete(
+        self, connection: FrameConnection, sender: MemberId, part: PartialSnapshot
+    ) -> Path:
         try:
+            while part.hashed < part.offset:
+                await self._on_thread(connection, part.offset, part.hash_more)
+                _send_progress(connection, offset=part.offset)
             return await self._on_thread(connection, part.offset, part.complete)
+        except DamagedChunk:
+            await self._discard(sender)
+            raise
         except OSError as error:  # after a failed fsync nothing in the file is reliable
             raise LogError(f"cannot store the snapshot: {describe(error)}") from None
 
@@ -245,6 +294,7 @@ class SnapshotInbox:
             while not (await asyncio.wait((task,), timeout=_PROGRESS_SECONDS))[0]:
                 _send_progress(connection, offset=offset)
         except asyncio.CancelledError:
+            task.add_done_callback(retrieve_error)
             await asyncio.wait((task,))
             raise
         return task.result()

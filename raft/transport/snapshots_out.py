@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -22,6 +22,7 @@ from raft.transport.connection import FrameConnection
 from raft.transport.dialler import Dialler
 from raft.transport.failures import ConnectionEnded, describe
 from raft.transport.frames import FrameKind, ProtocolError, frame, parsed
+from raft.transport.interrupted import TransferInterrupted
 from raft.transport.options import Purpose
 from raft.transport.traffic import Timed
 from raft.types import LogError, MemberId, SnapshotMeta, Term
@@ -34,6 +35,9 @@ SLOW_START_CHUNK_BYTES: Final = 2 << 10
 SLOW_START_CHUNKS_MAX: Final = 256
 """Ends the slow start of a file that compresses to almost nothing."""
 
+RESTARTS_MAX: Final = 3
+"""Of the receiver, during one transfer. The leader cannot truncate its log meanwhile."""
+
 
 class SnapshotOutbox:
     """Sends snapshots as one member."""
@@ -45,12 +49,15 @@ class SnapshotOutbox:
 
     async def send(self, to: MemberId, term: Term, meta: SnapshotMeta, path: Path) -> None:
         """See `PeerTransport.send_snapshot`."""
+        await self._tracked(to, partial(self._send, to, term, meta, path))
+
+    async def _tracked(self, to: MemberId, send: Callable[[], Awaitable[None]]) -> None:
         on_done = partial(self._dialler.hooks.timed, to, Timed.SNAPSHOT_SENT)
         with self._dialler.traffic.of(to).snapshots_out.track(on_done):
-            await self._send(to, term, meta, path)
+            await send()
 
     async def _send(self, to: MemberId, term: Term, meta: SnapshotMeta, path: Path) -> None:
-        size, digest = await asyncio.to_thread(_measure, path)
+        size, digest = await _measure(path)
         offer = pb.SnapshotOffer(
             leader_term=term,
             index=meta.index,
@@ -61,6 +68,12 @@ class SnapshotOutbox:
             size=size,
             sha256=digest,
         )
+        await self._deliver(to, offer, path, [])
+
+    async def _deliver(
+        self, to: MemberId, offer: pb.SnapshotOffer, path: Path, breaks: list[float]
+    ) -> None:
+        """`breaks` has the times at which the receiver went away."""
         furthest, failures, tries = 0, 0, 0
         while True:
             transfer = _Transfer(self._dialler, offer, path)
@@ -72,15 +85,27 @@ class SnapshotOutbox:
             except (OSError, ProtocolError) as error:
                 failures = 0 if transfer.arrived > furthest else failures + 1
                 if failures >= self._options.snapshot_tries:
-                    raise OSError(
-                        f"cannot send the snapshot to member {to:x}: {describe(error)}"
-                    ) from None
+                    message = f"cannot send the snapshot to member {to:x}: {describe(error)}"
+                    if furthest or not breaks:
+                        breaks.append(asyncio.get_running_loop().time())
+                    if not self._may_resume(offer, breaks):
+                        raise OSError(message) from None
+                    again = partial(self._deliver, to, offer, path, breaks)
+                    raise TransferInterrupted(message, partial(self._tracked, to, again)) from None
             else:
                 return
             furthest = max(furthest, transfer.arrived)
             tries += 1
             longest = self._options.retry_seconds_max
             await asyncio.sleep(min(longest, self._options.retry_seconds_min * 4**failures))
+
+    def _may_resume(self, offer: pb.SnapshotOffer, breaks: list[float]) -> bool:
+        waited = asyncio.get_running_loop().time() - breaks[-1]
+        return (
+            offer.size >= self._options.snapshot_resumable_bytes
+            and len(breaks) <= RESTARTS_MAX
+            and waited < self._options.snapshot_restart_seconds
+        )
 
 
 class _Transfer:
@@ -175,11 +200,18 @@ class _SlowStart:
         return in_flight > SLOW_START_CHUNK_BYTES + self._sent // 4
 
 
-def _measure(path: Path) -> tuple[int, bytes]:
-    """Size and SHA-256."""
-    with path.open("rb") as file:
-        digest = hashlib.file_digest(file, "sha256")
-        return file.tell(), digest.digest()
+async def _measure(path: Path) -> tuple[int, bytes]:
+    """Size and SHA-256, in steps, since a stop waits for the thread."""
+    digest, size = hashlib.sha256(), 0
+
+    def read_more() -> int:
+        digest.update(data := file.read(CHUNK_DATA_BYTES_MAX))
+        return len(data)
+
+    with await asyncio.to_thread(path.open, "rb") as file:
+        while more := await asyncio.to_thread(read_more):
+            size += more
+    return size, digest.digest()
 
 
 class _ChunkReader:

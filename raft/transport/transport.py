@@ -131,7 +131,7 @@ class PeerTransport:
 
     async def start(self) -> None:
         """Accept and connect. Raises `LogError` when the directory for snapshots is unusable."""
-        await asyncio.to_thread(self._inbox.clean)
+        await self._inbox.start()
         self._started = True
         self._acceptor.start(self._listeners)
         for channels in self._peers.values():
@@ -210,7 +210,8 @@ class PeerTransport:
     ) -> None:
         """Send a file as the store of `snapshot`; returns when it has arrived and is durable.
 
-        Raises `OSError` when it has not, and `LogError` when retrying would not help.
+        Raises `OSError` when it has not, and `LogError` when retrying would not help. After
+        `TransferInterrupted` the caller may wait for the receiver to restart.
         """
         await self._outbox.send(to, term, snapshot, path)
 

@@ -50,8 +50,9 @@ UNDECIDED_CHECKS_MAX: Final = 6
 members that have not answered."""
 
 CONTENT_SECONDS_MIN: Final = 600.0
+CONTENT_SECONDS_MAX: Final = 24 * 3600.0
 CONTENT_SHARE: Final = 200
-"""The whole history is read every ten minutes, and for at most a two-hundredth of the time."""
+"""Within these intervals, reading the whole history takes a two-hundredth of the time."""
 
 SMALL_TABLES: Final = "the tables of leases, users and alarms"
 
@@ -272,9 +273,9 @@ class Divergence:
         self, asked: AbstractSet[int]
     ) -> tuple[int, Mapping[int, Hashable]]:
         """A revision, and the hashes up to it. There are none unless this member has one."""
+        began = time.monotonic()
         for _ in range(CONTENT_TRIES):
             revision = await self._survey.highest_revision(asked)
-            began = time.monotonic()
             if self._survey.is_unfit():
                 break
             contents = await self._survey.contents(asked, revision)
@@ -343,7 +344,8 @@ class Divergence:
     def _content_interval(self) -> float:
         if self._every_seconds > 0:
             return self._every_seconds
-        return max(CONTENT_SECONDS_MIN, CONTENT_SHARE * self._content_seconds)
+        by_cost = CONTENT_SHARE * self._content_seconds
+        return min(max(CONTENT_SECONDS_MIN, by_cost), CONTENT_SECONDS_MAX)
 
 
 def _compacted_like(

@@ -1,8 +1,8 @@
-"""Reads the whole store again, slowly, to find damage on the disk before the data is needed.
+"""Reads the whole store again, to find damage on the disk before the data is needed.
 
-There is one pass a day, in small steps: a step every half a second takes well below one percent of
-a core, and 200,000 versions a quarter of an hour. `on_damage` handles what a pass finds. Event
-loop; the steps run on threads.
+There is one pass a day, with a pause after each step. A large store is read in one long step, since
+that costs its disk the least (`mvcc.scrub`). `on_damage` handles what a pass finds. Event loop; the
+steps run on threads.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from kvshim.store.mvcc.scrub import Damage, Readable, Scrub
 FIRST_PASS_SECONDS = 600.0
 PASS_INTERVAL_SECONDS = 24 * 3600.0
 STEP_INTERVAL_SECONDS = 0.5
+RETRY_SHARE = 200
+"""Passes that fail take a two-hundredth of the time at most."""
 
 
 class Scrubber:
@@ -38,6 +40,7 @@ class Scrubber:
         self._on_damage = on_damage
         self._sleep = sleep
         self._interval_seconds = interval_seconds
+        self._read_seconds = 0.0
         self.damaged_total = 0
         self.passes_total = 0
 
@@ -49,18 +52,27 @@ class Scrubber:
             try:
                 await self._pass()
             except StorageError:  # no sign of damage, such as a lack of file descriptors
-                await self._sleep(soon)
+                by_cost = min(RETRY_SHARE * self._read_seconds, self._interval_seconds)
+                await self._sleep(max(soon, by_cost))
             else:
                 await self._sleep(self._interval_seconds)
 
     async def _pass(self) -> None:
-        scrub = Scrub(self._store)
+        scrub, self._read_seconds = Scrub(self._store), 0.0
         try:
             while not scrub.finished:
-                if damage := await self._step(scrub):
+                if damage := await self._timed_step(scrub):
                     self.damaged_total += len(damage)
                     await self._on_damage(damage)
                 await self._sleep(STEP_INTERVAL_SECONDS)
         finally:
             scrub.cancel()
         self.passes_total += 1
+
+    async def _timed_step(self, scrub: Scrub) -> list[Damage]:
+        clock = asyncio.get_running_loop().time
+        began = clock()
+        try:
+            return await self._step(scrub)
+        finally:
+            self._read_seconds += clock() - began

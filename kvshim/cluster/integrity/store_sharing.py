@@ -126,6 +126,10 @@ class StoreSharing:
         """True: the store is valid in any term."""
         return True
 
+    def snapshot_may_resume(self, order: SnapshotOrder) -> bool:
+        """False: a receiver that restarts makes a new request."""
+        return False
+
     def is_voter(self, member: MemberId) -> bool:
         """True, so that only one copy exists at a time."""
         return True

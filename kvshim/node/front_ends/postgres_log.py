@@ -16,7 +16,7 @@ from secrets import randbits
 from socket import gethostname
 from typing import Final
 
-from kvshim.base.errors import StartupError, StorageError
+from kvshim.base.errors import ScanCancelled, StartupError, StorageError
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.operator.database_causes import (
@@ -55,7 +55,7 @@ from raft.interface import LogError
 from raft.options import NodeHooks
 from raft.transport import Hello, PeerCertificate, TransportOptions
 from raft.transport.sockets import WILDCARDS
-from raft.types import MemberId
+from raft.types import MemberId, SnapshotCancelled
 
 REASONS_MAX: Final = 16
 """The number of different reasons that are logged in one outage."""
@@ -200,6 +200,8 @@ class FrontEndNode:
     def _before_replacing(self, new: Replacement) -> None:
         try:
             self._cache.before_replacing(new.file, new.index, is_ahead=new.is_ahead)
+        except ScanCancelled as cancelled:
+            raise SnapshotCancelled(str(cancelled)) from None
         except (StartupError, StorageError) as error:
             raise LogError(str(error)) from None
 

@@ -7,11 +7,12 @@ same damage again; after it, an ordinary member. Blocks; the caller has the dire
 from __future__ import annotations
 
 import re
+import threading
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from kvshim.base.errors import StartupError, StorageError
+from kvshim.base.errors import ScanCancelled, StartupError, StorageError
 from kvshim.base.files import rename_durably, sync
 from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary, gather
 from kvshim.node.startup.initial_members import founding_id
@@ -109,6 +110,8 @@ class LostStore:
     finding: str
     log_options: LogOptions = field(default_factory=LogOptions)
     store_options: BackendOptions = field(default_factory=BackendOptions)
+    abandoned: threading.Event = field(default_factory=threading.Event)
+    """Cancels `verify`."""
 
     @property
     def committed(self) -> Index:
@@ -177,8 +180,12 @@ class LostStore:
         }
         return [EntryMark(index, term) for index, term in terms.items() if term is not None]
 
+    def _raise_if_abandoned(self) -> None:
+        if self.abandoned.is_set():
+            raise ScanCancelled("the check of the store was cancelled")
+
     def _check_content(self, view: ReadView) -> Membership:
-        refuse_damage(view)
+        refuse_damage(view, self._raise_if_abandoned)
         # A cluster that is bootstrapped again with the same flags has the same ids.
         founders = self.note.founders
         founding = founding_id((Member(id=founder) for founder in founders), founders)

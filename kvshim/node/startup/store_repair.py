@@ -72,6 +72,8 @@ async def repair_store(config: Config, data_dir: DataDir, logger: Logger) -> boo
         raise
     except (KvshimError, LogError, OSError) as error:
         raise NotRepaired(str(error)) from error
+    finally:
+        lost.abandoned.set()  # a stop waits for the thread that checks a copy
     seconds = round(time.monotonic() - began, 3)
     logger.info(LogEvent.STORE_REPAIRED, source=source, took_seconds=seconds)
     return True

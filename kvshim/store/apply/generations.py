@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from kvshim.base.errors import StorageError
+from kvshim.base.errors import ScanCancelled, StorageError
 from kvshim.base.files import rename_durably
 from kvshim.store.apply.members import membership_of
 from kvshim.store.backend.backend import Backend
@@ -21,25 +21,29 @@ from kvshim.store.backend.copying import check_copy
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import BackendOptions
+from kvshim.store.backend.session import carry_on
 from kvshim.store.mvcc.integrity_check import refuse_damage
 from kvshim.store.mvcc.store import read_store_state
 from kvshim.store.mvcc.view import ReadView
 from raft.interface import Index, LogError, Membership, SnapshotMeta
 from raft.paths import exists
+from raft.types import SnapshotCancelled
 
 REJECTED: Final = "rejected a snapshot: "
 """Tells the sender that the content was at fault, not the transfer. Released versions send these
 words too."""
 
 
-def check_snapshot(path: Path, options: BackendOptions) -> tuple[int, int, Membership]:
+def check_snapshot(
+    path: Path, options: BackendOptions, on_step: Callable[[], None] = carry_on
+) -> tuple[int, int, Membership]:
     """Check all of a copy; returns its index, term and members. Raises `StorageError`."""
-    return check_copy(path, options, lambda session: read_store_state(session, _checked_members))
 
+    def checked_members(view: ReadView) -> Membership:
+        refuse_damage(view, on_step)
+        return membership_of(view)
 
-def _checked_members(view: ReadView) -> Membership:
-    refuse_damage(view)
-    return membership_of(view)
+    return check_copy(path, options, lambda session: read_store_state(session, checked_members))
 
 
 class Generations:
@@ -62,7 +66,13 @@ class Generations:
         self._accepted: dict[int, SnapshotMeta] = {}
         self._on_opened = on_opened
 
-    def accept(self, path: Path, snapshot: SnapshotMeta, applied: Index) -> int:
+    def accept(
+        self,
+        path: Path,
+        snapshot: SnapshotMeta,
+        applied: Index,
+        on_step: Callable[[], None] = carry_on,
+    ) -> int:
         """Check a file in the same file system and make it a generation, durably.
 
         Returns its number. The file is moved. A snapshot that is a generation already is not added
@@ -71,19 +81,23 @@ class Generations:
         """
         try:
             with self._lock:
-                return self._accept(path, snapshot, applied)
+                return self._accept(path, snapshot, applied, on_step)
+        except ScanCancelled as cancelled:
+            raise SnapshotCancelled(str(cancelled)) from cancelled
         except StorageError as error:
             raise LogError(f"{REJECTED}{error}") from error
         except OSError as error:
             raise LogError(f"cannot save the snapshot: {error.strerror or error}") from error
 
-    def _accept(self, path: Path, snapshot: SnapshotMeta, applied: Index) -> int:
+    def _accept(
+        self, path: Path, snapshot: SnapshotMeta, applied: Index, on_step: Callable[[], None]
+    ) -> int:
         self._remove_superseded(applied)
         for generation, known in self._accepted.items():
             if known == snapshot:
                 remove_database(path)
                 return generation
-        index, term, membership = check_snapshot(path, self._options)
+        index, term, membership = check_snapshot(path, self._options, on_step)
         if (index, term) != (snapshot.index, snapshot.term):
             raise StorageError(
                 f"the file is at index {index}, term {term}; expected index {snapshot.index}, term"

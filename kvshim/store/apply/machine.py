@@ -29,7 +29,13 @@ from zlib import crc32
 
 from kvshim.auth.registry import AuthRegistry
 from kvshim.auth.state import AuthState
-from kvshim.base.errors import CommandUnreadable, CorruptStore, RequestError, StorageError
+from kvshim.base.errors import (
+    CommandUnreadable,
+    CorruptStore,
+    RequestError,
+    ScanCancelled,
+    StorageError,
+)
 from kvshim.base.rpc import Answer
 from kvshim.base.shortage import is_shortage
 from kvshim.base.types import KeyRange
@@ -60,7 +66,7 @@ from raft.interface import (
     Term,
 )
 from raft.shortage import RETRY_SECONDS
-from raft.types import data_bytes
+from raft.types import SnapshotCancelled, data_bytes
 
 _T = TypeVar("_T")
 
@@ -385,20 +391,24 @@ class ApplyMachine:
             keep_compaction_cursor(path, self._store.backend.options)
             if self._checks_copies:
                 self._check_copy(path)
+        except ScanCancelled as cancelled:
+            raise SnapshotCancelled(str(cancelled)) from cancelled
         except StorageError as error:
             raise LogError(str(error)) from error
         return SnapshotMeta(Index(index), Term(term), members)
 
     def _check_copy(self, path: Path) -> None:
         try:
-            check_snapshot(path, self._store.backend.options)
+            check_snapshot(path, self._store.backend.options, self._store.raise_if_cancelled)
         except CorruptStore as error:
             self._hooks.on_corrupt(error)
             raise
 
     def accept(self, path: Path, snapshot: SnapshotMeta) -> int:
         """Check a snapshot's file, and make it a generation, not yet in use. Raises `LogError`."""
-        return self._required_generations.accept(path, snapshot, self.applied_index())
+        return self._required_generations.accept(
+            path, snapshot, self.applied_index(), self._store.raise_if_cancelled
+        )
 
     def install(self, generation: int, snapshot: SnapshotMeta) -> None:
         """Continue from an accepted generation. It contains the queued entries up to its index."""

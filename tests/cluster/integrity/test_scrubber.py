@@ -6,7 +6,9 @@ import asyncio
 from pathlib import Path
 
 import apsw
+import pytest
 
+from kvshim.base.errors import StorageError
 from kvshim.base.types import LeaseID
 from kvshim.cluster.integrity.scrubber import (
     FIRST_PASS_SECONDS,
@@ -99,3 +101,21 @@ async def test_scrubber_does_not_take_a_store_that_it_cannot_open_for_damaged(tm
     await scrubbed.run()
     assert (scrubbed.damage, scrubbed.scrubber.passes_total) == ([], 2)
     scrubbed.store.backend.close()
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(("seconds", "passes"), [(100, 5), (3000, 2)])
+async def test_scrubber_repeats_a_costly_pass_that_fails_rarely_but_daily(
+    tmp_path, seconds, passes
+):
+    scrubbed, begun = ScrubbedStore(tmp_path / "kv-1.db"), []
+
+    async def step(scrub: Scrub) -> list[Damage]:
+        begun.append(scrub)
+        await asyncio.sleep(seconds)
+        raise StorageError("out of memory")
+
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(Scrubber(scrubbed.store, step, scrubbed.on_damage).run(), 26 * 3600)
+    scrubbed.store.close()
+    assert len(begun) == passes
