@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from kvshim.cluster.integrity import divergence
 from kvshim.cluster.integrity.content_hash import ContentHash
 from kvshim.cluster.integrity.divergence import CHECK_SECONDS, Divergence
 from kvshim.cluster.integrity.small_tables import small_tables_at
@@ -99,6 +100,24 @@ async def test_tie_about_versions_that_were_compacted_away_raises_no_alarm(
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(stores.divergence.run(), 20 * CHECK_SECONDS)
     assert (stores.alarms, stores.check.await_count) == (alarms, 1)
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(("hash_seconds", "comparisons"), [(60, 2), (1000, 2), (30, 4)])
+async def test_comparisons_are_paced_by_all_their_tries_but_run_daily(
+    monkeypatch, hash_seconds, comparisons
+) -> None:
+    async def without_result(*_: object) -> dict:
+        await asyncio.sleep(hash_seconds)
+        return {}
+
+    monkeypatch.setattr(divergence, "time", Mock(monotonic=asyncio.get_running_loop().time))
+    monkeypatch.setattr(divergence, "CHECK_SECONDS", 100)
+    stores = Stores("aaa")
+    stores.contents = AsyncMock(side_effect=without_result)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(stores.divergence.run(), 26.5 * 3600)
+    assert stores.contents.await_count == comparisons * divergence.CONTENT_TRIES
 
 
 @pytest.mark.virtual_time
