@@ -82,6 +82,8 @@ class Machine:
     name: str = ""
     pod: ChartPod | None = None
     """If the container is the chart's: its pod, or with `name` any pod of its StatefulSet."""
+    joins_by_itself: bool = False
+    """Its variables are known to have ETCD_INITIAL_CLUSTER_STATE=auto, as in the Compose files."""
 
     @property
     def pod_name(self) -> str:
@@ -93,7 +95,7 @@ class Machine:
 
     def other(self, name: str) -> Machine:
         """Another machine, on which the node presumably runs in the same way."""
-        return Machine(runner=self.runner, name=name, pod=self.pod)
+        return replace(self, data_dir="", name=name)
 
     def kvshim(self, *words: str) -> str:
         """A command for this machine's node."""
@@ -133,7 +135,7 @@ class Machine:
     def start_alone(self) -> Step:
         """The step that starts the node on restored data, which lists no other member."""
         start = self.start()
-        if self.pod:
+        if self.pod or self.joins_by_itself:
             return start
         if self.runner is Runner.KUBEADM:
             return replace(start, command=f"{_LIST_ONLY_THIS_MEMBER} && {start.command}")

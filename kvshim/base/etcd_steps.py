@@ -31,7 +31,7 @@ def join_empty(machine: Machine, name: str = "NAME", peer_urls: str = "URL") -> 
     """Add a stopped node with peer flags to the cluster that has the converted data."""
     if machine.runner is Runner.KUBEADM:
         return [machine.move_data_aside(), machine.rejoin_by_kubeadm()]
-    if machine.pod:
+    if machine.pod or machine.joins_by_itself:
         return [machine.move_data_aside(), machine.start()]
     first = machine.other("the member with the converted data")
     add = first.etcdctl("member", "add", name, f"--peer-urls={peer_urls}")

@@ -1,4 +1,4 @@
-"""Steps for several pods of the Helm chart, in which an empty pod joins by itself. Pure."""
+"""Steps for the Helm chart and the Compose files, in which an empty node joins by itself. Pure."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ def stop_other_pods(pod: ChartPod, members: Iterable[str] = ()) -> list[Step]:
     return [Step(f"stop the nodes of {', '.join(others)}", pod.stop(*others))] if others else []
 
 
-def continue_from_pod(here: Machine, old_members: Iterable[str] = ()) -> list[Step]:
-    """What follows a restore, an import or a recovery; nothing outside the chart.
+def continue_from(here: Machine, old_members: Iterable[str] = ()) -> list[Step]:
+    """What follows a restore, an import or a recovery; nothing if members are added by hand.
 
     A majority of old volumes would serve the old cluster behind the same Service.
     """
     if (pod := here.pod) is None:
-        return []
+        other = here.other("any other member")
+        steps = [other.stop(), here.start(), other.move_data_aside(), other.start()]
+        return steps if here.joins_by_itself else []
     if not (others := pod.others(old_members)):
         return [here.start()]
     delete = Step(
@@ -29,7 +31,7 @@ def continue_from_pod(here: Machine, old_members: Iterable[str] = ()) -> list[St
         loses="any write that only those volumes have",
     )
     start = Step("start their nodes, which join by themselves", pod.start(*others))
-    rejoin = under("if the new cluster has the data that you need", [delete, start])
+    rejoin = under(f"if {pod.name} now has the data that you need", [delete, start])
     return [*stop_other_pods(pod, others), here.start(), *rejoin]
 
 
@@ -48,8 +50,8 @@ def raise_replicas(pod: ChartPod | None, reached: Mapping[str, bool | None]) -> 
     steps = [
         Step("raise them again, which brings back the pods with their data", pod.scale(replicas)),
         Step(
-            f"set replicas to {replicas} in the chart's values too; to shrink, first remove the"
-            " last members with kvshim remove-node"
+            f"run helm upgrade with --reuse-values --set replicas={replicas}, so that the chart"
+            " lists them again; to shrink, see docs/helm.md#shrink"
         ),
     ]
     return under(f"if the replicas were lowered below {replicas}", steps)

@@ -21,7 +21,9 @@ _FIRST_PROCESS: Final = Path("/proc/1/comm")
 
 def own_machine(data_dir: Path, name: str = "") -> Machine:
     """The machine of the node that is this process. A command uses `NodeSetup.machine`."""
-    return Machine(str(data_dir.absolute()), own_runner(), name, pod_of(data_dir))
+    is_auto = os.environ.get("ETCD_INITIAL_CLUSTER_STATE", "").startswith("auto")
+    joins = is_auto and _data_dir_in_variable() == data_dir.resolve()
+    return Machine(str(data_dir.absolute()), own_runner(), name, pod_of(data_dir), joins)
 
 
 def own_pod() -> ChartPod | None:
@@ -31,8 +33,7 @@ def own_pod() -> ChartPod | None:
 
 def pod_data_dir() -> Path | None:
     """The data directory of the chart's pod, whether or not its node runs."""
-    path = os.environ.get("ETCD_DATA_DIR")
-    return Path(path).resolve() if path and own_pod() else None
+    return _data_dir_in_variable() if own_pod() else None
 
 
 def pod_backups(data_dir: Path) -> str:
@@ -66,6 +67,11 @@ def own_runner() -> Runner:
     # In any slice, but not under a user's own systemd.
     is_service = f"/{UNIT}\n".encode() in groups and b"/user.slice/" not in groups
     return Runner.SERVICE if is_service else container_or_shell()
+
+
+def _data_dir_in_variable() -> Path | None:
+    path = os.environ.get("ETCD_DATA_DIR")
+    return Path(path).resolve() if path else None
 
 
 def _read(path: Path) -> bytes:

@@ -12,7 +12,7 @@ import click
 from kvshim.base.advice import Machine, Step, labelled, printed
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.etcd_steps import MEMBER_OPTION, SET_ASIDE_OPTION, join_others
-from kvshim.base.pod_steps import continue_from_pod
+from kvshim.base.pod_steps import continue_from
 from kvshim.base.runner import own_machine, pod_data_dir
 from kvshim.base.text import shell
 from kvshim.cli import kubeadm
@@ -218,8 +218,8 @@ def _import(
     else:
         report = _import_paths(list(map(Path, sources)), data_dir, options)
     _print_report(report)
-    if in_pod := continue_from_pod(own_machine(data_dir)):
-        say("Next:", *printed(in_pod))
+    if next_steps := continue_from(own_machine(data_dir)):
+        say("Next:", *printed(next_steps))
         return
     if kubeadm.manages_etcd():
         say(*kubeadm.after_import(data_dir), "If kubeadm does not manage this node:")
@@ -239,7 +239,7 @@ def _import_in_place(data_dir: Path, request: InPlaceRequest, options: ImportOpt
     here = own_machine(data_dir)
     program = Step("check that the node's unit, manifest or command runs kvshim, not etcd")
     others = join_others(here) if request.member else []
-    steps = continue_from_pod(here) or [program, here.start_alone(), *others]
+    steps = continue_from(here) or [program, here.start_alone(), *others]
     say("Next:", *printed([*steps, *way_back]))
 
 

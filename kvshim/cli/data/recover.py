@@ -20,7 +20,7 @@ from kvshim.base.advice import (
     printed,
 )
 from kvshim.base.errors import DataLost
-from kvshim.base.pod_steps import continue_from_pod
+from kvshim.base.pod_steps import continue_from
 from kvshim.base.text import printable
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
@@ -406,8 +406,8 @@ def _print_next_steps(
     """`others` are the names of the old cluster's other members, if they are known."""
     say("")
     here = NodeSetup.recorded(data_dir).machine(data_dir)
-    if here.pod:
-        say("Next:", *printed(continue_from_pod(here, others or ())))
+    if next_steps := continue_from(here, others or ()):
+        say("Next:", *printed(next_steps))
         return
     if here.runner is Runner.KUBEADM:
         say(*kubeadm.after_recovery(data_dir))

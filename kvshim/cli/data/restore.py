@@ -55,8 +55,8 @@ from kvshim.cli.data.restore_steps import (
     member_lines,
     new_cluster_lines,
     old_flags_lines,
-    pod_lines,
     rehearsal_lines,
+    self_joining_lines,
     start_lines,
     unknown_flags_lines,
 )
@@ -233,8 +233,8 @@ def _dry_run(source: str, file: Path | None, choice: Choice, replaced: Path | No
 
 
 def _say_snapshot_steps(node: NodeFlags, *, starts: bool) -> None:
-    if in_pod := pod_lines(node.config.data_dir, OldCluster()):
-        say(*in_pod)
+    if next_steps := self_joining_lines(node.config.data_dir, OldCluster()):
+        say(*next_steps)
         return
     if is_under_kubeadm(node, OldCluster(), starts=starts):
         say(*kubeadm_lines(node))
@@ -264,8 +264,8 @@ def _restore_backup(
     with target as path:
         replaces = path != node.config.data_dir
         made = run_cancellable(_make_member(source, path, choice, new, replaces=replaces))
-    if in_pod := pod_lines(node.config.data_dir, made.old):
-        say(*in_pod)
+    if next_steps := self_joining_lines(node.config.data_dir, made.old):
+        say(*next_steps)
         return node
     if is_under_kubeadm(node, made.old, starts=starts):
         say(*kubeadm_lines(node))

@@ -9,7 +9,7 @@ from kvshim.base.advice import (
     Machine,
     printed,
 )
-from kvshim.base.pod_steps import continue_from_pod
+from kvshim.base.pod_steps import continue_from
 from kvshim.base.runner import container_or_shell, own_machine
 from kvshim.base.text import shell
 from kvshim.cli import kubeadm
@@ -42,9 +42,9 @@ def is_under_kubeadm(flags: NodeFlags, old: OldCluster, *, starts: bool) -> bool
     return not knows_flags and _may_be_formed_by_flags(old) and kubeadm.manages_etcd()
 
 
-def pod_lines(data_dir: Path, old: OldCluster) -> list[str]:
-    """The steps in a pod of the chart; nothing elsewhere."""
-    steps = continue_from_pod(own_machine(data_dir), (member.name for member in old.members))
+def self_joining_lines(data_dir: Path, old: OldCluster) -> list[str]:
+    """The steps where empty nodes join by themselves, as in the chart; nothing elsewhere."""
+    steps = continue_from(own_machine(data_dir), (member.name for member in old.members))
     return ["Next:", *printed(steps)] if steps else []
 
 

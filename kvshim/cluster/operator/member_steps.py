@@ -60,8 +60,8 @@ class MemberReplacement:
         return replace(self._on_voter(text, command), loses=only_on(self._shown))
 
     def by_etcdctl(self, peer_urls: Sequence[str]) -> list[Step]:
-        """In a cluster that was formed by flags. In the chart, an empty pod replaces its member."""
-        if self.machine.pod:
+        """In a cluster that was formed by flags. With `auto`, an empty node replaces its member."""
+        if self.machine.pod or self.machine.joins_by_itself:
             return [self.move_aside(), self.machine.start()]
         name, etcdctl = self._shown, self.voter.etcdctl
         remove = self._on_voter(

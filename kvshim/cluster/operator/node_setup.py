@@ -13,7 +13,7 @@ from typing import Self
 
 from kvshim.base.advice import Machine, Runner
 from kvshim.base.errors import StartupError
-from kvshim.base.runner import container_or_shell, own_runner, pod_of
+from kvshim.base.runner import container_or_shell, own_machine, own_runner
 from kvshim.config import Config
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import last_backup
@@ -65,7 +65,7 @@ class NodeSetup:
         """This machine, for commands on `data_dir`."""
         is_service = self.service_dir == str(data_dir.resolve())
         runner = Runner.SERVICE if is_service else container_or_shell()
-        return Machine(_absolute(data_dir), runner, pod=pod_of(data_dir))
+        return replace(own_machine(data_dir), runner=runner)
 
     def restore_options(self, data_dir: Path, peer_urls: Sequence[str]) -> list[str]:
         """The options of `kvshim restore` that keep the node's backups, key and peer address."""

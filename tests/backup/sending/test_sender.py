@@ -1,6 +1,7 @@
 """When a sender makes copies and begins timelines."""
 
 import asyncio
+import re
 from dataclasses import replace
 from itertools import pairwise
 from unittest.mock import Mock
@@ -193,6 +194,22 @@ async def test_sender_warns_once_of_an_ambiguous_key_file_and_still_uses_it(pair
     assert sum(says(str(line), warning) for line in pair.member.logger.lines) == 1
     *_, timeline = await pair.timelines()
     assert timeline.key == Keyring([text]).named("", timeline.cluster_id).name
+
+
+@pytest.mark.parametrize(
+    ("pod", "mode", "advised"),
+    [("", 0o440, ["600"]), ("a/b-0", 0o440, []), ("a/b-0", 0o444, ["0440"])],
+)
+async def test_sender_advises_a_key_mode_that_can_be_set(pair, monkeypatch, pod, mode, advised):
+    monkeypatch.setenv("KVSHIM_POD", pod)
+    await pair.write()
+    await pair.member.kill()
+    pair.member.key_file = key = pair.member.log_path.with_name("key")
+    key.write_text("a long passphrase")
+    key.chmod(mode)
+    pair.member.start()
+    await pair.member.sender.progress.destination.read_keys()
+    assert re.findall(r"(?:chmod|mode) (\d+)", str(pair.member.logger.lines)) == advised
 
 
 async def test_sender_begins_a_timeline_for_another_key(pair, tmp_path):

@@ -67,7 +67,7 @@ class ChartPods(Cluster):
 
     def _create(self, member):
         """As in the chart, settings are variables, which `exec` inherits."""
-        program, *flags = member.command(self.initial_cluster(), "new")
+        program, *flags = member.command(self.initial_cluster(), "auto")
         member.environment = {"KVSHIM_POD": f"shop/{member.name}", **self.config_map}
         for name, _, value in (flag.removeprefix("--").partition("=") for flag in flags):
             member.environment[env_name(BY_NAME[name])] = value or "true"

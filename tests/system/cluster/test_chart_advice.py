@@ -4,12 +4,13 @@ from contextlib import closing
 
 import pytest
 
+from kvshim.base.pod import ChartPod
 from tests.support.grpc_client import EtcdClient
-from tests.support.terminal import steps_in
+from tests.support.terminal import command_in, steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.chart_pods import ChartPods
 
-pytestmark = pytest.mark.nightly(part="clusters")
+pytestmark = [pytest.mark.nightly(part="clusters"), pytest.mark.timeout(600)]
 
 
 def put(member):
@@ -27,7 +28,7 @@ def status_with(pods, word):
         output = pods.exec("db-0", "kvshim status", check=False)
         return output if word in output else None
 
-    return wait_until(look, 60, pods.log_tails, every=0.5)
+    return wait_until(look, 60, pods.log_tails, every=2)
 
 
 def test_status_leads_back_from_too_few_replicas(tmp_path):
@@ -41,3 +42,52 @@ def test_status_leads_back_from_too_few_replicas(tmp_path):
         assert not first.loses
         pods.run(first.command)
         assert stored(pods.wait_leader(everyone=True)) == [b"kept"]
+
+
+def follow(pods, steps):
+    return "".join(pods.run(step.command) for step in steps if step.command)
+
+
+def require_whole(pods):
+    status_with(pods, "3 of 3 reached, 1 may fail")
+    assert [stored(member) for member in pods.members] == [[b"kept"]] * 3
+
+
+def test_advice_recovers_a_lost_majority_in_a_stopped_pod(tmp_path):
+    with ChartPods(3, tmp_path) as pods:
+        put(pods.start())
+        pods.wait_same_revision()
+        pods.run("kubectl -n shop delete pvc data-db-1 data-db-2")
+        pods.start_all()
+
+        recovered = follow(pods, steps_in(status_with(pods, "--from-this-node")))
+        start = command_in(pods.exec("db-0", "kvshim status", check=False))
+        assert start in recovered
+        follow(pods, steps_in(recovered))
+
+        require_whole(pods)
+
+
+@pytest.mark.parametrize("source", ["backups", "stdin"])
+def test_pods_continue_from_data_that_a_stopped_pod_has_loaded(source, tmp_path):
+    (backups := tmp_path / "backups").mkdir()
+    with ChartPods(3, tmp_path, f"--backup-to={backups}") as pods:
+        put(pods.start())
+        pods.exec("db-0", "kvshim backup now")
+        pod, names = ChartPod("shop", "db-0"), [member.name for member in pods.members]
+        pods.wait_same_revision()
+        pods.members[0].stop()
+        pods.run(pod.stop(*names))
+        pods.exec("db-0", f"kvshim export {tmp_path}/snapshot")
+        pods.run(pod.delete_volumes("db-0"))
+        assert str(backups) in pods.exec("db-0", "kvshim backup list")
+        command = {
+            "backups": f"kvshim restore --from {backups}",
+            "stdin": f"cat {tmp_path}/snapshot | kvshim import -",
+        }[source]
+
+        loaded = pods.exec("db-0", command)
+        assert steps_in(pods.exec("db-0", command, check=False))[0].command == pod.start("db-0")
+        follow(pods, steps_in(loaded))
+
+        require_whole(pods)
