@@ -1,7 +1,7 @@
 """Tests, builds, tags and publishes the commit that is checked out. See docs/releasing.md.
 
-Each step checks the work of those before it, and may be repeated. Only `publish` changes anything
-outside the clone. It needs only the standard library, and runs in the root of the checkout.
+Each step checks the work of those before it, and may be repeated. Only `publish` and `push` change
+anything outside the clone. It needs only the standard library, and runs in the checkout's root.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urljoin
 
-from scripts import parts
+from scripts import parts, registry
 
 FILES = Path("build/release")
 CHECKSUMS = FILES / "SHA256SUMS"
@@ -28,7 +28,7 @@ BUILT_COMMIT = FILES / "COMMIT"
 CI_PASSED_COMMIT = Path("build/ci-passed")
 PAGES_THAT_NAME_THE_RELEASE = (Path("README.md"), Path("docs/upgrading.md"))
 REMOTE = "origin"
-STEPS = ("check", "test", "build", "tag", "publish")
+STEPS = ("check", "test", "build", "tag", "publish", "push")
 
 
 class ReleaseError(Exception):
@@ -140,6 +140,24 @@ def publish(release: Release) -> None:
         github("edit", release.tag, "--draft=false")
 
 
+def push(release: Release, repository: str) -> None:
+    """Push the tagged images, and then the chart that names them."""
+    if not _is_tagged(release):
+        raise ReleaseError(f"{release.tag} does not exist: run the step `tag`")
+    _require_tagged_files(release)
+    if not (archives := sorted(FILES.glob("*.oci.tar"))):
+        raise ReleaseError(f"{FILES} has no images: check what `make release` builds")
+    for program in ("podman", "helm"):
+        _require_program(program)
+    registry.push_images(archives, release.version, repository)
+    registry.push_chart(release.version, repository)
+
+
+def _require_program(name: str) -> None:
+    if shutil.which(name) is None:
+        raise ReleaseError(f"{name} is not in PATH: install it")
+
+
 def _require_unchanged(release: Release) -> None:
     if check() != release:
         raise ReleaseError("another commit was checked out meanwhile: run the step again")
@@ -212,19 +230,26 @@ def _run(*command: str) -> None:
 
 
 def _output(*command: str) -> str:
-    if shutil.which(command[0]) is None:
-        raise ReleaseError(f"{command[0]} is not in PATH: install it")
+    _require_program(command[0])
     return subprocess.check_output(command, text=True).rstrip()
 
 
-def main(arguments: list[str] | None = None) -> int:
-    """Run the given steps in order. Returns 1 at the first that fails."""
+def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser("python3 -m scripts.release", description=__doc__)
     parser.add_argument("steps", nargs="+", choices=STEPS)
     parser.add_argument(
         "--tested-elsewhere", action="store_true", help="tag without test results in this clone"
     )
+    parser.add_argument("--to", type=str.lower, metavar="HOST/OWNER/NAME", help="for the step push")
     options = parser.parse_args(arguments)
+    if "push" in options.steps and not options.to:
+        parser.error("the step push needs --to")
+    return options
+
+
+def main(arguments: list[str] | None = None) -> int:
+    """Run the given steps in order. Returns 1 at the first that fails."""
+    options = _parse(arguments)
     try:
         for step in options.steps:
             release = check()
@@ -239,6 +264,8 @@ def main(arguments: list[str] | None = None) -> int:
                     tag(release)
                 case "publish":
                     publish(release)
+                case "push":
+                    push(release, options.to)
             print(f"{step}: done for {release.tag} at {release.commit[:8]}", flush=True)
     except (ReleaseError, OSError) as error:
         print(f"release: {error}", file=sys.stderr)

@@ -8,6 +8,10 @@ on:
         description: The shell command to run in the checkout.
         type: string
         required: true
+      runner:
+        description: The label of the runner.
+        type: string
+        default: ubuntu-24.04
       artifact:
         description: A folder in build/ to keep under its name, if the command passes.
         type: string
@@ -22,8 +26,8 @@ permissions:
 
 jobs:
   run:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90 # an hour with cold caches, and a margin
+    runs-on: ${{ inputs.runner }}
+    timeout-minutes: 150 # the longest part takes 70 minutes, and cold caches add to that
     container:
       image: buildpack-deps:bookworm # Debian 12 with git and gcc
       # Tests mount loop devices, which appear only in the host's /dev, and create network

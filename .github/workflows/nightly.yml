@@ -1,4 +1,5 @@
-# `make test-all`, one job for each of its parts.
+# `make test-all`, one job for each of its parts. Some exceed a standard runner's memory or disk.
+# Those run only if the repository's variable LARGE_RUNNER names a larger one.
 name: Nightly
 
 on:
@@ -16,15 +17,24 @@ jobs:
     timeout-minutes: 5
     outputs:
       names: ${{ steps.list.outputs.names }}
+      large: ${{ steps.list.outputs.large }}
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - id: list
         name: List the parts
+        env:
+          LARGE_RUNNER: ${{ vars.LARGE_RUNNER }}
         run: |
           parts=$(make -s test-parts)
           names=$(jq -cn --arg parts "$parts" '[$parts | scan("\\S+")]')
+          large=$(echo "$names" | jq -c 'map(select(test("^(runaways$|real-cluster-)")))')
+          if [ -z "$LARGE_RUNNER" ]; then
+            echo "::warning::Not run, because LARGE_RUNNER is not set: $large"
+            names=$(echo "$names" | jq -c --argjson large "$large" '. - $large')
+          fi
+          echo "large=$large" >> "$GITHUB_OUTPUT"
           echo "names=$names" >> "$GITHUB_OUTPUT"
 
   test-all:
@@ -35,6 +45,7 @@ jobs:
         part: ${{ fromJSON(needs.parts.outputs.names) }}
     uses: ./.github/workflows/debian.yml
     with:
+      runner: ${{ contains(fromJSON(needs.parts.outputs.large), matrix.part) && vars.LARGE_RUNNER || 'ubuntu-24.04' }}
       command: >-
         .ci/install mmdebstrap runc patroni zsh fish
         ${{ endsWith(matrix.part, 'arm64') && 'gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static' || '' }}

@@ -8,6 +8,10 @@ on:
         description: Tag and publish. Otherwise the run only tests, and keeps the files.
         type: boolean
         default: false
+      large-parts-passed:
+        description: The parts runaways and real-cluster-* have passed elsewhere on this commit.
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -24,6 +28,10 @@ jobs:
           fetch-depth: 0 # for the tags
           persist-credentials: false
       - run: python3 -m scripts.release check
+      - if: inputs.publish && !inputs.large-parts-passed && vars.LARGE_RUNNER == ''
+        run: |
+          echo "::error::Set LARGE_RUNNER, or run the large parts elsewhere: see docs/releasing.md"
+          exit 1
 
   ci:
     needs: check
@@ -65,3 +73,27 @@ jobs:
           GIT_COMMITTER_NAME: ${{ github.actor }}
           GIT_COMMITTER_EMAIL: ${{ github.actor_id }}+${{ github.actor }}@users.noreply.github.com
         run: python3 -m scripts.release tag publish --tested-elsewhere
+
+  push:
+    needs: publish
+    runs-on: ubuntu-24.04 # has podman and Helm
+    timeout-minutes: 30
+    permissions:
+      contents: read
+      packages: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: release
+          path: build/release
+      - name: Push the images and the chart
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          echo "$TOKEN" | podman login $REGISTRY --username "$GITHUB_ACTOR" --password-stdin
+          echo "$TOKEN" | helm registry login $REGISTRY --username "$GITHUB_ACTOR" --password-stdin
+          python3 -m scripts.release push --to "$REGISTRY/$GITHUB_REPOSITORY"

@@ -153,3 +153,28 @@ def test_release_stays_a_draft_until_it_is_intact_and_then_never_changes(monkeyp
         monkeypatch.setenv("FAILING", failing)
         assert steps("build tag publish --tested-elsewhere") == code
         assert shell("cat ../hub/draft") == is_draft
+
+
+def test_release_pushes_only_tagged_images_and_then_a_chart_that_names_them():
+    for program in ("podman", "helm"):
+        script = f'echo {program} "$@" >> ../calls; [ $1 != package ] || cp $2/values.yaml ..'
+        Path("..", program).write_text(f"#!/bin/sh\n{script}\n")
+    shell("""
+        chmod +x ../podman ../helm; mkdir -p deploy/helm/kvshim
+        echo 'repository: localhost/kvshim/etcd' > deploy/helm/kvshim/values.yaml
+        sed -i s/kvshim.deb/amd64.oci.tar/ Makefile; git add .; git commit -qm chart
+    """)
+    push = "push --to registry.example/Owner/name"
+    assert steps(f"build {push}") == 1
+    assert not Path("../calls").exists()
+
+    assert steps(f"tag {push} --tested-elsewhere") == 0
+
+    assert shell("awk '/ push / {print $NF}' ../calls").split() == [
+        "docker://registry.example/owner/name:1.2.0",
+        "docker://registry.example/owner/name/etcd:1.2.0",
+        "oci://registry.example/owner/name/charts",
+    ]
+    assert shell("cat ../values.yaml") == "repository: registry.example/owner/name/etcd"
+    shell(": > build/release/amd64.oci.tar")
+    assert steps(push) == 1
