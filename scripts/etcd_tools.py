@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -76,3 +77,7 @@ def _go(architecture: str, *arguments: str) -> str:
     if done.returncode:
         raise SystemExit(f"image: this failed in {MODULE}: go {' '.join(arguments)}")
     return done.stdout
+
+
+if __name__ == "__main__":  # for the Dockerfile: ARCHITECTURE ROOT
+    install(sys.argv[1], Path(sys.argv[2]))

@@ -59,6 +59,8 @@ CERTIFICATES: Final = "etc/ssl/certs/ca-certificates.crt"
 """Public CA certificates for object stores, at the paths where libraries look for them."""
 
 DATA: Final = "var/lib/kvshim"
+BACKUPS: Final = "backups"
+"""A new volume that is mounted here takes this folder's owner."""
 USER_ID: Final = 65532
 """As in deploy/image/etc/passwd. It is a number so that Kubernetes can see that it is not root."""
 
@@ -140,6 +142,7 @@ def place_files(root: Path) -> None:
     as_etcd.parent.mkdir(parents=True)
     as_etcd.symlink_to("/usr/bin/kvshim")
     (root / DATA).mkdir(parents=True)
+    (root / BACKUPS).mkdir()
     (root / "tmp").mkdir()
     (root / "tmp").chmod(0o1777)
 
@@ -164,8 +167,9 @@ def pack(root: Path, tools: Path, architecture: str, version: str, into: Path) -
         for top in (root / LIBRARIES).glob(name)
         for path in (top, *top.rglob("*"))
     }
+    owners = {DATA: USER_ID, BACKUPS: USER_ID}
     layers = [
-        write_layer(root.with_suffix(".base"), root, everything - program, {DATA: USER_ID}),
+        write_layer(root.with_suffix(".base"), root, everything - program, owners),
         write_layer(root.with_suffix(".program"), root, program),
     ]
     tools_layer = write_layer(root.with_suffix(".tools"), tools, tools.rglob("*"))

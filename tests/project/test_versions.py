@@ -43,7 +43,7 @@ def test_every_other_command_and_manifest_installs_this_version():
 
     outdated = [
         f"{path.relative_to(REPOSITORY)}: {found[0]}"
-        for pattern in ("README.md", "docs/*.md", "deploy/**/*.y*ml")
+        for pattern in ("README.md", "compose.yaml", "docs/*.md", "deploy/**/*.y*ml")
         for path in REPOSITORY.glob(pattern)
         for found in INSTALLED.finditer(MARKED.sub(unless_rollback, path.read_text()))
         if found[1] != __version__

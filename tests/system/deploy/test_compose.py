@@ -1,0 +1,68 @@
+"""The Compose files and the Dockerfile agree with the program and with the released image."""
+
+import json
+import re
+
+import pytest
+import yaml
+
+from kvshim import __version__
+from kvshim.config import ClusterState, NoticeKind, load
+from scripts.image import BACKUPS, DATA, images
+from tests.support.datastore import REPOSITORY
+
+RELEASED, _ = images(__version__, [], None)
+
+
+@pytest.fixture(params=["compose.yaml", "deploy/compose/cluster.yaml"])
+def file(request):
+    return REPOSITORY / request.param
+
+
+@pytest.fixture
+def services(file):
+    return yaml.safe_load(file.read_text())["services"]
+
+
+def test_compose_publishes_distinct_ports_on_loopback_only(services):
+    ports = [port for service in services.values() for port in service["ports"]]
+    assert len(set(ports)) == len(services)
+    assert all(re.fullmatch(r"127\.0\.0\.1:\d+:2379", port) for port in ports)
+
+
+def test_compose_builds_its_image_once_and_never_pulls_it(file, services):
+    (context,) = (service["build"] for service in services.values() if "build" in service)
+    assert (file.parent / context / "Dockerfile").is_file()
+    used = {(service["image"], service["pull_policy"]) for service in services.values()}
+    assert used == {(RELEASED.name, "never")}
+
+
+def test_compose_nodes_accept_their_settings_and_list_each_other(services, tmp_path):
+    for name, service in services.items():
+        paths = {"ETCD_DATA_DIR": f"{tmp_path}/data", "KVSHIM_BACKUP_TO": f"{tmp_path}/backups"}
+        loaded = load(service["command"], service["environment"] | paths)
+        assert {notice.kind for notice in loaded.notices} <= {NoticeKind.ADVICE}
+        assert loaded.config.name == name
+        assert loaded.config.initial_cluster_state is ClusterState.AUTO
+        assert [listed for listed, _ in loaded.config.initial_cluster] == list(services)
+
+
+def test_compose_nodes_have_their_own_data_and_share_the_backups(services):
+    data, backups = zip(*(service["volumes"] for service in services.values()), strict=True)
+    assert len({volume for volume in data if volume.endswith(f":/{DATA}")}) == len(services)
+    assert set(backups) == {f"backups:/{BACKUPS}"}
+    for service in services.values():
+        assert service["environment"]["ETCD_DATA_DIR"].startswith(f"/{DATA}/")
+        assert service["environment"]["KVSHIM_BACKUP_TO"] == f"/{BACKUPS}"
+
+
+def test_dockerfile_starts_the_node_as_the_released_image_does():
+    last_stage = (REPOSITORY / "Dockerfile").read_text().rpartition("\nFROM ")[2]
+    assert dict(line.split(" ", 1) for line in last_stage.splitlines()[1:]) == {
+        "USER": RELEASED.config["User"],
+        "WORKDIR": RELEASED.config["WorkingDir"],
+        "VOLUME": " ".join(RELEASED.config["Volumes"]),
+        "EXPOSE": " ".join(RELEASED.config["ExposedPorts"]),
+        "ENTRYPOINT": json.dumps(RELEASED.config["Entrypoint"]),
+        "CMD": json.dumps(RELEASED.config["Cmd"]),
+    }
