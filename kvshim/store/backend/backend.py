@@ -25,6 +25,7 @@ from kvshim.store.backend.options import COMMIT_SECONDS, BackendOptions
 from kvshim.store.backend.readers import ReaderPool, ShortReaders
 from kvshim.store.backend.redo_session import RedoSession
 from kvshim.store.backend.session import Session, carry_on, open_reader, open_writer, storage_error
+from kvshim.store.backend.value_prefetch import ValuePrefetch
 from kvshim.store.backend.wal_mark import renew
 from kvshim.store.backend.writer import Writer
 
@@ -61,6 +62,7 @@ class Backend:
         self._wal_path = path.with_name(path.name + "-wal")
         self._readers = ReaderPool(self._open_reader, options.reader_connections)
         self._short_readers = ShortReaders(self._open_reader)
+        self.value_prefetch = ValuePrefetch(writer)
         if not options.has_journal:  # leaving WAL mode takes the only connection
             writer.run("PRAGMA synchronous = OFF; PRAGMA journal_mode = OFF")
         checkpoint_session = open_writer(path, options.vfs, options.page_cache_bytes)

@@ -7,6 +7,7 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from kvshim.store.backend.raw_numbers import varint_at
 from kvshim.store.backend.raw_pages import RawPages
 from kvshim.store.backend.session import Row
 
@@ -61,9 +62,9 @@ class TreePage:
             if not self.is_leaf:
                 child, at = int.from_bytes(data[at : at + 4]), at + 4
             if self.is_leaf or not self._is_table:
-                size, at = _varint(data, at)
+                size, at = varint_at(data, at)
             if self._is_table:
-                rowid, at = _varint(data, at)
+                rowid, at = varint_at(data, at)
         except IndexError:
             return None
         end = at + self._stored_bytes(size)
@@ -124,7 +125,7 @@ def _columns(record: bytes) -> list[object]:
     columns: list[object] = []
     at, start = 1, record[0]
     while at < record[0] <= _COLUMNS_BYTES_MAX:
-        kind, at = _varint(record, at)
+        kind, at = varint_at(record, at)
         if kind in _CONSTANTS:
             columns.append(_CONSTANTS[kind])
             continue
@@ -134,16 +135,3 @@ def _columns(record: bytes) -> list[object]:
     if start != len(record):
         raise IndexError
     return columns
-
-
-def _varint(data: bytes, start: int) -> tuple[int, int]:
-    """A signed number of 64 bits, and where it ends. Raises `IndexError`."""
-    if data[start] < 0x80:
-        return data[start], start + 1
-    number = 0
-    for at in range(start, start + 8):
-        number = number << 7 | data[at] & 0x7F
-        if data[at] < 0x80:
-            return number, at + 1
-    number = number << 8 | data[start + 8]
-    return number - (number >> 63 << 64), start + 9

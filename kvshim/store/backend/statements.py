@@ -121,6 +121,12 @@ _JOINED: Final = """CAST(group_concat(
 # key.
 LIVE_CHUNK: Final = Ranged.of(f"SELECT {_JOINED} FROM kv k {_NAMED} WHERE k.:range")
 
+# The root page of `history`, and id and size of the present versions up to the id ?3 above ?4 bytes.
+LARGE_VALUES: Final = Ranged.of("""SELECT
+        (SELECT CAST(rootpage AS INTEGER) FROM sqlite_schema WHERE name = 'history'),
+        json_group_array(json_array(CAST(id AS INTEGER), CAST(size + length(key) AS INTEGER)))
+    FROM kv WHERE :range AND id <= ?3 AND size + length(key) > ?4""")
+
 LIVE_COUNT: Final = Ranged.of("SELECT count(*) FROM kv WHERE :range")
 
 LIVE_EXTENT: Final = Ranged.of("""SELECT coalesce(sum(size), 0), count(*), max(key)

@@ -333,6 +333,7 @@ class Snapshot:
             generation.counts,
             walked_id=state[6],
             known_hash=generation.hashes.get,
+            prefetch=None if isinstance(self, ShortSnapshot) else generation.backend.value_prefetch,
         )
 
     def __exit__(

@@ -34,6 +34,7 @@ from kvshim.store.backend.statements import (
     VALUE,
     VERSION,
 )
+from kvshim.store.backend.value_prefetch import ValuePrefetch
 from kvshim.store.backend.version_ids import first_id, last_id, revision_of, sub_of
 from kvshim.store.mvcc.count_cache import CountCache
 from kvshim.store.mvcc.events import PastEvent
@@ -130,7 +131,15 @@ def joined_pair(row: Row) -> bytes:
 class ReadView:
     """One snapshot. `counts` caches counts at committed revisions."""
 
-    __slots__ = ("_known_hash", "_session", "compact_revision", "counts", "revision", "walked_id")
+    __slots__ = (
+        "_known_hash",
+        "_prefetch",
+        "_session",
+        "compact_revision",
+        "counts",
+        "revision",
+        "walked_id",
+    )
 
     def __init__(
         self,
@@ -141,6 +150,7 @@ class ReadView:
         *,
         walked_id: int = 0,
         known_hash: Callable[[int], KeyValueHash | None] | None = None,
+        prefetch: ValuePrefetch | None = None,
     ) -> None:
         self._session = session
         self.revision = revision
@@ -148,6 +158,7 @@ class ReadView:
         self.counts = counts
         self.walked_id = walked_id
         self._known_hash = known_hash
+        self._prefetch = prefetch
 
     @property
     def format_version(self) -> int:
@@ -274,6 +285,14 @@ class ReadView:
 
     def pairs(self, keys: KeyRange, at: Revision) -> bytes:
         """All framed pairs of a short range, end to end."""
+        if self._prefetch is None:
+            return self._verified_pairs(keys, at)
+        before = self._prefetch.before_chunk(self._session, keys, last_id(at))
+        pairs = self._verified_pairs(keys, at)
+        self._prefetch.after_chunk(before, len(pairs))
+        return pairs
+
+    def _verified_pairs(self, keys: KeyRange, at: Revision) -> bytes:
         statement = sql.LIVE_CHUNK if at >= self.revision else sql.CHUNK_AT
         row = self._session.one(*statement.bind(keys, last_id(at), -1))
         assert row is not None
