@@ -67,8 +67,7 @@ class ObservedCheckpoints:
     """Passive checkpoints that name the pages which they have copied, before they sync them.
 
     SQLite tells only the file of that moment, so its methods are replaced during a checkpoint. The
-    connection must have a `descriptor_of`. If the system forbids callbacks, ctypes raises
-    `MemoryError` or `RuntimeError`.
+    connection must have a `descriptor_of`. Creating this fails if the system forbids callbacks.
     """
 
     def __init__(self, db: apsw.Connection, on_copied: Callable[[list[int]], None]) -> None:

@@ -121,7 +121,7 @@ _JOINED: Final = """CAST(group_concat(
 # key.
 LIVE_CHUNK: Final = Ranged.of(f"SELECT {_JOINED} FROM kv k {_NAMED} WHERE k.:range")
 
-# The root page of `history`, and id and size of the present versions up to the id ?3 above ?4 bytes.
+# The root of `history`, and id and size of the present versions up to the id ?3 above ?4 bytes.
 LARGE_VALUES: Final = Ranged.of("""SELECT
         (SELECT CAST(rootpage AS INTEGER) FROM sqlite_schema WHERE name = 'history'),
         json_group_array(json_array(CAST(id AS INTEGER), CAST(size + length(key) AS INTEGER)))

@@ -47,7 +47,7 @@ class PacedCheckpoints:
         self._observed: ObservedCheckpoints | None = None
         if options.is_durable and self._descriptor is not None and self._sync_range is not None:
             self._sync_range.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_int]
-            with suppress(MemoryError, RuntimeError):
+            with suppress(Exception):  # whatever prevents it, plain checkpoints are correct too
                 self._observed = ObservedCheckpoints(db, self._write_back)
 
     def run(self) -> tuple[int, int]:

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import apsw
 import pytest
@@ -97,6 +98,16 @@ def test_checkpoint_succeeds_where_steps_are_forbidden(store: Store) -> None:
     before_each_step(store, lambda *_: errno.EPERM)
     store.backend.checkpointer.run_once()
     assert store.durable_index() == 7
+
+
+def test_checkpoint_succeeds_where_callbacks_are_forbidden(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ObservedCheckpoints, "__init__", Mock(side_effect=MemoryError))
+    with closing(open_store(tmp_path / "kv-1.db")) as store:
+        put(store, b"k", b"v", 7)
+        store.backend.checkpointer.run_once()
+        assert store.durable_index() == 7
 
 
 def test_writes_during_a_slow_copy_are_copied_before_the_restart_stops_writes(

@@ -91,6 +91,33 @@ def test_divergence_of_apply_is_found_and_repaired_automatically(form: FormClust
     assert len(set(cluster.hashes(cluster.wait_same_revision()))) == 1
 
 
+@pytest.mark.nightly(part="clusters")
+def test_divergence_is_found_among_large_stores_of_which_one_hashes_its_compactions(
+    form: FormCluster,
+) -> None:
+    cluster = form(3, "--corrupt-check-time=5s", "--self-repair=false")
+    hashing, victim = cluster.followers()
+    hashing.stop()
+    hashing.flags = (*hashing.flags, "--feature-gates=CompactHashCheck=true")
+    cluster.restart(hashing)
+    with client(cluster.wait_leader().target) as etcd:
+        for number in range(65):
+            etcd.put(b"large%02d" % number, bytes(1 << 20))
+        etcd.put(b"victim", b"right")
+    revision = cluster.wait_same_revision()
+    hashed_after = []
+    for member in (hashing, victim):
+        with client(member.target) as etcd:
+            etcd.refusal("KV/Compact", pb.CompactionRequest(revision=revision, physical=True))
+            request = pb.HashKVRequest(revision=revision)
+            hashed = etcd.call("etcdserverpb.Maintenance/HashKV", request, pb.HashKVResponse)
+            hashed_after.append(hashed.compact_revision)
+    assert hashed_after == [-1, revision]
+    expected = {(id_of(victim), pb.CORRUPT)}
+    change(victim, DIVERGE)
+    wait_until(lambda: alarms(cluster) == expected, SECONDS_MAX, cluster.log_tails)
+
+
 def test_divergence_by_a_damaged_page_is_repaired_automatically(form: FormCluster) -> None:
     # Given a member that starts on a store with an overwritten page
     cluster = form(3, "--scrub-interval=1s")
