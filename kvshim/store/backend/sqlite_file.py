@@ -79,7 +79,8 @@ class ObservedCheckpoints:
         pointer: Any = ctypes.c_void_p
         self._control: Any = _method(file, _X_FILE_CONTROL, [number, pointer])
         self._map: Any = _method(file, _X_SHM_MAP, [number, number, number, pointer])
-        self._callback: Any = type(self._control)(self._on_control)
+        signature: Any = ctypes.CFUNCTYPE(number, pointer, number, pointer)
+        self._callback: Any = signature(self._on_control)
         self._methods: Any = (pointer * _METHODS)(*_pointers(_pointers(file)[0])[:_METHODS])
         self._methods[_X_FILE_CONTROL] = _pointers(ctypes.addressof(self._callback))[0]
 

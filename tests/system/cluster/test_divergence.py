@@ -108,7 +108,9 @@ def test_divergence_is_found_among_large_stores_of_which_one_hashes_its_compacti
     hashed_after = []
     for member in (hashing, victim):
         with client(member.target) as etcd:
-            etcd.refusal("KV/Compact", pb.CompactionRequest(revision=revision, physical=True))
+            with suppress(grpc.RpcError):  # the second one is refused, but waits too
+                physical = pb.CompactionRequest(revision=revision, physical=True)
+                etcd.call("etcdserverpb.KV/Compact", physical, pb.CompactionResponse, timeout=120)
             request = pb.HashKVRequest(revision=revision)
             hashed = etcd.call("etcdserverpb.Maintenance/HashKV", request, pb.HashKVResponse)
             hashed_after.append(hashed.compact_revision)
