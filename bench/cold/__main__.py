@@ -6,7 +6,7 @@ import argparse
 import signal
 import sys
 
-from bench.cold.card import JobCost
+from bench.cold.card import HOUR_SECONDS, JobCost
 from bench.cold.jobs import JOBS, NOT_IN_ETCD
 from bench.cold.sites import ColdCase, ColdProgram, cold_site
 from bench.load import LoadError
@@ -16,7 +16,18 @@ from tests.support.datastore import Kind
 from tests.support.process import ServerError
 from tests.support.program import KVSHIM
 
-COLUMNS = ("reads", "MiB read", "MiB requested", "writes", "MiB written", "CPU s", "card s", "s")
+COLUMNS = (
+    "reads",
+    "MiB read",
+    "MiB requested",
+    "writes",
+    "MiB written",
+    "CPU s",
+    "card s",
+    "s",
+    "a day",
+)
+CHORES = {"compaction", "hash", "scrub", "save", "backup"}
 
 
 def parse() -> argparse.Namespace:
@@ -26,7 +37,7 @@ def parse() -> argparse.Namespace:
     add("--only", nargs="+", choices=JOBS, default=list(JOBS), help="the jobs; by default, all")
     add("--mib", nargs="+", type=int, default=[60, 600], help="the sizes of the store")
     add("--memory", type=int, default=200, help="MiB for a node's processes and page cache")
-    add("--changes", type=float, default=3600, help="seconds of writes before the full backup")
+    add("--changes", type=float, help="back up hourly, after the writes of this many seconds")
     add("--throttle", action="store_true", help="slow the disks down to the card's speed")
     return parser.parse_args()
 
@@ -35,18 +46,34 @@ def row(name: str, cost: JobCost) -> str:
     counts = cost.counts
     reading = (counts.reads, counts.read_bytes / MIB, counts.requested_bytes / MIB)
     cells = [f"{number:,.0f}" for number in (*reading, counts.writes, counts.written_bytes / MIB)]
-    cells += [f"{number:,.1f}" for number in (counts.cpu_seconds, cost.card_seconds, cost.seconds)]
+    times = (counts.cpu_seconds, cost.card_seconds, cost.seconds, cost.times_a_day)
+    cells += [f"{number:,.1f}" for number in times]
     return f"| {name} | {' | '.join(cells)} |"
+
+
+def day(costs: dict[str, JobCost]) -> str:
+    """The total of the jobs that a server does without an operator."""
+    card = sum(cost.times_a_day * cost.card_seconds for cost in costs.values()) / HOUR_SECONDS
+    cpu = sum(cost.times_a_day * cost.counts.cpu_seconds for cost in costs.values()) / 60
+    backup = costs.get("backup") or costs["save"]
+    scratch = backup.times_a_day * backup.counts.written_bytes / 1e9
+    return (
+        f"A day: {card:.1f} h of the card, {cpu:.0f} min of CPU, {scratch:.1f} GB of scratch files."
+    )
 
 
 def report(title: str, case: ColdCase, jobs: list[str]) -> None:
     print(f"\n| {title} | {' | '.join(COLUMNS)} |\n|---|{'--:|' * len(COLUMNS)}", flush=True)
+    costs = {}
     for job in jobs:
         if case.program.kind is Kind.ETCD and job in NOT_IN_ETCD:
             continue
         with cold_site(case) as site:
             for name, cost in JOBS[job](site):
                 print(row(name, cost), flush=True)
+                costs[name] = cost
+    if CHORES.issubset(jobs):
+        print(f"\n{day(costs)}")
 
 
 def main() -> None:

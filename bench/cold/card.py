@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tests.support.cold_machine import ColdMachine, Counts
 from tests.support.waiting import repeating
@@ -12,6 +12,8 @@ from tests.support.waiting import repeating
 IOPS = 1500
 BYTES_PER_SECOND = 20_000_000
 SAMPLE_SECONDS = 0.05
+HOUR_SECONDS = 3600
+DAY_SECONDS = 24 * HOUR_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +24,11 @@ class JobCost:
     card_seconds: float
     seconds: float
     """By the clock. It says little unless the disks were throttled."""
+    times_a_day: float = 0
+    """How often the server does the job without an operator."""
+
+    def every(self, seconds: float) -> JobCost:
+        return replace(self, times_a_day=DAY_SECONDS / seconds)
 
 
 def card_seconds(counts: Counts) -> float:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from functools import partial
 
-import psutil
-
-from bench.cold.card import JobCost
+from bench.cold.card import HOUR_SECONDS, JobCost
 from bench.cold.sites import ColdSite
 from bench.cold.workload import COMPACTION_SECONDS, JOB_SECONDS_MAX
+from bench.load import LoadError
+from kvshim.cluster.integrity.divergence import CONTENT_SECONDS_MIN, CONTENT_SHARE
+from kvshim.cluster.integrity.scrubber import PASS_INTERVAL_SECONDS
+from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
+from tests.support.datastore import Kind
 from tests.support.volume import volume
 
 Costs = Iterator[tuple[str, JobCost]]
@@ -34,29 +38,38 @@ def compaction(site: ColdSite) -> Costs:
         load.compact(revision)
         site.settle()
 
-    yield "compaction", site.measure(compact)
+    yield "compaction", site.measure(compact).every(COMPACTION_SECONDS)
 
 
 def content_hash(site: ColdSite) -> Costs:
-    """What each member reads for a comparison."""
+    """What each member reads for a comparison. By default, etcd makes none."""
     load = site.start()
     request = pb.HashKVRequest(revision=load.write(1))
-    yield "hash", site.measure(partial(load.call, "Maintenance/HashKV", request, pb.HashKVResponse))
+    cost = site.measure(partial(load.call, "Maintenance/HashKV", request, pb.HashKVResponse))
+    pause = max(CONTENT_SECONDS_MIN, CONTENT_SHARE * cost.card_seconds)
+    yield "hash", cost if site.node.kind is Kind.ETCD else cost.every(pause + cost.card_seconds)
 
 
 def scrub(site: ColdSite) -> Costs:
     site.start()
-    yield "scrub", site.measure(partial(site.run_timed_job, "scrub"))
+
+    def run() -> None:
+        (request := site.folder / "scrub").touch()
+        site.wait(lambda: not request.exists())
+
+    yield "scrub", site.measure(run).every(PASS_INTERVAL_SECONDS)
 
 
 def snapshot_save(site: ColdSite) -> Costs:
+    """For etcd, this is the hourly backup."""
     site.start()
 
     def save() -> None:
         stream = site.etcd.channel.unary_stream("/etcdserverpb.Maintenance/Snapshot")
         assert sum(map(len, stream(b"", timeout=JOB_SECONDS_MAX))) > site.case.store_mib << 19
 
-    yield "save", site.measure(save)
+    cost = site.measure(save)
+    yield "save", cost.every(HOUR_SECONDS) if site.node.kind is Kind.ETCD else cost
 
 
 def catch_up(site: ColdSite) -> Costs:
@@ -81,15 +94,39 @@ def catch_up(site: ColdSite) -> Costs:
 
 
 def backup(site: ColdSite) -> Costs:
-    """A full backup to another disk, which also replays the changes since the previous one."""
+    """Backups to another disk, from one full backup to the next, on the node's own schedule."""
     destination = site.stack.enter_context(volume(site.folder / "backups")).path / "kvshim"
     destination.mkdir()
-    load = site.start(f"--backup-to={destination}")
-    site.wait(lambda: site.metric("kvshim_backup_last_verified_timestamp_seconds"))
-    load.live(site.case.changes_seconds)
-    site.wait(lambda: not site.metric("kvshim_backup_lag_seconds"))
-    site.wait(lambda: not psutil.Process(site.node.pid).children())
-    yield "backup", site.measure(partial(site.kvshim, "backup", "now"))
+    (clock := site.folder / "hours").touch()
+    hourly = ["--backup-copy-interval=1h"] if site.case.changes_seconds else []
+    load = site.start(f"--backup-to={destination}", *hourly)
+
+    def live(seconds: float) -> None:
+        load.live(seconds)
+        site.wait(lambda: not site.metric("kvshim_backup_lag_seconds"))
+
+    def reach(hour: int, event: str, count: int) -> None:
+        os.truncate(clock, hour)
+        site.wait(lambda: _backup_events(site, event) == count)
+
+    reach(0, LogEvent.BACKUP_COPIED, 1)
+    live(site.case.changes_seconds or HOUR_SECONDS)
+    interval = site.metric("kvshim_backup_copy_interval_seconds") or HOUR_SECONDS  # 0.5.0 has none
+    hours = round(interval / HOUR_SECONDS)
+    if hours > 1:
+        cost = site.measure(partial(reach, 1, LogEvent.CHANGES_READ_BACK, 1))
+        yield "read-back", cost.every(interval / (hours - 1))
+        live(interval - HOUR_SECONDS)
+    yield "backup", site.measure(partial(reach, hours, LogEvent.BACKUP_COPIED, 2)).every(interval)
+
+
+def _backup_events(site: ColdSite, event: str) -> int:
+    """How often the node has logged this. Raises `LoadError` if a backup has failed."""
+    count = site.node.log.read_text().count(event)
+    failures = site.metric("kvshim_backup_failures_total")
+    if failures or LogEvent.BACKUP_NOT_PROVED in site.node.log.read_text():
+        raise LoadError(f"a backup has failed:\n{site.node.tail()}")
+    return count
 
 
 JOBS: dict[str, Callable[[ColdSite], Costs]] = {

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -19,8 +18,7 @@ from tests.support.cold_machine import ColdMachine, cold_machine
 from tests.support.datastore import BUILD_DIR, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.ports import free_ports
-from tests.support.previous_versions import RELEASES, START, previous_version
-from tests.support.process import inherited_environment
+from tests.support.previous_versions import RELEASES, previous_version
 from tests.support.waiting import wait_until
 from tests.system.cluster.member import Member
 
@@ -58,8 +56,8 @@ class ColdCase:
     program: ColdProgram
     store_mib: int
     memory_mib: int = 200
-    changes_seconds: float = 3600
-    """The time between two full backups."""
+    changes_seconds: float | None = None
+    """Makes full backups hourly, with only the writes of this time between them."""
     is_throttled: bool = False
     quiet_seconds: float = 3.0
     """A node has finished what it put off once its disk has been idle for this long."""
@@ -127,29 +125,10 @@ class ColdSite:
         """Wait for a job of the node, or fail when the node exits."""
         self.node.wait_started(is_done, JOB_SECONDS_MAX, every=0.5)
 
-    def run_timed_job(self, name: str) -> None:
-        """See steered_node.py."""
-        (request := self.folder / name).touch()
-        self.wait(lambda: not request.exists())
-
     def metric(self, name: str) -> float:
         """A metric without labels; 0 if this version lacks it."""
         lines = self.node.page("/metrics")[1].splitlines()
         return sum(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
-
-    def kvshim(self, *words: str) -> None:
-        """Run a command against the node, outside its limits. Raises `LoadError`."""
-        program = self.case.program
-        done = subprocess.run(
-            [program.python, "-P", "-c", START, *words, f"--data-dir={self.node.data_dir}"],
-            env={**inherited_environment(), **program.environment},
-            capture_output=True,
-            text=True,
-            timeout=JOB_SECONDS_MAX,
-            check=False,
-        )
-        if done.returncode:
-            raise LoadError(f"kvshim {' '.join(words)}: {done.stdout}{done.stderr}")
 
 
 @contextmanager

@@ -1,11 +1,12 @@
 """Runs a node whose timed jobs start on request: `steered_node.py FOLDER FLAG...`.
 
-A file in FOLDER with the name of a job starts it, and is removed when the job is done. Imports only
-kvshim, so that any installation's Python can run it.
+The file FOLDER/scrub starts a scrub, and is removed at its end. Each byte in FOLDER/hours advances
+the backups' clock by an hour. Imports only kvshim, so that any installation's Python can run it.
 """
 
 import asyncio
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +29,17 @@ def steer_scrubber(request: Path) -> None:
     patched.run = run
 
 
+def steer_backups(hours: Path) -> None:
+    """Advance the backups' clock, and leave the rest to their own schedule."""
+    from kvshim.backup.sending.host import SystemClock
+
+    patched: Any = SystemClock
+    patched.wall_ms = lambda _: int(1000 * (time.time() + 3600 * hours.stat().st_size))
+
+
 if __name__ == "__main__":
-    steer_scrubber(Path(sys.argv.pop(1)) / "scrub")
+    folder = Path(sys.argv.pop(1))
+    steer_scrubber(folder / "scrub")
+    if (folder / "hours").exists():
+        steer_backups(folder / "hours")
     sys.exit(main())

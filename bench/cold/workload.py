@@ -22,13 +22,13 @@ RESOURCES = {
 }
 """The number of objects in a MiB of store, and their sizes."""
 LEASES = [(b"/registry/leases/kube-node-lease/node-%02d" % number, 500) for number in range(50)]
-LEASE_SHARE = 0.6
-"""The other writes update any object with the same chance, which is the worst case for a cache."""
-WRITES_PER_SECOND = 10
+RENEWALS_PER_SECOND = 7
+UPDATES_PER_SECOND = 3
+"""Each object has the same chance, which is the worst case for a cache."""
 COMPACTION_SECONDS = 300
 PAGE_KEYS = 500
 TXN_PUTS = 64
-IN_FLIGHT = 64
+IN_FLIGHT = 32
 JOB_SECONDS_MAX = 3600.0
 
 Object = tuple[bytes, int]
@@ -59,13 +59,14 @@ class Workload:
             self.compact(self._etcd.revision())
 
     def renew_leases(self, count: int) -> None:
-        self._put_each(self._chance.choices(LEASES, k=count))
+        self._send([lease] for lease in self._chance.choices(LEASES, k=count))
 
     def write(self, seconds: float) -> int:
-        """Make the writes of this much time, without its pauses. Returns the revision."""
-        self._put_each(
-            self._chance.choice(LEASES if self._chance.random() < LEASE_SHARE else self.objects)
-            for _ in range(round(seconds * WRITES_PER_SECOND))
+        """Make this time's writes at once, a transaction for each second. Returns the revision."""
+        some = self._chance.sample
+        self._send(
+            some(LEASES, RENEWALS_PER_SECOND) + some(self.objects, UPDATES_PER_SECOND)
+            for _ in range(round(seconds))
         )
         return int(self._etcd.revision())
 
@@ -101,10 +102,13 @@ class Workload:
         name = f"etcdserverpb.{method}"
         return self._etcd.call(name, request, response_type, timeout=JOB_SECONDS_MAX)
 
-    def _put_each(self, objects: Iterable[Object]) -> None:
+    def _send(self, transactions: Iterable[Sequence[Object]]) -> None:
         calls: deque[Any] = deque()
-        for key, size in objects:
-            calls.append(self._etcd.put_later(key, self._value(key, size)))
+        for objects in transactions:
+            request = pb.TxnRequest()
+            for key, size in objects:
+                request.success.add(request_put={"key": key, "value": self._value(key, size)})
+            calls.append(self._etcd.call_later("etcdserverpb.KV/Txn", request, pb.TxnResponse))
             if len(calls) == IN_FLIGHT:
                 calls.popleft().result()
         for call in calls:
@@ -112,10 +116,7 @@ class Workload:
 
     def _put_in_bulk(self, objects: Sequence[Object]) -> None:
         for first in range(0, len(objects), TXN_PUTS):
-            self._etcd.txn(
-                pb.RequestOp(request_put=pb.PutRequest(key=key, value=self._value(key, size)))
-                for key, size in objects[first : first + TXN_PUTS]
-            )
+            self._send([objects[first : first + TXN_PUTS]])
 
     def _value(self, key: bytes, size: int) -> bytes:
         """A tenth is unique, or all of a secret. That decides the size of a backup."""
