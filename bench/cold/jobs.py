@@ -10,7 +10,11 @@ from bench.cold.card import HOUR_SECONDS, JobCost
 from bench.cold.sites import ColdSite
 from bench.cold.workload import COMPACTION_SECONDS, JOB_SECONDS_MAX
 from bench.load import LoadError
-from kvshim.cluster.integrity.divergence import CONTENT_SECONDS_MIN, CONTENT_SHARE
+from kvshim.cluster.integrity.divergence import (
+    CONTENT_SECONDS_MAX,
+    CONTENT_SECONDS_MIN,
+    CONTENT_SHARE,
+)
 from kvshim.cluster.integrity.scrubber import PASS_INTERVAL_SECONDS
 from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
@@ -46,7 +50,7 @@ def content_hash(site: ColdSite) -> Costs:
     load = site.start()
     request = pb.HashKVRequest(revision=load.write(1))
     cost = site.measure(partial(load.call, "Maintenance/HashKV", request, pb.HashKVResponse))
-    pause = max(CONTENT_SECONDS_MIN, CONTENT_SHARE * cost.card_seconds)
+    pause = min(max(CONTENT_SECONDS_MIN, CONTENT_SHARE * cost.card_seconds), CONTENT_SECONDS_MAX)
     yield "hash", cost if site.node.kind is Kind.ETCD else cost.every(pause + cost.card_seconds)
 
 

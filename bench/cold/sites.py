@@ -89,9 +89,11 @@ class ColdSite:
         return node
 
     def start(self, *flags: str) -> Workload:
+        """Start the first node, unless it runs."""
         node = self.node
-        node.flags = [*node.flags, *flags]
-        node.start(f"{node.name}={node.peer_url}")
+        if not node.running:
+            node.flags = [*node.flags, *flags]
+            node.start(f"{node.name}={node.peer_url}")
         node.wait_started(lambda: node.page("/readyz")[0] == 200, JOB_SECONDS_MAX, every=0.1)
         return Workload(self.etcd, self.case.store_mib)
 
@@ -149,7 +151,8 @@ def _fill(case: ColdCase, store: Path) -> None:
     with ExitStack() as stack:
         site = ColdSite(case, stack)
         load = site.start()
-        load.fill()
+        load.create()
+        load.age()
         load.renew_leases(LOG_ENTRIES)
         load.compact(site.etcd.revision())
         site.settle()

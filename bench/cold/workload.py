@@ -51,9 +51,11 @@ class Workload:
         self._common = b"".join(chance.choices(fields, k=4000))
         chance.seed(etcd.revision())
 
-    def fill(self) -> None:
-        """Create the objects. Then rewrite 30 % between compactions, so that pages are reused."""
+    def create(self) -> None:
         self._put_in_bulk(self.objects)
+
+    def age(self) -> None:
+        """Rewrite 30 % of the objects between compactions, so that pages are reused."""
         for _ in range(10):
             self._put_in_bulk(self._chance.sample(self.objects, len(self.objects) * 3 // 100))
             self.compact(self._etcd.revision())
