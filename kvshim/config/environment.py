@@ -27,7 +27,7 @@ from kvshim.config.settings import (
 _BY_VARIABLE = {env_name(flag): flag for flag in BY_NAME.values()}
 _SPECIAL = frozenset({"ETCD_VERSION", "ETCD_UNSUPPORTED_ARCH"})
 _PREFIXES = ("ETCD_", "KVSHIM_")
-_SERVICE_LINK = re.compile(r"(\w+?)_(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT(?:_\d+_\w+)?)")
+_SERVICE_LINK = re.compile(r"(\w+?_)(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT(?:_\d+_\w+)?)")
 
 CONFIG_FILE_VARIABLE = "ETCD_CONFIG_FILE"
 
@@ -85,7 +85,7 @@ def _is_expected(variable: str, environ: Mapping[str, str]) -> bool:
     if variable == POD_VARIABLE or re.fullmatch(rf"{STOP_PREFIX}\d+", variable):
         return ChartPod.of(environ) is not None
     link = _SERVICE_LINK.fullmatch(variable)
-    return link is not None and f"{link[1]}_SERVICE_HOST" in environ
+    return link is not None and f"{link[1]}SERVICE_HOST" in environ
 
 
 def _unrecognized(variable: str) -> SettingWarning:
