@@ -24,6 +24,7 @@ HEALTHY = {
     IN_USE: 100,
     EXPIRES: NOW + 90 * DAY,
 }
+LARGE = HEALTHY | {VERIFIED: NOW - 5 * HOUR, "kvshim_backup_copy_interval_seconds": 6 * HOUR}
 NEGLECTED = HEALTHY | {VERIFIED: 0, IN_USE: 850, EXPIRES: NOW + 7 * DAY}
 BROKEN = HEALTHY | {
     "etcd_server_has_leader": 0,
@@ -33,7 +34,7 @@ BROKEN = HEALTHY | {
     EXPIRES: NOW - HOUR,
 }
 CLUSTERS = [
-    ([HEALTHY], "green green green green green green"),
+    ([LARGE], "green green green green green green"),
     ([HEALTHY] * 3, "green green green green green green"),
     ([NEGLECTED, NEGLECTED, DOWN], "orange orange green orange orange orange"),
     ([BROKEN, DOWN, DOWN], "red red red red red red"),
