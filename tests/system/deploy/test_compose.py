@@ -66,3 +66,10 @@ def test_dockerfile_starts_the_node_as_the_released_image_does():
         "ENTRYPOINT": json.dumps(RELEASED.config["Entrypoint"]),
         "CMD": json.dumps(RELEASED.config["Cmd"]),
     }
+
+
+def test_docker_build_gets_the_target_of_every_link_in_the_sources():
+    lines = (REPOSITORY / ".dockerignore").read_text().splitlines()
+    sent = [REPOSITORY.resolve() / line[1:] for line in lines if line.startswith("!")]
+    targets = [path.resolve() for top in sent for path in top.rglob("*") if path.is_symlink()]
+    assert [path for path in targets if not any(map(path.is_relative_to, sent))] == []
