@@ -46,12 +46,21 @@ def full_backup(site, _):
         yield
 
 
-@step(Effect.WARNS, hits=EVERYONE, beside=(), not_with=(Variant.NO_BACKUPS,), weight=0.3)
+@step(
+    Effect.WARNS,
+    hits=EVERYONE,
+    beside=(),
+    not_with=(Variant.NO_BACKUPS, Variant.BUCKET),
+    weight=0.3,
+)
 def large_store(site, _):
-    """Its changes are read back after an hour, and a full backup follows later."""
-    if not site.model.is_calm or site.model.had_previous_release:
+    """Its changes are read back after an hour, and a full backup follows later.
+
+    An S3 server would refuse the shifted clocks.
+    """
+    model = site.model
+    if model.healthy != model.members or not model.must_write or model.had_previous_release:
         return
-    healing.heal(site)
     voter = membership.other_voter(site)
     if voter is None or any("--quota-backend-bytes" in flag for flag in voter.flags):
         return
@@ -77,7 +86,9 @@ def large_store(site, _):
 
     for _ in range((BYTES_PER_HOUR >> 20) + 1):
         site.patience.require(Broken.NO_WRITES, 60, grow)
-    if set(site.taken) - {"large-store"}:  # a fault may have made them hourly
+    if (
+        len(site.taken) > 1 or len(machines) > 1
+    ):  # a fault or a new sender may have made them hourly
         pass_to(1, LogEvent.CHANGES_READ_BACK, LogEvent.BACKUP_COPIED)
     else:
         pass_to(1, LogEvent.CHANGES_READ_BACK)
