@@ -12,6 +12,7 @@ from conformance.real_cluster import addons, chart, hosted
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.chart import control_plane, enter, settle
 from conformance.real_cluster.ready_pods import ReadyPods
+from tests.support.terminal import steps_in
 from tests.support.waiting import wait_until
 
 PAUSE_SECONDS_MAX = 10
@@ -121,16 +122,16 @@ def lose_two_volumes(lab):
 
 @watched
 def lose_all_volumes(lab):
-    """Founding is still allowed, so only the backups prevent it."""
+    """Founding is still allowed, so only the backups prevent it. The operator follows status."""
     lab[1].wait("kubectl exec kvshim-0 -- kvshim backup verify --max-age 10s")
     since = time.time() - BACKUP_LAG_SECONDS_MAX
     lose_volumes(lab, 0, 1, 2)
     lab.ledgers["hosted"].allow_loss(since)
-    chart.status_without_quorum(lab, 0, "kvshim restore")
+    advice = chart.status_without_quorum(lab, 0, "kvshim restore")
     assert_nobody_founds(lab)
-    chart.stop(lab, 0)
-    enter(lab, block("helm-restore"))
-    chart.start(lab, 0)
+    for step in steps_in(advice):
+        if step.command:
+            enter(lab, step.command)
     settle(lab)
 
 
@@ -156,14 +157,12 @@ def shrink_to_three(lab):
 
 @watched
 def lower_too_far(lab):
-    """Helm must still be able to set the replicas after the advised command."""
     before = settle(lab)
     assert "replicas=3" in lab[1].run(f"{chart.SET} replicas=1")
     assert "auto-join" in lab[1].run("kubectl get configmap kvshim -o jsonpath={.data}")
-    status = chart.status_without_quorum(lab, 0, "replicas=3")
-    enter(lab, next(line for line in status.splitlines() if "--replicas=3" in line))
-    assert settle(lab) == before
+    chart.status_without_quorum(lab, 0, "--reuse-values --set replicas=3")
     enter(lab, block("helm-grow", {"5": "3"}))
+    assert settle(lab) == before
 
 
 @watched

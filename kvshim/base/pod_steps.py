@@ -38,7 +38,8 @@ def continue_from(here: Machine, old_members: Iterable[str] = ()) -> list[Step]:
 def raise_replicas(pod: ChartPod | None, reached: Mapping[str, bool | None]) -> list[Step]:
     """The way back from too few replicas, if the member with the highest ordinal is silent.
 
-    A pod cannot see the number of replicas, so the operator decides.
+    A pod cannot see the number of replicas, so the operator decides. `kubectl scale` is only for
+    those who have used it: afterwards, Helm 4 refuses the next change of size.
     """
     if pod is None:
         return []
@@ -47,11 +48,12 @@ def raise_replicas(pod: ChartPod | None, reached: Mapping[str, bool | None]) -> 
     if not last or by_ordinal[last] is not False:
         return []
     replicas = last + 1
-    steps = [
-        Step("raise them again, which brings back the pods with their data", pod.scale(replicas)),
-        Step(
-            f"run helm upgrade with --reuse-values --set replicas={replicas}, so that the chart"
-            " lists them again; to shrink, see docs/helm.md#shrink"
-        ),
+    upgrade = Step(
+        f"run helm upgrade with --reuse-values --set replicas={replicas}, which brings back the"
+        " pods with their data; to shrink, see docs/helm.md#shrink"
+    )
+    scale = Step("raise them again", pod.scale(replicas))
+    return [
+        *under(f"if the chart's replicas were lowered below {replicas}", [upgrade]),
+        *under("if they were lowered with kubectl instead", [scale]),
     ]
-    return under(f"if the replicas were lowered below {replicas}", steps)

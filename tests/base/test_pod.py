@@ -69,7 +69,8 @@ def test_member_in_a_pod_is_replaced_by_deleting_its_volume(here):
 
 def test_more_replicas_are_advised_only_if_the_last_pod_is_silent(here):
     assert raise_replicas(here.pod, {"my-db-0": True, "my-db-1": False, "my-db-2": True}) == []
-    scale, _ = raise_replicas(here.pod, {"my-db-0": True, "my-db-4": False, "": False})
+    upgrade, scale = raise_replicas(here.pod, {"my-db-0": True, "my-db-4": False, "": False})
+    assert "replicas=5" in upgrade.text
     assert scale.command == "kubectl -n shop scale statefulset/my-db --replicas=5"
 
 

@@ -37,7 +37,7 @@ def test_status_leads_back_from_too_few_replicas(tmp_path):
         for member in pods.members[1:]:
             member.kill()
 
-        first = steps_in(status_with(pods, "[no-quorum]"))[0]
+        first = next(step for step in steps_in(status_with(pods, "[no-quorum]")) if step.command)
 
         assert not first.loses
         pods.run(first.command)
