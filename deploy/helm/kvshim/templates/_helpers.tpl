@@ -9,14 +9,13 @@ app.kubernetes.io/name: kvshim
 app.kubernetes.io/instance: {{ include "kvshim.name" . | quote }}
 {{- end }}
 
-{{/* Takes the context and the object's name. */}}
+{{/* Takes the context and a name. No label has the version: Helm 4 refuses to change it on a restored object. */}}
 {{- define "kvshim.metadata" -}}
 {{- $ := first . -}}
 name: {{ last . | quote }}
 namespace: {{ $.Release.Namespace | quote }}
 labels:
   {{- include "kvshim.selector" $ | nindent 2 }}
-  app.kubernetes.io/version: {{ $.Chart.AppVersion | quote }}
   app.kubernetes.io/managed-by: {{ $.Release.Service }}
 {{- end }}
 
