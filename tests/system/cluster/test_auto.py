@@ -192,11 +192,12 @@ def test_auto_waits_beside_backups_until_one_member_is_restored(founded, tmp_pat
 
 @nightly
 def test_auto_starts_restored_data_only_once_no_other_member_runs(founded, tmp_path):
-    cluster = founded(1)
+    (backups := tmp_path / "backups").mkdir()
+    cluster = founded(1, f"--backup-to={backups}")
     a, b = cluster.members[0], cluster.add_member()
+    wait_sender(a.data_dir, time.time())
     a.stop()
-    kvshim("export", f"--data-dir={a.data_dir}", tmp_path / "snapshot.db")
-    restore(tmp_path / "snapshot.db", b.data_dir)
+    restore(backups, b.data_dir)
     cluster.restart(a)
     cluster.wait_leader()
     cluster.restart(b)

@@ -279,7 +279,8 @@ def _check_forgetful(site: Site) -> None:
 
     def objection() -> str:
         site.observe()
-        for machine in site.named(model.harmed(Harm.FORGOT) - model.joining - model.leaving):
+        changing = model.joining | model.leaving | model.wiped
+        for machine in site.named(model.harmed(Harm.FORGOT) - changing):
             if site.has(machine.name, b"any", serializable=True) is not None:
                 raise Violation(Broken.NOT_REFUSED, f"{machine.name} serves without its log")
             is_undisturbed = machine.name not in model.under(*set(Effect) - {Effect.WARNS})

@@ -62,6 +62,8 @@ class Machine(Server):
         self.target = f"{self.link.client_host}:2379"
         self.probe_url = f"http://{self.target}"
         self.flags: list[str] = []
+        self.is_auto = False
+        """It runs with `auto`, or with `auto-join` where `flags` forbid a new cluster."""
         self.is_enabled = False
         self.last_exit: Output | None = None
         """The last that nobody asked for, since `start`."""
@@ -167,6 +169,8 @@ class Machine(Server):
         self._log_start = self.log.stat().st_size if self.log.exists() else 0
         self._is_ending = False
         command = [*self.link.enter, *self.program, *self.flags]
+        if self.is_auto:
+            command.append("--initial-cluster-state=auto" + "-join" * (EXISTING in self.flags))
         self.spawn(command, self._environment, process_group=0, cwd=self.home)
 
     # -- commands

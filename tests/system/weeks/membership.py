@@ -53,6 +53,9 @@ def form(site: Site) -> None:
         site.send_strangers()
     if Variant.POSTGRES in site.variants:  # step 4 of docs/front-ends.md
         founders[0].set_flags(EXISTING)
+    if site.is_auto:  # as docs/auto.md advises
+        for machine in founders:
+            machine.set_flags(EXISTING)
     for machine in machines[len(founders) :]:
         admit(site, machine)
     _require_writes(site, machines[-1])
@@ -79,6 +82,9 @@ def try_admit(site: Site, machine: Machine, line: str = "", voter: Machine | Non
     if Variant.POSTGRES in site.variants:  # a front end joins by starting
         machine.erase()
         refusal = ""
+    elif site.is_auto:
+        machine.move_data_aside()
+        refusal = ""
     elif site.by_flags:
         refusal = _try_add_empty(site, machine)
     else:
@@ -90,15 +96,38 @@ def try_admit(site: Site, machine: Machine, line: str = "", voter: Machine | Non
 
 def welcome(site: Site, machine: Machine) -> None:
     """Start a machine that was added, with the settings that `join` or `member add` prints."""
-    if site.by_flags:
+    old_id = site.ids.get(machine.name)
+    if site.is_auto:  # they share one list
+        for each in (everyone := site.named({*site.model.members, machine.name})):
+            set_peer_flags(site, each, everyone)
+    elif site.by_flags:
         set_peer_flags(site, machine, site.named({*site.ids, machine.name} - {""}))
     machine.set_flags(EXISTING)
+    _forget_harms(site, machine)
+    _start_member(site, machine)
+    if site.is_auto:
+        require_new_voter(site, machine, old_id)
+
+
+def require_new_voter(site: Site, machine: Machine, old_id: int | None) -> None:
+    """With `auto`, an empty node must get a new id and a vote, without any command."""
+
+    def objection() -> str:
+        site.observe()
+        is_back = machine.name in site.model.voters and site.ids[machine.name] != old_id
+        return site.write_error(machine.name) if is_back else f"{machine.name} has not joined"
+
+    site.patience.require(Broken.UNHEALED, CHANGE_SECONDS, objection)
+    _forget_harms(site, machine)
+    say(f"  {machine.name} has joined by itself")
+
+
+def _forget_harms(site: Site, machine: Machine) -> None:
     site.model.harms.pop(machine.name, None)
     if site.model.witness:
         site.model.witness.holders.discard(machine.name)
     for names in (site.model.joining, site.emptied, site.storeless):
         names.discard(machine.name)
-    _start_member(site, machine)
 
 
 def run_join(machine: Machine, command: str) -> str:
@@ -109,6 +138,8 @@ def run_join(machine: Machine, command: str) -> str:
 def try_member_add(site: Site, machine: Machine) -> str:
     if (voter := other_voter(site, machine)) is None:
         return NO_VOTER
+    if site.is_auto:
+        return ""
     request = pb.MemberAddRequest(peerURLs=[peer_url(site, machine)])
     return site.clients[voter.name].etcd.refusal("Cluster/MemberAdd", request)
 

@@ -73,6 +73,8 @@ class Model:
     """Like `joining`: the operator has begun the change, and has not seen it succeed."""
     retired: set[str] = field(default_factory=set)
     """Removed from the present cluster, with intact files."""
+    wiped: set[str] = field(default_factory=set)
+    """Of those that forgot their votes, the ones that may have joined again by themselves."""
     stuck: set[str] = field(default_factory=set)
     conditions: list[Condition] = field(default_factory=list)
     harms: dict[str, set[Harm]] = field(default_factory=dict)
@@ -103,7 +105,7 @@ class Model:
 
     @property
     def absent(self) -> set[str]:
-        return self.under(Effect.STOPS, Effect.ISOLATES) | self.harmed(Harm.FORGOT)
+        return self.under(Effect.STOPS, Effect.ISOLATES) | (self.harmed(Harm.FORGOT) - self.wiped)
 
     @property
     def doubtful(self) -> set[str]:

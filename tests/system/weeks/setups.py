@@ -13,6 +13,8 @@ class Variant(StrEnum):
     """A difference from joined nodes with IPv4 addresses, plain clients and a backup folder."""
 
     FLAGS = "flags"
+    AUTO = "auto"
+    """As `FLAGS`, but an empty node joins by itself."""
     MIXED = "mixed"
     """The last member runs the previous release."""
     POSTGRES = "postgres"
@@ -29,7 +31,7 @@ SHAPE_SHARES = {"one": 0.28, "standby": 0.14, "pair": 0.14, "three": 0.36, "five
 
 DIMENSIONS: tuple[dict[Variant, float], ...] = (
     # how members are added
-    {Variant.FLAGS: 0.35},
+    {Variant.FLAGS: 0.3, Variant.AUTO: 0.25},
     # their releases
     {Variant.MIXED: 0.1},
     # addresses
@@ -44,8 +46,15 @@ DIMENSIONS: tuple[dict[Variant, float], ...] = (
 """A week has at most one variant of each row, with this chance before conflicts are removed."""
 
 SHARES_BY_SHAPE: dict[str, dict[Variant, float]] = {
-    "one": {Variant.MIXED: 0, Variant.POSTGRES: 0.08, Variant.NO_BACKUPS: 0.7, Variant.BUCKET: 0.1},
-    "standby": {Variant.FLAGS: 0},
+    "one": {
+        Variant.AUTO: 0,
+        Variant.MIXED: 0,
+        Variant.POSTGRES: 0.08,
+        Variant.NO_BACKUPS: 0.7,
+        Variant.BUCKET: 0.1,
+    },
+    "standby": {Variant.FLAGS: 0, Variant.AUTO: 0},
+    "pair": {Variant.AUTO: 0},
     "five": {Variant.POSTGRES: 0},
 }
 """Where a shape has other chances."""
@@ -54,6 +63,8 @@ CONFLICTS: dict[tuple[str, str], str] = {
     ("pair", Variant.NO_BACKUPS): "the backup destination is its tie-breaker",
     ("pair", Variant.POSTGRES): "front ends need no tie-breaker, so write standby for two",
     (Variant.POSTGRES, Variant.FLAGS): "front ends find each other through the database",
+    (Variant.POSTGRES, Variant.AUTO): "front ends refuse it",
+    (Variant.MIXED, Variant.AUTO): "the previous release lacks it",
     (Variant.POSTGRES, Variant.RARE_COMMITS): "front ends always commit within a second",
 }
 """Shapes and variants that cannot go together, and why."""

@@ -58,7 +58,8 @@ class Site:
         self.patience = Patience(workers=Patience(worker_queue_seconds))
         self.random = Random(0)
         self.variants = with_implied(tuple(variants))
-        self.by_flags = Variant.FLAGS in self.variants
+        self.is_auto = Variant.AUTO in self.variants
+        self.by_flags = self.is_auto or Variant.FLAGS in self.variants
         self.has_backups = Variant.NO_BACKUPS not in self.variants
         self.has_outside_copy = self.has_backups
         """Would the data outlive the disks of all members?"""
@@ -131,6 +132,7 @@ class Site:
     def add_machine(self, name: str) -> Machine:
         machine = self.new_machine(name)
         machine.set_flags(*self._flags)
+        machine.is_auto = self.is_auto
         self.machines[name] = machine
         self.clients[name] = Client(name, self.connect(machine), self.ledger, self.distrusts)
         return machine

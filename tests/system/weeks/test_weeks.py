@@ -72,6 +72,17 @@ def test_week_without_an_intact_store_is_healed_by_its_advice(line, advised, tmp
     assert advised in (tmp_path / STORY).read_text()
 
 
+@pytest.mark.nightly(part="weeks")
+def test_week_with_auto_heals_a_lost_disk_without_a_command(tmp_path):
+    result = launch(
+        Week.parse("three/auto/users 1 lost-disk:leader power-cut:leader join"), tmp_path
+    )
+    assert result.verdict == Verdict.CLEAN, log_tail(tmp_path / STORY)
+    story = (tmp_path / STORY).read_text()
+    assert story.count("has joined by itself") == 2
+    assert "as advised" not in story
+
+
 @pytest.mark.nightly(part="planted-bugs")
 @pytest.mark.parametrize("name", BUGS)
 def test_week_finds_the_planted_bug(name, tmp_path):

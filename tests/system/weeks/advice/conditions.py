@@ -104,7 +104,7 @@ _CONDITIONS: dict[str, Callable[..., object]] = {
     "if its data is lost": lambda s: s.is_lost(s.speaker.name),
     "if its data is lost, and no other member is left": Situation.is_nobody_left,
     "if no other member has the data": Situation.is_nobody_left,
-    "if no copy of the data is left anywhere": Situation.has_no_copy,
+    "if no copy of the data is left anywhere|if you want an empty cluster": Situation.has_no_copy,
     "if the other members have a quorum": Situation.others_write,
     "if they have peer flags": lambda s: s.site.by_flags,
     "if no voter continues alone": lambda s: not s.others_write(),

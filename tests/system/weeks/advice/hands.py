@@ -113,6 +113,12 @@ class Hands:
         self.new = NewCluster(self._site, machine, NamedLoss(step.loses, "", self._held or {}), "")
         self.start_alone(machine, step)
 
+    def start_all_empty(self, machine: Machine, step: Instruction) -> None:
+        self.stop(machine, step)
+        self.start_empty(machine, step)
+        self.set_existing(machine, step)
+        self.add_others(machine, step)
+
     def set_existing(self, machine: Machine, _: Instruction) -> None:
         machine.set_flags(EXISTING)
 
@@ -269,6 +275,7 @@ _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {
     "start (the|this) node": Hands.start,
     "remove any other members from --initial-cluster, .*and start": Hands.start_alone,
     "start an empty cluster": Hands.start_empty,
+    "start all members once with --initial-cluster-state=new": Hands.start_all_empty,
     f"set {EXISTING}": Hands.set_existing,
     ".* aside, and add the machine as a new node": Hands.add_as_new,
     "for any other machines, move .* aside, and add it": Hands.add_others,

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from tests.system.weeks.model import Effect
 from tests.system.weeks.network import run
 from tests.system.weeks.steps.harm import begins_empty, emptying, is_last_founder
-from tests.system.weeks.steps.step import DISK, EXITS, FILES, PROCESS, only_raft, step
+from tests.system.weeks.steps.step import DISK, EXITS, FILES, PROCESS, not_auto, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
 
@@ -57,6 +57,7 @@ def read_only_disk(site, machine):
 hides_files = step(Effect.BREAKS, PROCESS, DISK, needs=(EXITS,), seconds=4, alarms=True, weight=0.4)
 
 
+@not_auto  # the member would be replaced, as in `replaced_member_returns`
 @only_raft
 @hides_files
 def unmounted_disk(site, machine):

@@ -8,6 +8,7 @@ from kvshim.logs import LogEvent
 from kvshim.node.startup.set_aside import copies_in
 from kvshim.store.mvcc.offline import opened_store
 from raft.storage.log_storage import LogStorage
+from tests.system.weeks import membership
 from tests.system.weeks.model import Effect, Harm
 from tests.system.weeks.network import run
 from tests.system.weeks.site import say
@@ -53,9 +54,16 @@ def lost_log_wal(site, machine):
 def lost_disk(site, machine):
     if is_last_founder(site, machine):
         return
+    model, old_id = site.model, site.ids.get(machine.name)
     forgetting = harming(site, machine, Harm.FORGOT, signal.SIGKILL)
     with emptying(site, machine) if begins_empty(site, machine) else forgetting:
         machine.erase()
+        if site.is_auto:
+            model.wiped = model.wiped | {machine.name}
+    is_undisturbed = machine.name not in model.under(*set(Effect) - {Effect.WARNS})
+    is_only_doubt = model.doubtful == {machine.name} and not site.ledger.allows_loss
+    if site.is_auto and model.must_write and is_undisturbed and is_only_doubt:
+        membership.require_new_voter(site, machine, old_id)
     yield
 
 

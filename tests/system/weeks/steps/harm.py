@@ -28,6 +28,7 @@ def harming(site, machine, harm, how=signal.SIGTERM, image=0):
     if model.witness:
         model.witness.holders.discard(machine.name)
     machine.stop(how)
+    model.wiped = model.wiped & model.harmed(Harm.FORGOT)
     model.harms = model.harms | {machine.name: {harm, *model.harms.get(machine.name, ())}}
     if harm is Harm.ROLLBACK:
         model.images[machine.name] = image

@@ -6,18 +6,18 @@ from tests.system.weeks.machine import NAMES, NEVER_AGAIN
 from tests.system.weeks.model import EVERYONE, NOBODY, Effect
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import say
-from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, only_raft, step
+from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, not_auto, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
 
 @step(Effect.WARNS, hits=NOBODY, lasts=False, weight=1.5)
 def join(site, _):
     model = site.model
-    if not _may_change(site) or len(site.machines) == len(NAMES) - 1:
+    if not _may_add(site) or len(site.machines) == len(NAMES) - 1:
         return
     machine = site.add_machine(NAMES[len(site.machines)])
     keeps_quorum = len(model.voters) == 1 or model.margin({*model.voters, machine.name}) >= 0
-    if site.by_flags and model.is_exact and not keeps_quorum:
+    if Variant.FLAGS in site.variants and model.is_exact and not keeps_quorum:
         if not membership.try_admit(site, machine):
             raise Violation(Broken.NOT_REFUSED, "a new voter has cost the quorum")
         model.joining.discard(machine.name)
@@ -30,7 +30,7 @@ def join(site, _):
 def replace(site, machine):
     model = site.model
     others = (model.voters & model.healthy) - {machine.name}
-    if _may_change(site) and len(others) >= model.majority(len(model.voters)):
+    if _may_add(site) and len(others) >= model.majority(len(model.voters)):
         _attempt(site, lambda: membership.try_admit(site, machine))
         yield
 
@@ -80,6 +80,7 @@ def move_leader(site, _):
         yield
 
 
+@not_auto
 @step(Effect.WARNS, "version of {}", needs=FILES, weight=0.7)
 def other_version(site, machine):
     """Upgrade and go back, or the reverse."""
@@ -172,6 +173,11 @@ def follow_advice(site, _):
 def _may_change(site):
     model = site.model
     return model.must_write and not (model.joining or model.leaving or site.ledger.allows_loss)
+
+
+def _may_add(site):
+    """With `auto` no command refuses, so the model could not tell whether the node has joined."""
+    return _may_change(site) and (_is_certain(site) or not site.is_auto)
 
 
 def _is_certain(site):

@@ -81,5 +81,9 @@ def only_raft(step: Step) -> Step:
     return replace(step, not_with=(*step.not_with, Variant.POSTGRES))
 
 
+def not_auto(step: Step) -> Step:
+    return replace(step, not_with=(*step.not_with, Variant.AUTO))
+
+
 def step(effect: Effect, *holds: str, **options) -> Callable[[Action], Step]:
     return lambda action: Step(action, effect, holds, **options)
