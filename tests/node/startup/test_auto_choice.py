@@ -53,23 +53,27 @@ ADDED = Founder("a", 9, A.urls)
 @pytest.mark.parametrize(
     ("b", "c", "cause"),
     [
-        (empty(B), SILENT, "auto.needs_all"),
-        (empty(B), empty(C, objection="backups"), "auto.needs_all"),
-        (empty(B), empty(C, cluster_id=0xF2), "bootstrap.other_initial_cluster"),
-        (empty(B), empty(B), "bootstrap.other_member_at_address"),
-        (empty(B), running(D, [D], leader_id=4), "auto.stale_name"),
-        (empty(B), running(C, leader_id=0), "auto.no_leader"),
-        (empty(B), running(C, [C, D], leader_id=4), "auto.list_leader"),
-        (running(B, leader_id=3), running(C), "auto.upgrade"),
-        (empty(B), running(C, [C, ADDED], unnamed=ADDED, leader_id=0), "auto.added_by_hand"),
-        (running(B, leader_id=2), running(C, [C], 0xF2, leader_id=3), "auto.two_leaders"),
+        (empty(B), SILENT, wording("auto.needs_all")),
+        (empty(B), empty(C, objection="backups"), wording("auto.needs_all")),
+        (empty(B), empty(C, cluster_id=0xF2), wording("bootstrap.other_initial_cluster")),
+        (empty(B), empty(B), wording("bootstrap.other_member_at_address")),
+        (empty(B), running(D, [D], leader_id=4), wording("auto.stale_name")),
+        (empty(B), running(C, leader_id=0), wording("auto.no_leader")),
+        (empty(B), running(C, [C, D], leader_id=4), wording("auto.list_leader")),
+        (running(B, leader_id=3), running(C), wording("auto.upgrade")),
+        (
+            empty(B),
+            running(C, [C, ADDED], unnamed=ADDED, leader_id=0),
+            wording("auto.added_by_hand"),
+        ),
+        (running(B, leader_id=2), running(C, [C], 0xF2, leader_id=3), wording("auto.two_leaders")),
     ],
 )
 def test_auto_waits_and_says_why(b, c, cause, tmp_path):
     peers = answers(b, c)
     assert len(peers.leaders) != 1
     assert peers.new_founders(DISK) is peers.recorded_founders(DISK) is None
-    assert says(no_leader(peers, load([f"--data-dir={tmp_path}"], {}).config), wording(cause))
+    assert says(no_leader(peers, load([f"--data-dir={tmp_path}"], {}).config), cause)
 
 
 def test_recorded_founder_finishes_only_on_its_own_disk_that_never_ran():
@@ -94,10 +98,10 @@ def test_auto_id_is_told_from_others():
 @pytest.mark.parametrize(
     ("flag", "cause"),
     [
-        ("--datastore-endpoint=postgres://localhost/kv", "front_end"),
-        ("--name=a", "needs_peer_flags"),
+        ("--datastore-endpoint=postgres://localhost/kv", wording("auto.front_end")),
+        ("--name=a", wording("auto.needs_peer_flags")),
     ],
 )
 def test_auto_is_refused_on_front_ends_and_without_peer_flags(state, flag, cause, tmp_path):
-    with pytest.raises(ConfigError, match=pattern(wording(f"auto.{cause}", value=state))):
+    with pytest.raises(ConfigError, match=pattern(cause)):
         load([f"--data-dir={tmp_path}", f"--initial-cluster-state={state}", flag], {})

@@ -97,7 +97,7 @@ def waits(member, cause):
             return str(refusal)
         return ""
 
-    wait_until(lambda: says(reason(), wording(cause)), SECONDS_MAX, reason)
+    wait_until(lambda: says(reason(), cause), SECONDS_MAX, reason)
     assert (member.page("/livez")[0], member.page("/readyz")[0]) == (200, 503)
     wait_until(lambda: LogEvent.AUTO_WAITING in member.log.read_text(), SECONDS_MAX, member.tail)
     return kvshim("status", f"--data-dir={member.data_dir}", code=1)
@@ -160,10 +160,10 @@ def test_auto_waits_without_a_majority_until_the_survivor_is_recovered(founded):
     cluster.wait_same_revision()
     wipe(a, b)
     cluster.start_all()
-    assert command_in(waits(a, "auto.no_leader"), "status")
-    waits(b, "auto.no_leader")
+    assert command_in(waits(a, wording("auto.no_leader")), "status")
+    waits(b, wording("auto.no_leader"))
     c.stop()
-    waits(a, "auto.needs_all")
+    waits(a, wording("auto.needs_all"))
     done = recover(c.data_dir, "--yes")
     assert done.returncode == 0, done.stdout + done.stderr
     heals(cluster)
@@ -178,9 +178,9 @@ def test_auto_waits_beside_backups_until_one_member_is_restored(founded, tmp_pat
     wait_sender(first.data_dir, time.time())
     wipe(*cluster.members)
     cluster.start_all()
-    advice = waits(first, "auto.backups_exist")
+    advice = waits(first, wording("auto.backups_exist"))
     for other in others:
-        assert commands_in(waits(other, "auto.backups_exist")) == ["kvshim status"]
+        assert commands_in(waits(other, wording("auto.backups_exist"))) == ["kvshim status"]
     first.stop()
     paste_all(*restore_in(advice))
     heals(cluster)
@@ -201,7 +201,7 @@ def test_auto_starts_restored_data_only_once_no_other_member_runs(founded, tmp_p
     cluster.restart(a)
     cluster.wait_leader()
     cluster.restart(b)
-    waits(b, "auto.restore_waits")
+    waits(b, wording("auto.restore_waits"))
     wipe(a)
     heals(cluster)
 
@@ -210,7 +210,7 @@ def test_auto_starts_restored_data_only_once_no_other_member_runs(founded, tmp_p
 def test_auto_founds_only_once_the_backups_can_be_read(tmp_path):
     with Cluster(1, tmp_path, AUTO, f"--backup-to={tmp_path / 'backups'}") as cluster:
         cluster.start_all()
-        waits(cluster.members[0], "auto.backups_unreadable")
+        waits(cluster.members[0], wording("auto.backups_unreadable"))
         (tmp_path / "backups").mkdir()
         heals(cluster, keys=0)
 
@@ -225,7 +225,7 @@ def test_losing_every_volume_starts_an_empty_cluster_unless_auto_join_forbids_it
     cluster.members[0].flags = (AUTO_JOIN,)
     cluster.start_all()
     for member in cluster.members:
-        waits(member, "auto.forbidden")
+        waits(member, wording("auto.forbidden"))
 
 
 @nightly
@@ -239,7 +239,7 @@ def test_auto_makes_one_cluster_of_an_import_on_each_member(founded, tmp_path):
         kvshim("import", tmp_path / "snapshot.db", f"--data-dir={member.data_dir}")
     cluster.start_all()
     wait_until(lambda: is_ready(a), SECONDS_MAX, a.tail)
-    waits(b, "auto.import_waits")
+    waits(b, wording("auto.import_waits"))
     wipe(a)
     a.flags = (AUTO_JOIN,)
     heals(cluster)
@@ -295,7 +295,7 @@ def test_auto_does_not_resume_a_join_in_a_cluster_that_was_founded_again(founded
     a.start(cluster.initial_cluster([a]))
     cluster.wait_leader()
     cluster.restart(b)
-    advice = waits(b, "auto.not_listed")
+    advice = waits(b, wording("auto.not_listed"))
     b.stop()
     paste_all(command_in(advice, "mv"))
     heals(cluster, keys=0)
@@ -328,7 +328,7 @@ def test_auto_removes_nobody_until_the_leader_reaches_it_at_that_url(founded):
     elsewhere = cluster.add_member()
     elsewhere.name, elsewhere.announced_port = c.name, c.announced_port
     elsewhere.start(everyone)
-    waits(elsewhere, "auto.not_reached")
+    waits(elsewhere, wording("auto.not_reached"))
     assert old_id in {m.ID for m in listed(a)}
 
 
@@ -344,7 +344,7 @@ def test_auto_does_not_replace_a_member_that_runs_at_another_address(founded):
     c.start(everyone)
     wait_until(lambda: is_ready(c), SECONDS_MAX, c.tail)
     twin.start(everyone)
-    waits(twin, "admission.replaced_is_running")
+    waits(twin, wording("admission.replaced_is_running"))
     assert old_id in {m.ID for m in listed(a)}
 
 
@@ -394,7 +394,7 @@ def test_auto_waits_for_a_leader_of_0_5_0_which_can_still_finish_a_join(form, tm
     put(a.target, KEY)
     b.flags = (AUTO,)
     cluster.restart(b)
-    waits(b, "auto.upgrade")
+    waits(b, wording("auto.upgrade"))
     b.stop()
     a.stop()
     a.program, a.environment = (), {}
