@@ -7,6 +7,7 @@ import grpc
 
 from kvshim.backup.sending.pacing import BYTES_PER_HOUR
 from kvshim.logs import LogEvent
+from kvshim.store.backend.options import BackendOptions
 from tests.support.clocks import HOUR
 from tests.support.grpc_client import prefix_end
 from tests.support.waiting import repeating
@@ -22,6 +23,7 @@ LOG_ENTRIES_KEPT = 5000
 QUOTA_BYTES, RUNAWAY_BYTES = 4 << 20, 64 << 10
 RUNAWAY = b"/registry/configmaps/"
 BALLAST = b"/ballast/"
+BALLAST, BALLAST_BYTES = b"/ballast/", 1 << 20
 passes = step(Effect.NONE, hits=NOBODY, lasts=False, seconds=1)
 
 
@@ -164,3 +166,29 @@ def runaway(site, _):
         yield
     cure()
     site.chores.append(cure)  # also if a rollback brings them back
+
+
+@only_raft
+@step(Effect.NONE, hits=NOBODY, beside=("compaction", "kill", "stop", "power-cut"), weight=0.3)
+def large_compaction(site, _):
+    """The store is so large that compactions use the index, and make no hash."""
+    model = site.model
+    if not (model.is_calm and model.must_write):
+        return
+    etcd = site.clients[min(model.healthy & model.voters)].etcd
+
+    def remove():
+        for machine in site.awake:
+            with suppress(grpc.RpcError):
+                site.clients[machine.name].etcd.delete(BALLAST, prefix_end(BALLAST))
+                return
+
+    with suppress(grpc.RpcError):
+        if etcd.status().dbSizeQuota == QUOTA_BYTES:
+            return
+        for number in range(BackendOptions().hashed_bytes_max // BALLAST_BYTES + 1):
+            etcd.put(BALLAST + b"%d" % number, bytes(BALLAST_BYTES))
+        etcd.compact(etcd.revision())
+    yield
+    remove()
+    list(compaction.action(site, _))
