@@ -185,12 +185,18 @@ class Fleet:
 
 @contextmanager
 def formed_fleet(
-    directory: Path, size: int, program: Sequence[str] = (), backups: Path | None = None
+    directory: Path,
+    size: int,
+    program: Sequence[str] = (),
+    backups: Path | None = None,
+    flags: Sequence[str] = (),
 ) -> Iterator[Fleet]:
     with Receiver(directory) as inbox:
         fleet = Fleet(
             directory, size, program or [str(KVSHIM)], inbox, backups or directory / "nas"
         )
+        for node in fleet.nodes:
+            node.set_flags(*flags)
         try:
             fleet.form()
             yield fleet
