@@ -51,12 +51,14 @@ def test_page_keeps_every_write_and_replaces_the_ca_and_the_backup_key(tmp_path)
     key = tmp_path / "backup.key"
     paste(f"{age_keygen()} -o {key}")
     stolen_key = shutil.copy(key, tmp_path / "stolen.key")
-    with formed_fleet(tmp_path, 3, flags=[f"--backup-key-file={key}"]) as fleet:
+    flags = [f"--backup-key-file={key}", "--election-timeout=3000", "--notify-delay=1h"]
+    with formed_fleet(tmp_path, 3, flags=flags) as fleet:
         *remaining, stolen = fleet.nodes
         stolen.kill()
         fleet.write()
         old_cluster = fleet.status(remaining[0])["cluster_id"]
 
+        # The nodes share one key file.
         for block in (remove, make_key, install_key):
             run_block(fleet, remaining[0], key, block)
         fleet.wait_healthy(remaining)
