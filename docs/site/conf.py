@@ -49,7 +49,7 @@ def _add_navigation(_app: Sphinx, name: str, source: list[str]) -> None:
     if name == root_doc:
         source[0] += _navigation(source[0])
     elif name == "docs/adr/README":
-        source[0] += _tree(":glob:", ":maxdepth: 1", "", "0*")
+        source[0] += _tree(":glob:", ":hidden:", "", "0*")
 
 
 def _name_folders(app: Sphinx, name: str, source: list[str]) -> None:

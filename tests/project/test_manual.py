@@ -73,6 +73,11 @@ def test_the_index_of_the_manual_has_every_page() -> None:
     assert {page.name for page in DOCS.glob("*.md")} - {"README.md"} <= linked
 
 
+def test_the_index_of_decisions_has_every_page() -> None:
+    linked = LINK.findall((DOCS / "adr/README.md").read_text())
+    assert linked == sorted(page.name for page in DOCS.glob("adr/0*.md"))
+
+
 def test_tests_that_the_makefile_runs_exist() -> None:
     recipes = re.findall(r"\$\(PYTEST\) ([^\s,]+)(?: -k (\w+))?", (ROOT / "Makefile").read_text())
     assert recipes
