@@ -231,7 +231,12 @@ def _slow_objection(site: Site) -> str:
     """A majority also writes if it needs a slow voter, unless that has megabytes to fetch."""
     site.observe()
     patient = site.model.without(SLOWING)
-    has_backlog = {"log-truncated", "runaway", "large-compaction"}.intersection(site.taken)
+    has_backlog = {
+        "log-truncated",
+        "runaway",
+        "large-compaction",
+        "interrupted-snapshot",
+    }.intersection(site.taken)
     if site.model.must_write or has_backlog or patient.doubtful or not patient.must_write:
         return ""
     error = site.write_error(min(patient.healthy & patient.voters), SLOW_CALL_SECONDS)

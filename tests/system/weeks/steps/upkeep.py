@@ -7,23 +7,25 @@ import grpc
 
 from kvshim.backup.sending.pacing import BYTES_PER_HOUR
 from kvshim.logs import LogEvent
+from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.backend.options import BackendOptions
 from tests.support.clocks import HOUR
 from tests.support.grpc_client import prefix_end
-from tests.support.waiting import repeating
+from tests.support.waiting import WaitTimeout, repeating, wait_until
+from tests.system.real_cuts.load import BALLAST_BYTES, BALLAST_COUNT
 from tests.system.weeks import healing, judge, membership
 from tests.system.weeks.client import new_key
 from tests.system.weeks.model import EVERYONE, NOBODY, Effect
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import NOTIFY_SECONDS, SCRUB_SECONDS
-from tests.system.weeks.steps.step import only_raft, step
+from tests.system.weeks.steps.step import EXITS, PROCESS, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
 LOG_ENTRIES_KEPT = 5000
 QUOTA_BYTES, RUNAWAY_BYTES = 4 << 20, 64 << 10
 RUNAWAY = b"/registry/configmaps/"
 BALLAST = b"/ballast/"
-BALLAST, BALLAST_BYTES = b"/ballast/", 1 << 20
+BALLAST_KEYS = 18
 passes = step(Effect.NONE, hits=NOBODY, lasts=False, seconds=1)
 
 
@@ -120,6 +122,42 @@ def log_truncated(site, _):
                 for call in [etcd.put_later(b"/busy") for _ in range(200)]:
                     call.exception()
         yield
+
+
+@only_raft
+@step(Effect.STOPS, PROCESS, needs=(EXITS,), lasts=False, members_min=3, weight=0.5)
+def interrupted_snapshot(site, machine):
+    """A returning member is ended while it receives a snapshot that is large enough to resume."""
+    model = site.model
+    others = (model.healthy & model.voters) - {machine.name}
+    has_quota = any(flag.startswith("--quota-backend-bytes") for flag in machine.flags)
+    if has_quota or len(others) < 2 or len(model.conditions) > 1 or site.ledger.allows_loss:
+        return
+    etcd = site.clients[min(others)].etcd
+
+    def unload():
+        for awake in site.awake:
+            with suppress(grpc.RpcError):
+                through = site.clients[awake.name].etcd
+                through.compact(through.delete(BALLAST, prefix_end(BALLAST)).header.revision)
+                return ""
+        return "the ballast cannot be deleted"
+
+    machine.stop()
+    for number in range(BALLAST_COUNT):  # all of it fills the log, and the end also the store
+        put = pb.PutRequest(key=BALLAST + b"%d" % number, value=bytes(BALLAST_BYTES))
+        puts, is_stored = [pb.RequestOp(request_put=put)], number >= BALLAST_COUNT - BALLAST_KEYS
+        request = pb.TxnRequest(success=puts) if is_stored else pb.TxnRequest(failure=puts)
+        with suppress(grpc.RpcError):
+            etcd.call("etcdserverpb.KV/Txn", request, pb.TxnResponse, timeout=30)
+    machine.start()
+    with suppress(WaitTimeout):  # after failed writes the log may still suffice
+        wait_until(lambda: any(machine.data.glob("snapshot-*")), 60)
+    site.random.choice((machine.stop, machine.crash))()
+    unload()
+    site.chores.append(unload)
+    yield
+    machine.start()
 
 
 @passes
