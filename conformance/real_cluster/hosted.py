@@ -51,6 +51,8 @@ spec:
         - --service-account-signing-key-file=/etc/hosted/hosted.key
         - --service-cluster-ip-range=10.97.0.0/24
         - --authorization-mode=RBAC
+      # As under kubeadm. Without it, a busy node leaves no time for its TLS handshakes.
+      resources: {requests: {cpu: 250m}}
       securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
       volumeMounts:
         - {name: hosted, mountPath: /etc/hosted}
