@@ -205,6 +205,9 @@ class Member:
     async def caught_up(self) -> None:
         pass
 
+    async def extend_log(self) -> None:
+        self.source.write(1)
+
     def stores_replaced(self) -> int:
         return self.replaced_total
 

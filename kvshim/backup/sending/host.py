@@ -73,6 +73,10 @@ class BackupHost(Protocol):
         """Wait until the store has applied everything committed so far. Raises `NotCaughtUp`."""
         ...
 
+    async def extend_log(self) -> None:
+        """Try to commit an entry that changes nothing."""
+        ...
+
     def stores_replaced(self) -> int:
         """How often a repair has replaced the store since the start."""
         ...

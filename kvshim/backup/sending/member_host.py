@@ -144,6 +144,11 @@ class MemberHost:
                 "the cluster has no leader, or this member has not caught up"
             ) from None
 
+    async def extend_log(self) -> None:
+        with suppress(Exception):  # a backup failure must not affect the node
+            async with asyncio.timeout(LEADER_SECONDS_MAX):
+                await self._context.proposals.list_alarms()
+
     def stores_replaced(self) -> int:
         return self._corruption_handler.replaced_total
 

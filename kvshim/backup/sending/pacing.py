@@ -66,7 +66,10 @@ class BackupPacing:
             self._needed_index = max(committed, known.full_backup_index + 1)
 
     async def look_for_repair(self) -> None:
-        """Call `doubt` after a repair of this member, also one from before this start."""
+        """Call `doubt` after a repair of this member, also one from before this start.
+
+        A full backup is due only after a new entry, so an idle log gets one after any doubt.
+        """
         progress, host = self._progress, self._progress.host
         known, now = progress.restorable, progress.clock.now()
         if known is None or now < self._repairs_read_at + REPAIR_CHECK_SECONDS:
@@ -78,6 +81,9 @@ class BackupPacing:
         is_backed_up = time_ms < known.full_backup_ms and self._has_passed(HOUR_SECONDS, time_ms)
         if self._repairs != (before or (time_ms if is_backed_up else 0, 0)):
             self.doubt()
+        is_idle = host.log_status().last_index + 1 == self._needed_index
+        if is_idle and progress.config.copy_interval_s is None and host.can_send():
+            await host.extend_log()
 
     def is_full_backup_due(self, position: Position) -> bool:
         is_verified = position.verified_ms == position.full_backup_ms

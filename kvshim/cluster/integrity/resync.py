@@ -23,6 +23,7 @@ from kvshim.cluster.integrity.store_search import SourceDamaged
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.logs import LogEvent
 from kvshim.store.apply.machine import ApplyMachine
+from kvshim.store.backend.repairs import update_repair_time
 from kvshim.store.salvage.report import Grade
 from raft.aio.futures import shielded
 
@@ -132,6 +133,7 @@ class Resync:
         began = time.monotonic()
         self._logger.warn(LogEvent.RESYNC_STARTED, reason=reason)
         self.action = await replace()
+        await asyncio.to_thread(update_repair_time, self._context.data_dir)
         await asyncio.to_thread(self._machine.wait_installed)
         self.resyncs_total += 1
         self.failed_rebuild = None

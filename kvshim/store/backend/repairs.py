@@ -85,6 +85,15 @@ def last_repair_time(data_dir: Path) -> float:
         return 0.0
 
 
+def update_repair_time(data_dir: Path) -> None:
+    """Set `last_repair_time`, if possible. An operator's repair has no record, and no limit."""
+    with _LOCK, suppress(OSError, StorageError):
+        if exists(data_dir / RECORD_NAME):
+            os.utime(data_dir / RECORD_NAME)
+        else:
+            _write(data_dir, [])
+
+
 def has_unfinished_repair(data_dir: Path, part: Part) -> bool:
     return any(_is_unfinished(record, part) for record in recorded_repairs(data_dir))
 

@@ -46,13 +46,14 @@ class Hours:
                 await member.sender.full_backups.finish()
                 await member.sender.full_backups.pacing.look_for_repair()
 
-    async def live(self, hours):
+    async def live(self, hours, writes=3):
         """What each hour has ended with: `r` for a read-back, `F` for a full backup, or `-`."""
         ends = []
         for _ in range(hours):
             for member in self.members:
                 member.jobs.clear()
-            self.source.write(3)
+            if writes:
+                self.source.write(writes)
             await self.tick()
             self.source.wait(HOUR)
             for member in self.members:
@@ -151,6 +152,21 @@ async def test_repair_of_any_member_brings_one_early_backup(large):
     assert await large.live(1) == "r"
     other.replaced_total += 1
     assert await large.live(2) == "F r"
+
+
+async def test_idle_store_gets_one_backup_after_a_repair(large):
+    other = large.add_member()
+    assert await large.live(1, writes=0) == "-"
+    other.replaced_total += 1
+    assert await large.live(2, writes=0) == "F -"
+
+
+async def test_idle_store_gets_a_backup_after_a_failed_verification(large, tmp_path):
+    large.source.write(3)
+    await large.tick()
+    max(tmp_path.glob("place/*/*/changes/*")).write_bytes(b"damaged")
+    assert await large.live(3, writes=0) == "rF F -"
+    assert not large.member.sender.report().unverified
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,7 @@
 """Which copy a repair takes, and how long it waits for it."""
 
 import asyncio
+import os
 from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -13,6 +14,7 @@ from kvshim.cluster.integrity.resync import RepairError, Resync, SharedDamage
 from kvshim.cluster.integrity.store_sharing import STORE_DAMAGED, OtherHistory
 from kvshim.cluster.membership.member_calls import SEND_STORE, SHARE_STORE
 from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.backend.repairs import RECORD_NAME, last_repair_time, recorded_repairs
 from raft.transport import CallRefused
 from raft.types import LogError, Membership
 
@@ -58,6 +60,15 @@ async def test_repair_times_out_only_without_a_transfer(node: Node, arrives: boo
         await node.resync.run("asked")
     assert node.resync.resyncs_total == int(arrives)
     assert (len(node.requests()) == 1) == arrives
+
+
+async def test_manual_repair_leaves_its_time_for_the_backups_but_no_record(node: Node, tmp_path):
+    asyncio.to_thread.side_effect = lambda function, *arguments: function(*arguments)
+    for _ in range(2):
+        await node.resync.run("asked")
+        assert last_repair_time(tmp_path) > 1
+        assert not recorded_repairs(tmp_path)
+        os.utime(tmp_path / RECORD_NAME, (1, 1))
 
 
 @pytest.mark.parametrize("rejected", [0, 1, 2])
