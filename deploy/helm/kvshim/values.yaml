@@ -7,6 +7,7 @@ replicas: 3
 #   auto       joins the cluster, or founds one if all pods and the backups are empty
 #   auto-join  joins, and never founds. Set this after the first start
 #   new        founds even beside old backups, and replaces no lost volume. Prefer another backup.to
+# While the claim of a pod beyond `replicas` exists, the chart uses auto-join.
 initialClusterState: auto
 
 image:
@@ -49,6 +50,7 @@ tls:
 
 backup:
   # An s3://, gs:// or az:// URL, or /backups for the claim below. Empty means no backups.
+  # The bucket or folder must exist. Give each release its own path.
   to: ""
   # A Secret whose key backup.key encrypts the backups.
   keySecret: ""
