@@ -400,6 +400,11 @@ def check_own_name(config: Config) -> None:
     """Raise ConfigError if --initial-cluster lacks this member."""
     names = [name for name, _ in config.initial_cluster]
     if config.name not in names:
+        if own_machine(config.data_dir).pod:
+            raise ConfigError(
+                f"the chart lists only {', '.join(names)}: set replicas with helm upgrade, not with"
+                " kubectl scale (docs/helm.md#grow)"
+            )
         raise ConfigError(
             f'couldn\'t find local name "{config.name}" in --initial-cluster, which lists'
             f" {', '.join(names) or 'no members'}: make --name match one of its entries"

@@ -65,7 +65,7 @@ def test_variable_with_a_wrong_value_is_named():
     )
 
 
-@pytest.mark.parametrize("variable", ["ETCD_FOO", "ETCD_SERVICE_HOST", "KVSHIM_FOO"])
+@pytest.mark.parametrize("variable", ["ETCD_FOO", "ETCD_SERVICE_PORT", "KVSHIM_FOO"])
 def test_unknown_variable_is_one_warning(variable):
     assert loaded([], {variable: "x"}).notices == (
         SettingWarning(

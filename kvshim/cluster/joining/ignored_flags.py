@@ -38,7 +38,8 @@ def _ignored(context: MemberContext) -> Iterator[tuple[str, str]]:
         yield ", ".join(names), f"this cluster has its own CA for peer traffic: {advice}"
     if not pki.exists() and len(members) > 1:
         return
-    if non_members := _non_members(config, members):
+    others_join = config.initial_cluster_state.is_auto and not pki.exists()
+    if not others_join and (non_members := _non_members(config, members)):
         advice = "kvshim add-node" if pki.exists() else "etcdctl member add"
         yield (
             "--initial-cluster",

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from kvshim.base.advice import Needs, Step, under
+from kvshim.base.advice import Machine, Needs, Step, under
 from kvshim.base.damage_steps import MOUNT_DISK
 from kvshim.base.errors import KvshimError
 from kvshim.base.runner import own_machine
-from kvshim.config import Config
+from kvshim.config import ClusterState, Config
 from kvshim.config.checks import restore_advice
 from kvshim.node.startup.auto_choice import PeerAnswers
 from kvshim.node.startup.initial_members import first_name
@@ -25,7 +25,7 @@ def no_leader(peers: PeerAnswers, config: Config) -> KvshimError:
         stop = Step("stop the members of the cluster that you no longer want")
         return _waits("several members of --initial-cluster are leaders", peers, [status, stop])
     steps = [MOUNT_DISK, status]
-    if peers.was_added_by_hand:
+    if peers.was_added_by_hand and not status.machine.pod:  # the chart has no such value
         text = "this node was added by hand, so start it once with --initial-cluster-state=existing"
         steps.insert(1, Step(text))
     elif not all(info.HasField("leader_id") for info in running.values()):
@@ -53,18 +53,17 @@ def may_not_found(reason: str, config: Config) -> KvshimError:
         steps = restore_advice(config, has_files=True)
         start = replace(here.start(), text="start the node; the others join by themselves")
         steps += under(steps[-1].condition, [start])
-    how = "start all members once with --initial-cluster-state=new"
-    if here.pod:
-        how = (
-            "set the chart's initialClusterState to new, delete the pods, wait until they are ready"
-        )
-    empty = Step(
-        f"{how}, and then set it back",
-        condition="if you want an empty cluster",
-        loses="all data of the old cluster, including its users",
-    )
-    finding = f"this node is waiting: no member of --initial-cluster has data, but {reason}"
-    return KvshimError(finding).with_advice([*steps, empty])
+    if config.initial_cluster_state is ClusterState.AUTO:
+        own = [Step("give all members an empty backup destination of their own"), _restart(here)]
+        steps = [*under("if those backups belong to another cluster", own), *steps]
+    return _all_empty(reason, steps, here)
+
+
+def backups_unreadable(reason: str, config: Config) -> KvshimError:
+    """All members are empty, and a restore would fail as this node's look has."""
+    here = own_machine(config.data_dir)
+    repair = Step("create or mount that folder or bucket, or correct its URL and credentials")
+    return _all_empty(reason, [repair, *under("if you changed a setting", [_restart(here)])], here)
 
 
 def own_cluster_missing(cluster_id: int, peers: PeerAnswers, config: Config) -> KvshimError:
@@ -97,6 +96,34 @@ def old_cluster_runs(peers: PeerAnswers, config: Config) -> KvshimError:
         *under("if you keep their data", [here.stop(), here.move_data_aside(), here.start()]),
     ]
     return _waits("its restored or imported data would start a second cluster", peers, steps)
+
+
+def others_may_be_starting(peers: PeerAnswers, seconds: float) -> KvshimError:
+    """Restored or imported data, beside members that are silent."""
+    finding = f"it gives the other members {seconds:g} s to answer before it starts a new cluster"
+    return _waits(finding, peers, [Step("start the other members only on empty data directories")])
+
+
+def _all_empty(reason: str, steps: list[Step], here: Machine) -> KvshimError:
+    how = "start all members once with --initial-cluster-state=new"
+    if here.pod:
+        how = (
+            "set the chart's initialClusterState to new, delete the pods, wait until they are ready"
+        )
+        back = "set the old number again, which brings back the pods with their data"
+        steps = [Step(back, condition="if the chart's replicas were lowered too far"), *steps]
+    empty = Step(
+        f"{how}, and then set it back",
+        condition="if you want an empty cluster",
+        loses="all data of the old cluster, including its users",
+    )
+    finding = f"this node is waiting: no member of --initial-cluster has data, but {reason}"
+    return KvshimError(finding).with_advice([*steps, empty])
+
+
+def _restart(here: Machine) -> Step:
+    """A StatefulSet does not update its pods while none is ready."""
+    return Step("delete all pods" if here.pod else "restart the members")
 
 
 def _start_others() -> Step:

@@ -41,6 +41,10 @@ from raft.transport.options import Purpose
 JOIN_SECONDS: Final = 30.0
 BACKUPS_SECONDS: Final = 10.0
 """How long a look at the backups may take, and how long its result counts."""
+SILENCE_SECONDS: Final = 10.0
+"""How long restored data waits for silent members, which may have been started together with it."""
+TURN_SECONDS: Final = 5.0
+"""Each later name waits this much longer, so that it finds an earlier one that was restored too."""
 
 _PAUSE_SECONDS_MIN: Final = 0.1
 _PAUSE_SECONDS_MAX: Final = 1.0
@@ -97,6 +101,7 @@ class AutoStart:
         self._incarnation = 0
         self._may_found = config.initial_cluster_state is ClusterState.AUTO
         self._backups, self._backups_valid_until = "", 0.0
+        self._are_backups_unreadable = False
         self._now = asyncio.get_running_loop().time
         self._log_at = self._now() + _QUIET_SECONDS
         self._logged: KvshimError | None = None
@@ -136,9 +141,18 @@ class AutoStart:
             await self._wait(auto_advice.others_not_empty(peers))
 
     async def until_no_other_runs(self) -> None:
-        """Return once no other listed member answers from a cluster."""
-        while (peers := await self._ask_all()).running:
-            await self._wait(auto_advice.old_cluster_runs(peers, self._config))
+        """Return once no other listed member answers from a cluster, or is likely to."""
+        earlier = sum(peer.name < self._initial.own.name for peer in self._initial.others)
+        seconds = SILENCE_SECONDS + earlier * TURN_SECONDS
+        until = self._now() + seconds
+        while not (peers := await self._ask_all()).are_all_empty:
+            if peers.running:
+                until = self._now() + seconds  # it may only restart
+                await self._wait(auto_advice.old_cluster_runs(peers, self._config))
+            elif self._now() < until:
+                await self._wait(auto_advice.others_may_be_starting(peers, seconds))
+            else:
+                return
 
     async def _leader_or_founders(self) -> tuple[Founder, ClusterInfo] | Mapping[int, int]:
         while True:
@@ -153,8 +167,10 @@ class AutoStart:
             if not objection or not peers.are_all_empty:
                 await self._wait(auto_advice.no_leader(peers, self._config))
             elif objection == _UNCHECKED:  # this takes time, so the peers are then asked again
-                self._backups = await _backups_objection(self._config)
+                self._backups, self._are_backups_unreadable = await _backups_objection(self._config)
                 self._backups_valid_until = self._now() + BACKUPS_SECONDS
+            elif self._are_backups_unreadable:
+                await self._wait(auto_advice.backups_unreadable(objection, self._config))
             else:
                 await self._wait(auto_advice.may_not_found(objection, self._config))
 
@@ -226,8 +242,8 @@ async def _refuse(_request: ClusterInfoRequest, _caller: CallPeer) -> ClusterInf
     raise CallRefused("joining", _JOINING)
 
 
-async def _backups_objection(config: Config) -> str:
-    """Empty only if the destination was read, and no cluster has written to it."""
+async def _backups_objection(config: Config) -> tuple[str, bool]:
+    """The objection, and whether reading failed. There is none only if no backups exist."""
     from kvshim.backup.destination.destinations import redacted_url
     from kvshim.backup.destination.opening import open_destination
     from kvshim.backup.layout.catalog import clusters
@@ -238,5 +254,5 @@ async def _backups_objection(config: Config) -> str:
         async with asyncio.timeout(BACKUPS_SECONDS):
             found = await clusters(await open_destination(config.backup.url))
     except (KvshimError, OSError) as error:
-        return f"{shown} may hold backups, and cannot be read ({str(error) or 'no answer'})"
-    return f"{shown} holds backups" if found else ""
+        return f"{shown} may hold backups, and cannot be read ({str(error) or 'no answer'})", True
+    return f"{shown} holds backups" if found else "", False

@@ -54,6 +54,8 @@ def apply_peer_flags(storage: Storage, config: Config, directory: Path, logger: 
         # With this record, `OwnAddress` treats a different address in the flags as a move.
         change_member(directory, lambda note: replace(note, peer_urls=tuple(own.peer_urls)))
         remove_own(directory, PKI)
+        if config.initial_cluster_state.is_auto:  # the others join by themselves
+            return
         logger.warn(
             LogEvent.SETTING_ADVICE,
             name="--peer-cert-file" if config.peer_tls.cert_file else "--listen-peer-urls",

@@ -1,10 +1,12 @@
 """What an empty node with `--initial-cluster-state=auto` makes of its peers' answers."""
 
+from itertools import takewhile
+
 import pytest
 
 from kvshim.cluster.joining.auto_admission import is_auto_id, new_auto_id
 from kvshim.config import ConfigError, load
-from kvshim.node.startup.auto_advice import no_leader
+from kvshim.node.startup.auto_advice import may_not_found, no_leader
 from kvshim.node.startup.auto_choice import PeerAnswers
 from kvshim.node.startup.initial_members import Founder, InitialMembers, founding_verdict
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, Member, Members
@@ -74,6 +76,45 @@ def test_auto_waits_and_says_why(b, c, cause, tmp_path):
     assert len(peers.leaders) != 1
     assert peers.new_founders(DISK) is peers.recorded_founders(DISK) is None
     assert says(no_leader(peers, load([f"--data-dir={tmp_path}"], {}).config), cause)
+
+
+@pytest.fixture
+def pod_config(monkeypatch, tmp_path):
+    def make(name="db-0", state="auto"):
+        environ = {
+            "KVSHIM_POD": f"shop/{name}",
+            "KVSHIM_BACKUP_TO": f"{tmp_path}/backups",
+            "ETCD_NAME": name,
+            "ETCD_DATA_DIR": f"{tmp_path}/data",
+            "ETCD_LISTEN_PEER_URLS": "http://0.0.0.0:2380",
+            "ETCD_INITIAL_ADVERTISE_PEER_URLS": f"http://{name}:2380",
+            "ETCD_INITIAL_CLUSTER": "db-0=http://db-0:2380",
+            "ETCD_INITIAL_CLUSTER_STATE": state,
+        }
+        for variable, value in environ.items():
+            monkeypatch.setenv(variable, value)
+        return load([], environ).config
+
+    return make
+
+
+@pytest.mark.parametrize(
+    ("state", "harmless"),
+    [("auto-join", wording("auto.raise_replicas")), ("auto", wording("auto.own_destination"))],
+)
+def test_empty_pod_advises_what_loses_nothing_before_a_restore(pod_config, state, harmless):
+    steps = may_not_found("", pod_config(state=state)).steps
+    assert any(says(step.text, harmless) for step in takewhile(lambda s: not s.loses, steps))
+
+
+def test_pod_is_not_told_to_use_a_state_that_the_chart_lacks(pod_config):
+    peers = answers(empty(B), running(C, [C, ADDED], unnamed=ADDED, leader_id=0))
+    assert not says(no_leader(peers, pod_config()), wording("auto.added_by_hand"))
+
+
+def test_pod_that_kubectl_scale_has_added_names_the_charts_value(pod_config):
+    with pytest.raises(ConfigError, match=pattern(wording("auto.unlisted_pod"))):
+        pod_config("db-1")
 
 
 def test_recorded_founder_finishes_only_on_its_own_disk_that_never_ran():

@@ -200,17 +200,23 @@ def test_auto_starts_restored_data_only_once_no_other_member_runs(founded, tmp_p
     restore(backups, b.data_dir)
     cluster.restart(a)
     cluster.wait_leader()
+    a.pause()  # as if it were still starting
     cluster.restart(b)
+    wait_until(lambda: LogEvent.AUTO_WAITING in b.log.read_text(), SECONDS_MAX, b.tail)
+    a.resume()
     waits(b, wording("auto.restore_waits"))
     wipe(a)
     heals(cluster)
+    assert "member add" not in b.log.read_text(), "that would cost a sole member its quorum"
 
 
 @nightly
 def test_auto_founds_only_once_the_backups_can_be_read(tmp_path):
     with Cluster(1, tmp_path, AUTO, f"--backup-to={tmp_path / 'backups'}") as cluster:
         cluster.start_all()
-        waits(cluster.members[0], wording("auto.backups_unreadable"))
+        advice = waits(cluster.members[0], wording("auto.backups_unreadable"))
+        assert says(advice, wording("auto.repair_destination"))
+        assert not commands_in(advice)
         (tmp_path / "backups").mkdir()
         heals(cluster, keys=0)
 
