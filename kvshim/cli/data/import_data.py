@@ -60,23 +60,19 @@ member_option = click.option(
 
 
 def run(arguments: Sequence[str]) -> int:
+    if data_dir := pod_data_dir():
+        arguments = [f"--data-dir={data_dir}", *arguments]  # the last one counts
     return run_command(_import, arguments)
-
-
-def _or_of_pod(context: click.Context, parameter: click.Parameter, given: Path | None) -> Path:
-    if (data_dir := given or pod_data_dir()) is None:
-        raise click.MissingParameter(ctx=context, param=parameter)
-    return data_dir
 
 
 @click.command("import")
 @click.argument("sources", nargs=-1, metavar="[SOURCE]...", type=click.Path(readable=False))
 @click.option(
     "--data-dir",
-    callback=_or_of_pod,
+    required=True,
     type=DataDirPath(),
     metavar="DIR",
-    help="Data directory to create. Required, except in a pod of the Helm chart.",
+    help="Data directory to create. A pod of the Helm chart supplies its own.",
 )
 @click.option(
     "--strict",
