@@ -199,7 +199,7 @@ def test_auto_starts_restored_data_only_once_no_other_member_runs(founded, tmp_p
     a.stop()
     restore(backups, b.data_dir)
     cluster.restart(a)
-    cluster.wait_leader()
+    wait_until(lambda: is_ready(a), SECONDS_MAX, a.tail)
     a.pause()  # as if it were still starting
     cluster.restart(b)
     wait_until(lambda: LogEvent.AUTO_WAITING in b.log.read_text(), SECONDS_MAX, b.tail)
