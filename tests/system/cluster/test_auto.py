@@ -191,6 +191,7 @@ def test_auto_waits_beside_backups_until_one_member_is_restored(founded, tmp_pat
 
 
 @nightly
+@pytest.mark.timeout(400)  # five starts, a backup and a restore
 def test_auto_starts_restored_data_only_once_no_other_member_runs(founded, tmp_path):
     (backups := tmp_path / "backups").mkdir()
     cluster = founded(1, f"--backup-to={backups}")
