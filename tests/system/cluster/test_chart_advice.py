@@ -80,7 +80,7 @@ def test_pods_continue_from_data_that_a_stopped_pod_has_loaded(source, tmp_path)
         pods.run(pod.stop(*names))
         pods.exec("db-0", f"kvshim export {tmp_path}/snapshot")
         pods.run(pod.delete_volumes("db-0"))
-        assert str(backups) in pods.exec("db-0", "kvshim backup list")
+        assert "revision 2, verified" in pods.exec("db-0", "kvshim backup list")
         command = {
             "backups": f"kvshim restore --from {backups}",
             "stdin": f"cat {tmp_path}/snapshot | kvshim import -",
