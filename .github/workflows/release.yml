@@ -93,7 +93,9 @@ jobs:
       - name: Push the images and the chart
         env:
           TOKEN: ${{ github.token }}
+          REGISTRY: ${{ vars.REGISTRY }}
         run: |
-          echo "$TOKEN" | podman login $REGISTRY --username "$GITHUB_ACTOR" --password-stdin
-          echo "$TOKEN" | helm registry login $REGISTRY --username "$GITHUB_ACTOR" --password-stdin
+          : "${REGISTRY:?set this variable of the repository (docs/releasing.md), and run this job again}"
+          echo "$TOKEN" | podman login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin
+          echo "$TOKEN" | helm registry login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin
           python3 -m scripts.release push --to "$REGISTRY/$GITHUB_REPOSITORY"
