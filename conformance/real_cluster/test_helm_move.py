@@ -37,12 +37,16 @@ def api_server_on_etcd(lab):
     hosted.start_api_server(lab, hosted.api_server_pod(flags, "old-etcd"), writers=1)
 
 
-def move_in(lab):
-    node = lab[1]
+def install_waiting(lab):
     enter(lab, block("helm-install-waiting", {"auto-join": "auto-join,tls.source=secrets"}))
     chart.status_without_quorum(lab, 1, "auto-join")
     chart.stop(lab, 0)
-    node.run("kubectl delete pod api-server")
+
+
+def move_in(lab):
+    node = lab[1]
+    enter(lab, block("helm-new-volume"))
+    node.run("kubectl delete pod api-server --ignore-not-found")
     enter(lab, block("helm-import", {"etcd.example.com:2379": OLD}))
     node.run("systemctl stop old-etcd")
     chart.start(lab, 0)
@@ -62,4 +66,4 @@ def only_clients_are_served(lab):
 
 @pytest.mark.nightly(part="real-cluster-helm")
 def test_helm_move(story):
-    story.run(control_plane, api_server_on_etcd, move_in, only_clients_are_served)
+    story.run(control_plane, api_server_on_etcd, install_waiting, move_in, only_clients_are_served)
