@@ -272,14 +272,24 @@ async def replay_changes(
     revision: int | None = None,
     on_progress: ProgressCallback = lambda _done, _total: None,
     observer: ReplayObserver | None = None,
+    allowed_bytes: int = 0,
 ) -> ReplayResult:
     """Apply the changes in a timeline's window after the store's last entry.
 
     Stops at the entry `index` or at `revision`; without either, applies everything. A damaged file
     is skipped if another file holds the same entries. Raises `DestinationError` if the destination
-    does not respond, `NewerFormat`, and any error from applying an entry.
+    does not respond, `NewerFormat`, and any error from applying an entry. Compacted versions stay
+    until the store exceeds `allowed_bytes`.
     """
-    run = _ReplayRun(timeline, store, index, revision, on_progress, observer=observer)
+    run = _ReplayRun(
+        timeline,
+        store,
+        index,
+        revision,
+        on_progress,
+        observer=observer,
+        allowed_bytes=allowed_bytes,
+    )
     while chain := run.chain():
         async with aclosing(fetched_changes(destination, timeline, chain, cipher)) as files:
             async for name, changes in files:
@@ -302,7 +312,9 @@ class _ReplayRun:
         on_progress: ProgressCallback = lambda _done, _total: None,
         *,
         observer: ReplayObserver | None,
+        allowed_bytes: int,
     ) -> None:
+        self._allowed_bytes = allowed_bytes
         self._observer = observer
         self._left = replace(timeline, changes=list(timeline.changes))
         self._store = store
@@ -357,7 +369,8 @@ class _ReplayRun:
         self.finished = self._replay.apply(entries, revision_max=self._revision)
         if self._observer is not None:
             self._observer.after_file()
-        self._replay.limit_growth()
+        if self._store.backend.bytes_in_use > self._allowed_bytes:
+            self._replay.limit_growth()
 
     def result(self) -> ReplayResult:
         """How far the replay got."""

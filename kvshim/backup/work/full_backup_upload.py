@@ -38,7 +38,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.base.types import KeyRange, Revision
 from kvshim.store.apply.members import founding_of
-from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.disk_reserve import disk_usage, require_space
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import SCRATCH, SCRATCH_REPLAY
 from kvshim.store.mvcc.hashing import HashRun, hash_rest
@@ -49,6 +49,9 @@ from kvshim.store.mvcc.view import ReadView
 
 CHANGES_SECONDS_MAX: Final = 60.0
 """How long verification waits for the changes that lead up to a full backup."""
+
+CACHED_BYTES_MAX = 100 << 20
+"""A replayed store of this size probably stays in the page cache, where compactions are cheap."""
 
 _ALL_KEYS: Final = KeyRange(b"", None)
 _LEVEL: Final = 3
@@ -248,7 +251,13 @@ class FullBackupUpload:
         limit = await index_bytes_max(self._destination, timeline, before, self._job.name)
         self._index = IndexUpload(store, before, at, limit, self._index_path)
         replayed = await replay_changes(
-            self._destination, timeline, self._cipher, store, index=at.index, observer=self._index
+            self._destination,
+            timeline,
+            self._cipher,
+            store,
+            index=at.index,
+            observer=self._index,
+            allowed_bytes=_allowed_bytes(store),
         )
         self._index.finish()
         return replayed.problem
@@ -267,6 +276,17 @@ async def founding_in(
     ) as store:
         with store.read() as view:
             return founding_of(view)
+
+
+def _allowed_bytes(store: Store) -> int:
+    """A large store may double in a replay, within a quarter of the disk's spare space.
+
+    Appending versions and checking them is sequential, while removing each is a random write.
+    """
+    size = store.backend.bytes_in_use
+    if size <= CACHED_BYTES_MAX:
+        return 0
+    return size + min(size, (disk_usage(store.backend.path.parent).free - SPARE_BYTES) // 4)
 
 
 def _check_local_copy(path: Path, job: UploadJob) -> tuple[Manifest, str]:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
 import apsw
@@ -16,12 +17,14 @@ import zstandard
 from kvshim.backup.layout.names import MANIFEST, VERIFIED
 from kvshim.backup.restore.rebuild import DamagedBackup
 from kvshim.backup.work import full_backup_upload
+from kvshim.backup.work.copier import SPARE_BYTES
 from kvshim.backup.work.full_backup_upload import BackupMismatch, FullBackupUpload
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply import replay
 from kvshim.store.mvcc import scrub
 from kvshim.store.mvcc.hashing import HashRun
+from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.store import Store
 from kvshim.store.mvcc.view import ReadView
 from tests.backup.work.support import ignore, job_for, source
@@ -119,6 +122,44 @@ async def test_replayed_copy_does_not_grow_with_the_changes(
     )
     await upload.run(ignore)
     assert sizes[-1] < 600_000
+
+
+@pytest.mark.parametrize(
+    ("free_bytes", "changes", "is_compacted"),
+    [(1 << 40, 5, False), (1 << 40, 15, True), (SPARE_BYTES + 400_000, 5, True)],
+)
+async def test_large_replayed_copy_may_double_if_the_disk_has_space(
+    source: Source, tmp_path: Path, *, free_bytes: int, changes: int, is_compacted: bool
+) -> None:
+    async def back_up() -> None:
+        job = job_for(source, tmp_path / "copy.db")
+        await FullBackupUpload(job, source.place, time.monotonic).run(ignore)
+
+    source.apply([Command(put=rpc_pb2.PutRequest(key=b"large", value=bytes(1_000_000)))])
+    await source.send()
+    await back_up()
+    for _ in range(changes):
+        source.apply([Command(put=rpc_pb2.PutRequest(key=b"k", value=bytes(100_000)))])
+        compaction = rpc_pb2.CompactionRequest(revision=source.store.revision)
+        source.apply([Command(compaction=compaction)])
+        await source.send()
+    sizes: list[int] = []
+
+    def check(store: Store, **options: Any) -> str:
+        sizes.append(store.backend.bytes_in_use)
+        return find_damage(store, **options)
+
+    with (
+        mock.patch.object(replay, "GROWTH_BYTES_MIN", 0),
+        mock.patch.multiple(
+            full_backup_upload,
+            CACHED_BYTES_MAX=0,
+            disk_usage=lambda _: mock.Mock(free=free_bytes),
+            find_damage=check,
+        ),
+    ):
+        await back_up()
+    assert (sizes[-1] < 1_000_000 + changes * 100_000) == is_compacted
 
 
 async def test_verification_writes_one_store_and_no_wal_in_few_commits(
