@@ -111,7 +111,7 @@ def backup(site: ColdSite) -> Costs:
 
     def reach(hour: int, event: str, count: int) -> None:
         os.truncate(clock, hour)
-        site.wait(lambda: _backup_events(site, event) == count)
+        site.wait(lambda: _backup_events(site, event) == count, every=5)  # a scrape costs CPU
 
     reach(0, LogEvent.BACKUP_COPIED, 1)
     live(site.case.changes_seconds or HOUR_SECONDS)

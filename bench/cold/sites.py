@@ -123,9 +123,9 @@ class ColdSite:
 
         wait_until(is_quiet, JOB_SECONDS_MAX, self.node.tail)
 
-    def wait(self, is_done: Callable[[], object]) -> None:
+    def wait(self, is_done: Callable[[], object], every: float = 0.5) -> None:
         """Wait for a job of the node, or fail when the node exits."""
-        self.node.wait_started(is_done, JOB_SECONDS_MAX, every=0.5)
+        self.node.wait_started(is_done, JOB_SECONDS_MAX, every=every)
 
     def metric(self, name: str) -> float:
         """A metric without labels; 0 if this version lacks it."""
