@@ -10,10 +10,11 @@ from bench.cold.card import HOUR_SECONDS, JobCost
 from bench.cold.jobs import JOBS, NOT_IN_ETCD
 from bench.cold.sites import ColdCase, ColdProgram, cold_site
 from bench.load import LoadError
+from bench.runner import FAILURES
 from bench.usage import MIB
 from tests.support import cold_machine
 from tests.support.datastore import Kind
-from tests.support.process import ServerError
+from tests.support.previous_versions import NoHistory
 from tests.support.program import KVSHIM
 
 COLUMNS = (
@@ -62,18 +63,24 @@ def day(costs: dict[str, JobCost]) -> str:
     )
 
 
-def report(title: str, case: ColdCase, jobs: list[str]) -> None:
+def report(title: str, case: ColdCase, jobs: list[str]) -> bool:
+    """Print a row for each job. False if one has failed, as for a lack of memory."""
     print(f"\n| {title} | {' | '.join(COLUMNS)} |\n|---|{'--:|' * len(COLUMNS)}", flush=True)
-    costs = {}
+    costs, failed = {}, set()
     for job in jobs:
         if case.program.kind is Kind.ETCD and job in NOT_IN_ETCD:
             continue
-        with cold_site(case) as site:
-            for name, cost in JOBS[job](site):
-                print(row(name, cost), flush=True)
-                costs[name] = cost
-    if CHORES.issubset(jobs):
+        try:
+            with cold_site(case) as site:
+                for name, cost in JOBS[job](site):
+                    print(row(name, cost), flush=True)
+                    costs[name] = cost
+        except FAILURES as failure:
+            print(f"{job} failed: {failure}", file=sys.stderr)
+            failed.add(job)
+    if CHORES.issubset(set(jobs) - failed):
         print(f"\n{day(costs)}")
+    return not failed
 
 
 def main() -> None:
@@ -83,12 +90,14 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))  # unmounts the disks
     try:
         programs = {name: ColdProgram.named(name) for name in options.programs}
-        for mib in options.mib:
-            for name, program in programs.items():
-                case = ColdCase(program, mib, options.memory, options.changes, options.throttle)
-                report(f"{name}, {mib} MiB", case, options.only)
-    except (LoadError, ServerError) as error:
+    except (LoadError, NoHistory) as error:
         sys.exit(str(error))
+    is_complete = True
+    for mib in options.mib:
+        for name, program in programs.items():
+            case = ColdCase(program, mib, options.memory, options.changes, options.throttle)
+            is_complete &= report(f"{name}, {mib} MiB", case, options.only)
+    sys.exit(0 if is_complete else 1)
 
 
 if __name__ == "__main__":

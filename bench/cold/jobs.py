@@ -21,6 +21,8 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Kind
 from tests.support.volume import volume
 
+CATCH_UP_SECONDS_MAX = 900.0
+
 Costs = Iterator[tuple[str, JobCost]]
 
 
@@ -92,7 +94,7 @@ def catch_up(site: ColdSite) -> Costs:
 
     def join() -> None:
         member.start(f"a={leader.peer_url},b={member.peer_url}", "existing")
-        member.wait_started(has_caught_up, JOB_SECONDS_MAX, every=0.5)
+        member.wait_started(has_caught_up, CATCH_UP_SECONDS_MAX, every=0.5)
 
     yield "catch-up", site.measure(join)
 
