@@ -6,7 +6,7 @@ then verified like a new one. Methods block; any thread.
 
 from __future__ import annotations
 
-import shutil
+import os
 import threading
 from pathlib import Path
 from typing import Final
@@ -23,6 +23,12 @@ def content_number(offer: pb.SnapshotOffer) -> str:
     return f"{int.from_bytes(offer.sha256[:16]):0{KEY_DIGITS}d}"
 
 
+def free_bytes(directory: Path) -> int:
+    """The free space of a directory's disk. Raises `OSError`."""
+    disk = os.statvfs(directory)
+    return disk.f_bavail * disk.f_frsize
+
+
 class KeptSnapshots:
     """The files in a directory that wait for their sender. Methods raise `OSError`."""
 
@@ -33,7 +39,7 @@ class KeptSnapshots:
 
     def collect(self) -> bool:
         """At a start, delete the incoming files that cannot be resumed. True if others exist."""
-        has_space = shutil.disk_usage(self._directory).free >= FREE_BYTES_MIN
+        has_space = free_bytes(self._directory) >= FREE_BYTES_MIN
         for path in self._directory.glob("snapshot-*"):
             if has_space and RESUMABLE.fullmatch(path.name):
                 self.add(path)

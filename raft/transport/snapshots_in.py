@@ -32,7 +32,7 @@ from raft.transport.compression import unpacked
 from raft.transport.connection import FrameConnection
 from raft.transport.failures import describe
 from raft.transport.frames import FrameKind, frame, parsed
-from raft.transport.kept_snapshots import KeptSnapshots, content_number
+from raft.transport.kept_snapshots import KeptSnapshots, content_number, free_bytes
 from raft.transport.links import Links
 from raft.transport.options import Identity, Receiver, TransportHooks, TransportOptions
 from raft.transport.traffic import Timed, TrafficByMember
@@ -67,7 +67,7 @@ class PartialSnapshot:
         self.offset = os.lseek(self._file, 0, os.SEEK_END)
         self.hashed = 0
         self._was_kept = self.offset > 0
-        free = _free_bytes(path.parent) + self.offset
+        free = free_bytes(path.parent) + self.offset
         if free < self.size:
             self.discard()
             raise LogError(
@@ -336,8 +336,3 @@ def _send_progress(
         offset=offset, done=done, refusal=refusal, retry=retry, takes_zstd=True
     )
     connection.write(frame(FrameKind.SNAPSHOT_PROGRESS, progress.SerializeToString()))
-
-
-def _free_bytes(directory: Path) -> int:
-    disk = os.statvfs(directory)
-    return disk.f_bavail * disk.f_frsize

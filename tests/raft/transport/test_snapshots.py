@@ -243,7 +243,7 @@ async def test_the_sender_learns_that_the_receiver_has_no_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     source = a_file(tmp_path / "copy", 1 << 20)
-    monkeypatch.setattr(snapshots_in, "_free_bytes", lambda _: 1_000)
+    monkeypatch.setattr(snapshots_in, "free_bytes", lambda _: 1_000)
     async with hosts(await host(1, tmp_path), await host(2, tmp_path)) as (one, two):
         one.transport.set_peers({TWO: [two.url]})
         with pytest.raises(
@@ -261,7 +261,7 @@ async def test_the_rest_of_a_dead_leaders_snapshot_makes_room(
     def free(_: Path) -> int:
         return (9 << 20) - sum(f.stat().st_size for f in disk.iterdir())
 
-    monkeypatch.setattr(snapshots_in, "_free_bytes", free)
+    monkeypatch.setattr(snapshots_in, "free_bytes", free)
     members = (
         await host(1, tmp_path, snapshot_bytes_per_second=8 << 20),
         await host(2, tmp_path),
