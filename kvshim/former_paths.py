@@ -52,6 +52,7 @@ _MOVED_INTO: Final = {
 """For each package, the modules and packages that were in its parent."""
 
 MOVED: Final = {
+    "kvshim.backend.database_sync": "kvshim.store.backend.sqlite_file",
     "kvshim.backup.blocking_calls": "kvshim.base.blocking_calls",
     "kvshim.backup.destination.blocking_calls": "kvshim.base.blocking_calls",
     "kvshim.backup.work.child": "kvshim.base.child",
@@ -62,6 +63,7 @@ MOVED: Final = {
     "kvshim.log_console": "kvshim.logs.console",
     "kvshim.log_output": "kvshim.logs.output",
     "kvshim.logrotate": "kvshim.logs.rotation",
+    "kvshim.store.backend.database_sync": "kvshim.store.backend.sqlite_file",
     **{
         f"{package.rpartition('.')[0]}.{name}": f"{package}.{name}"
         for package, names in _MOVED_INTO.items()
