@@ -11,10 +11,12 @@ from enum import StrEnum
 from typing import Final
 
 from kvshim.admin.status import Cause, Health, Severity
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.text import printable
 from kvshim.store.backend.repairs import REBUILT
 
 _SUMMARY_CHARACTERS_MAX: Final = 100
+_DAMAGED_STORE: Final = frozenset({StatusCode.CORRUPT, StatusCode.STORE_DAMAGED})
 _AFTER_A_REPAIR: Final = "nothing now; if it happens again, check that machine's disk"
 _AFTER_A_REBUILD: Final = (
     "turn on backups with --backup-to, since the next damage may cost keys, and check that "
@@ -66,7 +68,7 @@ def compose(
         lines += [f"What to do: {_after(ordered)}"]
     else:
         kind = "failure" if worst.severity is Severity.CRITICAL else "warning"
-        first = [cause for cause in ordered if cause.advice == worst.advice]
+        first = [cause for cause in ordered if _is_same_incident(cause, worst)]
         lines += [f"What happened: {cause.text_with_code}" for cause in first]
         lines += [f"What kvshim did: {action}", *_with_advice("What to do:", worst)]
         for cause in ordered:
@@ -77,6 +79,11 @@ def compose(
     more = f" (and {len(ordered) - 1} more)" if len(ordered) > 1 else ""
     body = "\n".join(map(printable, [*lines, "", sender]))
     return Message(f"kvshim {event}: {summary}{more}", body, kind)
+
+
+def _is_same_incident(cause: Cause, worst: Cause) -> bool:
+    """Stores are repaired one at a time, and the first repair changes what the others need."""
+    return cause.advice == worst.advice or {cause.code, worst.code} <= _DAMAGED_STORE
 
 
 def _with_advice(label: str, cause: Cause) -> list[str]:

@@ -11,6 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import DataLost, MemberRemoved, StartupError, StorageError
 from kvshim.cli.main import main
 from kvshim.config import load
@@ -195,6 +196,16 @@ def test_command_of_a_refusal_is_its_advice_and_is_not_repeated_at_its_end(recei
     ledger = asyncio.run(load_ledger(tmp_path))
     problems = [entry.problem for entry in ledger.values() if entry.problem]
     assert "`it`" not in compose(Occasion.RESOLVED, problems, "", "").body
+
+
+def test_damaged_stores_are_one_problem_with_one_repair():
+    damaged = [StatusCode.CORRUPT.cause(f"{name} is damaged", f"repair {name}") for name in "ab"]
+    full = StatusCode.DISK_NEAR.cause("a is nearly full", "free space")
+    body = compose(Occasion.PROBLEM, [*damaged, full], "", "").body
+    assert body.count("What happened:") == 2
+    assert "repair a" in body
+    assert "repair b" not in body
+    assert "Another problem: a is nearly full [disk-near]; free space" in body
 
 
 def test_unreadable_file_names_the_command_that_shares_it(receiver):

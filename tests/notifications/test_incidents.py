@@ -8,7 +8,7 @@ import pytest
 
 from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
-from tests.support.terminal import paste_all
+from tests.support.terminal import commands_in, paste, paste_all
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
@@ -84,9 +84,12 @@ def test_damage_without_a_source(receiver, expect, tmp_path, size, delay):
         cluster.wait_same_revision()
         damage(*cluster.members)
         told = expect("problem")
+        assert "repair --member" not in told
+        if size > 1:  # only the advised repair shows that no member has the value
+            (repair,) = commands_in(told)
+            told = paste(repair, check=False).stderr
         assert ("--accept-data-loss" if size == 1 else "#a-damaged-value") in told
         assert "'victim'" in told
-        assert "repair --member" not in told
         give_up_the_value(cluster)
         expect("problem", "resolved")
 
