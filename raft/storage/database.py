@@ -47,6 +47,11 @@ def has_content(path: Path) -> bool:
     return exists(path) and path.stat().st_size > 0
 
 
+def has_wal(path: Path) -> bool:
+    """Is there a WAL to read? Beside an empty file, even a read-only connection deletes it."""
+    return has_content(path) and has_content(path.with_name(path.name + "-wal"))
+
+
 def connect(
     path: Path,
     options: LogOptions,
@@ -69,7 +74,7 @@ def connect_read_only(path: Path, options: LogOptions) -> apsw.Connection:
     """
     if exists(path.with_name(path.name + "-journal")):
         return connect(path, options, apsw.SQLITE_OPEN_READWRITE)
-    if not has_content(path.with_name(path.name + "-wal")):
+    if not has_wal(path):
         return connect_without_wal(path, options)
     return connect(path, options, apsw.SQLITE_OPEN_READONLY)
 

@@ -74,3 +74,15 @@ def test_summary_refuses_the_wal_of_another_log(tmp_path: Path) -> None:
         LogError, match=pattern(wording("store.wal_of_another_file", wal="raft.db-wal"))
     ):
         summarize(tmp_path / "killed" / "raft.db")
+
+
+def test_summary_of_an_emptied_file_keeps_its_wal(tmp_path: Path) -> None:
+    """SQLite deletes the WAL of an empty file, even on a read-only connection."""
+    log = begun(tmp_path / "a", 7, b"a")
+    killed = shutil.copytree(tmp_path / "a", tmp_path / "killed")
+    log.close()
+    wal = (killed / "raft.db-wal").read_bytes()
+    assert wal
+    (killed / "raft.db").write_bytes(b"")
+    assert summarize(killed / "raft.db") is None
+    assert (killed / "raft.db-wal").read_bytes() == wal

@@ -19,7 +19,7 @@ from kvshim.store.backend.files import side_files
 from kvshim.store.backend.opening import examine
 from kvshim.store.backend.session import storage_error
 from kvshim.store.backend.wal_mark import check_wal_matches, open_alone
-from raft.storage.database import has_content
+from raft.storage.database import has_content, has_wal
 
 _APPLICATION_ID_AT: Final = 68
 """Offset of the application id in SQLite's header; it has four bytes."""
@@ -70,7 +70,7 @@ def opened_saved(path: Path) -> Iterator[apsw.Connection]:
     If something writes to it meanwhile, the end of the block raises `StorageError`.
     """
     wal, _, journal = side_files(path)
-    if has_content(wal) or has_content(journal):
+    if has_wal(path) or has_content(journal):
         with closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)) as db:
             try:
                 db.pragma("schema_version")

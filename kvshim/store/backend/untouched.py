@@ -15,7 +15,7 @@ import apsw
 from kvshim.store.backend.files import side_files
 from kvshim.store.backend.session import BUSY_TIMEOUT_MS
 from raft.paths import exists
-from raft.storage.database import has_content
+from raft.storage.database import has_content, has_wal
 
 _FLAGS: Final = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
 
@@ -27,13 +27,13 @@ class UntouchedFile:
         self.path = path
         self._wal, index, _ = side_files(path)
         self._inode: int | None = path.stat().st_ino
-        self.has_locks = exists(self._wal) and exists(index)
+        self.has_locks = has_content(path) and exists(self._wal) and exists(index)
         # Without both files no process has the database open, and there is nothing to lock.
         self._unlocked_stamp = None if self.has_locks else self.stamp()
         if self.has_locks:
             # If no writer keeps the index up to date, SQLite builds one in memory.
             self.db = self._connect("readonly_shm=1")
-        elif has_content(self._wal):
+        elif has_wal(path):
             self.db = self._connect("vfs=unix-none")
             self.db.execute("PRAGMA locking_mode = EXCLUSIVE").fetchall()  # an index in memory
         else:
