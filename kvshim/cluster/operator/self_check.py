@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import ssl
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from pathlib import Path
 from urllib.parse import unquote
@@ -22,6 +22,7 @@ from kvshim.config import Config
 from kvshim.config.backup_url import CLOUD_FILES
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.files import Pki
+from kvshim.pki.revocations import holds_lists
 from kvshim.pki.tls_contexts import PeerContexts
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.files import wal_of
@@ -53,7 +54,11 @@ class SelfCheck:
         self._note_log_files()
         context.registry.listeners.append(lambda _members: self._note_log_files())
         self._inodes = {each: _inode(each) for each in (log, store)}
-        self._credentials = {file: _readability(file) for file in _credential_files(context.config)}
+        self._rejected_without = _revocation_lists(context.config)
+        self._credentials = {
+            **{file: _usability(file, _is_readable) for file in _credential_files(context.config)},
+            **{file: _usability(file, _is_whole_list) for file in self._rejected_without},
+        }
 
     def causes(self) -> Iterator[Cause]:
         """The causes for `kvshim status`."""
@@ -77,10 +82,29 @@ class SelfCheck:
             advice = "raise its limits on open files and tasks, or stop what is using them up"
             yield StatusCode.SHORTAGE.cause(f"{name} {lacking}", advice, self._id)
         else:
-            for problem in self._unusable_files():
-                advice = f"put the file back, or correct its permissions, before {name} restarts"
-                text = f"on {name}, {problem}"
+            yield from self._unusable_credentials(name)
+            yield from (self._needed_at_start(name, each) for each in self._unusable_files())
+
+    def _needed_at_start(self, name: str, problem: str) -> Cause:
+        advice = f"put the file back, or correct its permissions, before {name} restarts"
+        return StatusCode.FILE_UNUSABLE.cause(f"on {name}, {problem}", advice, self._id)
+
+    def _unusable_credentials(self, name: str) -> Iterator[Cause]:
+        for file, usability in self._credentials.items():
+            is_lost = usability.get() is _FileState.LOST
+            if usability.hangs:
+                problem = f"{file} is not responding, so changes to it have no effect"
+                yield self._needed_at_start(name, problem)
+            elif is_lost and (rejected := self._rejected_without.get(file)):
+                text = (
+                    f"on {name}, the revocation list {file} is missing, damaged or unreadable, so"
+                    f" {rejected} are rejected"
+                )
+                advice = "put the whole list back, or correct its permissions; no restart is needed"
                 yield StatusCode.FILE_UNUSABLE.cause(text, advice, self._id)
+            elif is_lost:
+                problem = f"{file} is missing, empty or unreadable, and the next start needs it"
+                yield self._needed_at_start(name, problem)
 
     def _etcd_folder(self, name: str) -> Cause:
         text = (
@@ -130,12 +154,6 @@ class SelfCheck:
         for each in (data_dir, *self._log_files, self._context.store.backend.path):
             if not os.access(each, os.R_OK | os.W_OK) and exists(each):
                 yield f"{each} can no longer be opened for writing"
-        for each, readability in self._credentials.items():
-            state = readability.get()
-            if readability.hangs:
-                yield f"{each} is not responding, so changes to it have no effect"
-            elif state is _FileState.LOST:
-                yield f"{each} is missing, empty or unreadable, and the next start needs it"
         try:
             if read_member(data_dir) is None:
                 yield f"{data_dir / MEMBER_NAME} is missing"
@@ -153,9 +171,21 @@ class SelfCheck:
             yield f"{pki.ca_key_file} is not the key of {pki.ca_file}"
 
 
+def _revocation_lists(config: Config) -> dict[Path, str]:
+    """Each list, and who is rejected while it cannot be read. One file may serve both ports."""
+    lists: dict[Path, list[str]] = {}
+    for file, rejected in (
+        (config.client_tls.crl_file, "all clients"),
+        (config.peer_tls.crl_file, "all members"),
+    ):
+        if file is not None:
+            lists.setdefault(file, []).append(rejected)
+    return {file: " and ".join(rejected) for file, rejected in lists.items()}
+
+
 def _credential_files(config: Config) -> list[Path]:
     """Those whose users fall back on what they read earlier, or report no failure to the status."""
-    files: list[Path | str | None] = [config.client_tls.crl_file, config.peer_tls.crl_file]
+    files: list[Path | str | None] = []
     if (tokens := config.auth.signed) is not None:
         files += (tokens.public_key_file, tokens.private_key_file)
     if config.backup is not None:
@@ -164,15 +194,19 @@ def _credential_files(config: Config) -> list[Path]:
     return [Path(file) for file in files if file]
 
 
-def _readability(file: Path) -> Reread[_FileState]:
+def _usability(file: Path, is_usable: Callable[[Path], bool]) -> Reread[_FileState]:
     def read(previous: _FileState) -> _FileState:
-        if _is_readable(file):
+        if is_usable(file):
             return _FileState.READABLE
         return previous if previous is _FileState.NEVER_READABLE else _FileState.LOST
 
-    readability = Reread([file], _FileState.NEVER_READABLE, read)
-    readability.get()
-    return readability
+    usability = Reread([file], _FileState.NEVER_READABLE, read)
+    usability.get()
+    return usability
+
+
+def _is_whole_list(file: Path) -> bool:
+    return _is_readable(file) and holds_lists(file)
 
 
 def _is_readable(file: Path) -> bool:

@@ -13,6 +13,8 @@ import pytest
 
 from kvshim.cli.cluster.status import ask_node
 from kvshim.store.backend.repairs import RECORD_NAME, REPAIRS_MAX, Part, begin_repair, end_repair
+from tests.serving.transport.certs import Authority
+from tests.support.messages import says, wording
 from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
@@ -127,3 +129,30 @@ def test_status_shows_the_lost_backup_key_of_every_member(
     with moved_away(key):
         wait_for_verdict(data_dir, 1, "backup-key-changed", "backup-failing", seconds=120)
     wait_for_verdict(data_dir, 1, seconds=120)
+
+
+@pytest.mark.parametrize(("flag", "rejected"), [("client", "all clients"), ("peer", "all members")])
+def test_status_says_whom_a_damaged_revocation_list_rejects(tmp_path, flag, rejected):
+    authority = Authority(tmp_path)
+    own, crl = authority.issue("member"), authority.revoke()
+    node = Node(tmp_path, "one")
+    url, peer = f"https://127.0.0.1:{node.client}", f"https://127.0.0.1:{node.peer}"
+    files = {"cert": own.cert_file, "key": own.key_file, "trusted-ca": authority.ca_file}
+    node.flags = (
+        *(f"--listen-client-urls={url}", f"--advertise-client-urls={url}"),
+        *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
+        *(f"--{port}{name}-file={file}" for name, file in files.items() for port in ("", "peer-")),
+        f"--{flag}-crl-file={crl}",
+    )
+    with ExitStack() as stack:
+        node.start()
+        stack.callback(node.kill)
+        wait_for_verdict(node.data, 0, "certificate")  # it is valid for only a day
+        whole = crl.read_bytes()
+        for damaged in (b"", whole[:40]):
+            crl.write_bytes(damaged)
+            causes = wait_for_verdict(node.data, 0, "certificate", "file-unusable")
+            expected = wording("tls.list_unusable", file=crl, rejected=rejected)
+            assert any(says(cause.text, expected) for cause in causes)
+            crl.write_bytes(whole)
+            wait_for_verdict(node.data, 0, "certificate")

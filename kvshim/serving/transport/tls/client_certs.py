@@ -21,9 +21,9 @@ from kvshim.base.errors import Code, RequestError, StartupError
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.chains import pem_blocks
 from kvshim.pki.decoding import DecodedCertificate, canonical, decode_pem
+from kvshim.pki.revocations import Revocations
 from kvshim.pki.tls_contexts import shown_chain
 from kvshim.serving.transport.tls.options import FileStamp, TlsOptions, file_stamp
-from kvshim.serving.transport.tls.revocations import Revocations
 from raft.reread import Reread
 
 _REMEMBERED_BYTES_MAX = 2 << 20

@@ -50,6 +50,14 @@ class Revocations:
         return bool(issuers)
 
 
+def holds_lists(path: Path) -> bool:
+    """Is the file a whole list, or several? Quicker than `Revocations`, which reads each entry."""
+    try:
+        return bool(_lists_in(path.read_bytes()))
+    except (OSError, ValueError, x509.InvalidVersion):
+        return False
+
+
 def _lists_in(data: bytes) -> list[x509.CertificateRevocationList]:
     blocks = pem_blocks(data, b"X509 CRL")
     if len(blocks) != data.count(b"-----BEGIN X509 CRL"):
