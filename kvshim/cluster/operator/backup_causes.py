@@ -132,7 +132,7 @@ def _failure(report: BackupReport, name: str, reports: Sequence[BackupReport]) -
     if any(map(_sends_only_changes, reports)):
         advice = (
             "fix the cause, then run `kvshim backup now`; new writes are still backed up, but a"
-            " restore takes longer and longer"
+            " restore must replay all changes since the last full backup"
         )
     cause = StatusCode.BACKUP_FAILING.cause(text, advice, report.member_id)
     return replace(cause, stops_backups=True)

@@ -173,8 +173,8 @@ def _refuse_files(path: Path) -> None:
         )
     if names:
         raise StagingError(
-            f"{path} is not empty: move it away, or choose a new data directory with --data-dir"
-            f" (found {names[0]})"
+            f"{path} is not empty: stop any node that uses it and move it away, or choose a new"
+            f" data directory with --data-dir (found {names[0]})"
         )
 
 
