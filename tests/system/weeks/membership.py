@@ -14,7 +14,7 @@ from tests.system.weeks import users
 from tests.system.weeks.machine import EXISTING, Machine
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import Site, say
-from tests.system.weeks.verdicts import Broken
+from tests.system.weeks.verdicts import Broken, Violation
 
 CHANGE_SECONDS = 60
 NO_VOTER = "no other voter runs"
@@ -133,6 +133,13 @@ def _forget_harms(site: Site, machine: Machine) -> None:
 def run_join(machine: Machine, command: str) -> str:
     flags = shlex.join(flag for flag in machine.flags if flag != EXISTING)
     return machine.run(f"{command} --no-start {flags}").refusal
+
+
+def require_refused_join(voter: Machine, machine: Machine) -> None:
+    """For a machine whose files make it look like a member."""
+    command = re.search(r"kvshim join \S+", voter.run("kvshim add-node").stdout)
+    if command and not run_join(machine, command[0]):
+        raise Violation(Broken.NOT_REFUSED, f"`kvshim join` has succeeded on {machine.name}")
 
 
 def try_member_add(site: Site, machine: Machine) -> str:

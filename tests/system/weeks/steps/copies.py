@@ -4,11 +4,12 @@ import re
 import shutil
 from functools import partial
 
+from kvshim.store.backend.member_file import Began, read_member
 from tests.system.weeks import membership
 from tests.system.weeks.advice import operator
 from tests.system.weeks.machine import COPY, NEVER_AGAIN
 from tests.system.weeks.model import Effect
-from tests.system.weeks.network import run
+from tests.system.weeks.network import dropping, run
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.steps.harm import (
     take_image,
@@ -94,9 +95,10 @@ def _require_refused_join(site, machine, copy):
     """A clone that is given its original's join command must not claim to have joined."""
     if site.by_flags or len(site.members) == 1 or machine.name not in site.model.voters:
         return
-    command = re.search(r"kvshim join \S+", machine.run("kvshim add-node").stdout)
-    if command and not membership.run_join(copy, command[0]):
-        raise Violation(Broken.NOT_REFUSED, f"the copy of {machine.name} has joined its original")
+    membership.require_refused_join(machine, copy)
+    if read_member(copy.data).began is not Began.JOINED:  # the first node's needs no answer
+        with dropping(f"iifname {copy.link.port}"):
+            membership.require_refused_join(machine, copy)
 
 
 def _may_copy(site, machine):

@@ -63,6 +63,22 @@ def remove(site, machine):
     yield
 
 
+@only_raft
+@step(Effect.WARNS, needs=FILES, lasts=False, members_min=3, not_with=(Variant.FLAGS,), weight=0.5)
+def removed_member_joins(site, machine):
+    """It was down when it was removed, so its own files do not say so."""
+    model = site.model
+    is_calm = _may_change(site) and _is_certain(site) and model.healthy == model.members
+    if not is_calm or model.had_previous_release or model.margin(model.voters) < 1:
+        return
+    machine.stop()
+    model.leaving.add(machine.name)
+    _attempt(site, lambda: membership.try_remove(site, machine))
+    membership.retire(site, machine)
+    membership.require_refused_join(membership.other_voter(site), machine)
+    yield
+
+
 @step(Effect.NONE, hits=NOBODY, lasts=False, members_min=2)
 def move_leader(site, _):
     """To the newest voter, which the others know least."""
