@@ -84,7 +84,7 @@ BY_STEP = {
     "tie-breaker": codes("tie-breaker"),
     "database-restart": OUTAGE,
     "database-crash": OUTAGE,
-    "copy-boots-first": HISTORIES | OUTAGE,
+    "copy-boots-first": HISTORIES | OUTAGE | codes("repairing repaired"),  # its log is too short
     "copy-boots-beside": HISTORIES,
     "etcdutl-restore": HISTORIES | OUTAGE | BACKUP | codes("file-unusable"),
 }

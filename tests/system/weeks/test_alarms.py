@@ -55,6 +55,15 @@ def test_damage_explains_only_the_repair_of_its_machine():
         assert bool(explanations.unexplained(message)) == (name == "b")
 
 
+def test_old_copy_explains_only_the_refill_of_its_own_log():
+    model = cluster(Condition("copy-boots-first", "a", Effect.BREAKS))
+    explanations = alarms.Explanations()
+    explanations.note(alarms.explained(model), 0, 0)
+    for name in "ab":
+        message = sent("repaired", f"the log of {name}, at noon", occasion=Occasion.REPAIRED)
+        assert bool(explanations.unexplained(message)) == (name == "b")
+
+
 def test_fault_explains_an_absence_only_for_a_while():
     explanations = alarms.Explanations()
     explanations.note(alarms.explained(cluster(KILL)), 0, 0)
