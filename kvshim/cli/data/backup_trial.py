@@ -69,5 +69,6 @@ def _what_is_left(backups: Candidate, rebuilt: RebuiltStore) -> Candidate:
         end=End(at.term, at.index),
         source=backups.source if flag in backups.source else [*backups.source, flag],
         may_lack_more=backups.may_lack_more or bool(rebuilt.damage),
+        keeps_damage=bool(rebuilt.damage),
         surplus="",
     )

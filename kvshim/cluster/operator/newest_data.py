@@ -35,6 +35,7 @@ AFTER_A_PAIR: Final = (
 
 _CHOOSE: Final = Step("choose one of the following histories, which differ")
 _WEIGH: Final = Step("choose between older data that is intact, and newer data that is damaged")
+_WEIGH_DAMAGE: Final = Step("choose between newer and older data, which are both damaged")
 
 
 class End(NamedTuple):
@@ -76,6 +77,8 @@ class Candidate:
     """For backups, their value of `--cluster`."""
     damage: str = ""
     """For a store that fails the check, what a salvage loses."""
+    keeps_damage: bool = False
+    """For backups of a damaged store: a restore brings the damaged values back."""
 
     @property
     def extent(self) -> str:
@@ -190,6 +193,8 @@ class DataComparison:
             parts.append(only_on(" or ".join(unknown)))
         if one.damage:
             parts.append(one.damage)
+        if one.keeps_damage:
+            parts.append("the damaged values, which need a repair afterwards")
         return ", and ".join(parts) or "no write that is known here"
 
     def lines(self) -> Iterator[str]:
@@ -284,6 +289,8 @@ class DataComparison:
                 steps = [Step(text)]
                 if not (self.unchecked or self.running):
                     steps += [MOUNT_DISK, *start_empty(self.here)]
+            case [older] if older.keeps_damage and (damaged := self._damaged_but_newer()):
+                steps = [_WEIGH_DAMAGE, *self._one_of([*damaged, older])]
             case [intact] if damaged := self._damaged_but_newer():
                 steps = [_WEIGH, *self._one_of([intact, *damaged])]
             case [newest]:

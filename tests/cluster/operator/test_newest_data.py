@@ -145,3 +145,12 @@ def test_empty_cluster_is_offered_only_if_nothing_else_can_have_data():
     assert DataComparison().advice()[1:] == [MOUNT_DISK, *start_empty(Machine())]
     for doubt in (DataComparison(unchecked=["the backups"]), DataComparison(running=["b"])):
         assert not any(step.loses for step in doubt.advice())
+
+
+def test_backups_with_damaged_values_are_not_offered_as_intact_nor_before_newer_data():
+    damaged = replace(OWN, end=End(2, 21), damage="3 keys")
+    backups = replace(BACKUPS, keeps_damage=True)
+    found = DataComparison([damaged, backups])
+    assert commands_in(one_line(found.advice())) == [f"{HERE} --accept-data-loss", *RESTORE]
+    assert "intact" not in one_line(found.advice())
+    assert says(found.loss(backups), wording("recover.loses_damaged_values"))
