@@ -26,7 +26,13 @@ from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
 from tests.system.deploy.monitoring import ALERTS, DASHBOARD
 
 SECONDS_MAX = 90.0
-SOONER = {"[5m]": "[20s]", "> 60": "> 5", "> 3 * 3600": "> 40", "> 300": "> 2"}
+SOONER = {
+    "[5m]": "[20s]",
+    "> 60": "> 5",
+    "> 3 * 3600": "> 40",
+    "+ 2 * 3600": "+ 30",
+    "> 300": "> 2",
+}
 DISK = "KvshimDiskNearlyFull"
 SMALL_DISK = "size=400m"
 

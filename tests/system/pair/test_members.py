@@ -10,6 +10,7 @@ import pytest
 from tests.support.messages import says, wording
 from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
 from tests.support.program import KVSHIM
+from tests.support.terminal import placed_commands
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import command, error_of, wait_on_nodes
@@ -190,7 +191,8 @@ def test_advice_names_a_joined_node_that_was_restarted_without_its_name(form_pai
     winner.spawn([w for w in winner.command() if not w.startswith("--name")], winner.environment)
 
     def named():
-        return re.findall(r"--accept-data-loss` on (\w+)", str(status_of(winner)["causes"]))
+        advice = "; ".join(cause["advice"] for cause in status_of(winner)["causes"])
+        return [member for command, member in placed_commands(advice) if "recover" in command]
 
     wait_on_nodes(named, winner.tail)
     assert set(named()) == {winner.name}
