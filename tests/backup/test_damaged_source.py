@@ -11,7 +11,11 @@ from kvshim.backup.destination.folder import Folder
 from kvshim.backup.layout.encryption import Keyring
 from kvshim.backup.layout.names import VERIFIED
 from kvshim.backup.work.full_backup_upload import FullBackupUpload
+from kvshim.base.advice import Machine
 from kvshim.base.errors import KvshimError
+from kvshim.cli.data.backup_trial import with_tried_backups
+from kvshim.cluster.operator.newest_data import Candidate, DataComparison, End, Origin
+from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.inspection.backups_source import BackupsSource
 from kvshim.inspection.source import Selection
 from kvshim.pb.etcd import rpc_pb2
@@ -174,3 +178,14 @@ def test_state_is_not_read_from_a_damaged_store(source, place):
         pytest.raises(KvshimError, match="victim"),
     ):
         backups.state(source.store.revision)
+
+
+def test_recover_learns_whether_a_restore_would_bring_the_damage_back(source, place):
+    def tried():
+        backups = Candidate(Origin.BACKUPS, "backups", End(2, source.index), Machine(), label="c1")
+        (found,) = with_tried_backups(DataComparison([backups]), NodeSetup(str(place))).candidates
+        return found
+
+    assert not tried().keeps_damage
+    min(place.rglob("*.db.zst")).write_bytes(b"damaged")
+    assert tried().keeps_damage
