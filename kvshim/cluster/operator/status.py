@@ -101,6 +101,10 @@ TOTAL_SECONDS_MAX: Final = 9.0
 _DEFAULT_MEMBER_ID: Final = 0x8E9E05C52164694D
 """That of a node which began its cluster without peer flags, as in etcd."""
 
+_UNLISTED: Final = (
+    "the leader does not list it as a member, as on a disk image from before it was added"
+)
+
 FIRST_INDEX: Final = 1
 """The entry that represents a new cluster's initial members. It is committed without a vote."""
 
@@ -120,6 +124,8 @@ class _Probe:
     """The answer of the leader, or else of a voter that knows it. None on the leader, and on a
     member that refuses it."""
     has_slow_disks: bool
+    is_unlisted: bool = False
+    """The leader serves, but this member is not among its members."""
 
     @property
     def reads(self) -> bool:
@@ -188,6 +194,8 @@ class ClusterStatus:
         if proof is not None or probe.leaders is not None:
             view = _with_leaders_view(here, leaders if proof is None else proof.view)
         reported = [*measured, *self._merged(probe, own, answers), *links]
+        if probe.is_unlisted:
+            reported.append(refuses_leader(self._here(), here.member_id, _UNLISTED))
         explained = impairments(reported)
         symptoms = impairments(self._symptoms(probe, proof))
         reported += (cause for member, cause in symptoms.items() if member not in explained)
@@ -279,6 +287,9 @@ class ClusterStatus:
         leaders = next((each for each in informed if each.view.leader_id), None)
         if leader == registry.own_id or self._context.log.status().refusal:
             leaders = None
+        holds_log = not (self._on_front_ends or self._membership.dataless.forwards)
+        if holds_log and not reads and leaders is not None and _omits(leaders, registry.own_id):
+            return _Probe(reads, writes, {}, None, is_slow, is_unlisted=True)
         return _Probe(reads, writes, answers, leaders, is_slow)
 
     async def _try_here(self, *, has_slow_disks: bool) -> tuple[bool, bool]:
@@ -532,3 +543,10 @@ async def _succeeds(work: Awaitable[object], seconds: float) -> bool:
     except (TimeoutError, RequestError):
         return False
     return True
+
+
+def _omits(answer: PeerReport, member_id: int) -> bool:
+    """Only the list of a leader that has just served a linearizable read is current."""
+    view = answer.view
+    is_current = view.leader_id == view.member_id and answer.reads is True
+    return is_current and all(member.id != member_id for member in view.members)

@@ -20,6 +20,7 @@ from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.joined_nodes import Node, run, wait_on_nodes
+from tests.system.cluster.member_changes import with_learner
 
 
 @contextmanager
@@ -156,3 +157,24 @@ def test_status_says_whom_a_damaged_revocation_list_rejects(tmp_path, flag, reje
             assert any(says(cause.text, expected) for cause in causes)
             crl.write_bytes(whole)
             wait_for_verdict(node.data, 0, "certificate")
+
+
+def test_member_that_its_rolled_back_leader_does_not_list_says_so(form, tmp_path):
+    cluster = form(1)
+    (first,) = cluster.members
+    first.stop()
+    image = shutil.copytree(first.data_dir, tmp_path / "image")
+    cluster.restart(first)
+    cluster.wait_leader()
+    _, added, _ = with_learner(cluster)
+    cluster.wait_same_revision()
+    first.stop()
+    shutil.rmtree(first.data_dir)
+    image.rename(first.data_dir)
+    cluster.restart(first)
+
+    def refuses():
+        health = ask_node(added.data_dir).health
+        return not health.can_write and "refuses-leader" in {cause.code for cause in health.causes}
+
+    wait_until(refuses, 60, lambda: str(ask_node(added.data_dir).health))
