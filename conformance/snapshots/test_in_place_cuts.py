@@ -4,6 +4,7 @@ import itertools
 import os
 import random
 import shutil
+import subprocess
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -89,7 +90,9 @@ def test_conversion_survives_a_power_cut_at_every_step(convert, writeback, disk,
     for operation in itertools.count():
         shutil.rmtree(path, ignore_errors=True)
         shutil.copytree(node.data_dir, path, ignore=unneeded)
-        disk.power_on()  # unmounting makes the copy durable
+        # Unmounting syncs nothing while another test's mount namespace holds the disk.
+        subprocess.run(["sync", "--file-system", path], check=True)
+        disk.power_on()
         was_cut = is_cut(partial(convert, path), operation, cut)
         disk.power_on()
         if was_cut and (path / "member").exists():

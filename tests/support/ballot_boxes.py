@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import suppress
+from itertools import count, islice
 from pathlib import Path
 
 from kvshim.backup.ballots.opening import open_ballot_box
@@ -63,12 +65,23 @@ async def _insist(own: int, box: BallotBox, ballot: int) -> BallotState:
     return await claim_as(own, box, ballot)
 
 
+async def _issue_next(box: BallotBox, ballots: Iterator[int]) -> int:
+    """After an error a leader issues another ballot: rclone may close a connection after a race."""
+    for ballot in islice(ballots, 5):
+        with suppress(DestinationError):
+            await issued(box, ballot)
+            return ballot
+    await issued(box, ballot := next(ballots))
+    return ballot
+
+
 async def winners_of_races(url: str | Path, races: int) -> Counter[int]:
     """How many races had no, one and two winners."""
     one, two = await box_at(url), await box_at(url)
     winners: Counter[int] = Counter()
-    for ballot in range(races):
-        await issued(one, ballot)
+    ballots = count()
+    for _ in range(races):
+        ballot = await _issue_next(one, ballots)
         states = await asyncio.gather(_insist(1, one, ballot), _insist(2, two, ballot))
         winners[states.count(BallotState.CLAIMED)] += 1
     return winners
