@@ -20,6 +20,7 @@ from kvshim.node.front_ends.cache_rebuild import rebuild_cache
 from kvshim.node.front_ends.cache_store import (
     Cache,
     has_other_history,
+    invalidate_if_unreadable,
     rescue_unusable,
     unusable_state,
 )
@@ -71,6 +72,8 @@ async def bootstrap_front_end(config: Config, data_dir: DataDir, logger: Logger)
         _check_listeners(config, data_dir, logger)
         await database.create(TRY_SECONDS)
     cluster_id = ClusterID(database.log_id)
+    if database.begun:
+        invalidate_if_unreadable(data_dir, options, cluster_id)
     await _rescue(data_dir, options, database, note, logger)
     rebuilt = await rebuild_cache(data_dir, options, database, logger)
     cache = Cache.open(data_dir, options, cluster_id, logger, begun=database.begun)

@@ -16,10 +16,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Self
 
-from kvshim.base.errors import StartupError, StorageError, os_errors_as
+from kvshim.base.errors import StartupError, StorageError, UnusableStore, os_errors_as
 from kvshim.base.files import rename_durably, sync
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.front_ends.cache_check import StoreEnd, has_lost_wal, state_of
+from kvshim.node.startup.data_dir_facts import summarize_store
 from kvshim.node.startup.set_aside import keep_copy, keep_store
 from kvshim.node.startup.storage import FIRST_INDEX, FIRST_TERM
 from kvshim.node.startup.unused_stores import log_removed_stores
@@ -189,6 +190,22 @@ def _record_generation(data_dir: DataDir, generation: int) -> None:
 def has_other_history(note: MemberNote, history: str) -> bool:
     """Has the database failed over, or been restored, since it last confirmed the cache?"""
     return note.front_end.history not in ("", history)
+
+
+def invalidate_if_unreadable(data_dir: DataDir, options: BackendOptions, cluster_id: int) -> None:
+    """Have a cache rebuilt if the start would fail on it, since no scrub would ever run.
+
+    Call it only if the log has begun. Raises `StartupError`.
+    """
+    note = read_member(data_dir.path)
+    if note is None or not _is_usable(data_dir, note, cluster_id, options):
+        return
+    store = data_dir.generation_path(note.generation)
+    try:
+        summarize_store(store, options)
+    except UnusableStore:
+        with os_errors_as(StartupError, f"cannot rebuild the damaged cache {store}"):
+            _mark_doubtful(data_dir)
 
 
 def unusable_state(data_dir: DataDir, options: BackendOptions, cluster_id: int) -> StoreEnd | None:

@@ -214,7 +214,7 @@ def _with_stores(
             facts = replace(facts, lost_wal=facts.lost_wal or wal_of(path))
         else:
             try:
-                stores[generation] = _summarize_store(path, store_options)
+                stores[generation] = summarize_store(path, store_options)
             except StartupError as error:
                 stores[generation] = str(error)
                 if isinstance(error, UnusableStore):
@@ -236,7 +236,9 @@ def _with_log_term(
     return replace(facts, log_term=term)
 
 
-def _summarize_store(path: Path, options: BackendOptions) -> StoreSummary:
+def summarize_store(path: Path, options: BackendOptions) -> StoreSummary:
+    """Raises `StartupError`; `UnusableStore` for damage that a node could not start with."""
+
     def read(session: Session) -> StoreSummary:
         def summarize_view(view: ReadView) -> StoreSummary:
             # A node reads these before it could replace its store while it runs.

@@ -17,6 +17,7 @@ from pglog.database import Database
 from raft.interface import Membership, SnapshotMeta
 from tests.node.front_ends.conftest import FrontEnd, Start
 from tests.node.front_ends.support import status
+from tests.support.page_damage import overwrite, root_of
 from tests.support.postgres import Postgres
 from tests.support.process import StartError
 from tests.support.terminal import command_in, paste
@@ -186,3 +187,15 @@ def test_intact_cache_replaces_bad_snapshots_once_it_is_the_writer(
 
     wait_until(lambda: postgres.sql(count) != before, 30, end.tail)
     assert start().client.range(b"key").kvs[0].value == b"value"
+
+
+@pytest.mark.parametrize("table", ["leases", "alarms", "meta", "auth_roles"])
+def test_cache_is_rebuilt_if_a_table_that_the_start_reads_is_damaged(start: Start, table) -> None:
+    end = start()
+    end.client.put(b"key", b"value")
+    role = pb.AuthRoleAddRequest(name="reader")
+    end.client.call("etcdserverpb.Auth/RoleAdd", role, pb.AuthRoleAddResponse)
+    end.stop()
+    overwrite(store_of(end), root_of(store_of(end), table))
+    end.start()
+    assert end.client.range(b"key").kvs[0].value == b"value"
