@@ -28,6 +28,8 @@ class Trait(Enum):
     """Its member does not return until the operator has chosen which data to keep."""
     EXACT_ADVICE = auto()
     """A message that covers it takes its advice."""
+    DAMAGED_STORE = auto()
+    """A message sends all such causes as one incident, with the advice of the worst."""
     SENT_AS_CRITICAL = auto()
     """Other members show it as a warning. If they sent it as one, it would be sent twice."""
     SENT_AS_INFO = auto()
@@ -155,12 +157,19 @@ class StatusCode(StrEnum):
     RUNS_TWICE = "runs-twice", CodeRule(_WARNING)
 
     # Damage and disks
-    CORRUPT = "corrupt", CodeRule(_CRITICAL, covers=("store-damaged", "repairing", *_IMPAIRED))
+    CORRUPT = (
+        "corrupt",
+        CodeRule(
+            _CRITICAL,
+            traits=(Trait.DAMAGED_STORE,),
+            covers=("store-damaged", "repairing", *_IMPAIRED),
+        ),
+    )
     STORE_DAMAGED = (
         "store-damaged",
         CodeRule(
             _CRITICAL,
-            traits=(Trait.EXACT_ADVICE, Trait.SENT_AS_CRITICAL),
+            traits=(Trait.DAMAGED_STORE, Trait.EXACT_ADVICE, Trait.SENT_AS_CRITICAL),
             covers=("repairing", *_IMPAIRED),
         ),
     )

@@ -11,12 +11,11 @@ from enum import StrEnum
 from typing import Final
 
 from kvshim.admin.status import Cause, Health, Severity
-from kvshim.admin.status_codes import StatusCode
+from kvshim.admin.status_codes import Trait, has_trait
 from kvshim.base.text import printable
 from kvshim.store.backend.repairs import REBUILT
 
 _SUMMARY_CHARACTERS_MAX: Final = 100
-_DAMAGED_STORE: Final = frozenset({StatusCode.CORRUPT, StatusCode.STORE_DAMAGED})
 _AFTER_A_REPAIR: Final = "nothing now; if it happens again, check that machine's disk"
 _AFTER_A_REBUILD: Final = (
     "turn on backups with --backup-to, since the next damage may cost keys, and check that "
@@ -83,7 +82,8 @@ def compose(
 
 def _is_same_incident(cause: Cause, worst: Cause) -> bool:
     """Stores are repaired one at a time, and the first repair changes what the others need."""
-    return cause.advice == worst.advice or {cause.code, worst.code} <= _DAMAGED_STORE
+    are_damaged_stores = all(has_trait(each, Trait.DAMAGED_STORE) for each in (cause, worst))
+    return cause.advice == worst.advice or are_damaged_stores
 
 
 def _with_advice(label: str, cause: Cause) -> list[str]:
