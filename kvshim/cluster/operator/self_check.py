@@ -176,7 +176,7 @@ def _revocation_lists(config: Config) -> dict[Path, str]:
     lists: dict[Path, list[str]] = {}
     for file, rejected in (
         (config.client_tls.crl_file, "all clients"),
-        (config.peer_tls.crl_file, "all members"),
+        (config.peer_tls.crl_file, "new connections from members"),
     ):
         if file is not None:
             lists.setdefault(file, []).append(rejected)

@@ -102,7 +102,7 @@ _DEFAULT_MEMBER_ID: Final = 0x8E9E05C52164694D
 """That of a node which began its cluster without peer flags, as in etcd."""
 
 _UNLISTED: Final = (
-    "the leader does not list it as a member, as on a disk image from before it was added"
+    "the leader does not list it as a member, so the leader may have started on an old disk image"
 )
 
 FIRST_INDEX: Final = 1

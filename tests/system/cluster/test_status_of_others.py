@@ -132,7 +132,9 @@ def test_status_shows_the_lost_backup_key_of_every_member(
     wait_for_verdict(data_dir, 1, seconds=120)
 
 
-@pytest.mark.parametrize(("flag", "rejected"), [("client", "all clients"), ("peer", "all members")])
+@pytest.mark.parametrize(
+    ("flag", "rejected"), [("client", "all clients"), ("peer", "new connections from members")]
+)
 def test_status_says_whom_a_damaged_revocation_list_rejects(tmp_path, flag, rejected):
     authority = Authority(tmp_path)
     own, crl = authority.issue("member"), authority.revoke()
