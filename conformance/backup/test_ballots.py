@@ -36,7 +36,8 @@ async def test_ballot_is_issued_won_and_deleted(url):
 @pytest.mark.parametrize("races", [10, pytest.param(100, marks=NIGHTLY)])
 @pytest.mark.parametrize("kind", EACH_KIND)
 async def test_simultaneous_claims_never_both_win(kind, url, races):
-    winners = await winners_of_races(url, races)
+    # rclone may close a connection after a race.
+    winners = await winners_of_races(url, races, issue_retries=5 if kind == "rclone" else 0)
     assert not winners[2]
     if kind == "seaweedfs":  # its conditions are atomic
         assert winners == {1: races}

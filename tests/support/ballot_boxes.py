@@ -65,9 +65,9 @@ async def _insist(own: int, box: BallotBox, ballot: int) -> BallotState:
     return await claim_as(own, box, ballot)
 
 
-async def _issue_next(box: BallotBox, ballots: Iterator[int]) -> int:
-    """After an error a leader issues another ballot: rclone may close a connection after a race."""
-    for ballot in islice(ballots, 5):
+async def _issue_next(box: BallotBox, ballots: Iterator[int], retries: int) -> int:
+    """After an error a leader issues another ballot."""
+    for ballot in islice(ballots, retries):
         with suppress(DestinationError):
             await issued(box, ballot)
             return ballot
@@ -75,13 +75,13 @@ async def _issue_next(box: BallotBox, ballots: Iterator[int]) -> int:
     return ballot
 
 
-async def winners_of_races(url: str | Path, races: int) -> Counter[int]:
+async def winners_of_races(url: str | Path, races: int, issue_retries: int = 0) -> Counter[int]:
     """How many races had no, one and two winners."""
     one, two = await box_at(url), await box_at(url)
     winners: Counter[int] = Counter()
     ballots = count()
     for _ in range(races):
-        ballot = await _issue_next(one, ballots)
+        ballot = await _issue_next(one, ballots, issue_retries)
         states = await asyncio.gather(_insist(1, one, ballot), _insist(2, two, ballot))
         winners[states.count(BallotState.CLAIMED)] += 1
     return winners
