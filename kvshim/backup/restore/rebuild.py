@@ -13,7 +13,7 @@ import shutil
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import aclosing, asynccontextmanager, nullcontext
+from contextlib import aclosing, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol, cast
@@ -311,7 +311,11 @@ async def replay_changes(
 def _require_spare(store: Store, spare_bytes: int) -> None:
     """The store is deleted after this error, so the free space of now would only confuse."""
     folder = store.backend.path.parent
+    with suppress(StorageError):
+        require_space(folder, 0, spare_bytes)
+        return
     try:
+        store.backend.checkpointer.truncate()  # the replay's own WAL may take that space
         require_space(folder, 0, spare_bytes)
     except StorageError:
         raise NoSpaceToReplay(

@@ -113,3 +113,14 @@ async def test_dry_run_without_space_for_the_changes_does_not_fail(
     said = capsys.readouterr().out
     assert says(said, wording("restore.loss_unknown", reason=wording("restore.no_space_to_replay")))
     assert not list(runaway.iterdir())
+
+
+async def test_restore_fits_where_only_its_wal_would_not(source, tmp_path, monkeypatch):
+    await back_up(source, disk := tmp_path / "disk", monkeypatch)
+    for _ in range(5):
+        await grow(source)
+    small_disk(disk, disk_reserve.RESERVE_BYTES + 66 * MIB, monkeypatch)
+    monkeypatch.setattr(restored_member, "SPARE_BYTES", disk_reserve.RESERVE_BYTES)
+    arguments = [f"--from={tmp_path}/place", f"--data-dir={disk}/data", "--rehearse"]
+    assert not await asyncio.to_thread(restore.run, arguments)
+    assert (disk / "data/kv-1.db").exists()
