@@ -115,8 +115,11 @@ async def compare(
         replace(candidate, may_lack_more=may_lack_more)
         for candidate in (*_own(local, here), *backups.candidates)
     ]
+    others = list(_others(local, ours))
+    if has_quorum and _predate_this_member(local, members, ours):
+        others = [replace(each, is_fork=True) for each in others]
     return DataComparison(
-        [*usable_here, *_others(local, ours)],
+        [*usable_here, *others],
         local.reached,
         silent=[answer.name for answer in answers if answer.is_silent],
         empty=[answer.name for answer in answers if answer.is_empty],
@@ -229,6 +232,18 @@ def _is_other_history(log: LogEndReply, local: LocalData) -> bool:
         return False
     own_committed = min(local.history.committed, local.end.entry)
     return have_forked(local.end, own_committed, End(log.term, log.index), log.committed)
+
+
+def _predate_this_member(
+    local: LocalData, members: Sequence[Peer], answers: Sequence[MemberAnswer]
+) -> bool:
+    """Are these logs from before this member was added? A quorum of them never catches up.
+
+    A quorum that has removed this member has every entry that it has committed.
+    """
+    is_listed = any(member.id == local.member_id for member in members)
+    committed = local.history.committed
+    return not is_listed and all(each.log and each.log.index < committed for each in answers)
 
 
 def _machine(answer: MemberAnswer) -> Machine:

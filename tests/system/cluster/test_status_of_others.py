@@ -15,6 +15,7 @@ from kvshim.cli.cluster.status import ask_node
 from kvshim.store.backend.repairs import RECORD_NAME, REPAIRS_MAX, Part, begin_repair, end_repair
 from tests.serving.transport.certs import Authority
 from tests.support.messages import says, wording
+from tests.support.terminal import command_in, paste
 from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
@@ -161,7 +162,9 @@ def test_status_says_whom_a_damaged_revocation_list_rejects(tmp_path, flag, reje
             wait_for_verdict(node.data, 0, "certificate")
 
 
-def test_member_that_its_rolled_back_leader_does_not_list_says_so(form, tmp_path):
+def test_member_that_its_rolled_back_leader_does_not_list_says_so_and_keeps_its_writes(
+    form, tmp_path
+):
     cluster = form(1)
     (first,) = cluster.members
     first.stop()
@@ -169,6 +172,9 @@ def test_member_that_its_rolled_back_leader_does_not_list_says_so(form, tmp_path
     cluster.restart(first)
     cluster.wait_leader()
     _, added, _ = with_learner(cluster)
+    with client(first.target) as etcd:
+        for _ in range(20):  # so that the image's log stays shorter
+            etcd.put(b"key", b"after the image")
     cluster.wait_same_revision()
     first.stop()
     shutil.rmtree(first.data_dir)
@@ -180,3 +186,13 @@ def test_member_that_its_rolled_back_leader_does_not_list_says_so(form, tmp_path
         return not health.can_write and "refuses-leader" in {cause.code for cause in health.causes}
 
     wait_until(refuses, 60, lambda: str(ask_node(added.data_dir).health))
+
+    added.stop()
+    compared = paste(f"kvshim recover --data-dir {added.data_dir}", check=False)
+    recovery = command_in(compared.stdout + compared.stderr, "--from-this-node")
+    first.stop()
+    paste(recovery)
+    cluster.restart(added)
+    cluster.wait_leader()
+    with client(added.target) as etcd:
+        assert etcd.range(b"key").kvs[0].value == b"after the image"
