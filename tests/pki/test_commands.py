@@ -21,7 +21,7 @@ from tests.pki.cluster import make_expired
 from tests.pki.commands import JOINING, add_node, first, run
 from tests.support.messages import says, wording
 from tests.support.names import Names
-from tests.support.terminal import paste, steps_in
+from tests.support.terminal import command_in, paste, steps_in
 
 __all__ = ["first"]
 
@@ -86,6 +86,7 @@ async def test_member_that_was_removed_while_down_joins_without_its_data(first, 
     assert await run("join", where, *second) == 1
     refusal = capsys.readouterr().err
     assert says(refusal, wording("join.was_removed", own_id=f"{old_id:x}"))
+    assert command_in(refusal, "recover")  # for a cluster that was rolled back instead
     paste(next(step.command for step in steps_in(refusal) if step.command))
 
     assert await run("join", where, *second) == 0

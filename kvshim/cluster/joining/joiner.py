@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from kvshim.base.advice import Step, under
+from kvshim.base.damage_steps import find_newest_data
 from kvshim.base.errors import os_errors_as
 from kvshim.base.runner import own_machine
 from kvshim.base.version import FORMAT_VERSION
@@ -196,7 +197,8 @@ def _member_in(data_dir: Path, pki: Pki) -> int:
 def other_cluster(data_dir: Path) -> JoinFailed:
     """The refusal of a directory with another cluster's data."""
     return JoinFailed(
-        f"data directory {data_dir} belongs to another cluster: use an empty directory"
+        f"data directory {data_dir} belongs to another cluster: use an empty directory. If you"
+        " have recovered or restored this node, start it without `kvshim join` instead"
     )
 
 
@@ -349,14 +351,11 @@ async def _confirm_joined(pki: Pki, url: Url, token: JoinToken, calls: AddressCa
         )
     if server.member_id == own_id:
         raise _refusal_of_clone(data_dir, url.address)
-    if await _was_removed(calls, tls, str(url), token, own_id):
-        raise JoinFailed(
-            f"{data_dir} has the data of the removed member {own_id:x}, so this machine has not "
-            "joined"
-        ).with_advice(_join_without_data(data_dir))
+    if await _is_unlisted(calls, tls, str(url), token, own_id):
+        raise _refusal_of_unlisted(data_dir, own_id)
 
 
-async def _was_removed(
+async def _is_unlisted(
     calls: AddressCalls, tls: ssl.SSLContext, url: str, token: JoinToken, own_id: int
 ) -> bool:
     """A member that was down at its removal has no record of it. False without proof.
@@ -376,6 +375,19 @@ async def _was_removed(
                 challenge = await _call(calls, tls, url, CHALLENGE, request)
                 return not challenge.refusal and not await is_listed()
     return False
+
+
+def _refusal_of_unlisted(data_dir: Path, own_id: int) -> JoinFailed:
+    """A cluster on an old disk image does not list a later member, which has the lost writes."""
+    here = replace(own_machine(data_dir), is_stopped=True)
+    steps = [
+        *under("if this member was removed or replaced", _join_without_data(data_dir)),
+        *under("otherwise", find_newest_data(here)),
+    ]
+    return JoinFailed(
+        f"{data_dir} has the data of member {own_id:x}, which that cluster does not list, so this"
+        " machine has not joined"
+    ).with_advice(steps)
 
 
 def _refusal_of_clone(data_dir: Path, address: str) -> JoinFailed:
