@@ -6,6 +6,9 @@ in `upkeep.disk_space`, the kernel answers from memory, because the lock file is
 
 from __future__ import annotations
 
+import asyncio
+import fcntl
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
@@ -15,6 +18,7 @@ from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.shutdown import Shutdown
 from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.own_files import LOCK_NAME
 from raft.paths import exists
 
 _ADVICE: Final = (
@@ -37,6 +41,21 @@ class DataDirWatch:
         while True:
             await next_tick(CHECK_SECONDS)
             self.check()
+
+    async def answer_in_copy(self, reopen_admin_socket: Callable[[], Awaitable[None]]) -> None:
+        """Lock a copy that has replaced the deleted directory, and answer there, until cancelled.
+
+        After `mv` to another disk and `ln -s`, commands would otherwise find a stopped node.
+        """
+        data_dir = self._data_dir
+        while True:
+            await next_tick(CHECK_SECONDS)
+            with suppress(OSError):  # as when another process uses the copy
+                if data_dir.is_replaced() and data_dir.generations():
+                    with (data_dir.path / LOCK_NAME).open("r+b") as lock:
+                        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                        await reopen_admin_socket()
+                        await asyncio.Event().wait()
 
     def check(self) -> None:
         """The exit is immediate, because an orderly stop would write to the other directory."""

@@ -99,6 +99,11 @@ class Listeners:
         """Supervise forwarded client connections, until cancelled."""
         await self._forwarding.run()
 
+    async def reopen_admin_socket(self) -> None:
+        """Listen in the directory that has the data directory's path now. It must be locked."""
+        await self._admin.stop()
+        await self._admin.start()
+
     def leave(self) -> None:
         """Tell clients that watch the health service that this node is stopping."""
         self._health.shutdown()

@@ -295,6 +295,7 @@ class _Run:
             jobs = [component.run() for component in parts.workers()]
             jobs.append(release_unused_memory([parts.delivery.hub, parts.context.store]))
             jobs.append(_confirm_permissions(parts, self._progress))
+            jobs.append(self._data_dir_watch.answer_in_copy(edge.reopen_admin_socket))
             await self._work([*jobs, edge.run(), self._become_ready(parts)])
         finally:
             sampler.stop()

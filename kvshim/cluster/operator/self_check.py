@@ -16,7 +16,9 @@ from urllib.parse import unquote
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import Advice, Needs, Step
 from kvshim.base.errors import StartupError
+from kvshim.base.runner import own_machine
 from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.config import Config
 from kvshim.config.backup_url import CLOUD_FILES
@@ -71,19 +73,36 @@ class SelfCheck:
                 f"{name} is using files that were deleted, moved or replaced in "
                 f"{self._context.data_dir}: {', '.join(each.name for each in lost)}"
             )
-            advice = (
-                "if they were moved, move them back, and if their disk was unmounted, mount it; "
-                "otherwise recreate the directory if it is "
-                "gone, save the data with `etcdctl snapshot save FILE`, and restart "
-                f"{name}, which repairs itself or says what to do"
-            )
-            yield StatusCode.FILES_LOST.cause(text, advice, self._id)
+            yield StatusCode.FILES_LOST.cause(text, self._keep_writes(name, lost), self._id)
         elif lacking := _shortage():
             advice = "raise its limits on open files and tasks, or stop what is using them up"
             yield StatusCode.SHORTAGE.cause(f"{name} {lacking}", advice, self._id)
         else:
             yield from self._unusable_credentials(name)
             yield from (self._needed_at_start(name, each) for each in self._unusable_files())
+
+    def _keep_writes(self, name: str, lost: list[Path]) -> Advice:
+        """A sole member would start on a copy of its files, and not notice what that lacks."""
+        context = self._context
+        is_last_copy = len(context.registry.members) == 1 and not context.config.datastore_endpoint
+        is_log_replaced = context.data_dir / RAFT_NAME in lost and all(map(os.path.exists, lost))
+        if not (is_last_copy and is_log_replaced):
+            return (
+                "if they were renamed, rename them back, and if their disk was unmounted, mount it;"
+                " otherwise recreate the directory if it is gone, save the data with `etcdctl"
+                f" snapshot save FILE`, and restart {name}, which repairs itself or says what to do"
+            )
+        here = own_machine(context.data_dir)
+        file = os.path.join(here.data_dir, f"saved-at-{context.store.revision}.snapshot")
+        save = here.etcdctl("snapshot", "save", file)
+        return [
+            Step("keep the node running, since only its process has all writes"),
+            Step("stop its clients"),
+            Step("save a snapshot", save, here, needs=Needs.RUNNING_NODE),
+            here.stop(),
+            *here.restore(("--from", file), "restore that snapshot", "any write after it"),
+            Step("start the node as that command says", machine=here),
+        ]
 
     def _needed_at_start(self, name: str, problem: str) -> Cause:
         advice = f"put the file back, or correct its permissions, before {name} restarts"
