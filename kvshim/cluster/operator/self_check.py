@@ -95,12 +95,13 @@ class SelfCheck:
         here = own_machine(context.data_dir)
         file = os.path.join(here.data_dir, f"saved-at-{context.store.revision}.snapshot")
         save = here.etcdctl("snapshot", "save", file)
+        loses = "any write after it, and any other data that you have put into the directory"
         return [
             Step("keep the node running, since only its process has all writes"),
             Step("stop its clients"),
             Step("save a snapshot", save, here, needs=Needs.RUNNING_NODE),
             here.stop(),
-            *here.restore(("--from", file), "restore that snapshot", "any write after it"),
+            *here.restore(("--from", file), "restore that snapshot", loses),
             Step("start the node as that command says", machine=here),
         ]
 
