@@ -28,6 +28,14 @@ STOP_SECONDS_MAX = 30.0
 EVENT_TTL_SECONDS = 20
 COMPACTION_INTERVAL_SECONDS = 12
 
+FREQUENT_PROGRESS = "--watch-progress-notify-interval=500ms"
+"""The datastore's flag for a story in which no cache may be filled again.
+
+An idle watch resumes from its last progress notification, and each move to another member restarts
+that timer, as in etcd. So one interval for each of a story's restarts must fit into one compaction
+interval. kubeadm's 5 s do that for the usual 5 minutes, but not for the 12 s above.
+"""
+
 
 @dataclass(frozen=True, slots=True)
 class Endpoints:
@@ -119,6 +127,17 @@ class ApiServer(Server):
     def metric_sum(self, metric: str, **labels: str) -> float:
         """The sum of one metric's samples with these labels; 0 if there are none."""
         return sum(sample.value for sample in self.samples(metric, **labels))
+
+    def cache_fills(self) -> dict[tuple[str, str], float]:
+        """How often each watch cache was filled by a list, by group and resource."""
+        samples = self.samples("apiserver_watch_cache_initializations_total")
+        assert samples, "the API server does not count the fills of its caches"
+        return {(each.labels["group"], each.labels["resource"]): each.value for each in samples}
+
+    def watch_errors(self) -> str:
+        """The log's lines on why watches of the datastore have ended."""
+        lines = self.log.read_text().splitlines()
+        return "\n".join(line for line in lines if "watch chan error" in line)
 
     def _flags(self, certs: CertFiles) -> list[str]:
         flags = {

@@ -16,7 +16,12 @@ from http import HTTPStatus
 
 import pytest
 
-from conformance.kubernetes.apiserver import EVENT_TTL_SECONDS, ApiServer, Endpoints
+from conformance.kubernetes.apiserver import (
+    EVENT_TTL_SECONDS,
+    FREQUENT_PROGRESS,
+    ApiServer,
+    Endpoints,
+)
 from conformance.kubernetes.client import ApiError, Object
 from conformance.kubernetes.conftest import keep_logs
 from conformance.kubernetes.informer import Informer
@@ -136,10 +141,6 @@ class Story:
             wait_until(served, SECONDS_MAX, "the cache did not fill", every=1.0)
         return found
 
-    def initializations(self) -> float:
-        """How often the API server filled a cache by a list, all kinds together."""
-        return self.apiserver.metric_sum("apiserver_watch_cache_initializations_total")
-
     def _write(self, writer: int) -> None:
         """Create and change objects, and delete every third one."""
         with self.apiserver.client() as client:
@@ -196,10 +197,11 @@ def versions_of(listed: Object) -> dict[str, int]:
 def story(datastore_kind: Kind, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
     """The story with all clients running."""
     directory = tmp_path_factory.mktemp("chapter-5", numbered=False)
-    flags = ("--watch-progress-notify-interval=5s",)
     with ExitStack() as stack:
         stack.callback(keep_logs, directory)
-        members = stack.enter_context(Cluster(3, directory / "nodes", *flags, kind=datastore_kind))
+        members = stack.enter_context(
+            Cluster(3, directory / "nodes", FREQUENT_PROGRESS, kind=datastore_kind)
+        )
         members.start()
         urls = ",".join(member.client_url for member in members.members)
         apiserver = ApiServer(Endpoints(urls), directory)
@@ -229,7 +231,7 @@ def kill(story: Story, member: Member) -> None:
 
 @pytest.mark.timeout(SETUP_SECONDS_MAX + SECONDS_MAX * 2)
 def test_rolling_restart_of_the_members_restarts_no_watch(story: Story) -> None:
-    pid, filled = story.apiserver.pid, story.initializations()
+    pid, filled = story.apiserver.pid, story.apiserver.cache_fills()
     story.wait_for_writes()
 
     kill(story, story.members.wait_leader(everyone=True))
@@ -251,7 +253,7 @@ def test_rolling_restart_of_the_members_restarts_no_watch(story: Story) -> None:
 
     story.apiserver.wait_ready(SECONDS_MAX)
     assert story.apiserver.pid == pid
-    assert story.initializations() == filled, "the API server had to fill a cache again"
+    assert story.apiserver.cache_fills() == filled, story.apiserver.watch_errors()
     log = story.apiserver.log.read_text().lower()
     assert "too old resource version" not in log
     # Not the informer of Events: the API server has no cache of them, and resumes an idle watch of

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from conformance.kubernetes.apiserver import ApiServer, Endpoints
+from conformance.kubernetes.apiserver import FREQUENT_PROGRESS, ApiServer, Endpoints
 from conformance.kubernetes.conftest import keep_logs
 from conformance.kubernetes.informer import Informer
 from conformance.kubernetes.load import Load
@@ -30,8 +30,7 @@ pytestmark = pytest.mark.skipif(find_programs() is None, reason=NO_POSTGRES)
 NAMESPACE = "served"
 PATH = config_maps(NAMESPACE)
 FRONT_ENDS = 3
-FLAGS = ("--watch-progress-notify-interval=5s",)
-"""Compactions come often here: an idle watch must know where to go on."""
+FLAGS = (FREQUENT_PROGRESS,)
 WRITES_BETWEEN = 60
 DOWN_SECONDS = 1.0
 SECONDS_MAX = 60.0
@@ -95,8 +94,7 @@ def test_front_ends_and_postgresql_are_killed_without_losing_acknowledged_writes
     site: Site,
 ) -> None:
     load, pid = Load(site.apiserver, PATH), site.apiserver.pid
-    metric = "apiserver_watch_cache_initializations_total"
-    filled = site.apiserver.metric_sum(metric)
+    filled = site.apiserver.cache_fills()
 
     def wait_for_writes(what: str) -> None:
         print(f"waiting for writes {what}")
@@ -139,6 +137,6 @@ def test_front_ends_and_postgresql_are_killed_without_losing_acknowledged_writes
     assert len(set(stored.values())) == len(stored)
     assert informer.disorder == []
     assert informer.relists == 0, informer.endings
-    assert site.apiserver.metric_sum(metric) == filled, "the API server had to fill a cache again"
+    assert site.apiserver.cache_fills() == filled, site.apiserver.watch_errors()
     assert (site.apiserver.running, site.apiserver.pid) == (True, pid)
     assert len(site.hashes()) == 1
