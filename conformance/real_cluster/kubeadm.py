@@ -88,6 +88,13 @@ def wait_ready(*nodes: Node) -> None:
         node.wait("curl -fks -m 5 https://127.0.0.1:6443/readyz", 300)
 
 
+def wait_for_controllers(node: Node) -> None:
+    """After an outage they restart, and wait for their old leases to expire."""
+    for name in ("kube-controller-manager", "kube-scheduler"):
+        renewed = f"kubectl -n kube-system get lease {name} -o jsonpath={{.spec.renewTime}}"
+        node.wait(f'old=$({renewed}) && sleep 3 && new=$({renewed}) && [ "$old" != "$new" ]', 300)
+
+
 def start_proxy(node: Node) -> None:
     """Make the addresses of Services work on this control plane node, and for its pods."""
     node.run("systemctl enable --now kube-proxy")

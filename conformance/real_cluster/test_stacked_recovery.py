@@ -33,6 +33,7 @@ def install(lab):
 def upgrade_without_the_patch(lab):
     """The operator forgets --patches, is warned, and repairs that."""
     node, skipped = lab[1], "CoreDNSUnsupportedPlugins,CoreDNSMigration"
+    kubeadm.wait_for_controllers(node)  # the upgrade's preflight gives a Job only 15 s
     node.run(f"kubeadm upgrade apply {VERSIONS[1]} --yes --ignore-preflight-errors={skipped}", 900)
     wait_until(lambda: any(code.startswith("backup") for code in warnings(node)), 180, every=2)
     node.follow("stacked-backup-apply")
