@@ -86,6 +86,7 @@ BY_STEP = {
     "database-crash": OUTAGE,
     "copy-boots-first": HISTORIES | OUTAGE | codes("repairing repaired"),  # its log is too short
     "copy-boots-beside": HISTORIES,
+    "moved-directory": HISTORIES | OUTAGE | BACKUP | FILES,
     "etcdutl-restore": HISTORIES | OUTAGE | BACKUP | codes("file-unusable"),
 }
 """What a step explains, besides the absence of its machine."""

@@ -43,14 +43,20 @@ def is_possible(site):
     return ETCDUTL.exists() and ETCDCTL.exists() and is_well and is_current
 
 
-def _restore_all(site):
-    """The caches keep watching. As in many runbooks, the nodes are stopped last."""
-    voter, snapshot = membership.other_voter(site), site.memory / "snapshot.db"
+def save_last_snapshot(site, voter, snapshot):
+    """Stop the writers first. Returns the revision that the snapshot must have."""
     for machine in site.members:
         site.clients[machine.name].stop_writing()
     revision = site.ledger.revision
     tls = site.logins.etcdctl_flags if site.logins else ()
     _run(ETCDCTL, *tls, f"--endpoints={voter.target}", "snapshot", "save", snapshot)
+    return revision
+
+
+def _restore_all(site):
+    """The caches keep watching. As in many runbooks, the nodes are stopped last."""
+    voter, snapshot = membership.other_voter(site), site.memory / "snapshot.db"
+    revision = save_last_snapshot(site, voter, snapshot)
     for machine in site.members:
         new = machine.disk.root / "restored"
         _run(ETCDUTL, "snapshot", "restore", snapshot, f"--data-dir={new}")

@@ -28,7 +28,13 @@ READING_SECONDS = 10
 RETRY_SECONDS = 45
 ADVICE_MAX = 6
 AGREE_SECONDS = 45
-SECOND_HISTORIES = {"copy-boots-first", "copy-boots-beside", "unmounted-disk", "lost-disk"}
+SECOND_HISTORIES = {
+    "copy-boots-first",
+    "copy-boots-beside",
+    "unmounted-disk",
+    "lost-disk",
+    "moved-directory",  # a snapshot does not name its origin (docs/restoring.md)
+}
 """After these steps, as after a rollback, a restore may ask which history is wanted."""
 
 

@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Iterable
 
 from kvshim.pb.etcd import rpc_pb2 as pb
+from tests.support.messages import says
 from tests.system.weeks import users
 from tests.system.weeks.machine import EXISTING, Machine
 from tests.system.weeks.setups import Variant
@@ -135,11 +136,19 @@ def run_join(machine: Machine, command: str) -> str:
     return machine.run(f"{command} --no-start {flags}").refusal
 
 
-def require_refused_join(voter: Machine, machine: Machine) -> None:
-    """For a machine whose files make it look like a member."""
-    command = re.search(r"kvshim join \S+", voter.run("kvshim add-node").stdout)
-    if command and not run_join(machine, command[0]):
-        raise Violation(Broken.NOT_REFUSED, f"`kvshim join` has succeeded on {machine.name}")
+def require_refused_join(site: Site, voter: Machine, machine: Machine, *reasons: str) -> None:
+    """For a machine whose files make it look like a member. It must give one of `reasons`."""
+
+    def objection() -> str:
+        printed = voter.run("kvshim add-node")
+        if not (command := re.search(r"kvshim join \S+", printed.stdout)):
+            return f"`kvshim add-node` prints no command: {printed.refusal}"
+        if not (refusal := run_join(machine, command[0])):
+            raise Violation(Broken.NOT_REFUSED, f"`kvshim join` has succeeded on {machine.name}")
+        is_expected = any(says(refusal, reason) for reason in reasons)
+        return "" if is_expected else f"`kvshim join` fails for another reason: {refusal}"
+
+    site.patience.require(Broken.REFUSED, CHANGE_SECONDS, objection, 2)
 
 
 def try_member_add(site: Site, machine: Machine) -> str:

@@ -63,8 +63,16 @@ def test_fixed_week_is_clean(week, tmp_path):
         ("one/users/no-backups 3 lost-log follow-advice lost-disk", "an empty cluster"),
         ("one/no-backups 4 live-image:a+1 join", "on b: kvshim recover --from-this-node"),
         ("one/flags/no-backups 1 live-image:a+1 join", "add the machine as a new node"),
+        ("one 1 moved-directory", ".snapshot"),
     ],
-    ids=["three", "one", "nothing-left", "image-before-the-join", "image-before-member-add"],
+    ids=[
+        "three",
+        "one",
+        "nothing-left",
+        "image-before-the-join",
+        "image-before-member-add",
+        "moved",
+    ],
 )
 def test_week_without_an_intact_store_is_healed_by_its_advice(line, advised, tmp_path):
     result = launch(week := Week.parse(line), tmp_path)

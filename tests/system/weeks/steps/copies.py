@@ -5,6 +5,7 @@ import shutil
 from functools import partial
 
 from kvshim.store.backend.member_file import Began, read_member
+from tests.support.messages import wording
 from tests.system.weeks import membership
 from tests.system.weeks.advice import operator
 from tests.system.weeks.machine import COPY, NEVER_AGAIN
@@ -95,10 +96,11 @@ def _require_refused_join(site, machine, copy):
     """A clone that is given its original's join command must not claim to have joined."""
     if site.by_flags or len(site.members) == 1 or machine.name not in site.model.voters:
         return
-    membership.require_refused_join(machine, copy)
+    is_first_node = wording("join.is_first_node")
+    membership.require_refused_join(site, machine, copy, wording("join.is_clone"), is_first_node)
     if read_member(copy.data).began is not Began.JOINED:  # the first node's needs no answer
         with dropping(f"iifname {copy.link.port}"):
-            membership.require_refused_join(machine, copy)
+            membership.require_refused_join(site, machine, copy, is_first_node)
 
 
 def _may_copy(site, machine):

@@ -1,7 +1,8 @@
 """What an operator does, also at a bad moment. A change that fails is finished while healing."""
 
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.system.weeks import etcd_restore, healing, judge, membership
+from tests.support.messages import wording
+from tests.system.weeks import etcd_restore, healing, judge, membership, moved_data
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN
 from tests.system.weeks.model import EVERYONE, NOBODY, Effect
 from tests.system.weeks.setups import Variant
@@ -75,7 +76,8 @@ def removed_member_joins(site, machine):
     model.leaving.add(machine.name)
     _attempt(site, lambda: membership.try_remove(site, machine))
     membership.retire(site, machine)
-    membership.require_refused_join(membership.other_voter(site), machine)
+    reasons = wording("join.was_removed"), wording("join.is_first_node")
+    membership.require_refused_join(site, membership.other_voter(site), machine, *reasons)
     yield
 
 
@@ -167,6 +169,15 @@ def needless_restore(site, machine):
 def etcdutl_restore(site, _):
     if _may_change(site) and etcd_restore.is_possible(site):
         etcd_restore.restore_cluster(site)
+        yield
+
+
+@only_raft
+@step(Effect.WARNS, needs=(*FILES, LINK, DESTINATION), hits=EVERYONE, lasts=False, weight=0.4)
+def moved_directory(site, _):
+    """With other members, the copy is an old image, as in `live_image`."""
+    if len(site.members) == 1 and _may_change(site) and etcd_restore.is_possible(site):
+        moved_data.move_and_follow_advice(site, site.members[0])
         yield
 
 
