@@ -29,6 +29,9 @@ ROUNDS = 2 if ENDINGS < 10_000 else 5
 GROWTH_MIB_MAX = {"voter": 12.0, "spare": 4.0, "lonely": 4.0}
 """For the allocator. Only the voter writes, which fills its caches of entries, events and pages."""
 
+PEAK_SECONDS_MAX = 15
+"""Once a minute, the node without a quorum briefly takes 5 MiB more. A leak outlasts that."""
+
 DESCRIPTORS_VARYING = 20
 """At the lonely node, whose dials to silent members are under way; a reader's files elsewhere."""
 
@@ -70,10 +73,12 @@ def test_memory_objects_and_descriptors_stay_flat(site: Site) -> None:
         objects.append({node.name: node.probe("objects") for node in site.nodes})
         print(f"round {number}: {ended} endings, MiB {memory[-1]}, descriptors {descriptors[-1]}")
     print(f"{len(kinds)} kinds; {site.dials.total()} dials to dead members")
-    for name in memory[0]:
+    for node in site.nodes:
+        name = node.name
         more = objects[-1][name] - objects[0][name]
         print(f"more objects at {name}: {more.most_common(8)}")
-        assert memory[-1][name] - memory[0][name] < GROWTH_MIB_MAX[name]
+        limit = memory[0][name] + GROWTH_MIB_MAX[name]
+        wait_until(lambda n=node, mib=limit: n.memory_mib() < mib, PEAK_SECONDS_MAX, name)
         assert descriptors[-1][name] - descriptors[0][name] < DESCRIPTORS_VARYING
         assert not {kind: n for kind, n in more.items() if n > OBJECTS_VARYING and kind not in KEPT}
 
