@@ -78,7 +78,10 @@ def test_memory_objects_and_descriptors_stay_flat(site: Site) -> None:
         more = objects[-1][name] - objects[0][name]
         print(f"more objects at {name}: {more.most_common(8)}")
         limit = memory[0][name] + GROWTH_MIB_MAX[name]
-        wait_until(lambda n=node, mib=limit: n.memory_mib() < mib, PEAK_SECONDS_MAX, name)
+        if node is site.lonely:
+            wait_until(lambda mib=limit: site.lonely.memory_mib() < mib, PEAK_SECONDS_MAX)
+        else:
+            assert memory[-1][name] < limit
         assert descriptors[-1][name] - descriptors[0][name] < DESCRIPTORS_VARYING
         assert not {kind: n for kind, n in more.items() if n > OBJECTS_VARYING and kind not in KEPT}
 
