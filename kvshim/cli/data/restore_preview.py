@@ -27,6 +27,7 @@ from kvshim.store.backend.saved_store import is_store
 from kvshim.store.exchange.etcd_dir import store_of
 from raft.paths import exists, is_dir
 
+_INSTEAD: Final = ", or set TMPDIR"
 _TITLES: Final = {
     Effect.REMOVED: "Keys that only this node has, which would be lost",
     Effect.CHANGED: "Keys whose value on this node would be replaced",
@@ -47,7 +48,7 @@ def preview_backups(source: str, choice: Choice, data_dir: Path) -> None:
             try:
                 run_cancellable(_rebuild(plan, scratch / "kv-1.db"))
             except NoSpaceToReplay as error:
-                _say_unknown(error)
+                _say_unknown(f"{error}{_INSTEAD}")
             else:
                 _say_loss(data_dir, scratch / "kv-1.db")
 
@@ -83,7 +84,7 @@ def _scratch_for(size: int, stack: ExitStack) -> Path | None:
     remove_leftovers()
     try:
         scratch = stack.enter_context(scratch_dir())
-        require_space(scratch, size, instead=", or set TMPDIR")
+        require_space(scratch, size, instead=_INSTEAD)
     except KvshimError as error:
         _say_unknown(error)
         return None
@@ -108,7 +109,7 @@ def _say_loss(data_dir: Path, new_store: Path) -> None:
         say(*_loss_lines(loss))
 
 
-def _say_unknown(reason: KvshimError) -> None:
+def _say_unknown(reason: KvshimError | str) -> None:
     say(f"Cannot tell what this node would lose: {reason}.")
 
 

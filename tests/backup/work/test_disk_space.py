@@ -111,7 +111,9 @@ async def test_dry_run_without_space_for_the_changes_does_not_fail(
     arguments = [f"--from={tmp_path}/place", f"--data-dir={tmp_path}/data"]
     assert not await asyncio.to_thread(restore.run, [*arguments, "--replace", "--dry-run"])
     said = capsys.readouterr().out
-    assert says(said, wording("restore.loss_unknown", reason=wording("restore.no_space_to_replay")))
+    assert says(said, wording("restore.loss_unknown"))
+    assert says(said, wording("restore.no_space_to_replay"))
+    assert "TMPDIR" in said
     assert not list(runaway.iterdir())
 
 
