@@ -6,6 +6,7 @@ Only this module knows how a command is run for a shell, the service, a containe
 
 from __future__ import annotations
 
+import os.path
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -148,6 +149,15 @@ class Machine:
             f" --initial-cluster-state=existing, and {start.text}"
         )
         return replace(start, text=text)
+
+    def snapshot_file(self, revision: int) -> str:
+        """Where advice saves a snapshot. A container may have no other folder that lasts."""
+        return os.path.join(self.data_dir, f"saved-at-{revision}.snapshot")
+
+    def save_snapshot(self, revision: int, text: str) -> Step:
+        """The step that writes `snapshot_file`."""
+        command = self.etcdctl("snapshot", "save", self.snapshot_file(revision))
+        return Step(text, command, self, needs=Needs.RUNNING_NODE)
 
     def restore(self, options: Sequence[str], text: str, loses: str) -> list[Step]:
         """The steps that replace a stopped node's data. The command does not ask."""

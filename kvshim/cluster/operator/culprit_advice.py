@@ -6,7 +6,6 @@ No step deletes an object, or says which to delete: the user chooses them with `
 from __future__ import annotations
 
 import math
-import os
 from typing import Final
 
 from kvshim.admin.space import KeyGroup, SpaceReport, StoreSize
@@ -108,10 +107,7 @@ def _snapshot(space: SpaceReport, revision: int) -> list[Step]:
     known = [each for each in space.sizes if each.disk_spare is not None]
     if not (known and all(_fits(each, 2 * each.in_use) for each in known)):
         return []
-    file = os.path.join(space.machine.data_dir, f"saved-at-{revision}.snapshot")
-    command = space.machine.etcdctl("snapshot", "save", file)
-    text = "before you remove anything, save a snapshot"
-    return [Step(text, command, space.machine, needs=Needs.RUNNING_NODE)]
+    return [space.machine.save_snapshot(revision, "before you remove anything, save a snapshot")]
 
 
 def _free_space(space: SpaceReport, revision: int) -> list[Step]:

@@ -16,7 +16,7 @@ from urllib.parse import unquote
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
-from kvshim.base.advice import Advice, Needs, Step
+from kvshim.base.advice import Advice, Step
 from kvshim.base.errors import StartupError
 from kvshim.base.runner import own_machine
 from kvshim.cluster.membership.context import MemberContext, own_name
@@ -92,16 +92,14 @@ class SelfCheck:
                 " otherwise recreate the directory if it is gone, save the data with `etcdctl"
                 f" snapshot save FILE`, and restart {name}, which repairs itself or says what to do"
             )
-        here = own_machine(context.data_dir)
-        file = os.path.join(here.data_dir, f"saved-at-{context.store.revision}.snapshot")
-        save = here.etcdctl("snapshot", "save", file)
-        loses = "any write after it, and any other data that you have put into the directory"
+        here, revision = own_machine(context.data_dir), context.store.revision
+        loses = "any write after the snapshot, and any other data that you put into the directory"
         return [
             Step("keep the node running, since only its process has all writes"),
             Step("stop its clients"),
-            Step("save a snapshot", save, here, needs=Needs.RUNNING_NODE),
+            here.save_snapshot(revision, "save a snapshot"),
             here.stop(),
-            *here.restore(("--from", file), "restore that snapshot", loses),
+            *here.restore(("--from", here.snapshot_file(revision)), "restore that snapshot", loses),
             Step("start the node as that command says", machine=here),
         ]
 
