@@ -281,7 +281,7 @@ async def build(
     context = _context(bootstrapped, own_log.handle, leadership, reports, readers, handler=handler)
     proposer.set(context.proposer)
     own_log.follow_version(context.version)
-    disk = DiskSpace(data_dir.path, logger)
+    disk = DiskSpace(data_dir.path, logger, data_dir.disk_usage)
     reserve = Reserve(
         context,
         disk,

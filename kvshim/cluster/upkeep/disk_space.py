@@ -15,7 +15,7 @@ from typing import Final
 from kvshim.base.periodic import run_periodically
 from kvshim.logs import LogEvent, Logger
 from kvshim.store.backend import disk_reserve
-from kvshim.store.backend.disk_reserve import DiskUsage, disk_usage
+from kvshim.store.backend.disk_reserve import DiskUsage
 
 NEARLY_FULL_BYTES: Final = 512 << 20
 """Free space below this, or below a quarter of a small disk, is logged for the operator."""
@@ -52,11 +52,11 @@ class DiskSpace:
         self,
         directory: Path,
         logger: Logger,
-        disk_usage: Callable[[Path], DiskUsage] = disk_usage,
+        disk_usage: Callable[[], DiskUsage],
     ) -> None:
         self._directory = directory
         self._logger = logger
-        self._usage_of = disk_usage
+        self._measure = disk_usage
         self._has_warned = False
         self._has_reserve = False
         self.usage: DiskUsage | None = None
@@ -81,7 +81,7 @@ class DiskSpace:
     def check(self) -> bool:
         """Measure the free space, and warn once when the disk is nearly full; True while it is."""
         try:
-            self.usage = usage = self._usage_of(self._directory)
+            self.usage = usage = self._measure()
         except OSError:  # the next write fails with a better message
             return False
         nearly_full = is_nearly_full(usage)

@@ -108,6 +108,11 @@ class DataDir:
         found = map(STORE.fullmatch, os.listdir(self.path))
         return {int(match[1]) for match in found if match is not None}
 
+    def disk_usage(self) -> disk_reserve.DiskUsage:
+        """Of the disk with the open files, wherever the path leads by now. Raises `OSError`."""
+        assert self._lock_fd is not None
+        return disk_reserve.disk_usage(self._lock_fd)
+
     def is_at_its_path(self) -> bool:
         """Does the path still lead to the file that was locked? Raises `OSError`."""
         assert self._lock_fd is not None

@@ -35,9 +35,9 @@ def is_read_only(path: Path) -> bool:
     return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
 
 
-def disk_usage(directory: Path) -> DiskUsage:
-    """The space that the file system of a directory has for this user. Raises `OSError`."""
-    found = os.statvfs(directory)
+def disk_usage(place: Path | int) -> DiskUsage:
+    """This user's space on the file system of a path or an open file. Raises `OSError`."""
+    found = os.statvfs(place)
     return DiskUsage(found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize)
 
 

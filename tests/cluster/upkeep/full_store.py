@@ -35,7 +35,7 @@ class FullStore:
         self.logged = []
         self.logger = SimpleNamespace(warn=self._log, info=self._log)
         self.free, self.is_sole_voter = 10_000 * MIB, True
-        self.disk = DiskSpace(directory, self.logger, lambda _: DiskUsage(self.free, 1 << 40))
+        self.disk = DiskSpace(directory, self.logger, lambda: DiskUsage(self.free, 1 << 40))
         self.alarms = []
         self.sweeps = True
         self._tasks = []

@@ -18,7 +18,7 @@ class FakeDisk:
     def __init__(self, directory: Path) -> None:
         self.free = DISK_BYTES
         self.warnings: list[tuple[str, dict[str, object]]] = []
-        self.disk = DiskSpace(directory, self, lambda _: DiskUsage(self.free, DISK_BYTES))  # type: ignore[arg-type]
+        self.disk = DiskSpace(directory, self, lambda: DiskUsage(self.free, DISK_BYTES))  # type: ignore[arg-type]
 
     def warn(self, event: str, **fields: object) -> None:
         self.warnings.append((event, fields))

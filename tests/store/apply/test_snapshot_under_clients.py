@@ -30,6 +30,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.serving.api.watch import WatchService
 from kvshim.store.apply.outcome import Outcome
+from kvshim.store.backend.disk_reserve import disk_usage
 from kvshim.store.mvcc.ranges import execute_range
 from kvshim.store.watch.hub import Hub
 from tests.store.apply.support import KEYS, Member, put
@@ -71,7 +72,7 @@ class Node:
                 on_expired=lambda _: None,
             ),
             alarms=Alarms((), OWN_ID),
-            disk=DiskSpace(directory, logger),
+            disk=DiskSpace(directory, logger, lambda: disk_usage(directory)),
             quota=Quota(1 << 30, lambda: 0, proposals, 1 << 20),
             proposer=proposer,
             members=MemberRegistry(OWN_ID, (), proposer),
