@@ -167,6 +167,12 @@ class Machine:
             Step(text, command, self, loses=loses, needs=needs),
         ]
 
+    def certify_clients(self) -> Step:
+        """The step after a restore, if clients have certificates of the cluster's own CA."""
+        text = "give every client a new certificate, since the cluster has a new CA"
+        command = self.kvshim("certs", "client", "--into=DIR")
+        return Step(text, command, self, needs=Needs.RUNNING_NODE)
+
     def move_data_aside(self) -> Step:
         """The step that gives a stopped node an empty directory, and keeps the old files.
 

@@ -6,8 +6,8 @@ in `upkeep.disk_space`, the kernel answers from memory, because the lock file is
 
 from __future__ import annotations
 
-import asyncio
 import fcntl
+import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
@@ -55,7 +55,8 @@ class DataDirWatch:
                     with (data_dir.path / LOCK_NAME).open("r+b") as lock:
                         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                         await reopen_admin_socket()
-                        await asyncio.Event().wait()
+                        while os.fstat(lock.fileno()).st_nlink:  # it may be moved again
+                            await next_tick(CHECK_SECONDS)
 
     def check(self) -> None:
         """The exit is immediate, because an orderly stop would write to the other directory."""

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from kvshim.base import etcd_steps
-from kvshim.base.advice import Needs, Step, one_line, under
+from kvshim.base.advice import Step, one_line, under
 from kvshim.base.threads import start_thread
 from kvshim.cluster.operator.node_setup import NodeSetup
 from kvshim.config import ClusterState, Config
@@ -63,9 +63,7 @@ def _next_steps(found: FoundData, config: Config) -> Iterator[Step]:
             " with empty data directories"
         )
     if config.client_tls.uses_cluster_ca:
-        text = "give every client a new certificate, since the cluster has a new CA"
-        command = found.here.kvshim("certs", "client", "--into=DIR")
-        yield Step(text, command, found.here, needs=Needs.RUNNING_NODE)
+        yield found.here.certify_clients()
 
 
 @contextmanager

@@ -11,11 +11,10 @@ import pytest
 from kvshim.base.component import cancel_and_wait
 from kvshim.logs import LogEvent
 from kvshim.node.data_dir_watch import DataDirWatch
-from kvshim.store.backend.datadir import DataDir, InUse
-from tests.support.datastore import ETCDCTL, Datastore, Kind
+from kvshim.store.backend.datadir import DataDir
+from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
-from tests.support.terminal import command_in, paste, paste_all, restore_in
 from tests.support.waiting import wait_until
 
 
@@ -49,34 +48,6 @@ def test_node_keeps_serving_the_last_copy_of_a_missing_directory(tmp_path):
 
         wait_until(lambda: LogEvent.DATA_DIR_MISSING in node.log.read_text(), 60, node.tail)
         assert client.range(b"key").kvs[0].value == b"value"
-
-
-@pytest.mark.long
-@pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl")
-def test_status_keeps_the_writes_of_a_node_that_was_moved_to_another_disk(tmp_path):
-    with Datastore(Kind.KVSHIM, tmp_path) as node:
-        node.pause()
-        paste(f"cp -a {node.data_dir} {tmp_path}/larger")
-        shutil.rmtree(node.data_dir)
-        node.data_dir.symlink_to(tmp_path / "larger")
-        node.resume()
-        with closing(EtcdClient(node.target)) as client:
-            client.put(b"key", b"after the move")
-
-            def status():
-                said = paste(f"kvshim status --data-dir {node.data_dir}", check=False).stdout
-                return said if "[files-lost]" in said else ""
-
-            advice = wait_until(status, 30, node.tail)
-            with pytest.raises(InUse):
-                DataDir.open(node.data_dir)
-        node.etcdctl(*command_in(advice, "snapshot", "save").split()[1:])
-        node.stop()
-        paste_all(*restore_in(advice))
-        node.start()
-
-        with closing(EtcdClient(node.target)) as client:
-            assert client.range(b"key").kvs[0].value == b"after the move"
 
 
 @pytest.mark.virtual_time

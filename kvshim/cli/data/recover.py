@@ -16,11 +16,14 @@ from pathlib import Path
 import click
 
 from kvshim.base.advice import (
+    Needs,
     Runner,
+    Step,
     printed,
 )
 from kvshim.base.errors import DataLost
 from kvshim.base.pod_steps import continue_from
+from kvshim.base.runner import own_machine
 from kvshim.base.text import printable
 from kvshim.cli import kubeadm
 from kvshim.cli.admin_options import (
@@ -338,7 +341,11 @@ def _open_stopped(data_dir: Path) -> DataDir:
     try:
         return DataDir.open(data_dir)
     except InUse as error:
-        raise RecoverError(f"{error}; if the node is running, stop it first") from None
+        here = own_machine(data_dir)
+        text = "before that, check that its status does not tell you to keep it running"
+        check = Step(text, here.kvshim("status"), here, needs=Needs.RUNNING_NODE)
+        refusal = RecoverError(f"{error}; if the node is running, stop it first")
+        raise refusal.with_advice([check]) from None
 
 
 def _description(found: OfflineMember, compared: DataComparison) -> Iterator[str]:

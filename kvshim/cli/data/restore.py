@@ -252,6 +252,8 @@ def _say_snapshot_steps(node: NodeFlags, *, starts: bool) -> None:
     say(*old_flags_lines(node, OldCluster(), starts=starts), *start_lines(node, starts=starts))
     if not node.in_file:
         say("A snapshot does not record the old flags: add any that are missing.")
+        if not node.config.client_tls.available:
+            say("If you add --client-tls, clients need new certificates, since the CA is new.")
     say(*member_lines(node), *client_lines(node, OldCluster()))
 
 

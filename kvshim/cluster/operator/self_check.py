@@ -82,26 +82,37 @@ class SelfCheck:
             yield from (self._needed_at_start(name, each) for each in self._unusable_files())
 
     def _keep_writes(self, name: str, lost: list[Path]) -> Advice:
-        """A sole member would start on a copy of its files, and not notice what that lacks."""
+        """A sole voter would start on a copy of its log, and not notice what that lacks."""
+        if self._context.registry.is_sole_voter and self._log_files.intersection(lost):
+            return list(self._restore_from_process(lost))
+        return (
+            "if they were renamed, rename them back, and if their disk was unmounted, mount it;"
+            " otherwise recreate the directory if it is gone, save the data with `etcdctl"
+            f" snapshot save FILE`, and restart {name}, which repairs itself or says what to do"
+        )
+
+    def _restore_from_process(self, lost: list[Path]) -> Iterator[Step]:
         context = self._context
-        is_last_copy = len(context.registry.members) == 1 and not context.config.datastore_endpoint
-        is_log_replaced = context.data_dir / RAFT_NAME in lost and all(map(os.path.exists, lost))
-        if not (is_last_copy and is_log_replaced):
-            return (
-                "if they were renamed, rename them back, and if their disk was unmounted, mount it;"
-                " otherwise recreate the directory if it is gone, save the data with `etcdctl"
-                f" snapshot save FILE`, and restart {name}, which repairs itself or says what to do"
-            )
         here, revision = own_machine(context.data_dir), context.store.revision
-        loses = "any write after the snapshot, and any other data that you put into the directory"
-        return [
-            Step("keep the node running, since only its process has all writes"),
-            Step("stop its clients"),
-            here.save_snapshot(revision, "save a snapshot"),
-            here.stop(),
-            *here.restore(("--from", here.snapshot_file(revision)), "restore that snapshot", loses),
-            Step("start the node as that command says", machine=here),
-        ]
+        yield Step("keep the node running, since only its process has all writes")
+        if not all(map(os.path.exists, lost)):
+            condition = "if the files were only renamed or unmounted"
+            yield Step("undo that, and check the status again", condition=condition)
+        if not os.path.exists(context.data_dir):
+            yield Step("create the directory again, with the same owner")
+        yield Step("stop its clients")
+        yield here.save_snapshot(revision, "save a snapshot")
+        if len(context.registry.members) > 1:
+            yield Step("stop all other members")
+        yield here.stop()
+        yield from here.restore(
+            ("--from", here.snapshot_file(revision)),
+            "restore that snapshot",
+            "any write after the snapshot, and any other data that you put into the directory",
+        )
+        yield Step("start the node as that command says", machine=here)
+        if context.config.client_tls.uses_cluster_ca:
+            yield here.certify_clients()
 
     def _needed_at_start(self, name: str, problem: str) -> Cause:
         advice = f"put the file back, or correct its permissions, before {name} restarts"
@@ -232,11 +243,13 @@ def _is_readable(file: Path) -> bool:
     return os.path.isfile(file) and os.access(file, os.R_OK) and file.stat().st_size > 0
 
 
-def _inode(file: Path) -> int | None:
+def _inode(file: Path) -> tuple[int, int] | None:
+    """With its device, since a copy on another new disk often gets the same number."""
     try:
-        return file.stat().st_ino
+        found = file.stat()
     except (FileNotFoundError, NotADirectoryError):
         return None
+    return found.st_dev, found.st_ino
 
 
 def _shortage() -> str:

@@ -1,0 +1,165 @@
+"""A running sole voter's directory is moved to another disk. The advice must keep all writes."""
+
+import os
+import time
+from contextlib import ExitStack
+
+import grpc
+import pytest
+
+from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS, CRITICAL_BYTES
+from kvshim.store.backend.datadir import DataDir, InUse
+from kvshim.store.backend.disk_reserve import RESERVE_NAME, disk_usage
+from tests.support.datastore import ETCDCTL
+from tests.support.terminal import command_in, paste, paste_all, restore_in
+from tests.system.cluster.backup_checks import SECONDS_MAX
+from tests.system.cluster.clients import client
+from tests.system.cluster.forks import keys, put
+from tests.system.cluster.joined_nodes import Node, TlsNode, join_all, run, wait_on_nodes
+
+pytestmark = pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl")
+
+
+@pytest.fixture
+def stack():
+    with ExitStack() as opened:
+        yield opened
+
+
+def started(node, stack):
+    node.start()
+    stack.callback(lambda: node.running and node.kill())
+    wait_on_nodes(lambda: node.status() and (node.data / RESERVE_NAME).exists(), node.tail)
+    return node
+
+
+def new_disk(folder, stack):
+    folder.mkdir()
+    if paste(f"mount -t tmpfs -o size=600m tmpfs {folder}", check=False).returncode:
+        pytest.skip("needs root")
+    stack.callback(paste, f"umount --lazy {folder}")
+    return folder
+
+
+def move(node, target):
+    """What `mv` to another disk and `ln -s` do."""
+    source = node.data.resolve()
+    node.pause()
+    paste(f"cp -a {source} {target} && rm -r {source} && ln -sfn {target} {node.data}")
+    node.resume()
+
+
+def advice_of(node):
+    def status():
+        return run("status", "--data-dir", str(node.data), code=None).stdout
+
+    wait_on_nodes(lambda: "[files-lost]" in status(), status)
+    return status()
+
+
+def follow(advice, node, etcdctl_options=""):
+    """Returns the output of the restore."""
+    save = command_in(advice, "snapshot", "save").removeprefix("etcdctl ")
+    paste(f"{ETCDCTL} --endpoints={node.target} {etcdctl_options} {save}")
+    node.stop_cleanly(SECONDS_MAX)
+    said = paste_all(*restore_in(advice))
+    node.start()
+    wait_on_nodes(node.status, node.tail)
+    return said
+
+
+def require_keys(node, *expected):
+    wait_on_nodes(lambda: keys(node), node.tail)
+    assert keys(node) == set(expected)
+
+
+def test_status_follows_the_directory_through_two_moves(tmp_path, stack):
+    node = started(Node(tmp_path, "one"), stack)
+    for name in ("first", "second"):
+        move(node, tmp_path / name)
+        put(node, name.encode())
+        advice = advice_of(node)
+        with pytest.raises(InUse):
+            DataDir.open(node.data)
+    refusal = run("recover", "--data-dir", str(node.data), code=1).stderr
+    assert "[files-lost]" in paste(command_in(refusal, "status"), check=False).stdout
+
+    follow(advice, node)
+
+    require_keys(node, b"first", b"second")
+
+
+def test_advice_keeps_the_writes_of_a_voter_with_a_standby(tmp_path, stack):
+    voter, standby = started(Node(tmp_path, "one"), stack), Node(tmp_path, "two")
+    stack.callback(lambda: standby.running and standby.kill())
+    join_all(voter, [standby])
+    move(voter, tmp_path / "larger")
+    put(voter, b"later")
+    advice = advice_of(voter)
+
+    standby.stop_cleanly(SECONDS_MAX)
+    follow(advice, voter)
+    standby.data.rename(tmp_path / "aside")
+    join_all(voter, [standby])
+
+    require_keys(standby, b"later")
+
+
+def test_advice_lets_clients_of_the_clusters_ca_back_in(tmp_path, stack):
+    node = started(TlsNode(tmp_path, "one"), stack)
+    old, _ = node.make_client_certificate(tmp_path / "old")
+    move(node, tmp_path / "larger")
+    advice = advice_of(node)
+
+    files = f"--cacert={old}/ca.crt --cert={old}/client.crt --key={old}/client.key"
+    assert "--client-tls" in follow(advice, node, files)
+    paste(command_in(advice, "certs", "client").replace("DIR", str(tmp_path / "new")))
+
+    wait_on_nodes(lambda: node.put(tmp_path / "new"), node.tail)
+
+
+def test_advice_keeps_the_writes_of_a_deleted_log(tmp_path, stack):
+    node = started(Node(tmp_path, "one"), stack)
+    put(node, b"earlier")
+    paste(f"rm {node.data}/*-wal")
+    put(node, b"later")
+
+    follow(advice_of(node), node)
+
+    require_keys(node, b"earlier", b"later")
+
+
+def test_node_keeps_refusing_writes_to_the_full_disk_that_it_was_moved_from(tmp_path, stack):
+    full = new_disk(tmp_path / "full", stack)
+    node = started(Node(full, "one"), stack)
+    put(node, b"key")
+    with (full / "filler").open("wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, disk_usage(full).free - CRITICAL_BYTES // 4)
+
+    move(node, tmp_path / "larger")
+    advice = advice_of(node)
+    time.sleep(3 * CHECK_SECONDS)
+
+    with client(node.target) as etcd, pytest.raises(grpc.RpcError, match="space exceeded"):
+        etcd.put(b"refused", b"")
+    follow(advice, node)
+    put(node, b"later")
+    require_keys(node, b"key", b"later")
+
+
+def test_status_notices_a_copy_with_the_same_inode_numbers(tmp_path, stack):
+    """Two new file systems number their files alike."""
+    old, new = (new_disk(tmp_path / name, stack) for name in ("old", "new"))
+    node = started(Node(old, "one"), stack)
+    inodes = {file.stat().st_ino: file.name for file in node.data.glob("*.db")}
+    for number in range(max(inodes)):
+        (file := new / str(number)).touch()
+        if name := inodes.get(file.stat().st_ino):
+            file.rename(new / name)
+        else:
+            file.unlink()
+
+    paste(f"cp -a {node.data}/. {new} && rm -r {node.data} && ln -s {new} {node.data}")
+
+    assert {file.stat().st_ino: file.name for file in new.glob("*.db")} == inodes
+    assert restore_in(advice_of(node))
