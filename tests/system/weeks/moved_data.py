@@ -1,4 +1,4 @@
-"""A single node's directory is replaced by a copy while it runs, as `mv` to another disk does."""
+"""A sole voter's directory is replaced by a copy while it runs, as `mv` to another disk does."""
 
 import shutil
 import signal

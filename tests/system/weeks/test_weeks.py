@@ -64,6 +64,7 @@ def test_fixed_week_is_clean(week, tmp_path):
         ("one/no-backups 4 live-image:a+1 join", "on b: kvshim recover --from-this-node"),
         ("one/flags/no-backups 1 live-image:a+1 join", "add the machine as a new node"),
         ("one 1 moved-directory", ".snapshot"),
+        ("one 2 join moved-directory", "stop all other members"),
     ],
     ids=[
         "three",
@@ -72,6 +73,7 @@ def test_fixed_week_is_clean(week, tmp_path):
         "image-before-the-join",
         "image-before-member-add",
         "moved",
+        "moved-beside-a-standby",
     ],
 )
 def test_week_without_an_intact_store_is_healed_by_its_advice(line, advised, tmp_path):

@@ -175,9 +175,10 @@ def etcdutl_restore(site, _):
 @only_raft
 @step(Effect.WARNS, needs=(*FILES, LINK, DESTINATION), hits=EVERYONE, lasts=False, weight=0.4)
 def moved_directory(site, _):
-    """With other members, the copy is an old image, as in `live_image`."""
-    if len(site.members) == 1 and _may_change(site) and etcd_restore.is_possible(site):
-        moved_data.move_and_follow_advice(site, site.members[0])
+    """With other voters, the copy is an old image, as in `live_image`."""
+    has_one_voter = site.model.voters_wanted(len(site.members)) == len(site.model.voters) == 1
+    if has_one_voter and _may_change(site) and etcd_restore.is_possible(site):
+        moved_data.move_and_follow_advice(site, membership.other_voter(site))
         yield
 
 
