@@ -169,7 +169,7 @@ class Machine:
 
     def certify_clients(self) -> Step:
         """The step after a restore, if clients have certificates of the cluster's own CA."""
-        text = "give every client a new certificate, since the cluster has a new CA"
+        text = "give every client a certificate from the new CA, with the same --name as before"
         command = self.kvshim("certs", "client", "--into=DIR")
         return Step(text, command, self, needs=Needs.RUNNING_NODE)
 

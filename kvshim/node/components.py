@@ -346,6 +346,7 @@ def _context(
     return MemberContext(
         config=config,
         data_dir=bootstrapped.storage.data_dir.path,
+        disk_usage=bootstrapped.storage.data_dir.disk_usage,
         cluster_id=bootstrapped.cluster_id,
         store=store,
         log=log,

@@ -17,7 +17,7 @@ from kvshim.logs import NodeLog
 from kvshim.metrics.instruments import Values
 from kvshim.node.components import Components
 from kvshim.node.peer_metering import wire_peers
-from kvshim.store.backend.disk_reserve import DiskUsage, disk_usage
+from kvshim.store.backend.disk_reserve import DiskUsage
 
 if TYPE_CHECKING:
     from kvshim.backup.sending.sender import BackupSender
@@ -183,7 +183,7 @@ def _wire_backups(parts: Components) -> None:
 def _disk_usage(parts: Components) -> DiskUsage:
     """The disk usage; zeros if it cannot be read, so that the page still shows the rest."""
     try:
-        return disk_usage(parts.context.data_dir)
+        return parts.context.disk_usage()
     except OSError:
         return DiskUsage(0, 0)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from kvshim.config import Config
 from kvshim.limits import LimitHits
 from kvshim.logs import Logger
 from kvshim.pki.served import ServedCertificates
+from kvshim.store.backend.disk_reserve import DiskUsage
 from kvshim.store.mvcc.store import Store
 
 
@@ -31,6 +33,7 @@ class MemberContext:
 
     config: Config
     data_dir: Path
+    disk_usage: Callable[[], DiskUsage]
     cluster_id: int
     store: Store
     log: LogHandle

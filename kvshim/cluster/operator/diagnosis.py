@@ -71,6 +71,8 @@ def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
     causes = [
         # Damage comes first, since it explains the others.
         *(cause for cause in reported if cause.code == StatusCode.STORE_DAMAGED),
+        # Other advice may restart the member, which then loses those files.
+        *(cause for cause in reported if cause.code == StatusCode.FILES_LOST),
         *tls_causes(facts.members),
         *(
             _with_advice(cause, reported)
@@ -99,12 +101,15 @@ def _not_hidden(causes: Iterable[Cause], *, by: Sequence[Cause]) -> list[Cause]:
 
 
 def _with_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
-    """The cause, with the advice of a reported cause that explains it."""
+    """The cause, with the advice of a reported cause that explains it or must come first."""
     may_be_damage = cause.code in (StatusCode.CORRUPT, StatusCode.LEADER_SILENT)
+    is_full = cause.code == StatusCode.NOSPACE
     for reason in reported:
         if cause.code == StatusCode.NO_LEADER and reason.code == StatusCode.REFUSES_LEADER:
             return cause.with_advice([Step(f"note that {reason.text}"), *reason.plan])
         is_same_member = reason.member_id == cause.member_id
+        if is_full and is_same_member and reason.code == StatusCode.FILES_LOST:
+            return cause.with_advice([Step(f"note that {reason.text}"), *reason.plan])
         if may_be_damage and is_same_member and reason.code == StatusCode.STORE_DAMAGED:
             return cause.with_advice(reason.plan)
     return with_link_advice(cause, reported)

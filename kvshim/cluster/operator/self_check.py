@@ -82,18 +82,19 @@ class SelfCheck:
             yield from (self._needed_at_start(name, each) for each in self._unusable_files())
 
     def _keep_writes(self, name: str, lost: list[Path]) -> Advice:
-        """A sole voter would start on a copy of its log, and not notice what that lacks."""
-        if self._context.registry.is_sole_voter and self._log_files.intersection(lost):
-            return list(self._restore_from_process(lost))
+        """A member that commits alone would not notice what a copy of its log lacks."""
+        if self._context.registry.is_indispensable and self._log_files.intersection(lost):
+            return list(self._restore_from_process(name, lost))
         return (
             "if they were renamed, rename them back, and if their disk was unmounted, mount it;"
             " otherwise recreate the directory if it is gone, save the data with `etcdctl"
             f" snapshot save FILE`, and restart {name}, which repairs itself or says what to do"
         )
 
-    def _restore_from_process(self, lost: list[Path]) -> Iterator[Step]:
+    def _restore_from_process(self, name: str, lost: list[Path]) -> Iterator[Step]:
         context = self._context
-        here, revision = own_machine(context.data_dir), context.store.revision
+        has_others, revision = len(context.registry.members) > 1, context.store.revision
+        here = own_machine(context.data_dir, name if has_others else "")
         yield Step("keep the node running, since only its process has all writes")
         if not all(map(os.path.exists, lost)):
             condition = "if the files were only renamed or unmounted"
@@ -102,7 +103,7 @@ class SelfCheck:
             yield Step("create the directory again, with the same owner")
         yield Step("stop its clients")
         yield here.save_snapshot(revision, "save a snapshot")
-        if len(context.registry.members) > 1:
+        if has_others:
             yield Step("stop all other members")
         yield here.stop()
         yield from here.restore(

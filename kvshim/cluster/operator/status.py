@@ -70,7 +70,7 @@ from kvshim.cluster.operator.tls_causes import tls_verdict
 from kvshim.cluster.operator.write_proof import WriteProof, prove_write
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT
 from kvshim.pki.files import Pki
-from kvshim.store.backend.disk_reserve import DiskUsage, disk_usage
+from kvshim.store.backend.disk_reserve import DiskUsage
 from kvshim.store.backend.last_backup import last_backup
 
 TRY: Final = "try"
@@ -460,7 +460,7 @@ class ClusterStatus:
 
     def _disk_usage(self) -> DiskUsage | None:
         try:
-            return disk_usage(self._context.data_dir)
+            return self._context.disk_usage()
         except OSError:
             return None
 

@@ -35,6 +35,7 @@ from kvshim.config import LoadedConfig, load
 from kvshim.pb.etcd.rpc_pb2 import CORRUPT
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.backend.backend import Sizes
+from kvshim.store.backend.disk_reserve import disk_usage
 from raft.transport import Announcement
 from raft.transport.link_probe import LinkFault
 from tests.support.fake_log import ELECTION_SECONDS, ME, OTHER, Log
@@ -157,6 +158,7 @@ class FakeMember:
         return MemberContext(
             config=loaded.config,
             data_dir=Path("no-such-directory"),
+            disk_usage=lambda: disk_usage(Path("no-such-directory")),
             cluster_id=0xC1,
             store=cast(Any, store),
             log=cast(Any, self.log),

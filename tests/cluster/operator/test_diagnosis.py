@@ -168,6 +168,15 @@ def test_nospace_alarm_refuses_writes_and_advises_to_compact() -> None:
     assert "etcdctl compact 42" in only(found).advice
 
 
+@pytest.mark.parametrize("alarms", [[], [(1, rpc_pb2.NOSPACE)]])
+def test_lost_files_are_saved_before_the_restart_with_a_larger_quota(alarms) -> None:
+    lost = StatusCode.FILES_LOST.cause("a has lost files", "save a snapshot", 1)
+    store = StoreFacts(1, "a", in_use=99 * MIB, quota=100 * MIB)
+    found = diagnose(facts(members(True), stores=[store], alarms=alarms), [lost])
+    assert len(found.causes) == 2
+    assert found.causes[0].plan[-1] == lost.plan[-1]
+
+
 @pytest.mark.parametrize("gone", [3, 9], ids=["not reached", "removed"])
 def test_alarm_of_a_lost_member_advises_to_disarm(gone: int) -> None:
     found = diagnose(facts(members(True, True, False), alarms=[(gone, rpc_pb2.NOSPACE)]))

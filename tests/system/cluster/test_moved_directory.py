@@ -11,11 +11,13 @@ from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS, CRITICAL_BYTES
 from kvshim.store.backend.datadir import DataDir, InUse
 from kvshim.store.backend.disk_reserve import RESERVE_NAME, disk_usage
 from tests.support.datastore import ETCDCTL
-from tests.support.terminal import command_in, paste, paste_all, restore_in
+from tests.support.messages import says, wording
+from tests.support.terminal import command_in, paste, restore_in
 from tests.system.cluster.backup_checks import SECONDS_MAX
 from tests.system.cluster.clients import client
 from tests.system.cluster.forks import keys, put
 from tests.system.cluster.joined_nodes import Node, TlsNode, join_all, run, wait_on_nodes
+from tests.system.cluster.moved_directory import advice_of, move, restore_as_advised
 
 pytestmark = pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl")
 
@@ -41,28 +43,8 @@ def new_disk(folder, stack):
     return folder
 
 
-def move(node, target):
-    """What `mv` to another disk and `ln -s` do."""
-    source = node.data.resolve()
-    node.pause()
-    paste(f"cp -a {source} {target} && rm -r {source} && ln -sfn {target} {node.data}")
-    node.resume()
-
-
-def advice_of(node):
-    def status():
-        return run("status", "--data-dir", str(node.data), code=None).stdout
-
-    wait_on_nodes(lambda: "[files-lost]" in status(), status)
-    return status()
-
-
 def follow(advice, node, etcdctl_options=""):
-    """Returns the output of the restore."""
-    save = command_in(advice, "snapshot", "save").removeprefix("etcdctl ")
-    paste(f"{ETCDCTL} --endpoints={node.target} {etcdctl_options} {save}")
-    node.stop_cleanly(SECONDS_MAX)
-    said = paste_all(*restore_in(advice))
+    said = restore_as_advised(advice, node, etcdctl_options)
     node.start()
     wait_on_nodes(node.status, node.tail)
     return said
@@ -95,7 +77,8 @@ def test_advice_keeps_the_writes_of_a_voter_with_a_standby(tmp_path, stack):
     join_all(voter, [standby])
     move(voter, tmp_path / "larger")
     put(voter, b"later")
-    advice = advice_of(voter)
+    advice = advice_of(standby)
+    assert "on one, stop the node" in advice
 
     standby.stop_cleanly(SECONDS_MAX)
     follow(advice, voter)
@@ -137,11 +120,13 @@ def test_node_keeps_refusing_writes_to_the_full_disk_that_it_was_moved_from(tmp_
         os.posix_fallocate(filler.fileno(), 0, disk_usage(full).free - CRITICAL_BYTES // 4)
 
     move(node, tmp_path / "larger")
-    advice = advice_of(node)
+    advice_of(node)
     time.sleep(3 * CHECK_SECONDS)
 
     with client(node.target) as etcd, pytest.raises(grpc.RpcError, match="space exceeded"):
         etcd.put(b"refused", b"")
+    advice = advice_of(node)
+    assert says(advice, wording("diagnosis.disk_full"))
     follow(advice, node)
     put(node, b"later")
     require_keys(node, b"key", b"later")

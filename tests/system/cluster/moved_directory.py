@@ -1,0 +1,30 @@
+"""Moves a running node's directory, and follows the advice of its status."""
+
+from tests.support.datastore import ETCDCTL
+from tests.support.terminal import command_in, paste, paste_all, restore_in
+from tests.system.cluster.backup_checks import SECONDS_MAX
+from tests.system.cluster.joined_nodes import run, wait_on_nodes
+
+
+def move(node, target):
+    """What `mv` to another disk and `ln -s` do."""
+    source = node.data_dir.resolve()
+    node.pause()
+    paste(f"cp -a {source} {target} && rm -r {source} && ln -sfn {target} {node.data_dir}")
+    node.resume()
+
+
+def advice_of(node):
+    def status():
+        return run("status", "--data-dir", str(node.data_dir), code=None).stdout
+
+    wait_on_nodes(lambda: "[files-lost]" in status(), status)
+    return status()
+
+
+def restore_as_advised(advice, node, etcdctl_options=""):
+    """Leaves the node stopped. Returns the output of the restore."""
+    save = command_in(advice, "snapshot", "save").removeprefix("etcdctl ")
+    paste(f"{ETCDCTL} --endpoints={node.target} {etcdctl_options} {save}")
+    node.stop_cleanly(SECONDS_MAX)
+    return paste_all(*restore_in(advice))
