@@ -44,6 +44,12 @@ from kvshim.cluster.operator.tls_causes import has_other_ca, tls_causes
 _CHECK_MEMBER: Final = "check that it is running and that its peer address is reachable"
 _CHECK_MEMBERS: Final = "check that they are running and that their peer addresses are reachable"
 
+_RESOLVED_FIRST: Final[dict[str, str]] = {
+    StatusCode.NO_LEADER: StatusCode.REFUSES_LEADER,
+    StatusCode.NOSPACE: StatusCode.FILES_LOST,  # a larger quota needs a restart of all members
+}
+"""A cause takes the advice of this other one, on whichever member that is reported."""
+
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
@@ -103,13 +109,10 @@ def _not_hidden(causes: Iterable[Cause], *, by: Sequence[Cause]) -> list[Cause]:
 def _with_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
     """The cause, with the advice of a reported cause that explains it or must come first."""
     may_be_damage = cause.code in (StatusCode.CORRUPT, StatusCode.LEADER_SILENT)
-    is_full = cause.code == StatusCode.NOSPACE
     for reason in reported:
-        if cause.code == StatusCode.NO_LEADER and reason.code == StatusCode.REFUSES_LEADER:
+        if reason.code == _RESOLVED_FIRST.get(cause.code):
             return cause.with_advice([Step(f"note that {reason.text}"), *reason.plan])
         is_same_member = reason.member_id == cause.member_id
-        if is_full and is_same_member and reason.code == StatusCode.FILES_LOST:
-            return cause.with_advice([Step(f"note that {reason.text}"), *reason.plan])
         if may_be_damage and is_same_member and reason.code == StatusCode.STORE_DAMAGED:
             return cause.with_advice(reason.plan)
     return with_link_advice(cause, reported)

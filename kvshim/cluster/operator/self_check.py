@@ -95,13 +95,13 @@ class SelfCheck:
         context = self._context
         has_others, revision = len(context.registry.members) > 1, context.store.revision
         here = own_machine(context.data_dir, name if has_others else "")
-        yield Step("keep the node running, since only its process has all writes")
+        yield Step("keep the node running, since only its process has all writes", machine=here)
         if not all(map(os.path.exists, lost)):
             condition = "if the files were only renamed or unmounted"
             yield Step("undo that, and check the status again", condition=condition)
         if not os.path.exists(context.data_dir):
             yield Step("create the directory again, with the same owner")
-        yield Step("stop its clients")
+        yield Step("stop all clients")
         yield here.save_snapshot(revision, "save a snapshot")
         if has_others:
             yield Step("stop all other members")

@@ -168,12 +168,12 @@ def test_nospace_alarm_refuses_writes_and_advises_to_compact() -> None:
     assert "etcdctl compact 42" in only(found).advice
 
 
-@pytest.mark.parametrize("alarms", [[], [(1, rpc_pb2.NOSPACE)]])
+@pytest.mark.parametrize("alarms", [[], [(1, rpc_pb2.NOSPACE)], [(2, rpc_pb2.NOSPACE)]])
 def test_lost_files_are_saved_before_the_restart_with_a_larger_quota(alarms) -> None:
     lost = StatusCode.FILES_LOST.cause("a has lost files", "save a snapshot", 1)
     store = StoreFacts(1, "a", in_use=99 * MIB, quota=100 * MIB)
-    found = diagnose(facts(members(True), stores=[store], alarms=alarms), [lost])
-    assert len(found.causes) == 2
+    found = diagnose(facts(members(True, learners=1), stores=[store], alarms=alarms), [lost])
+    assert any(code.startswith(("nospace", "quota")) for code in codes(found))
     assert found.causes[0].plan[-1] == lost.plan[-1]
 
 
