@@ -109,9 +109,12 @@ class DataDir:
         return {int(match[1]) for match in found if match is not None}
 
     def disk_usage(self) -> disk_reserve.DiskUsage:
-        """Of the disk with the open files, wherever the path leads by now. Raises `OSError`."""
+        """Of the disk with the open files, also after a move to another one. Raises `OSError`.
+
+        Otherwise it asks by the path, since only a directory reports its project quota.
+        """
         assert self._lock_fd is not None
-        return disk_reserve.disk_usage(self._lock_fd)
+        return disk_reserve.disk_usage(self._lock_fd if self.is_replaced() else self.path)
 
     def is_at_its_path(self) -> bool:
         """Does the path still lead to the file that was locked? Raises `OSError`."""
