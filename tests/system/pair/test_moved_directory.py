@@ -15,8 +15,8 @@ def test_advice_keeps_the_writes_of_a_winner(pair, tmp_path):
     pair.wait_writable(winner)
     move(winner, tmp_path / "larger")
     with client(winner.target) as etcd:
-        etcd.put(b"key", b"after the move")
+        etcd.put(b"key", b"later-value")
 
     restore_as_advised(advice_of(winner), winner)
 
-    assert "after the move" in paste(f"kvshim show key --data-dir {winner.data_dir}").stdout
+    assert "later-value" in paste(f"kvshim show key --data-dir {winner.data_dir}").stdout
