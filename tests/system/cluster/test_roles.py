@@ -164,6 +164,8 @@ def test_lost_first_node_is_replaced_and_returns_like_any_other(node: NodeMaker)
     a.kill()
     a.start()
     command("roles", "--standbys", "1", "--data-dir", str(b.data))
+    # Until it has learned its role, it also answers by itself, and may then disconnect its clients.
+    wait_on_nodes(lambda: get(a, b"key") == b"one", "it does not learn its role")
     wait_on_nodes(lambda: served_by(a) == own_id(a, b), "it does not serve as a standby")
     put(a, b"key", b"two")
 
