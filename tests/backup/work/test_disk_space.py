@@ -111,9 +111,8 @@ async def test_dry_run_without_space_for_the_changes_does_not_fail(
     arguments = [f"--from={tmp_path}/place", f"--data-dir={tmp_path}/data"]
     assert not await asyncio.to_thread(restore.run, [*arguments, "--replace", "--dry-run"])
     said = capsys.readouterr().out
-    assert says(said, wording("restore.loss_unknown"))
-    assert says(said, wording("restore.no_space_to_replay"))
-    assert "TMPDIR" in said
+    reason = wording("restore.no_space_to_replay") + wording("restore.or_set_tmpdir")
+    assert says(said, wording("restore.loss_unknown", reason=reason))
     assert not list(runaway.iterdir())
 
 
