@@ -90,7 +90,8 @@ MINUTES ?= 30
 
 STORIES := stacked stacked-upgrade stacked-recovery etcd-habits pair migration external external-recovery front-ends helm
 STORY ?= $(STORIES)
-PARTS := seeds simulation clusters weeks planted-bugs damaged-pages databases power-cuts sources packages wheels debian arm64 debian-arm64
+CLUSTER_PARTS := clusters repairs bad-days faults
+PARTS := seeds simulation $(CLUSTER_PARTS) weeks planted-bugs damaged-pages databases power-cuts sources packages wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))
 PARTS += conformance pairs runaways undo suites users browser versions soaks searches demos
 PARTS += $(addprefix real-cluster-,$(STORIES))
@@ -304,7 +305,7 @@ test-parts: ## list the parts of test-all, which docs/suites.md describes
 
 # A part builds the programs without which its tests would be skipped.
 WITH_CLUSTER_TESTS := $(addprefix part/,seeds sources $(addprefix python-,$(TESTED_PYTHONS)))
-$(WITH_CLUSTER_TESTS) part/clusters part/pairs part/weeks part/damaged-pages part/searches: $(if $(shell command -v go),programs/etcd)
+$(WITH_CLUSTER_TESTS) $(addprefix part/,$(CLUSTER_PARTS) pairs weeks damaged-pages searches): $(if $(shell command -v go),programs/etcd)
 $(WITH_CLUSTER_TESTS): $(if $(shell command -v micromamba),programs/python)
 
 part/seeds: $(CONFORMANCE_SETUP) $(TESTED) programs
@@ -314,7 +315,7 @@ part/seeds: $(CONFORMANCE_SETUP) $(TESTED) programs
 part/simulation: $(SETUP)
 	$(PYTEST) tests -m 'nightly(part="simulation")' $(WORKERS)
 
-part/clusters part/databases part/packages: part/%: $(SETUP) $(TESTED)
+$(addprefix part/,$(CLUSTER_PARTS) databases packages): part/%: $(SETUP) $(TESTED)
 	$(call in_turn,$(AS_TESTED) $(PYTEST) tests,nightly(part="$*"))
 
 part/wheels: $(call compiled,$(RELEASE_PYTHONS),amd64)

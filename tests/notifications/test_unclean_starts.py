@@ -20,7 +20,7 @@ from tests.support.previous_versions import RELEASES, previous_version
 from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="bad-days")
 CRASHED = MemberNote(running=True, unclean_starts=2)
 
 KILLED_WHILE_OPENING = """

@@ -84,9 +84,7 @@ async def test_file_that_a_crash_left_too_short_for_its_wal_is_damaged(tmp_path:
             await rebuild_at_start(lost, "")
 
 
-@pytest.mark.parametrize(
-    "stride", [17, pytest.param(1, marks=pytest.mark.nightly(part="clusters"))]
-)
+@pytest.mark.parametrize("stride", [17, pytest.param(1, marks=pytest.mark.nightly(part="repairs"))])
 @pytest.mark.timeout(900)
 # The cut may also meet the draft's checkpoint thread.
 @pytest.mark.filterwarnings("ignore:(?s).*PowerCut:pytest.PytestUnhandledThreadExceptionWarning")

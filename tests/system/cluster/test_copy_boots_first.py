@@ -18,7 +18,7 @@ from tests.system.cluster.backup_checks import wait_sender
 from tests.system.cluster.dhcp import SECONDS_MAX, form, wait_whole
 
 machine, previous = dhcp.machine, versions.previous
-NIGHTLY = pytest.mark.nightly(part="clusters")
+NIGHTLY = pytest.mark.nightly(part="repairs")
 KEYS = [f"key{number}" for number in range(10)]
 
 

@@ -136,7 +136,7 @@ def test_log_with_an_unreadable_sector_is_refilled(form: FormCluster) -> None:
     assert keys_at(damaged) == KEYS
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_sole_node_with_an_unreadable_sector_recovers_as_advised(form: FormCluster) -> None:
     cluster = formed(form, 1)
     (node,) = cluster.members

@@ -123,7 +123,7 @@ def test_sole_member_names_a_damaged_key_and_lets_it_be_overwritten(form: FormCl
         assert etcd.range(b"victim").kvs[0].value == b"new"
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_value_that_is_damaged_on_all_members_can_be_given_up(form: FormCluster) -> None:
     cluster = form(3)
     first = cluster.members[0]
@@ -263,7 +263,7 @@ def test_overwrite_on_a_sole_voter_waits_for_its_backups(form: FormCluster, tmp_
         ]
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_overwrite_on_a_sole_voter_continues_if_its_standby_is_down(form: FormCluster) -> None:
     cluster = form(1)
     voter, standby, _ = with_learner(cluster)

@@ -91,7 +91,7 @@ def test_divergence_of_apply_is_found_and_repaired_automatically(form: FormClust
     assert len(set(cluster.hashes(cluster.wait_same_revision()))) == 1
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_divergence_is_found_among_large_stores_of_which_one_hashes_its_compactions(
     form: FormCluster,
 ) -> None:
@@ -160,7 +160,7 @@ def test_repair_under_load_loses_nothing(form: FormCluster, seed: int) -> None:
     assert alarms(cluster) == set()
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_divergence_check_under_load_blames_no_member(
     form: FormCluster, seed: int, trouble_seconds: float
 ) -> None:

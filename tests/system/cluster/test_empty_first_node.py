@@ -29,7 +29,7 @@ from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
 from tests.system.cluster.member_changes import ETCDCTL, add_learner, promote
 
 SECONDS_MAX = 60.0
-NIGHTLY = pytest.mark.nightly(part="clusters")
+NIGHTLY = pytest.mark.nightly(part="repairs")
 
 
 def wait_for_cause(data_dir: Path, code: str, severity: Severity = Severity.WARNING) -> Cause:

@@ -87,7 +87,7 @@ def test_advice_for_a_fork_keeps_the_history_of_the_standby(forked: tuple[Node, 
     wait_until_healthy(forked, {b"both", b"lost", b"later"})
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 @pytest.mark.parametrize("flags", [("--backup-to={nas}",)])
 def test_fork_outlasts_a_restart_and_holds_up_no_backup(forked: tuple[Node, Node]) -> None:
     voter, standby = forked
@@ -112,7 +112,7 @@ def test_fork_outlasts_a_restart_and_holds_up_no_backup(forked: tuple[Node, Node
         keys(standby)
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_sole_voter_with_a_fork_serves_after_a_restart_without_its_rival(tmp_path: Path) -> None:
     node = Node(tmp_path, "one")
     try:
@@ -131,7 +131,7 @@ def test_sole_voter_with_a_fork_serves_after_a_restart_without_its_rival(tmp_pat
         node.kill()
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_report_of_a_fork_ends_when_the_member_follows_again(
     forked: tuple[Node, Node], tmp_path: Path
 ) -> None:
@@ -150,7 +150,7 @@ def test_report_of_a_fork_ends_when_the_member_follows_again(
     wait_on_nodes(lambda: not read_member(voter.data).forked_members, standby.tail)
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 @pytest.mark.parametrize("previous", [RELEASES["0.5.0"]], ids=["0.5.0"], indirect=True)
 def test_reports_of_a_fork_pass_between_versions(
     forked: tuple[Node, Node],

@@ -73,7 +73,7 @@ def stored_keys(member: Member) -> set[bytes]:
         return {kv.key for kv in etcd.range(b"\0", ALL, serializable=True, keys_only=True).kvs}
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_two_wiped_members_wait_for_the_third_and_then_refuse(form: FormCluster) -> None:
     cluster = form_with_keys(form)
     a, b, c = cluster.members
@@ -119,7 +119,7 @@ def test_two_wiped_members_wait_while_the_third_is_isolated(
 
 
 @pytest.mark.parametrize(
-    "state", ["new", pytest.param("existing", marks=pytest.mark.nightly(part="clusters"))]
+    "state", ["new", pytest.param("existing", marks=pytest.mark.nightly(part="repairs"))]
 )
 def test_wiped_member_refuses_to_start_and_returns_as_a_new_member(
     form: FormCluster, state: str
@@ -175,7 +175,7 @@ def test_older_program_begins_a_cluster_with_newer_ones(form: FormCluster, tmp_p
     assert says(refusal_of(b), wording("bootstrap.already_bootstrapped"))
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_initial_cluster_forms_if_members_start_one_after_another(form: FormCluster) -> None:
     """A wiped cluster begins anew once all members are there, however late the last one is."""
     cluster = form_with_keys(form)

@@ -21,7 +21,7 @@ from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
 
 WRITES = 20
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="repairs")
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def roll_back(node: Node) -> int:
     return revision
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_advice_for_blank_files_keeps_every_write(nodes: list[Node], nas: Path) -> None:
     def blank(folder: Path) -> None:
         for file in filter(Path.is_file, folder.rglob("*")):

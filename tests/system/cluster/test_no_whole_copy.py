@@ -28,7 +28,7 @@ from tests.system.cluster.repairs import (
 )
 
 pytestmark = pytest.mark.timeout(600)
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="repairs")
 
 SECONDS_MAX = 150
 OWN_KEYS, VICTIM = [b"key-015", b"key-045", b"key-075"], b"victim"

@@ -64,7 +64,7 @@ OLD = {b"key%02d" % number: b"old %02d " % number * 150 for number in range(40)}
 NEW = {key: value.replace(b"old", b"new") for key, value in OLD.items()}
 SCRUB = "--scrub-interval=1s"
 
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="repairs")
 
 
 def filled(form: FormCluster, *flags: str) -> tuple[Cluster, Member]:

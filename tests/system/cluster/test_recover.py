@@ -66,7 +66,7 @@ def lines(log: Path, text: str) -> Sequence[str]:
     return [line for line in log.read_text(errors="replace").splitlines() if says(line, text)]
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_recover_a_cluster_formed_by_flags_from_its_last_member(form: FormCluster) -> None:
     cluster = form(3)
     leader = cluster.wait_leader()

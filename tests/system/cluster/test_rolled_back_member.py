@@ -124,7 +124,7 @@ def change_members(leader: Member, method: str, request: object) -> None:
     wait_until(change, 60, leader.tail)
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_member_is_refilled_by_voters_that_its_image_does_not_list(form: FormCluster) -> None:
     cluster = formed(form, 3, prepare=steady)
     leader, (member, replaced) = cluster.wait_leader(), cluster.followers()
@@ -145,7 +145,7 @@ def test_member_is_refilled_by_voters_that_its_image_does_not_list(form: FormClu
     require_healed(member)
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_0_3_0_answers_the_member_and_does_not_vote_on_its_files(
     form: FormCluster, tmp_path: Path
 ) -> None:
@@ -174,7 +174,7 @@ def test_0_3_0_answers_the_member_and_does_not_vote_on_its_files(
     require_healed(member)
 
 
-@pytest.mark.nightly(part="clusters")
+@pytest.mark.nightly(part="repairs")
 def test_one_of_two_voters_waits_and_the_other_can_be_recovered(form: FormCluster) -> None:
     def patient(each: Member) -> None:
         each.flags = (*each.flags, "--election-timeout=10000")

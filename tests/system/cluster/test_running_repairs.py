@@ -42,7 +42,7 @@ from tests.system.cluster.repairs import (
 
 KEYS = {b"page%02d" % number: b"content %02d " % number * 100 for number in range(60)}
 
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="repairs")
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.joined_nodes import Node, command, join_all, run, wait_on_nodes
 from tests.system.cluster.member import Member
 
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="repairs")
 
 
 def client_of(server: Member | Node) -> closing[EtcdClient]:

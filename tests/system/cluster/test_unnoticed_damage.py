@@ -30,7 +30,7 @@ from tests.system.cluster.repairs import (
     writable,
 )
 
-nightly = pytest.mark.nightly(part="clusters")
+nightly = pytest.mark.nightly(part="repairs")
 
 HIDE = "DELETE FROM kv WHERE key = CAST('victim' AS BLOB)"
 """As a lost page write does. No hash changes."""

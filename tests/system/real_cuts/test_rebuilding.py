@@ -15,7 +15,7 @@ from tests.system.real_cuts.disk import why_unavailable
 from tests.system.real_cuts.machines import Machine, Site
 
 pytestmark = [
-    pytest.mark.nightly(part="clusters"),
+    pytest.mark.nightly(part="repairs"),
     pytest.mark.timeout(600),
     pytest.mark.xdist_group("real cuts"),
 ]
