@@ -342,10 +342,10 @@ def _open_stopped(data_dir: Path) -> DataDir:
         return DataDir.open(data_dir)
     except InUse as error:
         here = own_machine(data_dir)
-        text = "before that, check that its status does not tell you to keep it running"
+        text = "check that the node's status does not tell you to keep it running"
         check = Step(text, here.kvshim("status"), here, needs=Needs.RUNNING_NODE)
-        refusal = RecoverError(f"{error}; if the node is running, stop it first")
-        raise refusal.with_advice([check]) from None
+        stop = Step("stop the node, and run this command again")
+        raise RecoverError(str(error)).with_advice([check, stop]) from None
 
 
 def _description(found: OfflineMember, compared: DataComparison) -> Iterator[str]:

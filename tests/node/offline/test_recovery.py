@@ -371,10 +371,9 @@ def test_recover_command_accepts_only_yes(path: Path, monkeypatch: pytest.Monkey
 def test_recover_command_refuses_missing_data_and_data_in_use(path: Path, tmp_path: Path) -> None:
     make_member(path)
     held = DataDir.open(path)
-    with pytest.raises(
-        KvshimError, match=pattern(wording("recover.node_runs", error=wording("data_dir.in_use")))
-    ):
+    with pytest.raises(KvshimError, match=pattern(wording("data_dir.in_use"))) as refused:
         recover(path)
+    assert says(str(refused.value), wording("recover.node_runs"))
     held.close()
     with pytest.raises(KvshimError, match=pattern(wording("export.no_data"))):
         recover(tmp_path / "nowhere")

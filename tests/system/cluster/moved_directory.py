@@ -14,17 +14,22 @@ def move(node, target):
     node.resume()
 
 
-def advice_of(node):
+def advice_of(node, data_dir=None):
     def status():
-        return run("status", "--data-dir", str(node.data_dir), code=None).stdout
+        return run("status", "--data-dir", str(data_dir or node.data_dir), code=None).stdout
 
     wait_on_nodes(lambda: "[files-lost]" in status(), status)
     return status()
 
 
-def restore_as_advised(advice, node, etcdctl_options=""):
-    """Leaves the node stopped. Returns the output of the restore."""
+def save_as_advised(advice, node, etcdctl_options=""):
+    """Saves the snapshot, and stops the node."""
     save = command_in(advice, "snapshot", "save").removeprefix("etcdctl ")
     paste(f"{ETCDCTL} --endpoints={node.target} {etcdctl_options} {save}")
     node.stop_cleanly(SECONDS_MAX)
+
+
+def restore_as_advised(advice, node, etcdctl_options=""):
+    """Leaves the node stopped. Returns the output of the restore."""
+    save_as_advised(advice, node, etcdctl_options)
     return paste_all(*restore_in(advice))

@@ -12,12 +12,18 @@ from kvshim.store.backend.datadir import DataDir, InUse
 from kvshim.store.backend.disk_reserve import RESERVE_NAME, disk_usage
 from tests.support.datastore import ETCDCTL
 from tests.support.messages import says, wording
-from tests.support.terminal import command_in, paste, restore_in
+from tests.support.terminal import command_in, paste, paste_all, restore_in
 from tests.system.cluster.backup_checks import SECONDS_MAX
 from tests.system.cluster.clients import client
 from tests.system.cluster.forks import keys, put
 from tests.system.cluster.joined_nodes import Node, TlsNode, join_all, run, wait_on_nodes
-from tests.system.cluster.moved_directory import advice_of, move, restore_as_advised
+from tests.system.cluster.moved_directory import (
+    advice_of,
+    move,
+    restore_as_advised,
+    save_as_advised,
+)
+from tests.system.cluster.small_disk import SmallDisk
 
 pytestmark = pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl")
 
@@ -36,10 +42,10 @@ def started(node, stack):
 
 
 def new_disk(folder, stack):
-    folder.mkdir()
-    if paste(f"mount -t tmpfs -o size=600m tmpfs {folder}", check=False).returncode:
+    disk = SmallDisk(folder)
+    if not disk.mount(600 << 20):
         pytest.skip("needs root")
-    stack.callback(paste, f"umount --lazy {folder}")
+    stack.callback(disk.unmount)
     return folder
 
 
@@ -65,6 +71,7 @@ def test_status_follows_the_directory_through_two_moves(tmp_path, stack):
             DataDir.open(node.data)
     refusal = run("recover", "--data-dir", str(node.data), code=1).stderr
     assert "[files-lost]" in paste(command_in(refusal, "status"), check=False).stdout
+    assert refusal.index(command_in(refusal, "status")) < refusal.index("stop")
 
     follow(advice, node)
 
@@ -108,6 +115,43 @@ def test_advice_keeps_the_writes_of_a_deleted_log(tmp_path, stack):
     put(node, b"later")
 
     follow(advice_of(node), node)
+
+    require_keys(node, b"earlier", b"later")
+
+
+def test_undoing_a_rename_keeps_the_writes_without_a_restore(tmp_path, stack):
+    node = started(Node(tmp_path, "one"), stack)
+    renamed = node.data.rename(tmp_path / "renamed")
+    put(node, b"later")
+    assert says(advice_of(node, renamed), wording("diagnosis.undo_rename"))
+
+    renamed.rename(node.data)
+    assert "[files-lost]" not in run("status", "--data-dir", str(node.data)).stdout
+    node.stop_cleanly(SECONDS_MAX)
+    node.start()
+
+    require_keys(node, b"later")
+
+
+def test_advice_keeps_the_writes_of_a_deleted_directory(tmp_path, stack):
+    node = started(Node(tmp_path, "one"), stack)
+    put(node, b"earlier")
+    renamed = node.data.rename(tmp_path / "renamed")
+    advice = advice_of(node, renamed)  # status needs the socket in the directory
+    paste(f"rm -r {renamed}")
+    put(node, b"later")
+    assert says(advice, wording("diagnosis.create_directory"))
+
+    node.data.mkdir()
+    save_as_advised(advice, node)
+    # What the node has written there keeps it from starting empty, and a restore names it too.
+    refusal = paste(restore_in(advice)[-1], check=False).stderr
+    assert says(refusal, wording("data_dir.foreign_file"))
+    for file in node.data.iterdir():
+        if str(file) in refusal:
+            file.rename(tmp_path / file.name)
+    paste_all(*restore_in(advice))
+    node.start()
 
     require_keys(node, b"earlier", b"later")
 
