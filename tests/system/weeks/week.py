@@ -237,7 +237,7 @@ def main() -> None:
     messages = (f"{message.title}\n{message.body}\n\n" for message in site.inbox.messages)
     (site.logs / "messages.txt").write_text("".join(messages))
     with (site.logs / "processes.txt").open("w") as file:
-        subprocess.run(["ps", "-eo", "pid,stat,time,wchan:24,args"], stdout=file, check=False)
+        subprocess.run(["ps", "-wweo", "pid,stat,time,wchan:24,args"], stdout=file, check=False)
     say(result.verdict, result.kind, result.text)
     print(json.dumps(asdict(result)), flush=True)
     os._exit(0)  # steps may still last, and the keeper ends them all
