@@ -120,9 +120,7 @@ class History:
         return [
             link
             for link in self.predecessors
-            if other is not self
-            and link.cluster_id == other.cluster_id
-            and (other.id is None or link.founding in (0, other.id.founding))
+            if other is not self and link.refers_to(other.cluster_id, other.id)
         ]
 
 

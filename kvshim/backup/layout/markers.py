@@ -89,6 +89,11 @@ class Predecessor:
     last: Mark
     """Its latest activity at that time. If the index is 0, only the time is known."""
 
+    def refers_to(self, cluster_id: int, history: HistoryId | None) -> bool:
+        """Is it that history? Where a founding id is unknown, the cluster id decides."""
+        has_founding = history is None or self.founding in (0, history.founding)
+        return self.cluster_id == cluster_id and has_founding
+
     def was_outlived_by(self, newest: Mark) -> bool:
         """Does `newest` show activity after the replacement?"""
         return newest > self.last if self.last.index else newest.time_ms > self.last.time_ms

@@ -24,6 +24,7 @@ from kvshim.backup.sending.progress import (
 from kvshim.backup.sending.resuming import Resumed, resume
 from kvshim.backup.work.job_reports import (
     Failed,
+    FoundHistory,
     JobResult,
     OpensOldTimelines,
     RetentionApplied,
@@ -260,7 +261,7 @@ class Housekeeping:
         progress.history = resumed.history
         progress.observe_stamp(0 if own is None else own.stamp_ms)
         self._keys_needed = () if own is None else own.keys
-        known = () if own is None else (own.label, *own.replaced)
+        known = self._predecessors_in(histories) if own is None else (own.label, *own.replaced)
         self.other_clusters = {
             history.label: history.dismissal
             for history in histories
@@ -278,6 +279,15 @@ class Housekeeping:
         # A cluster that this one replaced may return at any time.
         self._reads_all_clusters = bool(lost or self._host.predecessors())
         return resumed
+
+    def _predecessors_in(self, histories: Sequence[FoundHistory]) -> list[str]:
+        """Their labels. Until the first backup, only the store records what it has replaced."""
+        links, cluster_id = self._host.predecessors(), self._host.cluster_id
+        return [
+            found.label
+            for found in histories
+            if any(link.refers_to(cluster_id, found.history) for link in links)
+        ]
 
     def _correct(self, before: Position, resumed: Resumed) -> None:
         """Compare the survey with what had been sent `before` it began."""

@@ -1,6 +1,7 @@
 """What a running sender deletes, and what it warns of."""
 
 import asyncio
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
@@ -142,6 +143,25 @@ async def test_forgotten_key_is_reported(pair):
     await pair.write()
     await pair.restart(key_file=None)
     assert says(await reported(pair.member, "key_problem"), wording("backup_sender.key_forgotten"))
+
+
+@pytest.mark.parametrize("has_replaced", [True, False])
+async def test_replaced_history_is_no_second_site_before_the_first_backup(
+    pair, tmp_path, has_replaced
+):
+    """`etcdutl snapshot restore` keeps the cluster's id."""
+    await pair.write()
+    await pair.member.kill()
+    (old,) = await read_histories(pair.member.place)
+    link = old.as_predecessor()
+    with closing(Source(tmp_path / "restored", pair.source.place, seed=2)) as source:
+        source.write(5)
+        restored = Member(1, source, pair.member.place, SenderAssignment(1, pair.member.now))
+        restored.founding_id = 0xF2
+        restored.predecessors = lambda: [link if has_replaced else replace(link, founding=0xF3)]
+        housekeeping = restored.make_sender().housekeeping
+        await housekeeping.locate()
+    assert list(housekeeping.other_clusters) == ([] if has_replaced else [old.label])
 
 
 async def test_two_sites_with_one_id_keep_apart_and_both_warn(pair, tmp_path):
