@@ -261,7 +261,8 @@ class Housekeeping:
         progress.history = resumed.history
         progress.observe_stamp(0 if own is None else own.stamp_ms)
         self._keys_needed = () if own is None else own.keys
-        known = self._predecessors_in(histories) if own is None else (own.label, *own.replaced)
+        lineage = [found for found in histories if found is own or self._has_replaced(found)]
+        known = {label for found in lineage for label in (found.label, *found.replaced)}
         self.other_clusters = {
             history.label: history.dismissal
             for history in histories
@@ -280,14 +281,13 @@ class Housekeeping:
         self._reads_all_clusters = bool(lost or self._host.predecessors())
         return resumed
 
-    def _predecessors_in(self, histories: Sequence[FoundHistory]) -> list[str]:
-        """Their labels. Until the first backup, only the store records what it has replaced."""
-        links, cluster_id = self._host.predecessors(), self._host.cluster_id
-        return [
-            found.label
-            for found in histories
-            if any(link.refers_to(cluster_id, found.history) for link in links)
-        ]
+    def _has_replaced(self, other: FoundHistory) -> bool:
+        """Asks the store, since the destination records that only with the first backup."""
+        return other.newest is not None and any(
+            link.refers_to(self._host.cluster_id, other.history)
+            and not link.was_outlived_by(other.newest)
+            for link in self._host.predecessors()
+        )
 
     def _correct(self, before: Position, resumed: Resumed) -> None:
         """Compare the survey with what had been sent `before` it began."""

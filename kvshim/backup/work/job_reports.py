@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Final, TypeAlias, TypeVar
 
-from kvshim.backup.layout.markers import HistoryId
+from kvshim.backup.layout.markers import HistoryId, Mark
 from kvshim.backup.layout.names import EntryName
 from kvshim.backup.layout.position import Position
 from kvshim.backup.layout.restorable import Restorable
@@ -65,6 +65,8 @@ class FoundHistory:
     """The entries before an empty last one, while a member must choose among several histories."""
     dismissal: str = ""
     """The marker that would dismiss it; empty without a `position`."""
+    newest: Mark | None = None
+    """Its latest recorded activity. The child process of an earlier release omits it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -122,6 +122,7 @@ async def _describe(
         revision_max=await highest_revision(destination, [history]),
         is_dismissed=history.is_dismissed,
         dismissal="" if position is None else Restorable.of(history).dismissal,
+        newest=history.newest,
     )
 
 

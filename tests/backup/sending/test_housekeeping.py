@@ -10,6 +10,7 @@ from kvshim.backup.destination.destinations import DeleteRefused, DestinationErr
 from kvshim.backup.layout.encryption import AgeCipher, Keyring, key_of, read_keyring
 from kvshim.backup.layout.histories import read_histories
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
+from kvshim.backup.sending import left_behind
 from kvshim.backup.sending.host import NotCaughtUp
 from kvshim.backup.sending.sender_assignment import SenderAssignment
 from kvshim.base.errors import KvshimError
@@ -145,23 +146,32 @@ async def test_forgotten_key_is_reported(pair):
     assert says(await reported(pair.member, "key_problem"), wording("backup_sender.key_forgotten"))
 
 
-@pytest.mark.parametrize("has_replaced", [True, False])
-async def test_replaced_history_is_no_second_site_before_the_first_backup(
-    pair, tmp_path, has_replaced
+@pytest.mark.parametrize("other", ["replaced", "ran-again", "unrelated"])
+async def test_only_a_replaced_history_needs_no_warning_before_the_first_backup(
+    pair, tmp_path, monkeypatch, other
 ):
     """`etcdutl snapshot restore` keeps the cluster's id."""
+    monkeypatch.setattr(left_behind, "CLOCK_MS_MIN", 0)  # or the test's clock counts as not set
     await pair.write()
     await pair.member.kill()
     (old,) = await read_histories(pair.member.place)
     link = old.as_predecessor()
+    if other == "unrelated":
+        link = replace(link, founding=0xF3)
+    elif other == "ran-again":
+        await pair.restart()
+        await pair.write()
     with closing(Source(tmp_path / "restored", pair.source.place, seed=2)) as source:
-        source.write(5)
+        source.write(200)
         restored = Member(1, source, pair.member.place, SenderAssignment(1, pair.member.now))
-        restored.founding_id = 0xF2
-        restored.predecessors = lambda: [link if has_replaced else replace(link, founding=0xF3)]
+        restored.founding_id, restored.predecessors = 0xF2, lambda: [link]
         housekeeping = restored.make_sender().housekeeping
         await housekeeping.locate()
-    assert list(housekeeping.other_clusters) == ([] if has_replaced else [old.label])
+    if other == "replaced":
+        assert not housekeeping.other_clusters
+        assert not housekeeping.left_behind
+    else:
+        assert list(housekeeping.other_clusters) == [old.label]
 
 
 async def test_two_sites_with_one_id_keep_apart_and_both_warn(pair, tmp_path):
