@@ -100,6 +100,7 @@ def _of_other_cluster(other: Restorable, host: BackupHost, *, ran_since: bool) -
 
 
 def _includes(links: Sequence[Predecessor], cluster_id: int, founding: int) -> bool:
+    """Exact, unlike `refers_to`: a founding id of 0 would also match later clusters."""
     return any((link.cluster_id, link.founding) == (cluster_id, founding) for link in links)
 
 

@@ -9,6 +9,7 @@ import pytest
 from kvshim.backup.destination.destinations import DeleteRefused, DestinationError
 from kvshim.backup.layout.encryption import AgeCipher, Keyring, key_of, read_keyring
 from kvshim.backup.layout.histories import read_histories
+from kvshim.backup.layout.markers import Mark
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.sending import left_behind
 from kvshim.backup.sending.host import NotCaughtUp
@@ -172,6 +173,31 @@ async def test_only_a_replaced_history_needs_no_warning_before_the_first_backup(
         assert not housekeeping.left_behind
     else:
         assert list(housekeeping.other_clusters) == [old.label]
+
+
+async def test_replaced_history_needs_no_warning_while_markers_are_missing(pair, tmp_path):
+    await pair.write()
+    await pair.member.kill()
+    place = pair.member.place
+    (old,) = await read_histories(place)
+    link = replace(old.as_predecessor(), last=Mark(0, old.newest.time_ms))  # as from a snapshot
+
+    async def put(name, data):
+        if name.endswith(link.file):
+            raise DestinationError("503")
+        await pair.source.place.put(name, data)
+
+    place.put = put
+    with closing(Source(tmp_path / "restored", pair.source.place, seed=2)) as source:
+        source.write(200)
+        restored = Member(1, source, place, SenderAssignment(1, pair.member.now))
+        restored.founding_id, restored.predecessors = 0xF2, lambda: [link]
+        sender = restored.make_sender()
+        with pytest.raises(KvshimError, match="503"):
+            await sender.back_up_now("")
+        await sender.housekeeping.prune(dry_run=True)
+    assert [history.predecessors for history in await read_histories(place)] == [[], []]
+    assert not sender.housekeeping.other_clusters
 
 
 async def test_two_sites_with_one_id_keep_apart_and_both_warn(pair, tmp_path):
