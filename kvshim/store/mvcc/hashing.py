@@ -22,7 +22,7 @@ from typing import Final
 
 from google_crc32c import extend
 
-from kvshim.base.errors import FutureRevision, RevisionCompacted
+from kvshim.base.errors import CorruptStore, FutureRevision, RevisionCompacted
 from kvshim.base.types import Revision
 from kvshim.store.backend.version_ids import SUB_BITS, SUB_MAX, last_id
 from kvshim.store.mvcc.encoding import encode_tombstone, unframe
@@ -98,10 +98,16 @@ class HashRun:
     def step(self, view: ReadView, rows_max: int = STEP_ROWS, bytes_max: int = STEP_BYTES) -> None:
         """Hash more versions.
 
-        Raises `RevisionCompacted` if versions are gone that the hash needs.
+        Raises `RevisionCompacted` if versions are gone that the hash needs, and `CorruptStore`.
         """
         if not view.is_intact(self.compact_revision):
             raise RevisionCompacted
+        try:
+            self._hash_rows(view, rows_max, bytes_max)
+        except (TypeError, IndexError) as error:  # a column is NULL, or a head is cut short
+            raise CorruptStore("the store is corrupt: a key version is malformed") from error
+
+    def _hash_rows(self, view: ReadView, rows_max: int, bytes_max: int) -> None:
         crc, size, visited = self._crc, 0, 0
         with closing(view.hashed_versions(self._bounds, self.after_id)) as rows:
             for row in rows:

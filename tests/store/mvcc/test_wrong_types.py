@@ -1,10 +1,15 @@
-"""One bit in a row's header changes a column's type. In a small table, that counts as damage."""
+"""One bit in a row's header changes a column's type. That counts as damage."""
 
+from contextlib import closing
+
+import apsw
 import pytest
 
 from kvshim.base.errors import CorruptStore
+from kvshim.store.mvcc.hashing import hash_kv
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.records import LeaseRecord
+from tests.support.damaged_store import Original
 from tests.support.page_damage import overwrite, root_of
 
 TO_NULL, TO_TEXT = 8, 1
@@ -37,3 +42,19 @@ def test_column_of_another_type_is_damage(tmp_path, table, type_at, bit, read):
 
     with opened_store(path) as store, store.read() as view, pytest.raises(CorruptStore):
         read(view)
+
+
+@pytest.mark.parametrize("change", ["tail = NULL", "head = NULL", "head = x''", "head = x'12ff'"])
+def test_version_that_cannot_be_hashed_is_damage(tmp_path, change):
+    """A compaction hashes too, and any other error there stops the node."""
+    original = Original(tmp_path)
+    original.put(b"a", b"value")
+    original.stop()
+    with closing(apsw.Connection(str(original.finish().path))) as db:
+        db.pragma("writable_schema", "ON")
+        db.execute("UPDATE sqlite_schema SET sql = replace(sql, 'NOT NULL', '')")
+        db.pragma("writable_schema", "RESET")
+        db.execute(f"UPDATE history SET {change}")
+
+    with opened_store(original.path) as store, store.read() as view, pytest.raises(CorruptStore):
+        hash_kv(view, 0)
