@@ -83,6 +83,7 @@ def _found(row: str) -> str:
 ANY_NAMED_NOT_FOUND: Final = f"SELECT 1 FROM named k WHERE NOT {_found('k')} LIMIT 1"
 
 IS_NAMED: Final = "SELECT 1 FROM named WHERE key = ? AND id >> 24 = ? >> 24 AND version = ?"
+IS_LISTED: Final = "SELECT 1 FROM listed WHERE create_id = ? AND id = ?"
 
 # No checksum covers the sub-revisions, so `kv` and the index together outvote the row.
 MISNUMBERED: Final = f"""SELECT k.id, k.create_id, f.rowid FROM named k CROSS JOIN found f

@@ -134,6 +134,20 @@ def test_deleted_and_compacted_key_does_not_return_from_an_outdated_page(origina
     assert original.salvaged().contents.keys == {}
 
 
+def test_deleted_key_that_only_a_freed_page_confirms_is_named(original):
+    original.do(delete_range={"key": b"b"})
+    original.do(compaction={"revision": original.store.revision})
+    original.do(delete_range={"key": b"a"})
+    original.do(compaction={"revision": original.store.revision})
+    original.sweep()
+    original.stop()
+    (freed,) = outdated(original.finish(), "history").values()
+    original.damage(outdated(original, "kv") | {len(original.images[-1]): freed})
+    outcome = original.salvaged()
+    assert outcome.differing == {b"b"}
+    assert [loss.keys for loss in outcome.report.losses] == [KeyRange.of(b"b", b"")]
+
+
 def test_logged_write_takes_a_lost_key_off_the_price(original):
     original.swap(b"a", {"request_put": {"key": b"a", "value": b"replaced"}})
     original.finish().damage(spoiled(original, b"present value"))
