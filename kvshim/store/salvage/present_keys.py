@@ -77,7 +77,7 @@ class PresentKeys:
             return None, not named
         if seen.has(sql.HAS_MISSING_SUCCESSOR, newest.create_id, newest.id):
             return None, is_absent_from_kv and key in seen.ended_gaps  # then that is its deletion
-        if newest.id in seen.maybe_freed and newest.id < self._uncompacted_id:
+        if (key, newest.id) in seen.maybe_freed and newest.id < self._uncompacted_id:
             return newest, False  # `kv` may be outdated, and the key deleted and compacted since
         if named == found or (newest.is_listed and is_index_readable):
             return newest, True

@@ -35,8 +35,8 @@ class Witnesses:
         self._history = old.tree("history", TreeShape(0, intact_version))
         self.history_gaps = self._history.gaps
         self._read_history()
-        self.maybe_freed = set[int]()
-        """Ids of versions that are in the file, but certainly not in `history` or its index."""
+        self.maybe_freed = set[tuple[bytes, int]]()
+        """Key and id of each version that is in the file, but not in `history` or its index."""
         if self.has(sql.ANY_NAMED_NOT_FOUND):
             self._scan_file()
         scratch.many(sql.RENUMBER, scratch.all(sql.MISNUMBERED))
@@ -95,7 +95,7 @@ class Witnesses:
                 if self.has(sql.IS_NAMED, version.key, version.id, version.version):
                     self._add(version, page, offset)
                     if self.scratch.changes() and not self._may_be_in_trees(version):
-                        self.maybe_freed.add(version.id)
+                        self.maybe_freed.add((version.key, version.id))
 
     def _may_be_in_trees(self, version: Version) -> bool:
         return (

@@ -148,6 +148,19 @@ def test_deleted_key_that_only_a_freed_page_confirms_is_named(original):
     assert [loss.keys for loss in outcome.report.losses] == [KeyRange.of(b"b", b"")]
 
 
+def test_misnumbered_version_casts_no_doubt_on_the_key_with_that_number(original):
+    puts = [{"request_put": {"key": b"k%02d" % n, "value": bytes(900)}} for n in range(16)]
+    original.do(txn={"success": puts})
+    original.put(b"z", b"")
+    original.do(compaction={"revision": original.store.revision})
+    original.sweep()
+    original.stop()
+    ((version_id,),) = original.finish().query("SELECT id FROM kv WHERE key = ?", b"k01")
+    stored = bytes([0x80 | version_id >> 21, 0x80, 0x80, 1])  # as SQLite encodes a rowid
+    original.damage({original.images[-1].rindex(stored) + 3: bytes([9])})
+    assert original.salvaged(Grade.PROVEN).differing == set()
+
+
 def test_logged_write_takes_a_lost_key_off_the_price(original):
     original.swap(b"a", {"request_put": {"key": b"a", "value": b"replaced"}})
     original.finish().damage(spoiled(original, b"present value"))
