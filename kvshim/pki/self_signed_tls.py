@@ -20,6 +20,7 @@ from kvshim.pki import operations
 from kvshim.pki.child import in_child
 
 _OWN_FILES: Final = "/proc/self/fd"
+_SHARED_MEMORY: Final = "/dev/shm"
 
 
 class CurrentContext(ssl.SSLContext):
@@ -91,8 +92,9 @@ def _key_file() -> Iterator[tuple[IO[bytes], str]]:
             os.stat(_OWN_FILES)
             descriptor = os.memfd_create("kvshim-key")
     if descriptor is None:
-        with tempfile.NamedTemporaryFile(prefix="kvshim-") as on_disk:
-            yield on_disk, on_disk.name
+        folder = _SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else None
+        with tempfile.NamedTemporaryFile(prefix="kvshim-", dir=folder) as named:
+            yield named, named.name
     else:
         with os.fdopen(descriptor, "wb") as in_memory:
             yield in_memory, f"{_OWN_FILES}/{descriptor}"

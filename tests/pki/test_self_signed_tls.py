@@ -83,7 +83,10 @@ def test_self_signed_peer_is_trusted_once_there_is_room_again(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
-def test_self_signed_peer_is_trusted_without_a_writable_disk(monkeypatch, tmp_path) -> None:
+@pytest.mark.parametrize("has_old_libc", [False, True])
+def test_self_signed_peer_is_trusted_without_a_writable_disk(monkeypatch, tmp_path, has_old_libc):
+    if has_old_libc:
+        monkeypatch.delattr("os.memfd_create", raising=False)
     one, two = SelfSignedTls(1), SelfSignedTls(2)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
     one.trust([two.certificate])
