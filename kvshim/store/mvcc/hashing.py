@@ -104,7 +104,7 @@ class HashRun:
             raise RevisionCompacted
         try:
             self._hash_rows(view, rows_max, bytes_max)
-        except (TypeError, IndexError) as error:  # a column is NULL, or a head is cut short
+        except (TypeError, IndexError) as error:  # a column is NULL, or a head is truncated
             raise CorruptStore("the store is corrupt: a key version is malformed") from error
 
     def _hash_rows(self, view: ReadView, rows_max: int, bytes_max: int) -> None:

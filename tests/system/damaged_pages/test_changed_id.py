@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.store.mvcc.encoding import varint
+from tests.support.messages import wording
 from tests.support.page_damage import root_of
 from tests.support.terminal import paste
 from tests.system.damaged_pages.original import as_root, contents_of, store_file
@@ -24,7 +25,7 @@ def test_store_with_a_changed_id_is_restored_as_the_manual_says(original, tmp_pa
     node = original.damaged_copy(tmp_path / "node", at, bytes([stored[0] ^ 1]))
     try:
         node.spawn(node.command())
-        with pytest.raises(NoWayBack, match="does not belong to this member"):
+        with pytest.raises(NoWayBack, match=wording("data_dir.store_of_another")):
             health_of(node)
     finally:
         node.kill()
