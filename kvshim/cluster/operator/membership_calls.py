@@ -6,6 +6,7 @@ nothing was changed. Event loop.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from typing import Final
 
@@ -24,10 +25,11 @@ from kvshim.admin.calls import (
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Machine
-from kvshim.base.errors import Code, KvshimError, RequestError
+from kvshim.base.errors import Code, KvshimError, RequestError, Unhealthy
 from kvshim.base.text import name_or_id
 from kvshim.cluster.joining.admission import AdmissionRefused, find_member
 from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.cluster.membership.reconfiguration import HEALTH_SECONDS
 from kvshim.cluster.operator.member_steps import MemberReplacement
 from kvshim.cluster.operator.status import ClusterStatus
 
@@ -96,7 +98,11 @@ def handlers_without_ca(registry: MemberRegistry, here: Machine) -> list[AdminHa
 
     async def remove_node(request: MemberRequest) -> RemoveNodeReply:
         member = find_member(registry.members, request.member)
-        await registry.remove(member.id)
+        try:
+            await registry.remove(member.id)
+        except Unhealthy:  # etcd's rule does not count members that have only just connected
+            await asyncio.sleep(HEALTH_SECONDS)
+            await registry.remove(member.id)
         return RemoveNodeReply(member.id, member.name)
 
     return [ADD_NODE.answered_by(add_node), REMOVE_NODE.answered_by(remove_node)]

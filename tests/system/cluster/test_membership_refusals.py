@@ -14,6 +14,7 @@ from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Kind
 from tests.support.grpc_client import EtcdClient
+from tests.support.terminal import paste
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.conftest import FormCluster
@@ -97,6 +98,21 @@ def test_membership_changes_that_would_lose_the_quorum_are_refused(form: FormClu
         remove(etcd, ids[2])
         etcd.put(b"a", b"c")
         assert {member.ID for member in etcd.members().members} == set(ids[:2])
+
+
+@pytest.mark.parametrize("loses_quorum", [False, True])
+def test_remove_node_waits_for_members_that_have_just_connected(form, loses_quorum) -> None:
+    cluster = form(3)
+    if cluster.kind is Kind.ETCD:
+        pytest.skip("etcd has no remove-node")
+    asked, (leaving, other) = cluster.wait_leader(), cluster.followers()
+    command = f"kvshim remove-node {member_id_of(leaving):x} --data-dir {asked.data_dir}"
+    if loses_quorum:
+        other.kill()
+    done = paste(command, check=False)
+    assert bool(done.returncode) == loses_quorum, done.stderr
+    with client(asked.target) as etcd:
+        assert len(etcd.members().members) == (3 if loses_quorum else 2)
 
 
 def test_members_agree_on_who_is_a_member(form: FormCluster) -> None:
