@@ -173,7 +173,7 @@ class MemberRegistry:
         return await self._remove(member_id, self._check_remove)
 
     async def remove_node(self, member_id: int) -> Sequence[Member]:
-        """The same for `kvshim remove-node`, which uses kvshim's own quorum rule."""
+        """The same by kvshim's quorum rule, for `remove-node` in a cluster with its own CA."""
         return await self._remove(member_id, self._check_remove_node)
 
     async def promote(self, member_id: int) -> Sequence[Member]:

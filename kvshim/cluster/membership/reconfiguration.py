@@ -2,8 +2,8 @@
 
 The member that receives the request decides by its own connections, as in etcd (`mayAddMember`,
 `mayRemoveMember` and `mayPromoteMember` in server/etcdserver/server.go). Changes that the cluster
-makes by itself, and `kvshim remove-node`, follow one rule: after the change a majority of the
-voters is connected.
+makes by itself, and `kvshim remove-node` in a cluster with its own CA, follow one rule: after the
+change a majority of the voters is connected.
 """
 
 from __future__ import annotations
@@ -97,8 +97,8 @@ def check_remove_node(
 ) -> None:
     """The same rule for `kvshim remove-node`.
 
-    Raises `MemberRefused`, which names the disconnected members. If there is no quorum before the
-    removal either, the log refuses it.
+    Raises `MemberRefused`, which names the disconnected members. If this member sees no quorum
+    before the removal either, nothing is checked: the removal then fails unless the leader has one.
     """
     connected = {voter.id for voter in voters if connections.has(voter.id)}
     others = [voter for voter in voters if voter.id != leaving.id]
