@@ -174,6 +174,8 @@ class DataComparison:
 
     def loss(self, one: Candidate) -> str:
         """What continuing from a candidate would lose."""
+        if one.is_fork and one.origin is Origin.STORE:
+            return "any write that this store lacks"
         if one.is_fork:
             return "what only the other histories have"
         parts = []

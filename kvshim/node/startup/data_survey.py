@@ -11,6 +11,7 @@ from collections.abc import Coroutine, Iterator, Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from kvshim.backup.destination.destinations import redacted_url
@@ -148,16 +149,28 @@ def _own(local: LocalData, here: Machine) -> Iterator[Candidate]:
         title = rows + (f"member {here.name}" if here.name else "this node")
         yield Candidate(Origin.THIS_NODE, title, local.end, here, damage=damage)
     elif local.store is not None:
-        source = ("--from", str(local.store.absolute()), "--allow-missing")
         yield Candidate(
             origin=Origin.STORE,
             title=f"{rows}this node's store without its log",
             end=local.end,
             machine=here,
-            source=source,
+            source=_restore_options(local.store),
             needs_new_flags=len(local.members) > 1,
             damage=damage,
         )
+    if local.unmatched_store is not None:
+        yield Candidate(
+            origin=Origin.STORE,
+            title="this node's store, whose IDs are damaged or from another cluster",
+            end=None,
+            machine=here,
+            source=_restore_options(local.unmatched_store),
+            is_fork=True,
+        )
+
+
+def _restore_options(store: Path) -> Sequence[str]:
+    return ("--from", str(store.absolute()), "--allow-missing")
 
 
 # -- members

@@ -22,6 +22,7 @@ from kvshim.node.startup.damaged_store import (
     remembered_members,
 )
 from kvshim.node.startup.data_dir_facts import DataDirFacts, StoreSummary
+from kvshim.node.startup.start_check import unmatched_store
 from kvshim.store.apply.members import founding_of, members_of
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.opening import read_existing, read_untouched
@@ -52,6 +53,8 @@ class LocalData:
     """The store, which is used alone if the log is not usable."""
     damaged: DamagedStore | None = None
     """Set if only the readable rows of that store can be used."""
+    unmatched_store: Path | None = None
+    """A sole member's store that passes the check, but has other IDs than the log."""
     can_start: bool = False
     is_pair: bool = False
     """May one of two voters have continued alone?"""
@@ -62,7 +65,8 @@ def read_local(facts: DataDirFacts) -> LocalData:
     try:
         return usable_data(facts, find_damaged_store(facts))
     except KvshimError:  # an unchecked store is not offered
-        return replace(usable_data(facts, None), end=None, store=None, is_recoverable=False)
+        local = usable_data(facts, None)
+        return replace(local, end=None, store=None, unmatched_store=None, is_recoverable=False)
 
 
 def usable_data(facts: DataDirFacts, damaged: DamagedStore | None) -> LocalData:
@@ -85,6 +89,9 @@ def usable_data(facts: DataDirFacts, damaged: DamagedStore | None) -> LocalData:
         for generation, store in facts.stores.items()
         if isinstance(store, StoreSummary) and _may_hold_data_of(store, owner.cluster_id)
     }
+    if damaged is None and facts.lost_wal is None and (unmatched := unmatched_store(facts)):
+        local = replace(local, unmatched_store=unmatched)
+        stores.pop(own_generation(facts), None)
     if stores:
         generation = log.generation if log and log.generation in stores else max(stores)
         path, store = facts.path / f"kv-{generation}.db", stores[generation]

@@ -330,6 +330,20 @@ def _is_own(facts: DataDirFacts, store: StoreSummary) -> bool:
     return not listed or facts.log.member_id in listed
 
 
+def unmatched_store(facts: DataDirFacts) -> Path | None:
+    """The store of a sole member, if its IDs are not those of the log.
+
+    The IDs have no checksum, so this may be the member's only data, or a file from elsewhere.
+    """
+    log = facts.log
+    if log is None or log.member_id == 0 or facts.note.peers != {}:
+        return None
+    store = facts.stores.get(log.generation)
+    if not isinstance(store, StoreSummary) or store.is_empty or _is_own(facts, store):
+        return None
+    return facts.path / f"kv-{log.generation}.db"
+
+
 def _refuse_other_data(facts: DataDirFacts, log: LogSummary) -> None:
     """Raise `StartupError` if a store that the log does not name holds more than the member has.
 
