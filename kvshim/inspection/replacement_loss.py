@@ -22,6 +22,7 @@ from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, Admin
 from kvshim.inspection.scratch import scratch_dir
 from kvshim.inspection.source import Selection, consistently
 from kvshim.inspection.store_source import StoreState
+from kvshim.store.apply.members import cluster_of
 from kvshim.store.apply.replay import Replay
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.disk_reserve import require_space
@@ -82,6 +83,7 @@ def _compare(data_dir: Path, new_store: Path) -> ReplacementLoss:
         if not is_up_to_date:
             scratch = stack.enter_context(scratch_dir())
             try:
+                doubt = _doubt_about_cluster(own)
                 own = stack.enter_context(closing(PagedReader(_with_log_applied(own, scratch))))
             except (KvshimError, LogError, OSError) as error:
                 doubt = str(error).replace(f"{scratch}/", f"{data_dir}/")
@@ -106,6 +108,15 @@ def _commit_if_following(data_dir: Path) -> bool:
         node = AdminClient(data_dir / SOCKET_NAME, _CALL_SECONDS_MAX)
         return node.call(COMMIT, Empty()).has_leader
     return False
+
+
+def _doubt_about_cluster(store: PagedReader) -> str:
+    """Another cluster's store can fit the log by chance, but says nothing of this node's keys."""
+    recorded = (read_member(store.path.parent) or MemberNote()).cluster_id
+    stored = cluster_of(store)
+    if recorded and stored and stored != recorded:
+        return f"the node belongs to cluster {recorded:x}, but its store to cluster {stored:x}"
+    return ""
 
 
 def _with_log_applied(store: PagedReader, scratch: Path) -> Path:

@@ -33,6 +33,7 @@ AFTER_A_PAIR: Final = (
     " could continue alone (split brain).",
 )
 
+_FIND_COPY: Final = "find a backup or a snapshot for kvshim restore"
 _CHOOSE: Final = Step("choose one of the following histories, which differ")
 _WEIGH: Final = Step("choose between older data that is intact, and newer data that is damaged")
 _WEIGH_DAMAGE: Final = Step("choose between newer and older data, which are both damaged")
@@ -79,6 +80,11 @@ class Candidate:
     """For a store that fails the check, what a salvage loses."""
     keeps_damage: bool = False
     """For backups of a damaged store: a restore brings the damaged values back."""
+
+    @property
+    def is_unmatched_store(self) -> bool:
+        """Is this the node's store, with other IDs than its log?"""
+        return self.origin is Origin.STORE and self.is_fork
 
     @property
     def extent(self) -> str:
@@ -174,7 +180,7 @@ class DataComparison:
 
     def loss(self, one: Candidate) -> str:
         """What continuing from a candidate would lose."""
-        if one.is_fork and one.origin is Origin.STORE:
+        if one.is_unmatched_store:
             return "any write that this store lacks"
         if one.is_fork:
             return "what only the other histories have"
@@ -287,10 +293,12 @@ class DataComparison:
     def _new_cluster(self) -> list[Step]:
         match self.choices:
             case []:
-                text = "find a backup or a snapshot for kvshim restore: no usable data was found"
-                steps = [Step(text)]
+                steps = [Step(f"{_FIND_COPY}: no usable data was found")]
                 if not (self.unchecked or self.running):
                     steps += [MOUNT_DISK, *start_empty(self.here)]
+            case [store] if store.is_unmatched_store:
+                find = Step(_FIND_COPY, condition="if the store came from elsewhere")
+                steps = [find, *under("if you keep the store", self._steps(store))]
             case [older] if older.keeps_damage and (damaged := self._damaged_but_newer()):
                 steps = [_WEIGH_DAMAGE, *self._one_of([*damaged, older])]
             case [intact] if damaged := self._damaged_but_newer():

@@ -31,7 +31,10 @@ def test_store_with_a_changed_id_is_restored_by_the_printed_steps(original, tmp_
         assert refused.returncode == 1
         assert restore_in(refused.stdout + refused.stderr) == commands
 
-    paste_all(*commands)
+    assert wording("restore.use_other_copy") in node.tail()
+    output = paste_all(*commands)
+    if name == "cluster_id":  # another cluster's store would look the same
+        assert wording("restore.no_loss") not in output
     with node, as_root(node) as root:
         assert contents_of(root).keys == original.contents.keys
         root.put(b"/after", b"the restore")
