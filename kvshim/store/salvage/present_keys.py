@@ -80,7 +80,9 @@ class PresentKeys:
         if (key, newest.id) in seen.maybe_freed and newest.id < self._uncompacted_id:
             return newest, False  # `kv` may be outdated, and the key deleted and compacted since
         if named == found or (newest.is_listed and is_index_readable):
-            return newest, True
+            # Damage can hide a version from a compaction, which still removes its deletion.
+            may_be_deleted = is_absent_from_kv and newest.id < self._uncompacted_id
+            return newest, not may_be_deleted
         # From here on the claim stands alone.
         if newest is named:
             is_lost = not is_index_readable and newest.id in seen.history_gaps

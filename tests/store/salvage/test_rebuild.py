@@ -148,6 +148,18 @@ def test_deleted_key_that_only_a_freed_page_confirms_is_named(original):
     assert [loss.keys for loss in outcome.report.losses] == [KeyRange.of(b"b", b"")]
 
 
+def test_deleted_key_that_damage_has_hidden_from_a_compaction_is_named(original):
+    original.do(delete_range={"key": b"b"})
+    original.do(delete_range={"key": b"a"})
+    original.do(compaction={"revision": original.store.revision})
+    original.sweep()
+    original.stop()
+    original.finish().damage(outdated(original, "history", "history_life"))
+    outcome = original.salvaged()
+    assert outcome.differing == {b"b"}
+    assert [loss.keys for loss in outcome.report.losses] == [KeyRange.of(b"b", b"")]
+
+
 def test_misnumbered_version_casts_no_doubt_on_the_key_with_that_number(original):
     puts = [{"request_put": {"key": b"k%02d" % n, "value": bytes(900)}} for n in range(16)]
     original.do(txn={"success": puts})
