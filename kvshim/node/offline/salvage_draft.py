@@ -90,6 +90,8 @@ def loss_line(loss: Loss) -> str:
 def _named(keys: KeyRange) -> str:
     if keys.is_single:
         return f"key {_quoted(keys.start)}"
+    if not keys.start and keys.end is None:
+        return "keys anywhere in the store"
     start = f"from {_quoted(keys.start)}"
     if keys.start.endswith(b"\0"):
         start = f"after {_quoted(keys.start[:-1])}"

@@ -55,8 +55,9 @@ class PresentKeys:
                 self._price.doubt(KeyRange.of(key, b""))
         if is_corrected:
             self._price.limit(Grade.INFERRED, "the list of keys is damaged, and must be rebuilt")
-        for low, high in self._ranges_of_unknown_keys():
-            self._price.doubt(KeyRange(low or b"", high))
+        if self._may_lack_unknown_keys():
+            # They need not be in a gap of `kv`, whose bounds may come from an outdated page.
+            self._price.doubt(KeyRange(b"", None))
 
     def _claim(self, statement: str, key: bytes) -> _Claim | None:
         row = self._seen.scratch.one(statement, (key,))
@@ -91,13 +92,12 @@ class PresentKeys:
             return None, is_index_readable and newest.id < self._uncompacted_id
         return None if seen.history_gaps.reach(newest.id) else newest, False
 
-    def _ranges_of_unknown_keys(self) -> list[tuple[bytes | None, bytes | None]]:
-        """Where keys may be of which neither `kv` nor `history` shows the name."""
+    def _may_lack_unknown_keys(self) -> bool:
+        """May there be keys of which neither `kv` nor `history` shows the name?"""
         seen = self._seen
         unknown = (version_id for (version_id,) in seen.rows(sql.OF_UNKNOWN_KEYS))
         if seen.kv_gaps:
-            may_hide_keys = any(unknown) or (seen.index_gaps and seen.history_gaps)
-            return seen.kv_gaps.spans if may_hide_keys else []
+            return any(unknown) or bool(seen.index_gaps and seen.history_gaps)
         # Unless the life has ended, some page of `kv` is outdated.
         is_lost = any(each >= self._uncompacted_id or each in seen.history_gaps for each in unknown)
-        return [(None, None)] if is_lost and not seen.ended_gaps else []
+        return is_lost and not seen.ended_gaps

@@ -55,7 +55,7 @@ class Loss:
 
 _COUNTED: Final = {
     LossKind.KEY: ("1 key", "{} keys"),
-    LossKind.UNCERTAIN: ("possibly the keys of 1 range", "possibly the keys of {} ranges"),
+    LossKind.UNCERTAIN: ("possibly an unknown number of keys",) * 2,
     LossKind.WRITE: ("1 logged write", "{} logged writes"),
     LossKind.LEASE: ("the TTL of leases",) * 2,
     LossKind.USER: ("users",) * 2,

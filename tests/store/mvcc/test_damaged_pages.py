@@ -15,6 +15,7 @@ import pytest
 
 from kvshim.base.errors import StartupError
 from kvshim.base.types import KeyRange
+from kvshim.node.offline.salvage_draft import loss_line
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.options import SCRATCH
 from kvshim.store.mvcc.hashing import hash_kv, hash_small_tables
@@ -30,6 +31,7 @@ from tests.support.damaged_store import Original, Outcome, busy_store, unreadabl
 from tests.support.page_damage import PAGE_BYTES, damaged_pages
 from tests.support.plain_requests import ranged
 from tests.support.seeds import seeds
+from tests.system.damaged_pages.printed_price import price_in
 
 KEYS = [b"/registry/pods/default/%s-%03d" % (b"x" * 40, number) for number in range(150)]
 LEASES = range(1, 6)
@@ -238,3 +240,19 @@ def test_several_damaged_pages_change_no_key_unnamed(tmp_path, seed, cases):
         print("pages of", chosen, "at", offsets)
         original.damage(pages)
         assert_nothing_unnamed(original, original.salvaged())
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize("leaves_kept", [1, 100])
+def test_outdated_root_of_kv_hides_no_key_unnamed(tmp_path, seed, leaves_kept):
+    """Its bounds misplace the gap. If its children are gone, no row contradicts those bounds."""
+    size = 1024
+    original = busy_store(Original(tmp_path, size), random.Random(seed), keys=70, tail=0)
+    roots = dict(original.query("SELECT name, pgoffset FROM dbstat WHERE path = '/'"))
+    leaves = original.query("SELECT pgoffset FROM dbstat WHERE name = 'kv' AND pagetype = 'leaf'")
+    dead = dict.fromkeys((roots["history"], *(at for (at,) in leaves[leaves_kept:])), bytes(size))
+    for image in original.images[:-1]:
+        original.damage(dead | {roots["kv"]: image[roots["kv"] :][:size]})
+        outcome = original.salvaged()
+        printed = price_in("\n".join(f"  {loss_line(loss)}" for loss in outcome.report.losses))
+        assert all(map(printed.names, outcome.differing))

@@ -31,6 +31,8 @@ def price_in(output: str) -> PrintedPrice:
             lost.add(_unquoted(found[2]))
         elif found:
             uncertain.append(KeyRange.of(_unquoted(found[2]), b""))
+        elif line.startswith("  uncertain keys anywhere "):
+            uncertain.append(KeyRange(b"", None))
         elif found := _RANGE.fullmatch(line):
             start = _unquoted(found[2]) + b"\0" * (found[1] == "after")
             uncertain.append(KeyRange(start, _unquoted(found[3]) if found[3] else None))
