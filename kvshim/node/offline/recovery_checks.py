@@ -24,7 +24,12 @@ from kvshim.node.offline.recovery import record_lost_wal
 from kvshim.node.startup.damaged_store import DamagedStore, find_damaged_store
 from kvshim.node.startup.data_dir_facts import DataDirFacts, gather
 from kvshim.node.startup.local_data import LocalData, usable_data
-from kvshim.node.startup.start_check import check_start, refuse_unopened_store, unmatched_store
+from kvshim.node.startup.start_check import (
+    check_start,
+    refuse_unopened_store,
+    store_of_another,
+    unmatched_store,
+)
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.member_file import Began
 from kvshim.store.salvage.report import NoRoom, Report
@@ -84,9 +89,7 @@ def _read_member(
     if facts.log and isinstance(store := facts.stores.get(facts.log.generation), str):
         raise DataLost(store)
     if unmatched := unmatched_store(facts):
-        raise DataLost(
-            f"{unmatched} does not belong to this member; restore a matching set of files"
-        )
+        raise store_of_another(unmatched)
     return read_offline_member(directory)
 
 

@@ -287,8 +287,8 @@ def _refuse_mismatch(facts: DataDirFacts, log: LogSummary, store: StoreSummary) 
     path = facts.path / f"kv-{log.generation}.db"
     applied = store.applied_index
     if store.is_imported or not _is_own(facts, store):
-        reason = "does not belong to this member"
-    elif applied < log.compacted_index:
+        raise store_of_another(path)
+    if applied < log.compacted_index:
         reason = (
             f"has applied entry {applied} but {RAFT_NAME} starts at entry {log.first_index}: the "
             "store is older than the log"
@@ -302,7 +302,16 @@ def _refuse_mismatch(facts: DataDirFacts, log: LogSummary, store: StoreSummary) 
         reason = f"and {RAFT_NAME} disagree on entry {applied}: they belong to different members"
     else:
         return
-    raise DataLost(f"{path} {reason}; restore a matching set of files")
+    raise _mismatch(path, reason)
+
+
+def store_of_another(path: Path) -> DataLost:
+    """The refusal of a store whose IDs are not this member's."""
+    return _mismatch(path, "does not belong to this member")
+
+
+def _mismatch(path: Path, reason: str) -> DataLost:
+    return DataLost(f"{path} {reason}; restore a matching set of files")
 
 
 def _was_recovered(facts: DataDirFacts) -> bool:

@@ -1,5 +1,8 @@
 """A store with a changed ID looks like another member's. The advice still keeps its keys."""
 
+import re
+from pathlib import Path
+
 import pytest
 
 from kvshim.store.backend.member_file import read_member
@@ -9,6 +12,8 @@ from tests.support.page_damage import root_of
 from tests.support.terminal import paste, paste_all, restore_in
 from tests.system.damaged_pages.original import as_root, contents_of, store_file
 from tests.system.damaged_pages.way_back import NoWayBack, health_of
+
+MANUAL = Path(__file__).parents[3] / "docs/damaged-store.md"
 
 
 @pytest.mark.nightly(part="damaged-pages")
@@ -25,6 +30,8 @@ def test_store_with_a_changed_id_is_restored_by_the_printed_steps(original, tmp_
     finally:
         node.kill()
     commands = restore_in(node.tail())
+    (in_manual,) = re.findall(r"^kvshim restore .*", MANUAL.read_text(), re.MULTILINE)
+    assert in_manual.replace("/var/lib/kvshim", str(node.data_dir)) in commands
 
     for recover in ("kvshim recover", "kvshim recover --from-this-node"):
         refused = paste(f"{recover} --data-dir {node.data_dir}", check=False)
