@@ -63,6 +63,15 @@ class Donations:
         known = seen.scratch.all(sql.CHECKSUMS_AT, (version.id,))
         if known and (version.crc,) not in known:
             raise Unsalvageable(f"member {donor.name} has a different history than another member")
-        is_uncompacted = version.id >= first_id(self._position.compact_revision)
-        if not known and (is_uncompacted or seen.has(sql.IS_KNOWN_LIFE, version.create_id)):
+        if not known and not self._is_life_compacted(version):
             seen.supply(version)
+
+    def _is_life_compacted(self, version: Version) -> bool:
+        """True if this store is proven to have removed the life, which a donor may still hold."""
+        seen = self._seen
+        is_uncompacted = version.id >= first_id(self._position.compact_revision)
+        if is_uncompacted or seen.has(sql.IS_KNOWN_LIFE, version.create_id):
+            return False
+        # Each life is in the index, and in either `kv` or `ended`.
+        is_key_readable = version.key not in seen.kv_gaps and version.key not in seen.ended_gaps
+        return is_key_readable or version.create_id not in seen.index_gaps

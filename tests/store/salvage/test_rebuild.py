@@ -397,6 +397,40 @@ def test_only_a_complete_donation_stands_in_for_the_index(original, is_complete,
     assert original.salvaged(donors=[donor]).report.grade is grade
 
 
+def test_donor_supplies_old_keys_that_no_readable_tree_knows(original):
+    original.put(b"c", b"newest value")
+    original.do(compaction={"revision": original.store.revision})
+    original.sweep()
+    original.stop()
+    original.finish().damage(zeroed(original, "kv", "history", "history_life"))
+    outcome = original.salvaged(donors=[OtherMember("two", all_versions(original))])
+    assert outcome.contents.keys == original.expected.keys
+
+
+def test_donor_supplies_the_old_version_of_a_key_deleted_since_the_compaction(original):
+    original.do(compaction={"revision": original.store.revision})
+    original.do(delete_range={"key": b"a"})
+    original.stop()
+    damage = spoiled(original.finish(), b"present value")
+    original.damage(damage | zeroed(original, "ended", "history_life"))
+    outcome = original.salvaged(Grade.WHOLE, donors=[OtherMember("two", all_versions(original))])
+    assert outcome.contents == original.expected
+
+
+@pytest.mark.parametrize("tree", ["kv", "ended", "history_life"])
+def test_donor_that_has_not_compacted_revives_no_key(original, tree):
+    with original.store.read_once() as view:
+        held = [Version(*row[:10]) for row in view.rows("SELECT * FROM history", ())]
+    original.do(delete_range={"key": b"a"})
+    original.put(b"c", b"newest value")
+    original.do(compaction={"revision": original.store.revision})
+    original.sweep()
+    original.stop()
+    original.finish().damage(zeroed(original, "history", tree))
+    donors = [OtherMember("two", held), OtherMember("three", all_versions(original))]
+    assert original.salvaged(Grade.INFERRED, donors=donors).contents == original.expected
+
+
 def test_donors_that_disagree_are_refused(original):
     original.finish().damage(zeroed(original, "history"))
     held = all_versions(original)
