@@ -137,11 +137,12 @@ IS_ENDED: Final = f"""SELECT 1 FROM ended e WHERE key = ? AND create_id >= ?
     AND NOT {_in("found", "e", "id")} LIMIT 1"""
 
 # For a life and an id. An entry that is one bit away from a version which the index lacks is that
-# version's entry. SQLite has no XOR.
+# version's entry, unless a donor supplied it: the index also lacks what was compacted here.
+# SQLite has no XOR.
 _DIFFERENCE: Final = "((f.id | m.id) - (f.id & m.id))"
 HAS_MISSING_SUCCESSOR: Final = f"""SELECT 1 FROM missing m WHERE create_id = ? AND id > ?
     AND NOT EXISTS (SELECT 1 FROM found f WHERE f.create_id = m.create_id AND NOT {_listed("f")}
-        AND {_DIFFERENCE} & ({_DIFFERENCE} - 1) = 0) LIMIT 1"""
+        AND f.page <> 0 AND {_DIFFERENCE} & ({_DIFFERENCE} - 1) = 0) LIMIT 1"""
 
 OF_UNKNOWN_KEYS: Final = f"""SELECT id FROM missing m WHERE NOT ({_in("found", "m", "create_id")}
     OR {_in("named", "m", "create_id")} OR {_in("ended", "m", "create_id")})"""

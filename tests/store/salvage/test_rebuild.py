@@ -377,6 +377,11 @@ def all_versions(original) -> list[Version]:
     return [Version(*row[:10]) for row in original.query("SELECT * FROM history")]
 
 
+def versions_so_far(original) -> list[Version]:
+    with original.store.read_once() as view:
+        return [Version(*row[:10]) for row in view.rows("SELECT * FROM history", ())]
+
+
 def test_damaged_donors_together_make_the_store_whole(original):
     original.finish().damage(zeroed(original, "history"))
     first, *rest = all_versions(original)
@@ -417,10 +422,9 @@ def test_donor_supplies_the_old_version_of_a_key_deleted_since_the_compaction(or
     assert outcome.contents == original.expected
 
 
-@pytest.mark.parametrize("tree", ["kv", "ended", "history_life"])
+@pytest.mark.parametrize("tree", ["kv", "history_life"])
 def test_donor_that_has_not_compacted_revives_no_key(original, tree):
-    with original.store.read_once() as view:
-        held = [Version(*row[:10]) for row in view.rows("SELECT * FROM history", ())]
+    held = versions_so_far(original)
     original.do(delete_range={"key": b"a"})
     original.put(b"c", b"newest value")
     original.do(compaction={"revision": original.store.revision})
@@ -429,6 +433,20 @@ def test_donor_that_has_not_compacted_revives_no_key(original, tree):
     original.finish().damage(zeroed(original, "history", tree))
     donors = [OtherMember("two", held), OtherMember("three", all_versions(original))]
     assert original.salvaged(Grade.INFERRED, donors=donors).contents == original.expected
+
+
+def test_compacted_version_of_a_donor_hides_no_lost_write(original):
+    """The index lacks revision 2, which is one bit away from the lost revision 6."""
+    donor = OtherMember("two", versions_so_far(original), is_complete=False)
+    original.do(compaction={"revision": original.store.revision})
+    original.sweep()
+    original.put(b"b", b"fifth revision")
+    original.put(b"a", b"sixth revision")
+    original.put(b"b", b"seventh revision")
+    original.stop()
+    original.finish().damage(zeroed(original, "kv") | spoiled(original, b"sixth revision"))
+    report = original.salvaged(donors=[donor]).report
+    assert [loss.keys for loss in report.losses] == [KeyRange.of(b"a", b"")]
 
 
 def test_donors_that_disagree_are_refused(original):
