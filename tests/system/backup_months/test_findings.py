@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from tests.system.backup_months.bucket import Outage
 from tests.system.backup_months.generator import run
 from tests.system.backup_months.steps import Steps
@@ -155,3 +156,19 @@ def test_sender_begins_a_timeline_if_the_clock_goes_back_after_a_full_backup():
         assert member.sender.progress.position.timeline.number == 2
 
     run(0, [one_idle_member, Steps.writes, clock_jumps_ahead_and_back])
+
+
+def test_changes_after_a_small_step_back_of_the_clock_are_dated_after_the_last_upload():
+    async def clock_steps_back(steps):
+        world, cluster = steps.world, steps.real
+        (member,) = cluster.members
+        await world.live(10)
+        uploaded = member.sender.progress.position
+        member.set_clock(-40 * SECOND_MS)
+        cluster.life.excuse_gap()
+        await world.live(60, writes=1)
+
+        plan = await plan_restore(world.bucket, RestorePoint(uploaded.time_ms), world.keys)
+        assert plan.target.index == uploaded.at.index < cluster.store.applied_index
+
+    run(0, [one_idle_member, Steps.writes, clock_steps_back])
