@@ -62,6 +62,11 @@ class ConfiguredDestination:
             await self.read_keys()
             await self._on_disk(self.disk.check_mounted)
             destination = await open_destination(self.url)
+            if not destination.id:  # without an id, this member would never be made the sender
+                raise DestinationError(
+                    f"cannot write to {self.shown}: check that its disk is mounted and not"
+                    " read-only, and that this user may write there"
+                )
             await self._check_disk(destination.id)
             self._destination = destination
         elif self._destination.id != self._checked_id:  # another disk has been mounted

@@ -1,6 +1,7 @@
 """A real node sends its backups to a folder."""
 
 import json
+import subprocess
 import time
 import urllib.request
 from itertools import pairwise
@@ -14,6 +15,7 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
+from tests.system.cluster.small_disk import SmallDisk
 
 SENT_SECONDS_MAX = 30.0
 
@@ -131,6 +133,26 @@ def test_node_continues_its_backup_timeline_after_a_kill(node, place):
     for name in names[1:]:
         assert name.first <= reached + 1
         reached = max(reached, name.last.index)
+
+
+@pytest.mark.long
+def test_backups_begin_once_an_unwritable_folder_is_writable(tmp_path, place, request):
+    disk = SmallDisk(place)
+    if not disk.mount(200 << 20):
+        pytest.skip("needs root")
+    request.addfinalizer(disk.unmount)
+    subprocess.run(["mount", "-o", "remount,ro", place], check=True)
+
+    with Datastore(Kind.KVSHIM, tmp_path / "node", (f"--backup-to={place}",)) as node:
+        (cause,) = wait_until(lambda: status(node)["causes"], SENT_SECONDS_MAX, every=0.1)
+        subprocess.run(["mount", "-o", "remount,rw", place], check=True)
+        wait_until(lambda: any(place.glob("*/*/copies/*")), SENT_SECONDS_MAX, node.tail, every=0.1)
+        put(node, 5)
+        index = applied(node)
+        wait_until(lambda: newest_sent(place) >= index, SENT_SECONDS_MAX, node.tail, every=0.1)
+        wait_until(lambda: not status(node)["causes"], SENT_SECONDS_MAX, node.tail, every=0.1)
+
+    assert says(cause["text"], wording("backup_folder.not_writable", path=place))
 
 
 @pytest.mark.long

@@ -79,6 +79,7 @@ BY_STEP = {
     "share-hung": BACKUP,
     "share-mounted-afresh": BACKUP,
     "share-unmounted": BACKUP | codes("backup-not-mounted"),
+    "share-unwritable": BACKUP,
     "heartbeat-check-deleted": codes("heartbeat-failed"),
     "runaway": codes("quota-near quota-refusing"),
     "tie-breaker": codes("tie-breaker"),

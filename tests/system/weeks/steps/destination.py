@@ -40,6 +40,15 @@ def share_unmounted(site, _):
     site.destination.mount_afresh()
 
 
+@of_folder(alarms=True, seconds=2 * NOTIFY_SECONDS, weight=0.5)
+def share_unwritable(site, _):
+    """Like `share_unmounted`, but a joiner cannot write to the mount point."""
+    site.destination.unmount()
+    run("mount", "-t", "tmpfs", "-o", "ro", "bare", site.destination.path)
+    yield
+    site.destination.mount_afresh()
+
+
 @of_destination(EXITS, alarms=True, weight=3)
 def share_hung(site, _):
     with site.destination.hung():
