@@ -111,10 +111,10 @@ class DataDir:
     def disk_usage(self) -> disk_reserve.DiskUsage:
         """Of the disk with the open files, also after a move to another one. Raises `OSError`.
 
-        Otherwise it asks by the path, since only a directory reports its project quota.
+        While the path leads there, it asks by the path: only a directory reports its project quota.
         """
         assert self._lock_fd is not None
-        return disk_reserve.disk_usage(self._lock_fd if self.is_replaced() else self.path)
+        return disk_reserve.disk_usage(self.path if self.is_at_its_path() else self._lock_fd)
 
     def is_at_its_path(self) -> bool:
         """Does the path still lead to the file that was locked? Raises `OSError`."""

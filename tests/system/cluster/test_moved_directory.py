@@ -13,6 +13,7 @@ from kvshim.store.backend.disk_reserve import RESERVE_NAME, disk_usage
 from tests.support.datastore import ETCDCTL
 from tests.support.messages import says, wording
 from tests.support.terminal import command_in, paste, paste_all, restore_in
+from tests.support.waiting import wait_until
 from tests.system.cluster.backup_checks import SECONDS_MAX
 from tests.system.cluster.clients import client
 from tests.system.cluster.forks import keys, put
@@ -174,6 +175,25 @@ def test_node_keeps_refusing_writes_to_the_full_disk_that_it_was_moved_from(tmp_
     follow(advice, node)
     put(node, b"later")
     require_keys(node, b"key", b"later")
+
+
+def test_node_notices_a_full_disk_while_nothing_is_at_its_path(tmp_path, stack):
+    disk = new_disk(tmp_path / "disk", stack)
+    node = started(Node(disk, "one"), stack)
+    node.data.rename(disk / "renamed")
+
+    with (disk / "filler").open("wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, disk_usage(disk).free - CRITICAL_BYTES // 4)
+
+    def is_refused():
+        with client(node.target) as etcd:
+            try:
+                etcd.put(b"key", b"")
+            except grpc.RpcError as error:
+                return "space exceeded" in error.details()
+        return False
+
+    wait_until(is_refused, 10 * CHECK_SECONDS, node.tail, every=0.2)
 
 
 def test_status_notices_a_copy_with_the_same_inode_numbers(tmp_path, stack):
