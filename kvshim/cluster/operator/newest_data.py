@@ -213,6 +213,16 @@ class DataComparison:
 
     def advice(self) -> list[Step]:
         """What to do on a stopped node."""
+        if self.rejoin and self._is_every_member_damaged():
+            start = self._start(
+                "start this node, and follow the advice of kvshim status, since no other member"
+                " reports intact data"
+            )
+            return [start, *under("if the start fails", self.advice_after_failed_start())]
+        return self.advice_after_failed_start()
+
+    def advice_after_failed_start(self) -> list[Step]:
+        """Like `advice`, but it does not try to start a damaged node."""
         if rivals := self._rivals():
             return self._end_fork([each for each in self.choices if each not in rivals])
         new_ca = under("if you want a new CA instead", self._new_cluster() if self.new_ca else [])
@@ -244,7 +254,7 @@ class DataComparison:
 
     def refusal_advice(self, finding: DataLost) -> list[Step]:
         """What to do about missing or damaged data. The finding says how to undo the loss."""
-        return [*finding.steps, *under("if that cannot be fixed", self.advice())]
+        return [*finding.steps, *under("if that cannot be fixed", self.advice_after_failed_start())]
 
     def alternatives(self) -> list[Step]:
         """How to continue from older data, for an operator who does not trust the newest."""
@@ -278,6 +288,13 @@ class DataComparison:
             for each in self.candidates
             if each.damage and intact and each.end and each.end > intact
         ]
+
+    def _is_every_member_damaged(self) -> bool:
+        """Then `kvshim repair` may need this node's rows. A damaged member reports no candidate."""
+        is_damaged = any(
+            each.origin is Origin.THIS_NODE and each.damage for each in self.candidates
+        )
+        return is_damaged and not any(each.origin is Origin.MEMBER for each in self.candidates)
 
     def _rivals(self) -> list[Candidate]:
         return [each for each in self.candidates if each.is_fork and each.origin is Origin.MEMBER]

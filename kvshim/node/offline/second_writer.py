@@ -68,7 +68,7 @@ def _refusal_of_restore(
     """The operator may want older data, so the way to the newest data is only one choice."""
     keep = find_newest_data(here)  # only `recover` checks whether the node can start
     if compared.rejoin:
-        keep = [here.start(), *under("if the start fails", compared.advice())]
+        keep = [here.start(), *under("if the start fails", compared.advice_after_failed_start())]
     error = still_running(signs, compared, under("if you want to keep that cluster's data", keep))
     drill = Step(
         "restore into a new directory, with --rehearse instead of --replace",

@@ -12,6 +12,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import ETCDCTL
+from tests.support.messages import says, wording
 from tests.support.terminal import command_in, paste, steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
@@ -137,6 +138,26 @@ def test_members_that_are_damaged_in_other_keys_lose_nothing(form, harm):
     notice(cluster)
     repair_as_advised(cluster.members[0])
     assert require_healed(cluster, VALUES) == -1
+
+
+@nightly
+def test_recover_does_not_give_up_a_member_whose_rows_the_others_need(form):
+    cluster = damaged(form, zero_page)
+    notice(cluster)
+    for member in cluster.members:
+        advice_of(member)
+    first = cluster.members[0]
+    first.stop()
+
+    compared = paste(f"kvshim recover --data-dir {first.data_dir}", check=False).stdout
+    start, otherwise, *_ = steps_in(compared)
+    assert says(start.line, wording("recover.start_to_repair"))
+    assert says(otherwise.line, wording("recover.if_start_fails"))
+
+    cluster.restart(first)
+    notice(cluster)
+    repair_as_advised(first)
+    require_healed(cluster, VALUES)
 
 
 @nightly
