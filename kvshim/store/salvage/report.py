@@ -55,7 +55,7 @@ class Loss:
 
 _COUNTED: Final = {
     LossKind.KEY: ("1 key", "{} keys"),
-    LossKind.UNCERTAIN: ("possibly the latest changes of some keys",) * 2,
+    LossKind.UNCERTAIN: ("possibly an unknown number of keys or their latest changes",) * 2,
     LossKind.WRITE: ("1 logged write", "{} logged writes"),
     LossKind.LEASE: ("the TTL of leases",) * 2,
     LossKind.USER: ("users",) * 2,

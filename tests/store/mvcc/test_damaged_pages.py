@@ -28,6 +28,7 @@ from kvshim.store.salvage.report import Grade, LossKind, Unsalvageable
 from tests.store.mvcc.conftest import Driver, seen
 from tests.store.mvcc.large_stores import passes_as_large
 from tests.support.damaged_store import Original, Outcome, busy_store, unreadable
+from tests.support.messages import says, wording
 from tests.support.page_damage import PAGE_BYTES, damaged_pages
 from tests.support.plain_requests import ranged
 from tests.support.seeds import seeds
@@ -256,3 +257,5 @@ def test_outdated_root_of_kv_hides_no_key_unnamed(tmp_path, seed, leaves_kept):
         outcome = original.salvaged()
         printed = price_in("\n".join(f"  {loss_line(loss)}" for loss in outcome.report.losses))
         assert all(map(printed.names, outcome.differing))
+        if len(outcome.differing) > outcome.report.counts.get(LossKind.KEY, 0):
+            assert says(outcome.report.summary(), wording("salvage_price.uncertain"))
