@@ -126,11 +126,7 @@ def as_sole_member(flags: NodeFlags) -> NodeFlags:
     config = flags.config
     if len(config.initial_cluster) == 1:
         return flags
-    if not config.initial_cluster_state.is_auto:
-        say(
-            "The new cluster starts with only this member; the others in --initial-cluster must be"
-            " added again."
-        )
+    say("The new cluster starts with only this member, without the others in --initial-cluster.")
     own = (f"{config.name}={url}" for url in config.initial_advertise_peer_urls)
     return flags.changed({"initial-cluster": ",".join(own)})
 
