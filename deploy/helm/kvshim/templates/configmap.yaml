@@ -14,7 +14,7 @@ A pod that still had a list with only itself would found a second cluster on an 
 {{- end }}
 {{- $listed := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "ETCD_INITIAL_CLUSTER" "" }}
 {{- if and $listed (not (hasPrefix (first $members) $listed)) }}
-{{- fail (printf "the members' addresses cannot change: set clusterDomain as in %s" $listed) }}
+{{- fail (printf "the members' addresses cannot change: set clusterDomain as in %s; or, if no pod has ever been ready, uninstall the release and install it again" $listed) }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
