@@ -114,7 +114,10 @@ class DataDir:
         While the path leads there, it asks by the path: only a directory reports its project quota.
         """
         assert self._lock_fd is not None
-        return disk_reserve.disk_usage(self.path if self.is_at_its_path() else self._lock_fd)
+        with suppress(OSError):  # as after a chown, which leaves the open files usable
+            if self.is_at_its_path():
+                return disk_reserve.disk_usage(self.path)
+        return disk_reserve.disk_usage(self._lock_fd)
 
     def is_at_its_path(self) -> bool:
         """Does the path still lead to the file that was locked? Raises `OSError`."""

@@ -115,3 +115,12 @@ def test_data_directory_without_permission_is_refused() -> None:
                 DataDir.open(Path(directory, "data"))
         finally:
             os.seteuid(user)
+
+
+def test_disk_is_measured_while_the_path_cannot_be_searched(tmp_path: Path) -> None:
+    directory = DataDir.open(tmp_path / "data")
+    total = directory.disk_usage().total
+    directory.path.rename(tmp_path / "renamed")
+    directory.path.touch()  # a stand-in for a lost permission, which root cannot lose
+    assert directory.disk_usage().total == total
+    directory.close()
