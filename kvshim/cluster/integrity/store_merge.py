@@ -135,7 +135,11 @@ class StoreMerge:
             steps += [Step(text), _repair(machine, "try again")]
             conditions.append(f"if you give up the data of {silent}")
         if answered := " and ".join(shortfall.answered):
-            steps.append(Step(f"try the same repair on {answered}, unless you already have"))
+            text = (
+                f"try the same repair on {answered}, unless you already have; if all of them fail,"
+                " follow the steps of the member that loses least"
+            )
+            steps.append(Step(text))
             conditions.append("if it fails on every member")
         return [*steps, *under(", and ".join(conditions), self._last_resort(machine))]
 

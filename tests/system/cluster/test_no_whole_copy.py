@@ -229,6 +229,7 @@ def test_recovery_from_a_page_that_is_dead_everywhere_keeps_what_the_others_hold
     held = {key: value for key, value in VALUES.items() if value in stores}
     hang_all_writes(cluster, [VICTIM])
     refusal = repair_as_advised(first, code=1)
+    assert says(refusal, wording("repair.try_others"))
 
     first.stop()
     printed = paste(command_in(refusal, "recover")).stdout
