@@ -26,7 +26,6 @@ FILES = Path("build/release")
 CHECKSUMS = FILES / "SHA256SUMS"
 BUILT_COMMIT = FILES / "COMMIT"
 CI_PASSED_COMMIT = Path("build/ci-passed")
-PAGES_THAT_NAME_THE_RELEASE = (Path("README.md"), Path("docs/upgrading.md"))
 REMOTE = "origin"
 STEPS = ("check", "test", "build", "tag", "publish", "push")
 
@@ -60,9 +59,6 @@ def check() -> Release:
             f"{version} has no date in CHANGELOG.md: change its heading to '## {version}',"
             " put 'Released on YYYY-MM-DD.' below it, and commit"
         )
-    for page in PAGES_THAT_NAME_THE_RELEASE:
-        if outdated := re.search("not released yet|the upcoming", _read(page)):
-            raise ReleaseError(f"{page} still says '{outdated[0]}': correct that line, and commit")
     release = Release(version, _output("git", "rev-parse", "HEAD"), notes)
     if _is_tagged(release) and _output("git", "rev-list", "-1", release.tag) != release.commit:
         raise ReleaseError(

@@ -103,9 +103,8 @@ def test_release_counts_only_strict_results_of_its_commit(change, ran):
         "touch forgotten.py",
         "printf '\\n## 1.2.0, not released yet\\n\\n' > CHANGELOG.md; git commit -qam undated",
         "git tag v1.2.0; git commit -qm more --allow-empty",
-        "echo 'This is the upcoming 1.2.0.' > README.md; git add .; git commit -qm upcoming",
     ],
-    ids=["uncommitted", "undated", "version taken", "called upcoming"],
+    ids=["uncommitted", "undated", "version taken"],
 )
 def test_release_refuses_an_unfit_checkout(change):
     assert steps("check") == 0

@@ -32,6 +32,13 @@ def test_changelog_gives_each_release_its_date_and_commit():
         assert re.search(expected, changelog), version
 
 
+def test_only_the_changelog_says_whether_a_version_is_released():
+    claim = re.compile("not released yet|the upcoming|latest release is")
+    pages = [REPOSITORY / "README.md", *REPOSITORY.glob("docs/*.md")]
+    claiming = [page.name for page in pages if claim.search(page.read_text())]
+    assert claiming == ["releasing.md"]  # it quotes the changelog's heading
+
+
 @pytest.mark.parametrize("name", ROLLBACKS)
 def test_rollback_installs_the_last_release(name):
     assert set(re.findall(VERSION, block(name))) == {PREVIOUS_RELEASE}

@@ -37,6 +37,7 @@ RELEASES = {
     "0.3.0": "e4f27fa8a147024345f3baed6f8827f0854527fa",
     "0.4.0": "94b7f488ddd4ccecdb104cfa6efa147d2514ce07",
     "0.5.0": "0579cf3ef59ccc9020a6eedb4c271729083fe36a",
+    "0.6.0": "e26931db28b4c7fdef4d31f10e6fd8739f199148",
 }
 """Each can be upgraded to every later version, a member at a time."""
 PREVIOUS_RELEASE = list(RELEASES)[-1]

@@ -15,6 +15,7 @@ DIGESTS = {
     "0.3.0": "6973bb925bd6443b",
     "0.4.0": "3ffacdddc4ad4281",
     "0.5.0": "0a56710ff153d9d7",
+    "0.6.0": "305373dbcead8a1b",
 }
 """Of each release's lines. A lost fact is brought back or corrected below, never deleted."""
 
