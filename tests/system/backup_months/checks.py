@@ -15,6 +15,7 @@ from kvshim.backup.restore.verification import Verification
 from kvshim.base.errors import KvshimError
 from tests.support.backups import content
 from tests.system.backup_months.model import FOR_EVER, Life, Violation, require
+from tests.system.backup_months.small_step_back import excused_times
 from tests.system.backup_months.virtual_time import DAY_MS, HOUR_MS, SECOND_MS, true_ms
 from tests.system.backup_months.world import no_progress
 
@@ -121,15 +122,18 @@ class Checks:
             if thorough or first not in life.offered:
                 readings.add(first)
             for reading in sorted(readings):
-                for got in await self._states_at(listed, reading):
-                    times = life.times_of(reading, got)
-                    held = [time_ms - reading for time_ms, each in life.states if each == got]
-                    require(
-                        times,
-                        "exact",
-                        f"{life} at {format_moment(reading)} gives that of {held} ms",
-                    )
-                    life.offered.setdefault(reading, min(times))
+                await self.check_reading(listed, reading)
+
+    async def check_reading(self, listed, reading):
+        """Restore each occurrence of a clock reading, and return their contents."""
+        life, states = listed.life, await self._states_at(listed, reading)
+        origins = self._world.bucket.origins
+        for got in states:
+            times = life.times_of(reading, got) or excused_times(life, origins, reading, got)
+            held = [time_ms - reading for time_ms, each in life.states if each == got]
+            require(times, "exact", f"{life} at {format_moment(reading)} gives that of {held} ms")
+            life.offered.setdefault(reading, min(times))
+        return states
 
     async def _check_pins(self, listed, *, thorough):
         for pin, contents in listed.life.pins.items():

@@ -64,9 +64,10 @@ class Member(MemberHost):
     # -- what happens to it
 
     def set_clock(self, offset_ms):
-        if self.clock is not None:
-            self.clock.to_ms = true_ms()
-        self.clock = Period(offset_ms, true_ms())
+        before, self.clock = self.clock, Period(offset_ms, true_ms())
+        if before is not None:
+            before.to_ms = true_ms()
+            self.cluster.life.clock_steps.append((before, self.clock))
         self.cluster.life.clocks.append(self.clock)
 
     def set_key(self, secret):

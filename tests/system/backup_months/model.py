@@ -57,6 +57,8 @@ class Life:
     """(life, since when, whether the product can be sure of that time)."""
     is_rehearsal: bool = False
     clocks: list = field(default_factory=list)
+    clock_steps: list = field(default_factory=list)
+    """The periods before and after each step of one member's clock."""
     elections: list = field(default_factory=list)
     owed: list = field(default_factory=list)
     """Periods in which nothing excuses a gap."""

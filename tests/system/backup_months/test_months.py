@@ -22,7 +22,7 @@ NIGHTLY = pytest.mark.nightly(part="simulation")
     "seed",
     [
         pytest.param(seed, marks=NIGHTLY if SEEDS_IN_CI <= number < SEEDS else pytest.mark.long)
-        for number, seed in enumerate(seeds(SEEDS))
+        for number, seed in enumerate(seeds(SEEDS, failed=[11467663]))
     ],
 )
 def test_backups_keep_their_promises_for_months(seed):
