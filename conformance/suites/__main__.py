@@ -1,7 +1,8 @@
-"""etcd's tests on etcd and on kvshim: `make suites`, or `python -m conformance.suites KV Lease`.
+"""etcd's tests on kvshim: `make suites`, or `python -m conformance.suites KV Lease`.
 
 Prints the result of each test. Fails if a test fails that is not in the table of exceptions, or if
-one passes that is in it.
+one passes that is in it. Unexpected failures are repeated on etcd, to show whether the test or the
+machine is to blame. etcd's results never change the exit code.
 """
 
 from __future__ import annotations
@@ -26,13 +27,18 @@ def main() -> int:
     options = parser.parse_args()
     pattern = re.compile("|".join(options.patterns))
     chosen = [test for test in runnable() if pattern.search(str(test))]
-    kinds = [Kind(options.on)] if options.on else KINDS
-    return max([_try(kind, chosen, options.jobs) for kind in kinds])
+    if options.on == Kind.ETCD.value:
+        _try(Kind.ETCD, chosen, options.jobs)
+        return 0
+    surprises = _try(Kind.KVSHIM, chosen, options.jobs)
+    if not options.on and (failed := [test for test, new in surprises.items() if new]):
+        _try(Kind.ETCD, failed, options.jobs)
+    return 1 if surprises else 0
 
 
-def _try(kind: Kind, chosen: Sequence[Test], jobs: int) -> int:
-    """Returns 1 if a result needs attention."""
-    passed, bad = 0, []
+def _try(kind: Kind, chosen: Sequence[Test], jobs: int) -> dict[Test, list[str]]:
+    """Returns the tests that need attention, each with its unexplained failures."""
+    passed, bad, surprises = 0, [], {}
     for test, ended in run(kind, chosen, jobs):
         failed = failures(ended)
         new, old = unexplained(ended, expected(kind)), outdated(ended, expected(kind))
@@ -41,8 +47,10 @@ def _try(kind: Kind, chosen: Sequence[Test], jobs: int) -> int:
         print(f"{kind.value}: {word}: {test}", *new, flush=True)
         bad += [f"{name} fails: {log_of(kind, test)}" for name in new]
         bad += [f"{name} passes: take it out of exceptions.py" for name in old]
+        if new or old:
+            surprises[test] = new
     print(f"\n{kind.value}: {passed} of {len(chosen)} tests passed", *bad, sep="\n", flush=True)
-    return 1 if bad else 0
+    return surprises
 
 
 if __name__ == "__main__":
