@@ -10,13 +10,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.page_damage import PAGE_BYTES, damaged_pages, page_roles
+from kvshim.store.backend.member_file import read_member
+from kvshim.store.mvcc.encoding import varint
+from tests.support.page_damage import PAGE_BYTES, damaged_pages, page_roles, root_of
 from tests.system.damaged_pages.original import Original, store_file
 from tests.system.damaged_pages.ten_damages import ten_damages
 from tests.system.damaged_pages.trial import Ending, Outcome, run_trial
+from tests.system.damaged_pages.way_back import copied_store
 
 NODES_AT_ONCE = 3
 DERIVED = ("kv_lease", "history_life", "wal_mark", "free", "pointer map")
+MATCHED_WITH_LOG = ("meta", "state")
+"""The tables of the IDs and of the log position."""
 
 
 @dataclass(frozen=True)
@@ -42,6 +47,7 @@ def all_cases(original: Original, seed: int) -> Iterator[Case]:
 def run_case(original: Original, directory: Path, case: Case) -> Outcome:
     outcome = run_trial(original, directory, case.at, case.page, is_busy=case.is_busy)
     assert outcome.ending is not Ending.IMPOSSIBLE or case.role == "first"
+    assert outcome.ending is not Ending.RESTORED or case.role.startswith(MATCHED_WITH_LOG)
     assert outcome.ending is not Ending.UNNOTICED or case.role.startswith(("leases", "auth"))
     if not case.is_busy:  # writes can spread the damage
         assert outcome.ending is not Ending.COMMAND or not case.role.startswith(DERIVED)
@@ -88,6 +94,40 @@ def run_cases(original: Original, directory: Path, cases: list[Case]) -> None:
 def test_dead_page_has_a_way_back(original, tmp_path, damage, ending, is_busy):
     at, data = ten_damages(original)[damage]
     assert run_trial(original, tmp_path / "node", at, data, is_busy=is_busy).ending is ending
+
+
+def flipped_field(original: Original, name: str, *, is_busy: bool) -> Case:
+    note, path = read_member(original.node.data_dir), store_file(original.node)
+    with copied_store(original.node) as store:
+        position = store.applied_index.to_bytes(2) + store.applied_term.to_bytes(1)
+    table, stored, offset, bit = {
+        "cluster ID": ("meta", note.cluster_id.to_bytes(8), 0, 1),
+        "member ID": ("meta", varint(note.member_id), 0, 1),
+        "higher index": ("state", position, 0, 16),
+        "lower index": ("state", position, 0, 1),
+        "term": ("state", position, 2, 4),
+    }[name]
+    at = root_of(path, table)
+    page = bytearray(original.images[-1][at : at + PAGE_BYTES])
+    page[page.index(stored) + offset] ^= bit
+    return Case(at, page_roles(path)[at], "flipped bit", is_busy, bytes(page))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    ("name", "is_busy"),
+    [
+        ("cluster ID", False),
+        ("member ID", True),
+        ("higher index", True),
+        ("lower index", False),
+        ("term", False),
+    ],
+)
+def test_flipped_id_or_log_position_is_healed_by_the_steps(original, tmp_path, name, is_busy):
+    case = flipped_field(original, name, is_busy=is_busy)
+    assert run_case(original, tmp_path / "node", case) == Outcome(Ending.RESTORED)
 
 
 @pytest.mark.nightly(part="damaged-pages")

@@ -2,7 +2,7 @@
 
 import shutil
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 
@@ -19,9 +19,11 @@ from tests.system.damaged_pages.printed_price import PrintedPrice, price_in
 from tests.system.damaged_pages.way_back import (
     NoWayBack,
     copied_store,
+    follow_refusal,
     follow_status,
     heals_alone,
     health_of,
+    refuses_its_store,
     scrub,
 )
 
@@ -33,6 +35,7 @@ class Ending(StrEnum):
     HARMLESS = "needed no repair"
     ALONE = "healed alone"
     COMMAND = "healed by the command"
+    RESTORED = "refused to start, and healed by the printed restore"
     UNNOTICED = "changed a lease, user or role unnoticed"
     """They have no checksums (docs/self-repair.md#limits)."""
     IMPOSSIBLE = "impossible"
@@ -69,8 +72,12 @@ def run_trial(
             _require_authentication(node)
             outcome = Outcome(Ending.UNNOTICED)
     except NoWayBack as refusal:
-        print(str(refusal)[-1500:])
-        outcome = Outcome(Ending.IMPOSSIBLE)
+        if refuses_its_store(node):
+            follow_refusal(node)
+            outcome = _judge_restored(node, original.contents)
+        else:
+            print(str(refusal)[-1500:])
+            outcome = Outcome(Ending.IMPOSSIBLE)
     finally:
         node.kill()
     require_no_unexpected_error(node.log)
@@ -115,6 +122,16 @@ def _judge(node: Datastore, before: Contents, written: Written, output: str) -> 
     if not output:
         return Outcome(Ending.ALONE if repairs else Ending.HARMLESS)
     return Outcome(Ending.COMMAND, wrong, sum(map(price.names, after.keys.keys() - wrong)))
+
+
+def _judge_restored(node: Datastore, before: Contents) -> Outcome:
+    """Nothing may be lost, even if the steps have warned of it."""
+    with as_root(node) as root:
+        after = contents_of(root)
+    assert after.revision > before.revision
+    assert replace(after, revision=before.revision) == before
+    _require_life_goes_on(node, ROOT_PASSWORD, after)
+    return Outcome(Ending.RESTORED)
 
 
 def _wrong_keys(before: Contents, written: Written, after: Contents) -> frozenset[bytes]:

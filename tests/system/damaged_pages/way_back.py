@@ -13,18 +13,28 @@ from kvshim.base.advice import Machine
 from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.operator.admin_socket import AdminError
+from kvshim.logs import LogEvent
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.options import SCRATCH
 from kvshim.store.mvcc.integrity_check import find_damage
 from kvshim.store.mvcc.offline import opened_store
 from kvshim.store.mvcc.store import Store
 from tests.support.datastore import Datastore
-from tests.support.terminal import paste, steps_in
+from tests.support.messages import says, wording
+from tests.support.terminal import lines_in, paste, steps_in
 from tests.support.waiting import wait_until
 from tests.system.damaged_pages.original import store_file
 
 SECONDS_MAX = 90
 RECOVER = "kvshim recover"
+EXISTING = "--initial-cluster-state=existing"
+MISMATCHES = (
+    wording("data_dir.store_of_another"),
+    wording("data_dir.store_of_another_term"),
+    wording("data_dir.store_older_than_log"),
+    wording("data_dir.log_older_than_store"),
+)
+"""What a changed ID or log position looks like (docs/damaged-store.md#what-cannot-be-rebuilt)."""
 
 
 class NoWayBack(Exception):
@@ -98,3 +108,24 @@ def follow_status(node: Datastore) -> str:
             node.start()
             return output
     raise AssertionError(f"the steps do not start the node:\n{status.stdout}{output}")
+
+
+def refuses_its_store(node: Datastore) -> bool:
+    """Has the node exited without ever serving, because its store does not match its log?"""
+    has_served = LogEvent.READY in node.log.read_text()
+    return not node.running and not has_served and says(node.tail(), *MISMATCHES)
+
+
+def follow_refusal(node: Datastore) -> None:
+    """Take each step that a refused start has printed for a store that nobody has replaced."""
+    assert node.wait_exit() == 1
+    steps = steps_in(node.log.read_text())
+    stop, *commands, start = (
+        step for step in steps if not says(step.line, wording("restore.use_other_copy"))
+    )
+    assert says(stop.line, wording("diagnosis.keep_node_stopped")), steps
+    *_, output = [paste(step.command).stdout for step in commands]
+    assert says(start.line, wording("data_dir.advice_start_as_printed")), steps
+    assert EXISTING in lines_in(output)[0], output  # the step for a node with --initial-cluster
+    node.flags = [*node.flags, EXISTING]
+    node.start()
