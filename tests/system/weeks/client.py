@@ -134,6 +134,10 @@ class Client:
         self._write(key, self._ledger.new_value(key), 0, seconds=seconds)
         return key
 
+    def add_event(self) -> None:
+        """A key whose lease nobody renews."""
+        self._create_leased(EXPIRING, EXPIRING_TTL)
+
     def list(self, prefix: bytes = PREFIX) -> Listing:
         return self._list(prefix)[0]
 
@@ -203,7 +207,7 @@ class Client:
                 thread.join(0.1)
 
     def _request(self) -> None:
-        requests = (self._update, self._churn, self._renew, self.create, self.list, self._expiring)
+        requests = (self._update, self._churn, self._renew, self.create, self.list, self.add_event)
         self._random.choices(requests, (8, 4, 4, 1, 1, 1))[0]()
 
     def _read(self) -> None:
@@ -220,9 +224,6 @@ class Client:
         else:
             self._ledger.may_vanish(key := min(pods), 0)
             self._write(key, None, pods[key].revision)
-
-    def _expiring(self) -> None:
-        self._create_leased(EXPIRING, EXPIRING_TTL)
 
     def _renew(self) -> None:
         self._lease = self._lease or self._create_leased(RENEWED, RENEWED_TTL)

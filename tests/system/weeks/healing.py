@@ -11,13 +11,15 @@ from typing import Any
 
 import grpc
 
+from tests.support.waiting import repeating
 from tests.system.weeks import judge, membership, users
 from tests.system.weeks.advice import operator
 from tests.system.weeks.client import EXPIRING, PREFIX, RENEWED, listing_of
+from tests.system.weeks.last_writes import WRITE_SECONDS, LastWrites
 from tests.system.weeks.ledger import Listing
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN, Machine
 from tests.system.weeks.model import BACKUPS, Harm
-from tests.system.weeks.site import COMPARE_SECONDS, SCRUB_SECONDS, SEND_SECONDS, Site, say
+from tests.system.weeks.site import COMPARE_SECONDS, SCRUB_SECONDS, Site, say
 from tests.system.weeks.verdicts import Broken, Limit, Violation
 
 HEAL_SECONDS = 180
@@ -226,12 +228,19 @@ def check_data(site: Site) -> None:
     _require(site, Broken.LEASE, lambda: _difference(clients[0].list(EXPIRING), {}))
     _require(site, Broken.CACHE, differs)
     if site.has_backups:
-        time.sleep(SEND_SECONDS)  # or the first restore would often lack the last write
-        new = site.new_machine(NAMES[-1])
-        _require(site, Broken.BACKUPS, lambda: _restore_objection(site, new, clients[0].list()))
+        _check_restore(site)
 
 
-def _restore_objection(site: Site, new: Machine, stored: Listing) -> str:
+def _check_restore(site: Site) -> None:
+    first, new = site.members[0], site.new_machine(NAMES[-1])
+    client = site.clients[first.name]
+    last = LastWrites(first, client.etcd)
+    with repeating(last.write, WRITE_SECONDS):
+        _require(site, Broken.BACKUPS, last.unsent)
+        _require(site, Broken.BACKUPS, lambda: _restore_objection(site, new, client.list(), last))
+
+
+def _restore_objection(site: Site, new: Machine, stored: Listing, last: LastWrites) -> str:
     new.crash()
     new.erase()
     line = f"kvshim restore --rehearse {site.destination.source} --data-dir {new.data}"
@@ -253,8 +262,10 @@ def _restore_objection(site: Site, new: Machine, stored: Listing) -> str:
         return ""
 
     _require(site, Broken.BACKUPS, read)
-    keys = _difference(stored, restored)
-    return keys and f"the restored data differs in {keys}"
+    if keys := _difference(stored, restored):
+        return f"the restored data differs in {keys}"
+    last.check(output.stdout, etcd)
+    return ""
 
 
 def _difference(one: Listing, other: Listing) -> str:

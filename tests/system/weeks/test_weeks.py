@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kvshim.logs import LogEvent
 from tests.support.datastore import REPOSITORY
 from tests.support.logs import log_tail
 from tests.support.planted import planted_program
@@ -52,6 +53,15 @@ def test_fixed_week_is_clean(week, tmp_path):
     assert result.taken == [turn.step for turn in week.turns]
     assert result.overlaps
     assert not result.limits
+
+
+@pytest.mark.long
+def test_truncated_log_makes_an_absent_member_need_a_snapshot(tmp_path):
+    """Members of --initial-cluster begin without one, and backups make the log longest."""
+    week = Week.parse("three/flags 4 partition:follower+1 log-truncated")
+    result, story = decided(week, tmp_path)
+    assert result.verdict == Verdict.CLEAN, story
+    assert any(LogEvent.SNAPSHOT_SENT in log.read_text() for log in tmp_path.glob("*/?.log")), story
 
 
 @pytest.mark.nightly(part="weeks")

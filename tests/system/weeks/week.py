@@ -10,9 +10,12 @@ import threading
 import time
 import traceback
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from random import Random
+
+import grpc
 
 from tests.support.logs import require_no_unexpected_error
 from tests.support.waiting import repeating
@@ -110,6 +113,10 @@ class Run:
         is_promised = model.is_pair and was_calm and judge.may_fail(machine.status())
         others = {lasting.condition.step for lasting in self._lasting}
         others |= self._unhealed if model.harms else set()
+        is_failover = was_calm and step.effect in (Effect.STOPS, Effect.ISOLATES)
+        if is_failover:  # so that a new leader always inherits a lease
+            with suppress(grpc.RpcError):
+                site.clients[machine.name].add_event()
         say(step.name, name)
         model.conditions = [*model.conditions, condition]
         site.taken.append(step.name)
@@ -131,7 +138,7 @@ class Run:
         time.sleep(max(0, least_until - time.monotonic()))
         if is_promised and step.alarms:
             judge.require_survivor(site)
-        if was_calm and step.effect in (Effect.STOPS, Effect.ISOLATES):
+        if is_failover:
             judge.check_failover(site)
         judge.check(site)
         judge.check_status(site)

@@ -21,7 +21,6 @@ from tests.system.weeks.site import NOTIFY_SECONDS, SCRUB_SECONDS
 from tests.system.weeks.steps.step import EXITS, PROCESS, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
-LOG_ENTRIES_KEPT = 5000
 QUOTA_BYTES, RUNAWAY_BYTES = 4 << 20, 64 << 10
 RUNAWAY = b"/registry/configmaps/"
 BALLAST = b"/ballast/"
@@ -113,14 +112,20 @@ def scrub(site, _):
 @only_raft
 @passes
 def log_truncated(site, _):
-    """So many writes that an absent member needs a snapshot."""
+    """More bytes than the log keeps, so that an absent member needs a snapshot.
+
+    The requests store nothing and have no put, so that no quota refuses them.
+    """
     if site.model.must_write:
         etcd = site.clients[min(site.model.healthy & site.model.voters)].etcd
-        deadline = time.monotonic() + 30
-        for _ in range(LOG_ENTRIES_KEPT // 200 + 6):
-            if time.monotonic() < deadline:
-                for call in [etcd.put_later(b"/busy") for _ in range(200)]:
-                    call.exception()
+        never = pb.Compare(key=BALLAST, target=pb.Compare.VALUE, value=bytes(BALLAST_BYTES))
+        delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=BALLAST))
+        request = pb.TxnRequest(compare=[never], success=[delete])
+        deadline = site.patience.fair_seconds + 30
+        for _ in range(BALLAST_COUNT):
+            if site.patience.fair_seconds < deadline:
+                with suppress(grpc.RpcError):
+                    etcd.call("etcdserverpb.KV/Txn", request, pb.TxnResponse, timeout=30)
         yield
 
 
