@@ -164,8 +164,6 @@ def explained(model: Model) -> Iterator[tuple[str, frozenset[str]]]:
         yield name, ABSENT | WEAKENED | CRASHES | OUTAGE
     if model.doubtful or not model.must_write or (troubled and len(model.voters) < 3):
         yield EVERYONE, OUTAGE | {"node-waits", "not-storing", "not-reported"}
-    if troubled and model.had_previous_release:  # it does not say that it has --backup-to
-        yield EVERYONE, codes("backup-partial")
     for condition in model.conditions:
         yield condition.machine or EVERYONE, BY_STEP.get(condition.step, frozenset())
     for name, harms in model.harms.copy().items():

@@ -81,7 +81,6 @@ class Model:
     images: dict[str, int] = field(default_factory=dict)
     """The revision that each machine certainly kept at its last rollback."""
     had_tie_breaker: bool = False
-    had_previous_release: bool = False
     exceeded: set[Limit] = field(default_factory=set)
     """Since the cluster was last seen healthy."""
     witness: Witness | None = None

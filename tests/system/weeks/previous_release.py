@@ -3,7 +3,7 @@
 from tests.system.weeks.model import Model
 from tests.system.weeks.verdicts import Broken, Violation
 
-KNOWN_FAULTS: dict[str, tuple[Broken, ...]] = {"all-images": (Broken.FORKED, Broken.CACHE)}
+KNOWN_FAULTS: dict[str, tuple[Broken, ...]] = {}
 """For a step, the promises that the release is known to break."""
 
 

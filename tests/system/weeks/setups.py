@@ -64,7 +64,6 @@ CONFLICTS: dict[tuple[str, str], str] = {
     ("pair", Variant.POSTGRES): "front ends need no tie-breaker, so write standby for two",
     (Variant.POSTGRES, Variant.FLAGS): "front ends find each other through the database",
     (Variant.POSTGRES, Variant.AUTO): "front ends refuse it",
-    (Variant.MIXED, Variant.AUTO): "the previous release lacks it",
     (Variant.POSTGRES, Variant.RARE_COMMITS): "front ends always commit within a second",
 }
 """Shapes and variants that cannot go together, and why."""

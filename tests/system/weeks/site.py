@@ -141,7 +141,6 @@ class Site:
         release = previous_version(self.memory, RELEASES[PREVIOUS_RELEASE])
         variables = (f"{name}={value}" for name, value in release.environment.items())
         machine.program = ("env", *variables, *release.program)
-        self.model.had_previous_release = True
 
     def named(self, names: Iterable[str]) -> list[Machine]:
         return [self.machines[name] for name in sorted(names)]

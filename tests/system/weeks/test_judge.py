@@ -147,6 +147,7 @@ def test_previous_release_excuses_only_a_failure_in_which_its_member_has_a_part(
     def is_excused(model, kind, *members):
         return is_known_fault(Violation(kind, "", *members), ["step"], model, {"c"})
 
+    assert not is_excused(cluster("abc"), Broken.FORKED, "c")
     monkeypatch.setitem(KNOWN_FAULTS, "step", (Broken.FORKED,))
     assert is_excused(cluster("abc"), Broken.FORKED, "c")
     assert is_excused(cluster("abc", c=Effect.BREAKS), Broken.FORKED)

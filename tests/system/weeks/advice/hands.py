@@ -14,7 +14,7 @@ from tests.system.weeks.advice.conditions import names_in
 from tests.system.weeks.advice.losses import NamedLoss
 from tests.system.weeks.advice.new_cluster import NewCluster, keys_held
 from tests.system.weeks.advice.reading import Instruction
-from tests.system.weeks.machine import EXISTING, Machine, Output
+from tests.system.weeks.machine import EXISTING, Machine
 from tests.system.weeks.model import BACKUPS
 from tests.system.weeks.site import Site, say
 from tests.system.weeks.verdicts import Broken, Limit, Violation
@@ -146,15 +146,15 @@ class Hands:
     # -- a new cluster
 
     def compare(self, machine: Machine, step: Instruction) -> None:
-        self._follow(machine, reading.in_comparison(_run(self._site, machine, step).stdout))
+        self._follow(machine, reading.in_comparison(machine.run(step.command).stdout))
 
     def dry_run(self, machine: Machine, step: Instruction) -> None:
-        if refusal := _run(self._site, machine, step).refusal:
+        if refusal := machine.run(step.command).refusal:
             raise Violation(Broken.ADVICE, f"`{step.command}` fails on {machine.name}: {refusal}")
 
     def found(self, machine: Machine, step: Instruction) -> None:
         self._emptied.clear()
-        output = _run(self._site, machine, step)
+        output = machine.run(step.command)
         if output.refusal:
             lines = reading.in_error(output.stderr)
             if lines and f"`{step.command}`" not in output.stderr:
@@ -269,11 +269,6 @@ class Hands:
         refusal = machine.run(step.command).refusal
         say("   ", refusal or "done")
         self.has_acted |= not refusal
-
-
-def _run(site: Site, machine: Machine, step: Instruction) -> Output:
-    machine.program = site.program  # the previous release would answer in prose
-    return machine.run(step.command)
 
 
 _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {

@@ -9,7 +9,7 @@ from tests.system.weeks.advice import reading
 from tests.system.weeks.advice.conditions import Situation
 from tests.system.weeks.advice.hands import Diverted, Hands
 from tests.system.weeks.machine import Machine
-from tests.system.weeks.site import Site, say
+from tests.system.weeks.site import Site
 from tests.system.weeks.verdicts import Broken, Violation
 
 OUTPUTS_MAX = 6
@@ -21,10 +21,8 @@ def follow(site: Site, machines: Iterable[Machine]) -> bool:
     machines = sorted(machines, key=lambda machine: machine.name not in site.model.harms)
     pieces = [(machine, lines) for machine in machines for lines in _advice_of(machine)]
     pieces = [piece for at, piece in enumerate(pieces) if piece not in pieces[:at]]
-    return (
-        any(follow_lines(site, *piece) for piece in pieces)
-        or _upgrade(site, machines)
-        or any(follow_lines(site, *piece, is_last_resort=True) for piece in pieces)
+    return any(follow_lines(site, *piece) for piece in pieces) or any(
+        follow_lines(site, *piece, is_last_resort=True) for piece in pieces
     )
 
 
@@ -75,14 +73,3 @@ def _advice_of(machine: Machine) -> list[list[str]]:
     waiting = machine.run("kvshim status").stderr if machine.running else ""
     refusal = machine.last_exit.stderr if machine.last_exit else ""
     return [reading.in_error(waiting), reading.in_error(refusal)]
-
-
-def _upgrade(site: Site, machines: Iterable[Machine]) -> bool:
-    """The previous release advises in prose, which can no longer be fixed, and is not judged."""
-    old = [machine for machine in machines if machine.program != site.program and site.model.harms]
-    for machine in old:
-        say(f"  {machine.name} is upgraded, for its advice")
-        machine.stop()
-        machine.program = site.program
-        machine.start()
-    return bool(old)

@@ -107,7 +107,7 @@ def _may_copy(site, machine):
     if Variant.DNS in site.variants and len(site.members) > 1 and not machine.peer_flags:
         return False  # it listens at its name, which its copy cannot
     model = site.model
-    is_plain = not (model.had_previous_release or model.harms or model.exceeded or model.joining)
+    is_plain = not (model.harms or model.exceeded or model.joining)
     has_company = site.has_backups or len(model.members) > 1
     is_needed = len(model.voters) == 2 and not model.is_pair  # nobody could replace it
     return (

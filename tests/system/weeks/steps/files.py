@@ -73,7 +73,7 @@ def unused_snapshot(site, machine):
     """The member stops with a deposed leader's snapshot, which is ahead of its log."""
     model = site.model
     is_one_of_three = len(model.voters) >= 3 and machine.name in model.voters
-    if not is_one_of_three or model.healthy != model.members or model.had_previous_release:
+    if not is_one_of_three or model.healthy != model.members:
         return
     machine.stop()
     content = _plant_snapshot(machine.data)

@@ -55,7 +55,7 @@ def new_address(site, machine):
     has_names = Variant.DNS in site.variants
     if site.taken.count("new-address") > 1 and not (site.by_flags or has_names):
         return  # members that both move while they are apart need --initial-cluster
-    restarts = machine.link.peer_address in machine.peer_flags or site.model.had_previous_release
+    restarts = machine.link.peer_address in machine.peer_flags
     if restarts:
         machine.stop()
     machine.link.change_address()
@@ -70,13 +70,7 @@ def new_address(site, machine):
 def all_new_addresses(site, _):
     """A new router, while the machines run or are off. The operator sets only advised flags."""
     model = site.model
-    if (
-        model.harms
-        or model.exceeded
-        or model.joining
-        or model.leaving
-        or model.had_previous_release
-    ):
+    if model.harms or model.exceeded or model.joining or model.leaving:
         return
     require_all_connected(site)
     pinned = [each for each in site.members if _has_address_in_flags(each)]

@@ -79,7 +79,7 @@ def dns_stale(site, machine):
 def _is_undisturbed(site):
     model = site.model
     is_changing = model.harms or model.exceeded or model.joining or model.leaving
-    return len(model.conditions) == 1 and not (is_changing or model.had_previous_release)
+    return len(model.conditions) == 1 and not is_changing
 
 
 def _require_blame(site, machine):

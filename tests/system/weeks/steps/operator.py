@@ -7,7 +7,7 @@ from tests.system.weeks.machine import NAMES, NEVER_AGAIN
 from tests.system.weeks.model import EVERYONE, NOBODY, Effect
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import say
-from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, not_auto, only_raft, step
+from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
 
@@ -70,7 +70,7 @@ def removed_member_joins(site, machine):
     """It was down when it was removed, so its own files do not say so."""
     model = site.model
     is_calm = _may_change(site) and _is_certain(site) and model.healthy == model.members
-    if not is_calm or model.had_previous_release or model.margin(model.voters) < 1:
+    if not is_calm or model.margin(model.voters) < 1:
         return
     machine.stop()
     model.leaving.add(machine.name)
@@ -98,7 +98,6 @@ def move_leader(site, _):
         yield
 
 
-@not_auto
 @step(Effect.WARNS, "version of {}", needs=FILES, weight=0.7)
 def other_version(site, machine):
     """Upgrade and go back, or the reverse."""

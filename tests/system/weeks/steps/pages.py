@@ -38,7 +38,7 @@ def flipped_bit(site, machine):
 def every_copy_damaged(site, _machine):
     """Each store has a flipped bit in another key, so that none can replace another."""
     model = site.model
-    if model.healthy != model.members or model.exceeded or model.had_previous_release:
+    if model.healthy != model.members or model.exceeded:
         return
     with ExitStack() as stopped:
         for machine in site.members:

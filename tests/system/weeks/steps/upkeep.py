@@ -62,7 +62,7 @@ def large_store(site, _):
     An S3 server would refuse the shifted clocks.
     """
     model = site.model
-    if model.healthy != model.members or not model.must_write or model.had_previous_release:
+    if model.healthy != model.members or not model.must_write:
         return
     voter = membership.other_voter(site)
     if voter is None or any("--quota-backend-bytes" in flag for flag in voter.flags):
@@ -182,7 +182,7 @@ def quiet_day(site, _):
 def runaway(site, _):
     """A controller creates objects without end. It is refused, and all others still write."""
     model = site.model
-    if not model.must_write or model.had_previous_release or site.ledger.allows_loss:
+    if not model.must_write or site.ledger.allows_loss:
         return
     if any(condition.step == "thin-link" for condition in model.conditions):
         return  # it would take minutes
