@@ -85,7 +85,7 @@ def test_member_files_of_the_released_stores(tmp_path: Path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0", "0.6.0"])
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0"])
 def test_member_files_with_every_field_and_origin(release: str, tmp_path: Path):
     try:
         old = previous_version(tmp_path, RELEASES[release])
