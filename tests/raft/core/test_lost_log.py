@@ -1,9 +1,11 @@
-"""A leader whose follower has confirmed a longer log has lost data."""
+"""A member notices that its log has lost entries."""
 
 from __future__ import annotations
 
+import pytest
+
 from raft.core.messages import AppendResponse
-from raft.core.types import MemberId
+from raft.core.types import InvariantBroken, MemberId
 from raft.interface import Index
 from tests.raft.core.cluster import Cluster
 from tests.support.messages import wording
@@ -27,3 +29,11 @@ def test_append_response_beyond_the_leaders_log_is_reported_once():
     ]
     assert [leader.status().followers[MemberId(member)].match for member in (2, 3)] == [2, 2]
     assert leader.status().commit == 2
+
+
+def test_member_whose_log_ends_before_its_commit_index_does_not_start():
+    cluster = Cluster().play("add 1 2 3", "campaign 1", "stabilize")
+    cluster.play("apply 3 hold", "propose 1 a", "stabilize", "crash 3")
+    cluster.members[3].log.kept.pop()
+    with pytest.raises(InvariantBroken):
+        cluster.members[3].start()
