@@ -43,6 +43,23 @@ async def test_catch_up_packs_revisions_under_present_revision(
     await client.silent()
 
 
+async def test_shared_read_gives_prev_kv_to_the_watchers_that_ask(node: Node) -> None:
+    for value in (b"1", b"2", b"3"):
+        node.put(b"a", value)
+    node.forget_recent()
+    node.store.gate.clear()
+    asks = {node.client(): bool(n % 2) for n in range(catchup.READS_MAX + 2)}
+    for client, prev_kv in asks.items():
+        await client.created(b"a", start_revision=3, prev_kv=prev_kv)
+
+    node.store.gate.set()
+
+    for client, prev_kv in asks.items():
+        previous = [event.prev_kv.value for event in (await client.next()).events]
+        assert previous == ([b"1", b"2"] if prev_kv else [b"", b""])
+    assert node.store.reads < len(asks)
+
+
 async def test_catch_up_without_events_is_silent_and_synced(node: Node) -> None:
     node.put(b"b")
     node.forget_recent()

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 import pytest
 
 from kvshim.base.types import EventKind, KeyRange, Revision
-from kvshim.pb.etcd import rpc_pb2
-from kvshim.store.watch import batch, catchup, outbox, recent_events
+from kvshim.pb.etcd import kv_pb2, rpc_pb2
+from kvshim.store.watch import batch, catchup, hub, outbox, recent_events
 from kvshim.store.watch.interfaces import WatchedEvent
 from tests.store.watch.conftest import Client, Created, Node
 from tests.support.seeds import seeds
@@ -187,9 +187,17 @@ class Chaos:
             return
         assert not watched.cancelled, "an event after the end"
         for event in response.events:
+            self.check_fields(watched, event)
             watched.got.append((event.kv.mod_revision, event.kv.key, event.kv.value))
         if not response.fragment:
             self.check_complete(watched, watched.got[-1][0])
+
+    def check_fields(self, watched: Watched, event: kv_pb2.Event) -> None:
+        """As in etcd, `prev_kv` may be missing once the revision before the event is compacted."""
+        store, revision = self.node.store, event.kv.mod_revision
+        (made,) = (e for e in store.events if e.revision == revision and e.key == event.kv.key)
+        has_prev = revision > store.compact_revision or event.HasField("prev_kv")
+        assert event == made.message(with_prev=watched.prev_kv and has_prev)
 
     def expected(self, watched: Watched, end: int) -> list[tuple[int, bytes, bytes]]:
         return [
@@ -253,5 +261,6 @@ async def test_watchers_get_each_event_exactly_once_in_order(
     monkeypatch.setattr(outbox, "MERGED_BYTES_MAX", rng.choice([0, 3000]))
     monkeypatch.setattr(recent_events, "RECENT_EVENTS_MAX", rng.choice([0, 5, 50]))
     monkeypatch.setattr(batch, "RESPONSE_BYTES_TARGET", rng.choice([100, 1 << 20]))
+    monkeypatch.setattr(hub, "FEED_BYTES_MAX", rng.choice([1, 4 << 20]))
     print(f"seed {seed}")
     await Chaos(node, seed).run()
