@@ -76,6 +76,14 @@ async def test_lease_expiries_after_a_promotion_are_spread():
         assert last - first >= 1.0
 
 
+async def test_spreading_of_expiries_shortens_no_lease():
+    ttls = {LeaseID(n): (10, 60, HOUR)[n % 3] for n in range(1, 3 * EXPIRIES_PER_SECOND_MAX)}
+    world = World(*(LeaseRecord(lease, ttl) for lease, ttl in ttls.items()))
+    world.lessor.demote()
+    world.lessor.promote(0.5)
+    assert all(world.lessor.time_to_live(lease)[0] >= ttl for lease, ttl in ttls.items())
+
+
 async def test_waiting_renewal_fails_when_the_leader_is_deposed():
     world = World(LeaseRecord(A, 10))
     world.time += 11
@@ -196,6 +204,21 @@ async def test_lessor_is_promoted_after_earlier_entries_are_applied():
     assert member.world.lessor.primary
     assert await member.calls.time_to_live(A) == (HOUR, HOUR)
     member.log.lead(OTHER)
+    assert not member.world.lessor.primary
+
+
+async def test_leader_deposed_before_its_promotion_is_not_promoted():
+    # Given a new leader that has not applied its whole log yet
+    member = Member(LeaseRecord(A, 10))
+    member.log.commit_index = 6
+    member.log.lead(ME)
+    await settle(20)
+    # When it is deposed, and then catches up
+    member.log.lead(OTHER)
+    member.store.applied_index = 6
+    member.reader.advance(6)
+    await settle(20)
+    # Then it expires no lease, since the renewals go to another member
     assert not member.world.lessor.primary
 
 

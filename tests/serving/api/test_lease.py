@@ -230,6 +230,15 @@ def test_revoke_deletes_all_keys_in_one_revision_in_key_order(etcd, stream, pref
     assert etcd.list_prefix(prefix).count == 1
 
 
+def test_revoke_deletes_more_than_a_thousand_keys(etcd, prefix):
+    lease = etcd.grant(LONG).ID
+    for first in range(0, 1100, 100):
+        etcd.txn([ops.put(prefix + b"%d" % n, lease=lease) for n in range(first, first + 100)])
+    assert etcd.list_prefix(prefix).count == 1100
+    etcd.revoke(lease)
+    assert etcd.list_prefix(prefix).count == 0
+
+
 def test_revoke_without_keys_makes_no_revision(etcd):
     before = etcd.revision()
     lease = etcd.grant(LONG).ID

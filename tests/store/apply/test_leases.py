@@ -12,6 +12,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command, LeaseCheckpointRequest
 from kvshim.store.apply.commands import decode_command
 from kvshim.store.apply.dispatch import Applier
+from kvshim.store.apply.leases import KEYS_AT_ONCE
 from kvshim.store.apply.outcome import Applied, LeaseCheckpointed, LeaseRevoked
 from kvshim.store.backend.backend import Backend
 from kvshim.store.mvcc.records import LeaseRecord
@@ -60,6 +61,19 @@ def test_lease_revoke_by_deposed_leader_is_refused(store):
 def test_lease_revoke_by_client_works_in_any_term(store):
     applied = apply(store, Command(lease_revoke=rpc_pb2.LeaseRevokeRequest(ID=1)))
     assert applied.effects == [LeaseRevoked(1)]
+
+
+def test_lease_revoke_deletes_more_keys_than_it_reads_at_once(store):
+    keys = [b"%05d" % number for number in range(2 * KEYS_AT_ONCE + 1)]
+    with store.write() as batch:
+        txn = batch.begin()
+        for key in keys:
+            txn.put(key, b"", 1)
+        txn.finish()
+
+    applied = apply(store, Command(lease_revoke=rpc_pb2.LeaseRevokeRequest(ID=1)))
+
+    assert [(event.key, event.revision) for event in applied.events] == [(key, 3) for key in keys]
 
 
 def test_lease_checkpoint_is_stored_and_skips_ended_leases(store):
