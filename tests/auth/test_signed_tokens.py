@@ -109,3 +109,15 @@ def test_signed_token_outside_its_time_is_refused(tmp_path: Path, times: dict[st
     assert tokens.read(encode(json.dumps(claims).encode(), b"s" * 64, "HS256")).user == "ann"
     with pytest.raises(InvalidAuthToken):
         tokens.read(encode(json.dumps(claims | times).encode(), b"s" * 64, "HS256"))
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [{"username": None}, {"username": ["root"]}, {"revision": True}, {"revision": -1}],
+)
+def test_signed_token_needs_a_name_and_a_revision(tmp_path: Path, wrong: dict[str, object]):
+    secret = tmp_path / "secret"
+    secret.write_bytes(b"s" * 64)
+    tokens = SignedTokens(SignedTokenConfig("HS256", None, secret, 300))
+    with pytest.raises(InvalidAuthToken):
+        tokens.read(jwt.encode({"username": "ann", "revision": 7} | wrong, b"s" * 64, "HS256"))

@@ -187,6 +187,16 @@ def test_login_of_user_deleted_meanwhile_fails(member: Member):
     assert refusal(member, login) is AuthFailed
 
 
+def test_token_of_a_deleted_user_is_not_valid_for_a_new_one_of_that_name(member: Member):
+    member.apply(*ENABLED)
+    token = outcome(member, Command(login=LoginRequest(name="ann", token_prefix="abc"))).token
+    deletion = Command(user_delete=rpc_pb2.AuthUserDeleteRequest(name="ann"))
+    member.apply(as_user(deletion, "root"), as_user(user_add("ann"), "root"))
+    member.wait_applied()
+    assert "ann" in member.machine.auth.state.users
+    assert member.machine.auth.tokens.use(token) is None
+
+
 def test_snapshot_contains_users(member: Member, behind: Member):
     behind.apply(user_add("old"))
     behind.wait_applied()
