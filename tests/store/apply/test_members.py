@@ -69,6 +69,7 @@ def test_member_change_returns_all_members(batch):
     ],
 )
 def test_outdated_member_change_is_refused(batch, kind, member_id, error):
+    change(batch, ChangeKind.ADD_LEARNER, 2, peer_urls=[url(2)])
     before = dict(batch.values)
     applied = change(batch, kind, member_id)
     assert type(applied.response) is error

@@ -123,6 +123,12 @@ def test_scrub_names_changed_row(filled: Driver, change: str, place: str, reason
     assert says(" ".join(fault.reason for fault in faults), reason)
 
 
+def test_scrub_finds_a_lease_whose_ttl_is_not_a_number(driver: Driver) -> None:
+    driver.put(b"key")
+    driver.store.backend.writer.run("INSERT INTO leases VALUES (9, 'x', 0)")
+    assert [fault.location for fault in scrub(driver)] == ["the small tables"]
+
+
 def test_scrub_finds_flipped_bit(filled: Driver) -> None:
     filled.close()
     data = bytearray(filled.path.read_bytes())
