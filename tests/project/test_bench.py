@@ -8,6 +8,7 @@ import math
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -373,8 +374,16 @@ def test_bench_reads_usage_beside_a_child_that_has_just_ended(tmp_path: Path):
 def test_bench_can_time_the_event_loop_of_a_node(tmp_path: Path):
     times = tmp_path / "times"
     program = [sys.executable, "-P", str(publish.ROOT / "bench" / "timed_node.py"), str(times)]
+    began = time.monotonic()
     with Datastore(Kind.KVSHIM, tmp_path, program=program) as node:
         node.require_running()
+
+    # Building the node's components takes the loop far more than a millisecond.
+    iterations = [line.split(" ") for line in times.read_text().splitlines()]
+    assert any(tasks for _, _, tasks in iterations)
+    for ended, took_ms, _ in iterations:
+        assert began < float(ended) < time.monotonic()
+        assert 1 <= float(took_ms) < (float(ended) - began) * 1000
 
 
 def test_bench_projects_each_cause_by_its_own_frequency():

@@ -11,9 +11,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from google.protobuf import descriptor_pool
+from google.protobuf import descriptor_database, descriptor_pb2, descriptor_pool
+from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest, ServerReflectionResponse
 
 from kvshim.pb.etcd import election_pb2, lock_pb2, rpc_pb2
+from kvshim.serving.api.reflection import ReflectionService
 
 pytestmark = pytest.mark.long
 
@@ -85,14 +87,19 @@ def test_proto_script_rewrites_all_files(copy: Path):
 
 
 def test_reflection_finds_every_service_and_its_files():
-    """gRPC reflection serves the default pool: each file with all its imports."""
-    pool = descriptor_pool.Default()
-    for module in (rpc_pb2, lock_pb2, election_pb2):
-        for service in module.DESCRIPTOR.services_by_name.values():
-            found = pool.FindFileContainingSymbol(service.full_name)
-            assert found.name == module.DESCRIPTOR.name
-            for dependency in found.dependencies:
-                assert pool.FindFileByName(dependency.name).serialized_pb
+    """A client that knows no file can build each service from one response."""
+    modules = (rpc_pb2, lock_pb2, election_pb2)
+    services = {s.full_name: s for m in modules for s in m.DESCRIPTOR.services_by_name.values()}
+    reflection = ReflectionService(services)
+    for name, service in services.items():
+        request = ServerReflectionRequest(file_containing_symbol=name)
+        response = reflection.answer(request, ServerReflectionResponse, set())
+
+        received = descriptor_database.DescriptorDatabase()
+        for file in response.file_descriptor_response.file_descriptor_proto:
+            received.Add(descriptor_pb2.FileDescriptorProto.FromString(file))
+        built = descriptor_pool.DescriptorPool(received).FindServiceByName(name)
+        assert list(built.methods_by_name) == list(service.methods_by_name)
 
 
 def test_proto_messages_know_their_module():
