@@ -16,7 +16,10 @@ from kvshim import __version__
 from kvshim.config import load
 from tests.support.datastore import REPOSITORY
 
-pytestmark = pytest.mark.skipif(not shutil.which("micromamba"), reason="needs micromamba")
+pytestmark = [
+    pytest.mark.ci,
+    pytest.mark.skipif(not shutil.which("micromamba"), reason="needs micromamba"),
+]
 
 CHART = REPOSITORY / "deploy/helm/kvshim"
 PREVIEW = "tls.allowTemplate=true"

@@ -18,6 +18,8 @@ from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescript
 
 from kvshim.pb.etcd import auth_pb2, election_pb2, kv_pb2, lock_pb2, rpc_pb2
 
+pytestmark = pytest.mark.ci
+
 HERE = Path(__file__).resolve().parent
 PROGRAM = HERE.parent / "build" / "descriptors"
 

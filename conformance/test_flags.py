@@ -22,6 +22,8 @@ from kvshim.config.flag_tables import BY_NAME, ETCD_FLAGS
 from kvshim.config.retired_flags import RETIRED
 from kvshim.config.values import parse_bool, parse_duration, parse_int
 
+pytestmark = pytest.mark.ci
+
 HERE = Path(__file__).resolve().parent
 PROGRAM = HERE.parent / "build" / "flags"
 

@@ -11,6 +11,8 @@ import pytest
 from conformance.build import TARGETS, binary, build
 from tests.config.spellings import EQUAL_ADDRESSES, SPELLINGS, command_line, naming
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module", autouse=True)
 def _built() -> None:

@@ -29,6 +29,8 @@ from kvshim.pb.etcd import rpc_pb2
 from tests.support.datastore import Kind
 from tests.support.seeds import run_seed
 
+pytestmark = pytest.mark.ci
+
 SEEDS = ("one", "two", "three", str(run_seed()))
 REQUESTS = int(os.environ.get("DIFFERENTIAL_REQUESTS", "200000"))
 REQUESTS_IN_CI = 20_000

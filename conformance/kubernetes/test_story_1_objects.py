@@ -25,6 +25,8 @@ from conformance.kubernetes.objects import (
     widget_definition,
 )
 
+pytestmark = pytest.mark.ci
+
 CONFIG_MAPS = 500
 EVENTS_PATH = namespaced("events", "events")
 EVENT_NAMES = [f"event-{number:02}" for number in range(30)]

@@ -19,6 +19,8 @@ from conformance.kubernetes.conftest import Cluster
 from conformance.kubernetes.objects import config_map, config_maps, namespaced, secret
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.ci
+
 COMPACT_KEY = "compact_rev_key"
 
 # After 3 s, a list that waits for its revision in vain is served by the datastore instead.

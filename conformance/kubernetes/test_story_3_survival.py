@@ -3,11 +3,15 @@
 import time
 from collections.abc import Callable
 
+import pytest
+
 from conformance.kubernetes.client import ApiClient, ApiError, WatchRecorder
 from conformance.kubernetes.conftest import Cluster
 from conformance.kubernetes.load import WRITERS, Load
 from conformance.kubernetes.objects import config_map, config_maps
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.ci
 
 CRASHES = 3
 ACKS_BEFORE_CRASH = 40

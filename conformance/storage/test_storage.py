@@ -26,7 +26,7 @@ from conformance.storage.page import (
 from conformance.summary import COLUMNS, Counts, Recorder, count
 from tests.support.datastore import Kind
 
-pytestmark = pytest.mark.alone
+pytestmark = [pytest.mark.ci, pytest.mark.alone]
 
 BUILD_SECONDS_MAX = 1200
 RUN_SECONDS_MAX = 300

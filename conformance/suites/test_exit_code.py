@@ -10,6 +10,8 @@ from conformance.suites import __main__ as suites
 from conformance.suites.results import Test, Verdicts
 from tests.support.datastore import Kind
 
+pytestmark = pytest.mark.ci
+
 USUAL, KNOWN = Test("e2e", "TestA"), Test("e2e", "TestForceNewCluster")
 
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from kvshim.auth.permission_ranges import MergedRanges
 from kvshim.base.types import KeyRange
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 BORDERS = [b"", b"\x00", b"a", b"a\x00", b"b", b"b\x00", b"c", b"d", b"\xff", b"\xff\xff"]
 KEYS = sorted({border + tail for border in BORDERS for tail in (b"", b"\x00", b"\x00\x00")})

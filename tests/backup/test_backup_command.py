@@ -27,7 +27,7 @@ from tests.support.backups import CLUSTER, Source
 from tests.support.ballot_boxes import box_at, claim_as, issued
 from tests.support.messages import pattern, says, wording
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 SECRET = "a passphrase of some length"
 

@@ -23,7 +23,7 @@ from tests.backup.generated_backups import HOUR, Writer
 from tests.backup.memory_destination import MemoryDestination
 from tests.backup.mock_s3 import URL, mock_s3
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 FILES_AN_HOUR = 900
 FILE_ENTRIES = 40

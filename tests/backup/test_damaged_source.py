@@ -27,7 +27,7 @@ from tests.backup.work.support import ignore, job_for
 from tests.support.backups import Source, content
 from tests.support.messages import pattern, says, wording
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 @pytest.fixture

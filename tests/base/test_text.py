@@ -12,6 +12,8 @@ import pytest
 from kvshim.base.text import printable, printable_json, shell
 from kvshim.cluster.operator.cluster_facts import member_argument
 
+pytestmark = pytest.mark.ci
+
 SOURCES = Path(__file__).parents[2] / "kvshim"
 
 WORDS = [

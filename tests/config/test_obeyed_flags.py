@@ -12,6 +12,8 @@ from kvshim.config import ClientTls, Config, LogConfig, LogRotation
 from kvshim.config.flag import Disposition
 from kvshim.config.flag_tables import BY_NAME
 
+pytestmark = pytest.mark.ci
+
 PACKAGE = Path(__file__).parents[2] / "kvshim"
 
 # Fields that no room reads, with the reason why that is right.

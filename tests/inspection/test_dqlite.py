@@ -13,7 +13,7 @@ from tests.support import dqlite
 from tests.support.datastore import REPOSITORY
 from tests.support.messages import says, wording
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 PAGE = (REPOSITORY / "docs/dqlite.md").read_text()
 COMMANDS = re.findall(r"(?m)^sudo kvshim (?!migrate)(.*)", PAGE)

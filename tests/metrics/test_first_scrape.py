@@ -12,7 +12,7 @@ from kvshim.metrics.exposition import render
 from kvshim.metrics.registry import Metrics
 from tests.metrics.metrics_page import full_metrics
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 NEW_PROCESS = r"""
 import errno, resource, sys

@@ -19,6 +19,8 @@ from kvshim.metrics.runtime import BUSY_INTERVAL_SECONDS, SAMPLE_INTERVAL_SECOND
 from tests.metrics.metrics_page import PAGE as DOCUMENT
 from tests.metrics.metrics_page import full_metrics, method, rendered
 
+pytestmark = pytest.mark.ci
+
 ROW = re.compile(r"^\| `(?P<name>\w+)` \| (?P<type>\w+) \| (?P<labels>[\w, ]*)\|", re.MULTILINE)
 SUFFIXES = {"histogram": ("_bucket", "_count", "_sum"), "counter": ("",), "gauge": ("",)}
 

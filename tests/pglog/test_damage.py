@@ -19,7 +19,7 @@ from tests.pglog.members import Ledger
 from tests.pglog.support import NewSession, new_session
 from tests.support.messages import pattern, wording
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 __all__ = ["new_session"]
 

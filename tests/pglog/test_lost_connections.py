@@ -11,7 +11,7 @@ from tests.pglog.relay import AN_APPEND, Relay
 from tests.support.postgres import Postgres
 from tests.support.waiting import async_wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 @pytest.mark.parametrize("arrives", [True, False])

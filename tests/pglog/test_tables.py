@@ -18,7 +18,7 @@ from tests.support.messages import pattern, wording
 from tests.support.postgres import Postgres
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 __all__ = ["new_session"]
 

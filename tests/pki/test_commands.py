@@ -23,6 +23,8 @@ from tests.support.messages import says, wording
 from tests.support.names import Names
 from tests.support.terminal import command_in, paste, steps_in
 
+pytestmark = pytest.mark.ci
+
 __all__ = ["first"]
 
 

@@ -17,7 +17,7 @@ from tests.pki.cluster import CLUSTER_ID, YEAR, Calls, Voter, cluster_of_one
 from tests.support.messages import pattern, says, wording
 from tests.support.waiting import async_wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 REPLACED = wording("certificate.outside_dates_replaced")
 

@@ -16,7 +16,7 @@ from kvshim.store.backend.datadir import DataDir
 from tests.pki.commands import JOINING, add_node, first, run  # noqa: F401 - a fixture
 from tests.support.messages import says, wording
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 class Site:

@@ -31,6 +31,8 @@ from bench.trial import Contender, Measurement, Outcome, SideBySide, Trial
 from conformance.real_cluster import host
 from tests.support.datastore import Datastore, Kind
 
+pytestmark = pytest.mark.ci
+
 FASTER = Figure("load", "create_per_second", "create/s", Better.HIGHER, 0, Goal(Of.RATIO, 1.3))
 SMALLER = Figure("lag", "lag_p999_ms", "lag", Better.LOWER, 1, Goal(Of.VALUE, 20))
 

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.ci
+
 ROOT = Path(__file__).parents[2]
 BLOCK = re.compile(r"^ *```(?:py|python)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 EXAMPLES = {

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.datastore import REPOSITORY
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 FOLDERS = ("tests", "conformance", "bench")
 OWNERS = ("tests/support/waiting.py", "tests/support/datastore.py")

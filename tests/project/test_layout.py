@@ -7,7 +7,7 @@ import pytest
 from kvshim.former_paths import present_path
 from tests.project.sources import ROOT, imports, modules
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 NOT_MIRRORED = ("project", "store.model", "support", "system")
 

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.ci
+
 ROOT = Path(__file__).parents[2]
 
 DOCUMENTED = {"_asdict", "_exit", "_fields", "_make", "_name_", "_replace", "_value_"}

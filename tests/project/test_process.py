@@ -9,6 +9,8 @@ from tests.support.datastore import Datastore, Kind, start_together
 from tests.support.process import Server, ServerError, StartError, serving
 from tests.system.cluster.cluster import Cluster
 
+pytestmark = pytest.mark.ci
+
 SLEEPS = "echo up; exec sleep 60"
 
 

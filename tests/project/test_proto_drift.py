@@ -17,7 +17,7 @@ from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest, Serv
 from kvshim.pb.etcd import election_pb2, lock_pb2, rpc_pb2
 from kvshim.serving.api.reflection import ReflectionService
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 ROOT = Path(__file__).resolve().parents[2]
 

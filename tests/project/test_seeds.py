@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.ci
+
 ROOT = Path(__file__).parents[2]
 UNSEEDED = re.compile(
     r"random\.(?!seed\()[a-z_]+\(|random\.Random\((None)?\)|random\.SystemRandom\("

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.skips import ALLOWED
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 ROOT = Path(__file__).parents[2]
 WITHOUT = [f"-pno:{plugin}" for plugin in ("cacheprovider", "hypothesispytest", "asyncio")]

@@ -33,6 +33,8 @@ from tests.raft.logs import (
 from tests.support.bad_page import PAGE_BYTES, BadPage
 from tests.support.messages import pattern, says, wording
 
+pytestmark = pytest.mark.ci
+
 WAL_FRAME_BYTES = 4096 + 24
 
 

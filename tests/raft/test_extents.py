@@ -22,6 +22,8 @@ from tests.raft.logs import entries, files, hard, read_all, ready, transactions
 from tests.support.messages import pattern, wording
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.ci
+
 FRAME_BYTES = frame_bytes(entries(1, 1))
 
 

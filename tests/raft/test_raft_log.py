@@ -38,6 +38,8 @@ from tests.raft.members import Machine
 from tests.support.messages import pattern, wording
 from tests.support.waiting import async_wait_until
 
+pytestmark = pytest.mark.ci
+
 
 def node_on(
     path: Path,

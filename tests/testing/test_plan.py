@@ -11,6 +11,8 @@ from kvshim.config.errors import ConfigError
 from kvshim.testing.plan import plan
 from tests.support.messages import pattern, wording
 
+pytestmark = pytest.mark.ci
+
 DATA = Path("/data")
 
 

@@ -16,6 +16,8 @@ from tests.support.datastore import REPOSITORY
 from tests.support.waiting import wait_until
 from tests.testing.support import assert_nothing_left, keys, processes, put
 
+pytestmark = pytest.mark.ci
+
 SECONDS_MAX = 60
 
 

@@ -23,6 +23,8 @@ from tests.support.ballot_boxes import (
 )
 from tests.support.messages import pattern, wording
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def s3(monkeypatch):

@@ -14,7 +14,7 @@ from tests.backup.memory_destination import MemoryDestination
 from tests.backup.mock_s3 import URL, MockS3, mock_s3
 from tests.support.messages import pattern, wording
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 NAMES = [f"c/{at:04}" for at in range(2500)]
 

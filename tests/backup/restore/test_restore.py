@@ -48,7 +48,7 @@ from tests.store.exchange.support import change, export, open_store
 from tests.support.backups import BEGIN_MS, CLUSTER, Source, content
 from tests.support.messages import pattern, says, wording
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 SECRET = "a passphrase of some length"
 TOKEN = re.compile(rf"kvshim join {ADDRESS}#(\S+) --data-dir=")

@@ -19,6 +19,8 @@ from tests.support.process import Server
 from tests.support.program import KVSHIM
 from tests.system.cluster.joined_nodes import wait_on_nodes
 
+pytestmark = pytest.mark.ci
+
 STEP_SECONDS_MAX = 100.0
 """Enough for a busy machine."""
 

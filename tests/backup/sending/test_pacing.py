@@ -19,7 +19,7 @@ from kvshim.store.backend.repairs import RECORD_NAME, Part, begin_repair, update
 from tests.support.backup_senders import Flaky, Member, send_to
 from tests.support.backups import Source
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 HOUR = 3600
 

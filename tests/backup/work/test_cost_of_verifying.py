@@ -32,7 +32,7 @@ from tests.store.exchange.support import change
 from tests.support.backups import Source
 from tests.support.messages import pattern, wording
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 __all__ = ["source"]
 

@@ -15,6 +15,8 @@ from tests.backup.generated_backups import DAY, HOUR, Writer, ms_at
 from tests.backup.work.support import KEEP, LimitedPlace, own, prune
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def place():

@@ -24,7 +24,7 @@ from raft.interface import Index
 from tests.support.backups import CLUSTER, Source, content
 from tests.support.messages import pattern, wording
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 @pytest.fixture

@@ -41,6 +41,8 @@ from raft.transport.link_probe import LinkFault
 from tests.support.fake_log import ELECTION_SECONDS, ME, OTHER, Log
 from tests.support.messages import wording
 
+pytestmark = pytest.mark.ci
+
 THIRD = 3
 UNREACHED = SimpleNamespace(failure="http://c:2380: no answer in time", recovered_into=0)
 

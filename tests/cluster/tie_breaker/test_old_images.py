@@ -14,6 +14,8 @@ from tests.cluster.tie_breaker.support import on_a_pair
 from tests.support.planted import catches
 from tests.support.waiting import within
 
+pytestmark = pytest.mark.ci
+
 
 async def start_image(pair, image, winner, elections: int = 3) -> None:
     """The winner leads term 3, and the image the term after this many elections."""

@@ -12,6 +12,8 @@ from kvshim.cluster.upkeep.usage import FOLDERS_MAX, REST, folder_of, name_of
 from tests.store.mvcc.conftest import Driver
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def driver(tmp_path):

@@ -27,7 +27,12 @@ from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("ui"), pytest.mark.timeout(2 * SECONDS_MAX)]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.ci,
+    pytest.mark.xdist_group("ui"),
+    pytest.mark.timeout(2 * SECONDS_MAX),
+]
 
 
 def names(rows):

@@ -7,6 +7,8 @@ import pytest
 from kvshim.node.front_ends.postgres_log import with_peer_address
 from tests.config.helpers import config_of
 
+pytestmark = pytest.mark.ci
+
 DATABASE = "--datastore-endpoint=postgresql://u@h/d"
 
 

@@ -29,6 +29,8 @@ from tests.node.front_ends.caches import (
 from tests.node.startup.data_dirs import KINDS
 from tests.support.messages import pattern, wording
 
+pytestmark = pytest.mark.ci
+
 
 def test_empty_cache_is_filled_from_the_log(tmp_path: Path) -> None:
     cache, data_dir = opened(tmp_path)

@@ -6,9 +6,13 @@ import random
 import signal
 import time
 
+import pytest
+
 from tests.node.front_ends.conftest import Start
 from tests.node.front_ends.support import Writer
 from tests.support.postgres import Postgres
+
+pytestmark = pytest.mark.ci
 
 SECONDS = 12.0
 

@@ -16,6 +16,8 @@ from raft.transport.options import Hello, PeerCertificate, Purpose
 from raft.types import MemberId
 from tests.support.messages import pattern, says, wording
 
+pytestmark = pytest.mark.ci
+
 INFO = FrontEndInfo("a", ("https://a:1",), ("http://a:2",), b"der", 6, "rack")
 
 

@@ -15,6 +15,8 @@ from kvshim.node.front_ends.move_command import INTERRUPTIONS_MAX, move_log
 from raft.transport import CallRefused
 from tests.support.messages import pattern, wording
 
+pytestmark = pytest.mark.ci
+
 DATABASE = "postgresql://db/kvshim"
 
 

@@ -45,7 +45,7 @@ from tests.support.messages import pattern, says, wording
 from tests.support.page_damage import PAGE_BYTES, page_roles
 from tests.support.terminal import command_in, commands_in, paste, terminal
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 INTACT = KEYS - {VICTIM}
 ONE_LOST = wording("salvage_price.sum", kept=len(INTACT), lost=1, uncertain=0)

@@ -6,6 +6,8 @@ from tests.node.startup.starting import import_store, recover_member
 from tests.store.exchange.support import open_store
 from tests.support.messages import says, wording
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_kubeadm_node", [False, True])

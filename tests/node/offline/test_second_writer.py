@@ -30,7 +30,7 @@ from tests.support.backups import Source
 from tests.support.messages import pattern, says, wording
 from tests.support.terminal import paste
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 @pytest.fixture(autouse=True)

@@ -25,6 +25,8 @@ from kvshim.store.backend.repairs import REPAIRS_MAX, Part, begin_repair, record
 from tests.node.startup.data_dirs import ISSUED_AT, KEYS, Life, config_of, joined, plain
 from tests.support.messages import pattern, wording
 
+pytestmark = pytest.mark.ci
+
 ZEROS = bytes(512)
 
 

@@ -19,6 +19,8 @@ from tests.support.messages import says, wording
 from tests.support.ports import free_ports
 from tests.support.waiting import async_wait_until
 
+pytestmark = pytest.mark.ci
+
 SECONDS_MAX = 30.0
 A, B, C = (Founder(name, number, (f"http://{name}:2380",)) for number, name in enumerate("abc", 1))
 FIRST = InitialMembers(0xF1, A, [B, C])

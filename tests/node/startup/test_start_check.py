@@ -31,7 +31,7 @@ from tests.node.startup.data_dirs import KEYS, KINDS, Life, Made, formed
 from tests.support.messages import pattern, says, wording
 from tests.support.terminal import paste_all, restore_in
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 ALL_DATA = "every key, and a vote"
 REFILLED = "every key, and no vote"

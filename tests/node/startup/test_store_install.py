@@ -43,7 +43,7 @@ from tests.support.seeds import seeds
 from tests.system.powercut import file_operations
 from tests.system.powercut.vfs import Disk
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 def zero_header(directory: Path) -> None:

@@ -25,6 +25,8 @@ from tests.node.startup.data_dirs import ISSUED_AT, KEYS, KINDS, Life, Made
 from tests.node.startup.starting import refusal, rollback_refusal, served
 from tests.support.messages import pattern, says, wording
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Made]:

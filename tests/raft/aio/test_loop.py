@@ -20,6 +20,8 @@ from raft.aio import scheduler, timers
 from raft.aio.loop import EventLoop, new_event_loop
 from tests.support.waiting import async_wait_until
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(params=[new_event_loop, asyncio.new_event_loop], ids=["ours", "asyncio"])
 def loop(request):

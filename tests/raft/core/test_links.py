@@ -5,6 +5,8 @@ import pytest
 from raft.core.messages import AppendRequest, HeartbeatResponse, InstallSnapshot, Message
 from tests.raft.core.cluster import Cluster
 
+pytestmark = pytest.mark.ci
+
 ELECTION, STUCK = 10, 200
 
 

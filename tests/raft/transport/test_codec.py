@@ -19,6 +19,8 @@ from raft.transport.options import TransportOptions
 from raft.types import ENTRY_BYTES_MAX, Entry, EntryKind, Index, MemberId, SnapshotMeta, Term
 from tests.support.messages import pattern, wording
 
+pytestmark = pytest.mark.ci
+
 NUMBERS = some.integers(0, 2**64 - 1)
 SENT = [message for message in get_args(Message) if message is not InstallSnapshot]
 

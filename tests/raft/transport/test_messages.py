@@ -17,6 +17,8 @@ from tests.raft.transport.members import CLUSTER, Wire, answering, append, heart
 from tests.support.messages import pattern, says, wording
 from tests.support.waiting import async_wait_until
 
+pytestmark = pytest.mark.ci
+
 ONE, TWO = MemberId(1), MemberId(2)
 
 

@@ -15,6 +15,8 @@ from tests.support.messages import says, wording
 from tests.support.names import Names
 from tests.support.waiting import async_wait_until
 
+pytestmark = pytest.mark.ci
+
 __all__ = ["ca"]
 
 HERE, ELSEWHERE = "127.0.0.1", "127.0.0.2"

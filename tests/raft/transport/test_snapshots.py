@@ -23,7 +23,7 @@ from tests.raft.transport.members import Host, Wire, heartbeat, host, hosts
 from tests.support.messages import pattern, wording
 from tests.support.waiting import async_wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 ONE, TWO = MemberId(1), MemberId(2)
 META = SnapshotMeta(Index(77), Term(4), Membership.of([1, 3], [2], [(1 << 64) - 1, 7]))

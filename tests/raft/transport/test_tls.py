@@ -32,6 +32,8 @@ from tests.raft.transport.members import (
 from tests.support.messages import pattern, says, wording
 from tests.support.tls_clients import admitted
 
+pytestmark = pytest.mark.ci
+
 __all__ = ["ca"]
 
 ONE, TWO = MemberId(1), MemberId(2)

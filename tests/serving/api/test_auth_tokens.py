@@ -23,7 +23,7 @@ from tests.serving.api.users import (
     login,
 )
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 class Server:

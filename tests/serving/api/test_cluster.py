@@ -7,7 +7,7 @@ import pytest
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.serving.api.errors import ApiError, Code, refused
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 FAILED = Code.FAILED_PRECONDITION
 NOT_FOUND = ApiError(Code.NOT_FOUND, "etcdserver: member not found")

@@ -28,7 +28,7 @@ from tests.support.messages import wording
 from tests.support.tls_clients import admitted, shake_hands
 from tests.support.waiting import async_wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 SECURE = Url(Scheme.HTTPS, "127.0.0.1", 0)
 SLOW = Rate(burst=2, per_second=0.001)

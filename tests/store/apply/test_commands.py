@@ -15,6 +15,8 @@ from tests.support.plain_requests import READERS
 from tests.support.requests import fill, random_command
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.ci
+
 ENTRIES = 3_000
 
 

@@ -22,7 +22,7 @@ from tests.raft.members import QUICK
 from tests.store.apply.world import IDS, One, World, at_once
 from tests.support.waiting import async_wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 KEPT = 20
 OPTIONS = replace(

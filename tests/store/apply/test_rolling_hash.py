@@ -12,7 +12,7 @@ from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.apply.rolling_hash import SEGMENT_ENTRIES, SEGMENTS_KEPT
 from tests.store.apply.support import Member, put
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 @pytest.fixture

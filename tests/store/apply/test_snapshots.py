@@ -34,6 +34,8 @@ from tests.store.apply.support import KEYS, TERM, Member, put
 from tests.support.messages import pattern, says, wording
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.ci
+
 ALL = rpc_pb2.RangeRequest(key=b"\x00", range_end=b"\x00")
 
 

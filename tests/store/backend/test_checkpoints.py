@@ -17,6 +17,8 @@ from kvshim.store.backend.hooks import NO_HOOKS
 from tests.store.backend.support import Outside, open_store, put
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.ci
+
 MIB = 1 << 20
 VALUE = b"v" * 10_000
 

@@ -25,6 +25,8 @@ from tests.store.model.reference import Reference
 from tests.store.model.wired_server import WiredServer
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.ci
+
 PARTS = 4
 SEQUENCES = 500
 STEPS = 24

@@ -18,7 +18,7 @@ from kvshim.store.backend.backend import BackendOptions
 from kvshim.store.mvcc import txn
 from tests.store.mvcc.conftest import Driver, seen
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 Request = rpc_pb2.RangeRequest
 

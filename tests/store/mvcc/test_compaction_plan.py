@@ -19,6 +19,8 @@ from kvshim.store.mvcc.hashing import hash_kv
 from tests.store.mvcc.conftest import Driver
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.ci
+
 LARGE = BackendOptions(hashed_bytes_max=0)
 
 

@@ -13,6 +13,8 @@ from tests.store.mvcc.conftest import Driver
 from tests.store.mvcc.large_stores import passes_as_large
 from tests.support.messages import says, wording
 
+pytestmark = pytest.mark.ci
+
 
 def scrub(driver: Driver) -> list[Damage]:
     pass_ = Scrub(driver.store)

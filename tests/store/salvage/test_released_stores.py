@@ -11,7 +11,7 @@ from kvshim.store.salvage.rebuild import salvage
 from kvshim.store.salvage.report import Grade
 from raft.storage.log_storage import LogStorage
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 STORES = Path(__file__).parents[2] / "system" / "released" / "stores"
 KINDS = ("one", "batched", "power-cut")

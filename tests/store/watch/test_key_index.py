@@ -10,6 +10,8 @@ from kvshim.store.watch import key_index
 from kvshim.store.watch.key_index import KeyIndex
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.ci
+
 
 def some_key(rng: random.Random) -> bytes:
     return bytes(rng.choice(b"\x00ab\xff") for _ in range(rng.randrange(4)))

@@ -17,6 +17,8 @@ from kvshim.store.watch.outbox import Delivery
 from kvshim.store.watch.watcher import Watcher, WatchSpec
 from tests.store.backend.support import open_store
 
+pytestmark = pytest.mark.ci
+
 ALL = KeyRange(b"", None)
 
 

@@ -22,6 +22,8 @@ from kvshim.store.watch.interfaces import WatchedEvent
 from tests.store.watch.conftest import Client, Created, Node
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.ci
+
 KEYS = [b"a", b"ab", b"b", b"ba", b"c", b"\xff"]
 STEPS = 250
 

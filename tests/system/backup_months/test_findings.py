@@ -10,7 +10,7 @@ from tests.system.backup_months.generator import run
 from tests.system.backup_months.steps import Steps
 from tests.system.backup_months.virtual_time import HOUR_MS, SECOND_MS
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 async def three_members(steps):

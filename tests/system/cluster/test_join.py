@@ -113,6 +113,7 @@ def test_joined_node_with_a_closed_peer_port_gets_no_vote(nodes: list[Node]) -> 
     command("remove-node", "three", "--data-dir", str(one.data))
 
 
+@pytest.mark.ci
 def test_join_needs_only_the_printed_line(nodes: list[Node]) -> None:
     one, *_ = nodes
     one.start()

@@ -49,6 +49,7 @@ def test_killing_a_follower_leaves_clients_undisturbed(form: FormCluster, seed: 
         assert after.raftTerm == before.raftTerm, "a follower that came back made an election"
 
 
+@pytest.mark.ci
 def test_frozen_leader_is_replaced_and_follows_later(
     form: FormCluster, trouble_seconds: float, seed: int
 ) -> None:
@@ -78,6 +79,7 @@ def test_killing_all_members_under_load_loses_nothing(form: FormCluster, seed: i
         check_when_whole(cluster, traffic)
 
 
+@pytest.mark.ci
 def test_killing_and_freezing_random_members_loses_nothing(
     form: FormCluster, trouble_seconds: float, seed: int
 ) -> None:

@@ -18,7 +18,10 @@ from tests.system.released.nodes import SECONDS_MAX, Version, fetch, peer_flags
 
 PROGRAM = BUILD_DIR / "newest/bin/kvshim"
 
-pytestmark = pytest.mark.skipif(not PROGRAM.exists(), reason="needs make programs/python")
+pytestmark = [
+    pytest.mark.ci,
+    pytest.mark.skipif(not PROGRAM.exists(), reason="needs make programs/python"),
+]
 
 
 @pytest.fixture

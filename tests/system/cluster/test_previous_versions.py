@@ -8,6 +8,8 @@ import pytest
 from tests.support import previous_versions
 from tests.support.previous_versions import NoHistory, previous_version
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:

@@ -21,6 +21,8 @@ from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
 from tests.system.cluster.versions import previous, set_version
 
+pytestmark = pytest.mark.ci
+
 __all__ = ["previous"]
 
 NOBODY_THERE = "UNAVAILABLE: failed to connect to all addresses"

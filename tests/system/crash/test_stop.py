@@ -20,7 +20,7 @@ from tests.system.crash.ledger import Ledger
 from tests.system.crash.support import ProcessResult, contents
 from tests.system.crash.writer import Writer
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 STOP_SECONDS_MAX = 5.0
 DISK_BYTES = 12 << 20

@@ -16,6 +16,8 @@ from kvshim.migration.microk8s import MicroK8s
 from tests.support.messages import pattern, wording
 from tests.support.program import KVSHIM
 
+pytestmark = pytest.mark.ci
+
 WRITTEN = """\
 # ours
 #ETCD_NAME=example

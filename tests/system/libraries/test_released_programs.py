@@ -13,7 +13,7 @@ from tests.support.datastore import REPOSITORY
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.program import KVSHIM
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 PROGRAMS = Path(__file__).with_name("programs")
 PYTHON = KVSHIM.with_name("python")

@@ -28,7 +28,7 @@ from tests.raft.logs import damaged_at, entries, ready
 from tests.support.messages import pattern, wording
 from tests.system.powercut.vfs import Disk, DiskEntryFile, Fate, PowerCut
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 CUT_ERRORS = (PowerCut, LogError)
 """How a write ends at a cut: with the disk's own error, or the log's report of it."""

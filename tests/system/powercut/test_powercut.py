@@ -24,7 +24,7 @@ from tests.support.waiting import Errors
 from tests.system.powercut.member import CarelessMachine, Life, Lost, Machine, MarksBehind
 from tests.system.powercut.vfs import DiskEntryFile, synchronous_replaced
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 CUTS = 200
 CUTS_A_LIFE = 4

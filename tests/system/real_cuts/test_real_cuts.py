@@ -47,7 +47,11 @@ def require(file_system: str) -> None:
         pytest.skip(reason)
 
 
-@pytest.mark.parametrize("setup", SERIES, ids=lambda setup: "-".join(map(str, setup[:3])))
+@pytest.mark.parametrize(
+    "setup",
+    [pytest.param(setup, marks=pytest.mark.ci if "ext4" in setup else ()) for setup in SERIES],
+    ids=lambda setup: "-".join(map(str, setup[:3])),
+)
 def test_members_start_after_power_cuts_with_every_acknowledged_write(
     tmp_path: Path, setup: Setup, seed: int
 ) -> None:

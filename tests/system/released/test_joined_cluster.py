@@ -22,6 +22,8 @@ from tests.system.released.contents import (
 )
 from tests.system.released.nodes import SECONDS_MAX, Node, Version, peer_flags
 
+pytestmark = pytest.mark.ci
+
 NAMES = ("first", "second", "third")
 NIGHTLY = pytest.mark.nightly(part="clusters")
 

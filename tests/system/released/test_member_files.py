@@ -18,6 +18,8 @@ from kvshim.store.backend.member_file import (
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.system.released.store_sets import FOLDER
 
+pytestmark = pytest.mark.ci
+
 FRONT_END = {
     "timelines": {"7301": 12},
     "system": "7301",

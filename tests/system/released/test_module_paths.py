@@ -11,7 +11,7 @@ from kvshim import logs
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.program import KVSHIM
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 DELETED = {"kvshim.inspection.namespaces", "kvshim.kubernetes.xsalsa20", "kvshim.operator.disks"}
 """Their code is gone. The manual never showed them."""

@@ -25,7 +25,7 @@ from tests.system.released.make_stores import make_set
 from tests.system.released.nodes import Version
 from tests.system.released.store_sets import FOLDER, Store, assert_restored, restore, stores_in
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 STORES = {store.name: store for store in stores_in(FOLDER)}
 

@@ -9,6 +9,8 @@ from tests.support.previous_versions import RELEASES
 from tests.system.released import surface
 from tests.system.released.surface import UNRELEASED, broken_promises, recorded
 
+pytestmark = pytest.mark.ci
+
 DIGESTS = {
     "0.1.0": "daa8d4206d9943b0",
     "0.2.0": "0c013c44d680cfe4",

@@ -20,7 +20,7 @@ from raft.hung_work import HANGING_MAX
 from tests.support.hung_share import needs_share
 from tests.support.waiting import async_wait_until, wait_until
 
-pytestmark = [pytest.mark.long, needs_share]
+pytestmark = [pytest.mark.long, pytest.mark.ci, needs_share]
 
 
 @pytest.fixture

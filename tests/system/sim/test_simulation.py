@@ -17,12 +17,14 @@ from tests.support.messages import pattern, wording
 from tests.support.seeds import seeds
 from tests.system.sim.simulation import Simulation, simulate
 
+pytestmark = pytest.mark.ci
+
 SEEDS = int(os.environ.get("SIM_SEEDS", "500"))
 FAILED = (347, 12328103)
 """Seeds that once failed. Every run has them."""
 CHUNK = 20
 IN_CI = 120
-"""The number of seeds in `make test-long`. `make test-all` runs the rest."""
+"""The number of seeds in CI. `make test-all` runs the rest."""
 FULL = 2
 """A seed with three voters."""
 

@@ -10,7 +10,7 @@ import pytest
 from raft.stalls import WINDOW_SECONDS
 from tests.system.sim.slow_disks import ADAPTIVE, FAST, FIXED, HANGS, SEEDS, SlowCluster
 
-pytestmark = [pytest.mark.long, pytest.mark.seeded]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.seeded]
 
 
 @pytest.mark.parametrize(

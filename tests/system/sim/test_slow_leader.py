@@ -8,7 +8,12 @@ from kvshim.node.startup.timing import node_options
 from raft.slow_leader import HOLD_SECONDS_MIN
 from tests.system.sim.slow_disks import FAST, HANGS, SEEDS, SlowCluster
 
-pytestmark = [pytest.mark.long, pytest.mark.seeded, pytest.mark.parametrize("seed", SEEDS)]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.ci,
+    pytest.mark.seeded,
+    pytest.mark.parametrize("seed", SEEDS),
+]
 
 
 def formed(seed, voters=3, timings=()):
