@@ -48,9 +48,9 @@ endif
 # Another Python that runs kvshim, uncompiled, in `make test-long`.
 OTHER_PYTHON ?=
 ifneq ($(OTHER_PYTHON),)
-test-long/real test-long/alone: AS_TESTED := KVSHIM_PROGRAM=build/other/bin/kvshim
+test-long/real test-long/alone test-long/subject: AS_TESTED := KVSHIM_PROGRAM=build/other/bin/kvshim
 endif
-# From conda-forge. `make test-all` runs PYTHON_TESTS on each, and `make test-long` a smoke test on the last.
+# From conda-forge. `make test-all` runs PYTHON_TESTS on each, and CI a smoke test on the last.
 TESTED_PYTHONS := 3.12 3.13 3.14 3.15
 PYTHON_TESTS := $(addprefix tests/,backup cli cluster/operator config inspection logs node notifications pki)
 PYTHON_TESTS += $(addprefix tests/,raft/aio serving/api serving/transport store/exchange system/cluster)
@@ -58,6 +58,11 @@ LOWEST_PYTHON ?= $(PYTHON)
 NEWEST_PYTHON ?= $(PYTHON)
 # The packages that use libraries, and the whole server.
 VERSIONS_TESTS := $(addprefix tests/,cli config logs pki raft/aio raft/transport serving store/backend)
+HAS_GO := $(shell command -v go)
+ifneq ($(STRICT_SKIPS),)
+# Otherwise the partition tests may fall back to proxies.
+export KVSHIM_CLUSTER_NETWORK ?= namespaces
+endif
 PORT ?= 2379
 # Tests wait more than half of the time, so it takes five workers to keep two cores busy.
 WORKERS := -n $(or $(JOBS),5) --dist loadgroup -q
@@ -66,7 +71,18 @@ QUICK_WORKERS := -n $(or $(JOBS),3) --dist loadfile -q
 JOBS ?= 2
 # Tests on virtual time, without any real timeout: .ci/run runs them at the lowest priority.
 SIMULATED := $(addprefix tests/system/,backup_months powercut sim)
+# Words, of which a test file's path must contain one: make test-long SUBJECT='backup restore'
+SUBJECT ?=
+ON_REQUEST := conformance/real_cluster/% conformance/users/%
+TEST_FILES = $(filter-out $(ON_REQUEST),$(shell find tests conformance -name 'test_*.py'))
+about = $(strip $(foreach path,$(TEST_FILES),$(if $(findstring $(1),$(path)),$(path))))
+SUBJECT_FILES = $(sort $(foreach word,$(SUBJECT),$(or $(call about,$(word)),$(error no test file has '$(word)' in its path: name a folder or file, as in SUBJECT=backup))))
 REAL := tests $(addprefix --ignore=,$(SIMULATED))
+# The tests of the targets ci/…, test-long/… and conformance/…, by their marks.
+MARKS_ci := ci and not nightly
+MARKS_test-long := not ci and not nightly
+MARKS_conformance := not nightly
+MARKS = $(MARKS_$(@D))
 # Runs the pytest command $(1) on the tests with the marks $(2): those marked `alone` one at a time,
 # then the others in parallel, with the options $(3). Exit code 5 means that there is no such test.
 in_turn = $(1) -m '$(2) and alone' -q; alone=$$?; \
@@ -79,7 +95,8 @@ SEEDS ?= 5000
 SEED ?=
 export TEST_SEED = $(SEED)
 FRESH_SEED := $(or $(SEED),$(strip $(shell od -An -N3 -tu4 /dev/urandom)))
-test-all differential fuzz soak-wal soak-cluster power-cuts pair-faults operators bad-weeks: SEED := $(FRESH_SEED)
+gate test-all test-oldest test-results: SEED := $(FRESH_SEED)
+differential fuzz soak-wal soak-cluster power-cuts pair-faults operators bad-weeks: SEED := $(FRESH_SEED)
 REQUESTS ?= 200000
 TESTS ?=
 # An older name of SEED in `make soak`.
@@ -87,17 +104,22 @@ FIRST ?= $(SEED)
 CUTS ?= 200
 FAULTS ?= 100
 MINUTES ?= 30
+MUTANTS ?= 100
 
 STORIES := stacked stacked-upgrade stacked-recovery etcd-habits pair migration external external-recovery front-ends helm
 STORY ?= $(STORIES)
 CLUSTER_PARTS := clusters repairs bad-days faults
-PARTS := seeds simulation $(CLUSTER_PARTS) weeks planted-bugs damaged-pages databases power-cuts sources packages wheels debian arm64 debian-arm64
+# These must pass on the commit of a release. The other parts rotate.
+GATE := ci release long long-conformance simulation clusters repairs faults power-cuts packages real-cluster-stacked-upgrade
+PARTS := $(GATE) suites damaged-pages weeks planted-bugs seeds bad-days databases sources wheels debian arm64 debian-arm64
 PARTS += $(addprefix python-,$(TESTED_PYTHONS))
-PARTS += conformance pairs runaways undo suites users browser versions soaks searches demos
-PARTS += $(addprefix real-cluster-,$(STORIES))
+PARTS += conformance pairs runaways undo users browser versions soaks searches demos
+PARTS += $(filter-out $(GATE),$(addprefix real-cluster-,$(STORIES)))
 PART ?= $(PARTS)
+GATE_PACKAGES := mmdebstrap runc zsh fish gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+ROTATION_PACKAGES := $(GATE_PACKAGES) chromium patroni qemu-user-static systemd-container
 # In a variable, because `make -n` runs a recipe that names $(MAKE), and the parts would count as passed.
-RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' --all '$(PARTS)'
+RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' --all '$(PARTS)' --gate '$(GATE)'
 
 .DEFAULT_GOAL := help
 .PHONY: demo-undo kubernetes-types surface released-stores other-python
@@ -107,7 +129,9 @@ RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' --all '
 .PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators bad-weeks many versions wheel deb
 .PHONY: image release bench bench-hour bench-ha bench-slow-disks bench-backups programs build/other
 .PHONY: test/collect test-long/real test-long/simulated conformance/alone conformance/others
-.PHONY: type/linux test/quick test-long/alone ci/alone ci/background
+.PHONY: type/linux test/quick test-long/alone test-long/conformance test-long/subject
+.PHONY: ci/alone ci/background ci/conformance ci/conformance-alone ci/real ci/simulated ci/timed
+.PHONY: gate gate/parts test-oldest test-results mutants
 .PHONY: programs/weeks programs/etcd programs/go programs/python real-cluster real-cluster/files install
 .PHONY: $(addprefix part/,$(PARTS))
 
@@ -127,9 +151,10 @@ help-all:
 
 setup: $(SETUP) ## create .venv with kvshim and its development tools
 
+# An existing .venv keeps its Python: creating it again with another one would mix the two.
 $(SETUP): pyproject.toml requirements/dev.txt
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "kvshim needs Python 3.11 or newer: call make with PYTHON=/path/to/python3.11")'
-	$(PYTHON) -m venv .venv
+	[ -x $(BIN)/python -a -x $(BIN)/pip ] || $(PYTHON) -m venv .venv
 	$(BIN)/python $(LOCKED)/dev.txt
 	$(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation -e .
 	$(BIN)/python -m compileall -q kvshim pglog raft
@@ -221,19 +246,41 @@ test/quick: $(SETUP)
 test/collect: $(SETUP)
 	-$(PYTEST) tests --collect-only -q > /dev/null
 
-test-long: ## test real clusters, power cuts, upgrades and front ends
-	$(MAKE) --no-print-directory -k -j 1 test-long/real test-long/alone test-long/simulated
+LONG := test-long/real test-long/alone test-long/simulated
+test-long: ## run the tests that CI leaves out, or one SUBJECT=backup
+	$(MAKE) --no-print-directory -k -j 1 $(if $(SUBJECT_FILES),test-long/subject,$(LONG) test-long/conformance)
 
-test-long/real test-long/alone: $(SETUP) $(if $(OTHER_PYTHON),build/other,$(TESTED))
+REAL_RUNS := ci/real ci/alone test-long/real test-long/alone test-long/subject
+$(REAL_RUNS): $(SETUP) $(if $(OTHER_PYTHON),build/other,$(TESTED))
+$(REAL_RUNS): $(if $(HAS_GO),programs/weeks programs/etcd) $(if $(shell command -v micromamba),programs/python)
 
-test-long/real: $(if $(shell command -v micromamba),programs/python)
-	$(AS_TESTED) $(PYTEST) $(REAL) -m 'long and not alone and not nightly' $(WORKERS)
+ci/real test-long/real:
+	$(AS_TESTED) $(PYTEST) $(REAL) -m '$(MARKS) and long and not alone' $(WORKERS)
 
-test-long/alone:
-	$(AS_TESTED) $(PYTEST) $(REAL) -m 'alone and not nightly' -q
+ci/alone test-long/alone:
+	$(AS_TESTED) $(PYTEST) $(REAL) -m '$(MARKS) and alone' -q
 
-test-long/simulated: $(SETUP)
-	$(PYTEST) $(SIMULATED) -m 'long and not nightly' --cpu-timeouts -n $(JOBS) -q
+ci/simulated test-long/simulated: $(SETUP)
+	$(PYTEST) $(SIMULATED) -m '$(MARKS) and long' --cpu-timeouts -n $(JOBS) -q
+
+ifneq ($(HAS_GO)$(STRICT_SKIPS),)
+test-long/conformance: $(TESTED) programs
+	$(call in_turn,$(AS_TESTED) $(PYTEST) conformance,$(MARKS),--no-loadscope-reorder)
+else
+test-long/conformance:
+	@echo 'left out: conformance needs Go'
+endif
+
+# A subject includes its quick tests and those of CI. One of the runs must find a test.
+SUBJECT_CONFORMANCE = $(if $(HAS_GO)$(STRICT_SKIPS),$(filter conformance/%,$(SUBJECT_FILES)))
+test-long/subject:
+	$(if $(SUBJECT_CONFORMANCE),$(MAKE) --no-print-directory programs)
+	@for files in '$(filter tests/%,$(SUBJECT_FILES))' '$(SUBJECT_CONFORMANCE)'; do \
+		[ -n "$$files" ] || continue; \
+		$(AS_TESTED) $(PYTEST) $$files -m 'not nightly and alone' -q; codes=$$codes$$?; \
+		$(AS_TESTED) $(PYTEST) $$files -m 'not nightly and not alone' $(WORKERS); codes=$$codes$$?; \
+	done; \
+	case $$codes in *[!05]*) exit 1 ;; *0*) ;; *) echo 'No test ran: they belong to make test-all, or need Go.'; exit 1 ;; esac
 
 # pytest runs on that Python too, since many tests call a command in their own process.
 # Earlier releases do not, since they may predate it.
@@ -269,11 +316,11 @@ conformance: $(CONFORMANCE_SETUP) ## test with real etcd, etcdctl and kube-apise
 	$(MAKE) --no-print-directory -j 2 $(TESTED) programs
 	$(MAKE) --no-print-directory -k -j 1 conformance/alone conformance/others
 
-conformance/alone: $(TESTED) programs
-	$(AS_TESTED) $(PYTEST) conformance -m 'alone and not nightly' -q
+ci/conformance-alone conformance/alone: $(TESTED) programs
+	$(AS_TESTED) $(PYTEST) conformance -m '$(MARKS) and alone' -q
 
-conformance/others: $(TESTED) programs
-	$(AS_TESTED) $(PYTEST) conformance -m 'not alone and not nightly' $(WORKERS) --no-loadscope-reorder
+ci/conformance conformance/others: $(TESTED) programs
+	$(AS_TESTED) $(PYTEST) conformance -m '$(MARKS) and not alone' $(WORKERS) --no-loadscope-reorder
 
 programs: programs/go $(CONFORMANCE_SETUP) ## build and install the other programs that conformance runs
 	$(BIN)/python -m conformance.backup.stores
@@ -291,22 +338,53 @@ programs/etcd: $(SETUP)
 
 # The tests marked `alone` mostly wait, but must get a core at once. .ci/run gives the idle time to
 # work that has no timeout.
-ci/alone:
-	$(MAKE) --no-print-directory -k -j 1 test-long/alone conformance/alone
+ci/timed:
+	$(MAKE) --no-print-directory -k -j 1 ci/alone ci/conformance-alone
 
 ci/background:
-	nice -n 19 $(MAKE) --no-print-directory test-long/simulated
+	nice -n 19 $(MAKE) --no-print-directory ci/simulated
 
-test-all: ## run the tests that are too long for CI, with a fresh seed, in named parts: make test-all PART=simulation
-	@$(RUN_PARTS) $(PART)
+# As in .ci/run, a new .venv gets the Python of the Debian package.
+ifeq ($(origin PYTHON),file)
+gate test-oldest: export PYTHON := /usr/bin/python3
+endif
+
+gate: ## run what a release must pass, or what is left of it on this commit (three hours; needs root)
+	@.ci/install $(GATE_PACKAGES)
+	@STRICT_SKIPS=1 $(RUN_PARTS) --run gate
+
+gate/parts:
+	@echo $(GATE)
+
+test-oldest: ## run the rotating part that passed longest ago (needs root)
+	@.ci/install $(ROTATION_PACKAGES)
+	@STRICT_SKIPS=1 $(RUN_PARTS) --run oldest
+
+test-all: ## run all parts or the named ones, with a fresh seed: make test-all PART=simulation
+	@$(RUN_PARTS) --run $(PART)
+
+test-results: ## show each part's latest result, and its age
+	@$(RUN_PARTS) --show
 
 test-parts: ## list the parts of test-all, which docs/suites.md describes
 	@echo $(PARTS)
 
 # A part builds the programs without which its tests would be skipped.
 WITH_CLUSTER_TESTS := $(addprefix part/,seeds sources $(addprefix python-,$(TESTED_PYTHONS)))
-$(WITH_CLUSTER_TESTS) $(addprefix part/,$(CLUSTER_PARTS) pairs weeks damaged-pages searches): $(if $(shell command -v go),programs/etcd)
+$(WITH_CLUSTER_TESTS) $(addprefix part/,$(CLUSTER_PARTS) pairs weeks damaged-pages searches): $(if $(HAS_GO),programs/etcd)
 $(WITH_CLUSTER_TESTS): $(if $(shell command -v micromamba),programs/python)
+
+part/ci:
+	.ci/run
+
+# make does not notice a deleted source file. scripts/release.py reuses the wheels of this commit.
+part/release:
+	rm -rf build/pure
+	$(MAKE) --no-print-directory release
+	echo '$(TESTED_COMMIT)' > build/pure/.commit
+
+part/long: $(LONG)
+part/long-conformance: test-long/conformance
 
 part/seeds: $(CONFORMANCE_SETUP) $(TESTED) programs
 	$(call in_turn,$(AS_TESTED) $(PYTEST) tests,seeded and not nightly)
@@ -325,11 +403,11 @@ part/debian-arm64: $(call compiled,3.11 3.13,arm64)
 part/wheels part/debian part/arm64 part/debian-arm64: part/%: $(SETUP)
 	$(PYTEST) tests -m 'nightly(part="$*")' -q
 
-part/weeks: $(SETUP) $(if $(shell command -v go),programs/weeks) $(TESTED)
+part/weeks: $(SETUP) $(if $(HAS_GO),programs/weeks) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="weeks")' -n $(JOBS) -q
 	$(MAKE) --no-print-directory bad-weeks MINUTES=15 SHRINK=0
 
-part/planted-bugs: $(SETUP) $(if $(shell command -v go),programs/weeks)
+part/planted-bugs: $(SETUP) $(if $(HAS_GO),programs/weeks)
 	$(PYTEST) tests -m 'nightly(part="planted-bugs")' -n $(JOBS) -q
 
 part/damaged-pages: $(SETUP) $(TESTED)
@@ -365,8 +443,8 @@ part/soaks: soak-wal soak-leaks many
 	$(MAKE) --no-print-directory soak-cluster SECONDS=30 TESTS=tests/system/cluster/test_kills.py
 
 part/searches:
-	$(MAKE) --no-print-directory soak differential fuzz operators coverage \
-		SEEDS=100 REQUESTS=5000 SECONDS=60 SHRINK=0 TESTS=tests/base
+	$(MAKE) --no-print-directory soak differential fuzz operators coverage mutants \
+		MUTANTS=2 SEEDS=100 REQUESTS=5000 SECONDS=60 SHRINK=0 TESTS=tests/base
 
 part/demos: demo-ha demo-backup demo-undo demo-install
 
@@ -389,7 +467,10 @@ coverage: $(SETUP) ## measure line coverage by package, with HTML in build/cover
 	$(BIN)/coverage json -q -o build/coverage/report.json && \
 	$(BIN)/python scripts/coverage_table.py build/coverage/report.json && exit $$tested
 
-suites: $(CONFORMANCE_SETUP) $(TESTED) ## run etcd's own end-to-end tests on etcd and on kvshim (half an hour): make suites TESTS='Watch Lease'
+mutants: $(SETUP) ## plant small bugs in the core, and list those that its tests miss: make mutants SEED=7 MUTANTS=100
+	$(BIN)/python -m scripts.mutants --seed $(or $(SEED),0) --count $(MUTANTS) --jobs $(JOBS)
+
+suites: $(CONFORMANCE_SETUP) $(TESTED) ## run etcd's own end-to-end tests on kvshim, and its failures on etcd too: make suites TESTS='Watch Lease'
 	$(AS_TESTED) $(BIN)/python -m conformance.suites --jobs $(JOBS) $(TESTS)
 
 users: $(CONFORMANCE_SETUP) $(TESTED) ## run Patroni, CoreDNS and etcdctl's own checks against kvshim (needs Debian's postgresql and patroni)
@@ -422,7 +503,7 @@ pair-faults: $(CONFORMANCE_SETUP) $(TESTED) ## inject faults into real pairs, on
 	$(AS_TESTED) $(BIN)/python -m conformance.pair folder --faults $(FAULTS) --seed $(SEED)
 	$(AS_TESTED) $(BIN)/python -m conformance.pair seaweedfs --faults $(FAULTS) --seed $(SEED)
 
-bad-weeks: $(SETUP) $(if $(shell command -v go),programs/weeks) $(if $(KVSHIM_PROGRAM),,$(TESTED)) ## search for overlapping faults that break a real cluster (needs root): make bad-weeks MINUTES=60 SEED=7
+bad-weeks: $(SETUP) $(if $(HAS_GO),programs/weeks) $(if $(KVSHIM_PROGRAM),,$(TESTED)) ## search for overlapping faults that break a real cluster (needs root): make bad-weeks MINUTES=60 SEED=7
 	$(if $(KVSHIM_PROGRAM),,$(AS_TESTED)) $(BIN)/python -m tests.system.weeks --minutes $(MINUTES) --seed $(SEED) --jobs $(JOBS) \
 		--week='$(WEEK)' --steps='$(STEPS)' --shapes='$(SHAPES)' --variants='$(VARIANTS)' --flags="$$FLAGS" $(if $(SHRINK),--shrink $(SHRINK)) $(if $(INTO),--into '$(INTO)')
 

@@ -34,7 +34,7 @@ HEAD = """\
 # Compatibility
 
 kvshim aims to behave like etcd 3.7 for every client. This page lists the supported parts of etcd's
-interface, with a test for each; `.ci/run`, `make test-all` and `make users` run those tests.
+interface, with a test for each; `make test-all` runs those tests.
 `make compatibility` generates the page, and `make test` fails if it is out of date or names a test
 that does not exist.
 

@@ -1,4 +1,7 @@
-"""Runs parts of `make test-all`, and keeps the latest result and log of each in build/test-all.
+"""Runs the parts of `make test-all` and `make gate`, and records each one's latest result.
+
+The results are committed, so that every clone knows a failure. A part keeps its seed until it has
+passed with it. Logs stay in build/test-all. See docs/adr/0070-test-tiers.md.
 
 It needs only the standard library, and runs in the root of the checkout.
 """
@@ -12,67 +15,153 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, replace
+from datetime import UTC, datetime
 from enum import StrEnum
 from pathlib import Path
 
+RESULTS = Path(".ci/results.json")
 FOLDER = Path("build/test-all")
-REMAINING = "remaining"
-"""Stands for the parts whose latest run has not passed."""
+DIRTY = "-dirty"
+WHOLE_PART = ("SUBJECT=", "TESTS=", "PYTEST_ADDOPTS=", "OTHER_PYTHON=")
+"""Overrides the variables that select tests, since a result stands for the whole part."""
+_TESTED_FILES = f"-- . ':!{RESULTS}'"
+
+
+class PartsError(Exception):
+    """The parts cannot run. The text says what to do."""
 
 
 class Outcome(StrEnum):
-    """How a part's latest run ended."""
+    """How a part's latest finished run ended."""
 
     NOT_RUN = "not run"
-    UNFINISHED = "unfinished"
     FAILED = "failed"
     PASSED = "passed"
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """One run of a part. `skips` counts the skipped tests by reason."""
+    """A part's latest finished run."""
 
-    outcome: Outcome
+    outcome: Outcome = Outcome.NOT_RUN
     commit: str = ""
     began: str = ""
     seed: str = ""
     strict_skips: bool = False
     seconds: int = 0
-    skips: dict[str, int] = field(default_factory=dict)
+    unfinished_seed: str = ""
+    """The seed of a later run that was interrupted, perhaps after a test had failed."""
+
+    @property
+    def pending_seed(self) -> str:
+        """The seed that the part has yet to pass with, if any."""
+        return self.seed if self.outcome is Outcome.FAILED else self.unfinished_seed
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether it passed, and no run was interrupted since."""
+        return self.outcome is Outcome.PASSED and not self.unfinished_seed
 
 
-def checkout() -> str:
-    """The abbreviated commit, with `-dirty` if files have changed. Empty outside a clone."""
-    describe = "git describe --always --dirty --abbrev=12 --exclude='*' 2> /dev/null"
-    return subprocess.getoutput(describe)
+def uncommitted() -> str:
+    """The changed and untracked files besides the results, as `git status` lists them."""
+    return subprocess.getoutput(f"git status --porcelain {_TESTED_FILES} 2> /dev/null")
+
+
+def tested_commit() -> str:
+    """The last commit that changed more than the results, with `-dirty` if files have changed."""
+    commit = subprocess.getoutput(f"git rev-list -1 HEAD {_TESTED_FILES} 2> /dev/null")
+    return commit[:12] + (DIRTY if uncommitted() else "")
+
+
+def recorded() -> dict[str, Result]:
+    """All results by part. Raises `PartsError` if the file is damaged, as by a merge."""
+    try:
+        return {
+            part: Result(Outcome(fields.pop("outcome")), **fields)
+            for part, fields in json.loads(RESULTS.read_bytes()).items()
+        }
+    except FileNotFoundError:
+        return {}
+    except (ValueError, TypeError, KeyError, AttributeError) as error:
+        raise PartsError(
+            f"{RESULTS} is invalid ({error}): correct it, and keep every failure"
+        ) from None
 
 
 def latest(part: str) -> Result:
-    """The result of the part's latest run."""
-    try:
-        saved = json.loads((FOLDER / f"{part}.json").read_text())
-    except (FileNotFoundError, json.JSONDecodeError):
-        return Result(Outcome.NOT_RUN)
-    return Result(Outcome(saved.pop("outcome")), **saved)
+    """The part's result."""
+    return recorded().get(part, Result())
 
 
-def _save(part: str, result: Result) -> None:
-    (FOLDER / f"{part}.json").write_text(json.dumps(asdict(result)) + "\n")
+def failed() -> list[str]:
+    """The parts that have failed on any commit, and not passed with that seed since."""
+    return [part for part, result in recorded().items() if result.outcome is Outcome.FAILED]
 
 
-def _run(make: str, part: str, seed: str) -> None:
-    began = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime())
-    strict_skips = bool(os.environ.get("STRICT_SKIPS"))
-    result = Result(Outcome.UNFINISHED, checkout(), began, seed, strict_skips)
-    _save(part, result)  # so that a run that is killed leaves no earlier success behind
+def blocking_release(gate: list[str]) -> list[str]:
+    """The failed parts, and then those of the gate that lack a strict pass on this commit."""
+    commit = tested_commit()
 
+    def counts(result: Result) -> bool:
+        is_current = result.commit == commit and not commit.endswith(DIRTY)
+        return is_current and result.has_passed and result.strict_skips
+
+    return list(dict.fromkeys([*failed(), *(part for part in gate if not counts(latest(part)))]))
+
+
+def _passed_at(part: str) -> tuple[bool, str]:
+    """Sorts a failed part first, and then those without a strict pass."""
+    result = latest(part)
+    return result.outcome is not Outcome.FAILED, result.began if result.strict_skips else ""
+
+
+def _record(part: str, result: Result) -> None:
+    results = sorted({**recorded(), part: result}.items())
+    lines = ",\n".join(f'"{name}": {json.dumps(asdict(each))}' for name, each in results)
+    RESULTS.parent.mkdir(exist_ok=True)
+    draft = RESULTS.with_suffix(".tmp")
+    draft.write_text(f"{{\n{lines}\n}}\n")
+    draft.replace(RESULTS)
+
+
+def _run(make: str, part: str, fresh_seed: str) -> None:
+    before = latest(part)
+    has_failed = before.outcome is Outcome.FAILED
+    seed = before.pending_seed or fresh_seed
+    # Otherwise the test that failed might be skipped.
+    strict_skips = "1" if has_failed else os.environ.get("STRICT_SKIPS", "")
+    commit = tested_commit()
+    print(f"=== make test-all PART={part} SEED={seed}", flush=True)
+    if has_failed:
+        print("This seed failed before. A pass on committed files clears that.", flush=True)
+    elif before.unfinished_seed:
+        print("This is the seed of the run that was interrupted.", flush=True)
+    else:
+        _record(part, replace(before, unfinished_seed=seed))
+
+    began, since = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime()), time.monotonic()
+    variables = [f"SEED={seed}", f"STRICT_SKIPS={strict_skips}", f"TESTED_COMMIT={commit}"]
+    outcome = _make(make, part, [*variables, *WHOLE_PART])
+    if tested_commit() != commit:
+        commit = commit.removesuffix(DIRTY) + DIRTY
+    seconds = round(time.monotonic() - since)
+    result = Result(outcome, commit, began, seed, bool(strict_skips), seconds)
+
+    (FOLDER / f"{part}.json").write_text(json.dumps(asdict(result)) + "\n")  # describes the log
+    if has_failed and outcome is Outcome.PASSED and commit.endswith(DIRTY):
+        print(f"{part} passed, but files had changed: commit them, and run it again.")
+    else:
+        _record(part, result)
+
+
+def _make(make: str, part: str, variables: list[str]) -> Outcome:
+    """Raises `KeyboardInterrupt` if a signal ends the run."""
     skipped = (FOLDER / f"{part}.skips").absolute()
     skipped.write_text("")
-    command = [make, "--no-print-directory", "-k", "-j", "1", f"part/{part}", f"SEED={seed}"]
+    command = [make, "--no-print-directory", "-k", "-j", "1", f"part/{part}", *variables]
     environment = {**os.environ, "TEST_SKIPS": str(skipped), "PYTHONUNBUFFERED": "1"}
-    since = time.monotonic()
     with subprocess.Popen(["tee", "-i", FOLDER / f"{part}.log"], stdin=subprocess.PIPE) as log:
         process = subprocess.Popen(command, env=environment, stdout=log.stdin, stderr=log.stdin)
         try:
@@ -80,64 +169,93 @@ def _run(make: str, part: str, seed: str) -> None:
         except KeyboardInterrupt:
             process.wait()  # the tests got it too, and stop their servers
             raise
-
-    outcome = Outcome.PASSED if code == 0 else Outcome.FAILED
-    seconds = round(time.monotonic() - since)
-    skips = dict(Counter(skipped.read_text().splitlines()))
-    _save(part, replace(result, outcome=outcome, seconds=seconds, skips=skips))
+    if code < 0:
+        raise KeyboardInterrupt
+    return Outcome.PASSED if code == 0 else Outcome.FAILED
 
 
-def _row(part: str, result: Result) -> list[str]:
-    minutes = skips = ""
-    if result.outcome in (Outcome.PASSED, Outcome.FAILED):
-        minutes = f"{result.seconds / 60:.1f}"
-        skips = ", ".join(f"{reason} ({count})" for reason, count in result.skips.items()) or "none"
-        if not result.strict_skips:
-            skips += "; not strict"
-    return [part, result.outcome, minutes, result.commit, result.began, result.seed, skips]
+def _age(began: str) -> str:
+    age = datetime.now(UTC) - datetime.fromisoformat(began)
+    return f"{age.days} days" if age.days > 1 else f"{age.total_seconds() / 3600:.0f} h"
 
 
-def _write_summary(parts: list[str]) -> str:
-    results = {part: latest(part) for part in parts}
-    rows = [["PART", "RESULT", "MINUTES", "COMMIT", "BEGAN", "SEED", "SKIPS"]]
-    rows += [_row(part, result) for part, result in results.items()]
+def _notes(part: str, result: Result) -> str:
+    skipped = FOLDER / f"{part}.skips"
+    notes = []
+    if result.began and not result.strict_skips:
+        skips = Counter(skipped.read_text().splitlines() if skipped.exists() else [])
+        notes = [*(f"{reason} ({count})" for reason, count in skips.items()), "not strict"]
+    if result.unfinished_seed:
+        notes.append(f"seed {result.unfinished_seed} is unfinished")
+    return "; ".join(notes)
+
+
+def _write_summary(parts: list[str], gate: list[str]) -> str:
+    rows = [["PART", "RESULT", "AGE", "MINUTES", "COMMIT", "SEED", "RUNS IN", "NOTES"]]
+    for part in parts:
+        result = latest(part)
+        times = [_age(result.began), f"{result.seconds / 60:.1f}"] if result.began else ["", ""]
+        tier = "gate" if part in gate else "rotation"
+        notes = _notes(part, result)
+        rows.append([part, result.outcome, *times, result.commit, result.seed, tier, notes])
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-    passed = sum(result.outcome is Outcome.PASSED for result in results.values())
-    lines += ["", f"{passed} of {len(parts)} parts have passed. The logs are in {FOLDER}."]
-    if passed < len(parts):
-        lines.append(f"To run the others: make test-all PART={REMAINING}")
+    lines += ["", f"The logs are in {FOLDER}. Commit {RESULTS} to keep the results."]
+    if failures := " ".join(failed()):
+        lines.append(f"Fix the failures, commit, and run: make test-all PART='{failures}'")
+    if blocking := " ".join(blocking_release(gate)):
+        lines.append(f"Before a release, `make gate` must still pass: {blocking}")
+    else:
+        lines.append(f"The gate has passed on {tested_commit()}.")
     summary = "\n".join(lines) + "\n"
     (FOLDER / "summary.txt").write_text(summary)
     return summary
 
 
+def _choose(names: list[str], parts: list[str], gate: list[str]) -> list[str]:
+    match names:
+        case ["gate"]:
+            if changes := uncommitted():
+                raise PartsError(f"the gate tests a commit, so commit or remove these:\n{changes}")
+            return blocking_release(gate)
+        case ["oldest"]:
+            return [min((part for part in parts if part not in gate), key=_passed_at)]
+        case ["remaining"]:
+            return [part for part in parts if not latest(part).has_passed]
+    if unknown := [name for name in names if name not in parts]:
+        raise PartsError(f"unknown part {unknown[0]!r}; choose from: {' '.join(parts)}")
+    return names
+
+
 def main() -> int:
-    """Run the chosen parts, and print the results of all. Returns 1 if a chosen one failed."""
+    """Run the chosen parts, and print the results of all. Returns 1 unless the chosen passed."""
     parser = argparse.ArgumentParser(prog="make test-all", usage="%(prog)s PART='NAME ...'")
     parser.add_argument("--make", required=True)
-    parser.add_argument("--seed", required=True)
+    parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--all", type=str.split, required=True)
-    parser.add_argument("chosen", nargs="+", metavar="PART")
+    parser.add_argument("--gate", type=str.split, required=True)
+    action = parser.add_mutually_exclusive_group(required=True)
+    action.add_argument("--run", nargs="+", default=[], metavar="PART")
+    action.add_argument("--show", action="store_true")
     options = parser.parse_args()
-    chosen = options.chosen
-    if chosen == [REMAINING]:
-        chosen = [part for part in options.all if latest(part).outcome is not Outcome.PASSED]
-    if unknown := [part for part in chosen if part not in options.all]:
-        parser.error(f"unknown part {unknown[0]!r}; choose from: {' '.join(options.all)}")
+    chosen = _choose(options.run, options.all, options.gate)
 
     FOLDER.mkdir(parents=True, exist_ok=True)
     try:
         for part in chosen:
-            print(f"=== make test-all PART={part} SEED={options.seed}", flush=True)
-            _run(options.make, part, options.seed)
-            _write_summary(options.all)
+            _run(options.make, part, str(options.seed))
+            _write_summary(options.all, options.gate)
     except KeyboardInterrupt:
         return 130
     finally:
-        print(f"\n{_write_summary(options.all)}", end="")
-    return 0 if all(latest(part).outcome is Outcome.PASSED for part in chosen) else 1
+        print(f"\n{_write_summary(options.all, options.gate)}", end="")
+    if options.run == ["gate"] and blocking_release(options.gate):
+        return 1
+    return 0 if all(latest(part).has_passed for part in chosen) else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except PartsError as error:
+        sys.exit(str(error))

@@ -25,7 +25,8 @@ from scripts import parts, registry
 FILES = Path("build/release")
 CHECKSUMS = FILES / "SHA256SUMS"
 BUILT_COMMIT = FILES / "COMMIT"
-CI_PASSED_COMMIT = Path("build/ci-passed")
+WHEELS_COMMIT = Path("build/pure/.commit")
+"""The commit from which the gate built the wheels. A new build removes the file."""
 REMOTE = "origin"
 STEPS = ("check", "test", "build", "tag", "publish", "push")
 
@@ -50,7 +51,7 @@ class Release:
 
 def check() -> Release:
     """The release that is checked out. It must be committed, dated, and the only one of its tag."""
-    if changes := _output("git", "status", "--porcelain"):
+    if changes := parts.uncommitted():
         raise ReleaseError(f"commit or remove these changes first:\n{changes}")
     version = tomllib.loads(Path("pyproject.toml").read_text())["project"]["version"]
     heading, _, notes = Path("CHANGELOG.md").read_text().split("\n## ")[1].partition("\n\n")
@@ -69,14 +70,9 @@ def check() -> Release:
 
 
 def run_tests(release: Release) -> None:
-    """Run CI and the parts of `make test-all`, except what has already passed on this commit."""
-    if _read(CI_PASSED_COMMIT) != release.commit:
-        _run(".ci/run")
-        _require_unchanged(release)
-        CI_PASSED_COMMIT.write_text(f"{release.commit}\n")
-    if untested := _untested_parts():
-        _run("make", "test-all", "STRICT_SKIPS=1", f"PART={' '.join(untested)}")
-    _require_tested(release)
+    """Run the gate, except what has already passed on this commit."""
+    _run("make", "gate")
+    _require_unchanged(release)
 
 
 def build(release: Release) -> None:
@@ -84,7 +80,8 @@ def build(release: Release) -> None:
     if _is_tagged(release):
         _require_tagged_files(release)  # another build would not have the tag's checksums
         return
-    shutil.rmtree("build/pure", ignore_errors=True)  # make does not notice a deleted source file
+    if _read(WHEELS_COMMIT) != parts.tested_commit():
+        shutil.rmtree(WHEELS_COMMIT.parent, ignore_errors=True)  # make misses a deleted source
     _run("make", "release")
     _require_unchanged(release)
     BUILT_COMMIT.write_text(f"{release.commit}\n")
@@ -159,11 +156,16 @@ def _require_unchanged(release: Release) -> None:
         raise ReleaseError("another commit was checked out meanwhile: run the step again")
 
 
-def _require_tested(release: Release) -> None:
-    untested = _untested_parts()
-    if _read(CI_PASSED_COMMIT) != release.commit:
-        untested.insert(0, "CI")
-    if untested:
+def _require_no_failure() -> None:
+    if failed := " ".join(parts.failed()):
+        raise ReleaseError(
+            f"{parts.RESULTS} records a failure of: {failed}. Fix it, and run the step `test`"
+        )
+
+
+def _require_tested() -> None:
+    gate = _output("make", "-s", "--no-print-directory", "gate/parts").split()
+    if untested := parts.blocking_release(gate):
         raise ReleaseError(
             f"not passed on this commit with strict skips: {' '.join(untested)}."
             " Run the step `test`, or pass --tested-elsewhere"
@@ -182,17 +184,6 @@ def _require_tagged_files(release: Release) -> None:
             f"{FILES} differs from the checksums in {release.tag}: put those files back or, if the"
             f" tag was never pushed, run `git tag -d {release.tag}` and the step `build`"
         )
-
-
-def _untested_parts() -> list[str]:
-    commit = parts.checkout()
-
-    def has_passed(result: parts.Result) -> bool:
-        counts = result.commit == commit and result.strict_skips
-        return counts and result.outcome is parts.Outcome.PASSED
-
-    names = _output("make", "-s", "--no-print-directory", "test-parts").split()
-    return [name for name in names if not has_passed(parts.latest(name))]
 
 
 def _is_tagged(release: Release) -> bool:
@@ -234,7 +225,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser("python3 -m scripts.release", description=__doc__)
     parser.add_argument("steps", nargs="+", choices=STEPS)
     parser.add_argument(
-        "--tested-elsewhere", action="store_true", help="tag without test results in this clone"
+        "--tested-elsewhere", action="store_true", help="tag without a recorded pass of the gate"
     )
     parser.add_argument("--to", type=str.lower, metavar="HOST/OWNER/NAME", help="for the step push")
     options = parser.parse_args(arguments)
@@ -255,15 +246,17 @@ def main(arguments: list[str] | None = None) -> int:
                 case "build":
                     build(release)
                 case "tag":
+                    _require_no_failure()
                     if not options.tested_elsewhere:
-                        _require_tested(release)
+                        _require_tested()
                     tag(release)
                 case "publish":
+                    _require_no_failure()
                     publish(release)
                 case "push":
                     push(release, options.to)
             print(f"{step}: done for {release.tag} at {release.commit[:8]}", flush=True)
-    except (ReleaseError, OSError) as error:
+    except (ReleaseError, parts.PartsError, OSError) as error:
         print(f"release: {error}", file=sys.stderr)
         return 1
     except subprocess.CalledProcessError as error:

@@ -7,6 +7,11 @@ on:
     - cron: "17 2 * * *"
   workflow_dispatch:
   workflow_call:
+    inputs:
+      gate:
+        description: Run only the gate's parts, with a seed that follows from the commit.
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -18,6 +23,7 @@ jobs:
     outputs:
       names: ${{ steps.list.outputs.names }}
       large: ${{ steps.list.outputs.large }}
+      seed: ${{ steps.list.outputs.seed }} # "Re-run failed jobs" keeps it
     steps:
       - uses: actions/checkout@v5
         with:
@@ -26,9 +32,17 @@ jobs:
         name: List the parts
         env:
           LARGE_RUNNER: ${{ vars.LARGE_RUNNER }}
+          ONLY_GATE: ${{ inputs.gate }}
         run: |
           parts=$(make -s test-parts)
-          names=$(jq -cn --arg parts "$parts" '[$parts | scan("\\S+")]')
+          seed=$(od -An -N3 -tu4 /dev/urandom)
+          if [ "$ONLY_GATE" = true ]; then
+            parts=$(make -s gate/parts)
+            seed=0x${GITHUB_SHA:0:6}
+          fi
+          echo "seed=$((seed))" >> "$GITHUB_OUTPUT"
+          # ci.yml and release.yml have their own jobs for two parts.
+          names=$(jq -cn --arg parts "$parts" '[$parts | scan("\\S+")] - ["ci", "release"]')
           large=$(echo "$names" | jq -c 'map(select(test("^(runaways$|real-cluster-)")))')
           if [ -z "$LARGE_RUNNER" ]; then
             echo "::warning::Not run, because LARGE_RUNNER is not set: $large"
@@ -52,4 +66,4 @@ jobs:
         ${{ matrix.part == 'wheels' && 'qemu-user-static' || '' }}
         ${{ matrix.part == 'browser' && 'chromium' || '' }}
         ${{ matrix.part == 'demos' && 'systemd-container' || '' }}
-        && make test-all STRICT_SKIPS=1 PART=${{ matrix.part }}
+        && make test-all STRICT_SKIPS=1 PART=${{ matrix.part }} SEED=${{ needs.parts.outputs.seed }}

@@ -9,7 +9,7 @@ on:
         type: boolean
         default: false
       large-parts-passed:
-        description: The parts runaways and real-cluster-* have passed elsewhere on this commit.
+        description: The part real-cluster-stacked-upgrade has passed elsewhere on this commit.
         type: boolean
         default: false
 
@@ -30,7 +30,7 @@ jobs:
       - run: python3 -m scripts.release check
       - if: inputs.publish && !inputs.large-parts-passed && vars.LARGE_RUNNER == ''
         run: |
-          echo "::error::Set LARGE_RUNNER, or run the large parts elsewhere: see docs/releasing.md"
+          echo "::error::Set LARGE_RUNNER, or run the large part elsewhere: see docs/releasing.md"
           exit 1
 
   ci:
@@ -39,9 +39,11 @@ jobs:
     with:
       command: .ci/run
 
-  test-all:
+  gate:
     needs: check
     uses: ./.github/workflows/nightly.yml
+    with:
+      gate: true
 
   build:
     needs: check
@@ -54,7 +56,7 @@ jobs:
 
   publish:
     if: inputs.publish
-    needs: [ci, test-all, build]
+    needs: [ci, gate, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

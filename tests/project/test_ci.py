@@ -1,4 +1,4 @@
-"""`.ci/run` runs all that the make targets run, and fails if any of it fails.
+"""`.ci/run` and the other tiers run their checks, and fail if any of them fails.
 
 The real script and Makefile run in an empty project, in which every program is a stub.
 """
@@ -21,7 +21,7 @@ command="${0##*/} $*"
 echo "$command" >> commands
 echo "${TEST_SEED:-0}" >> seeds
 [ -z "$NICED" ] || echo "$command" >> niced
-case "$command" in $FAILING) echo "FAILED in $command"; exit 1 ;; esac
+case "$command" in $FAILING) echo "FAILED in $command"; exit "${CODE:-1}" ;; esac
 case "$command" in
 *"-m venv"*)
     mkdir -p "$3/bin"
@@ -33,13 +33,18 @@ esac
 """
 EMPTY_FILES = (
     *("pyproject.toml", "kvshim/a.py", "pglog/a.py", "raft/a.py"),
+    *("tests/backup/test_a.py", "tests/cli/test_restore.py", "conformance/backup/test_b.py"),
     *(f"requirements/{name}.txt" for name in ("conformance", "dev", "docs", "kvshim")),
 )
 COPIED = ("Makefile", ".ci/run", "scripts/parts.py")
-PROGRAMS = ("cc", "go", "java", "micromamba", "mvn", "node", "npm")
+PROGRAMS = ("cc", "go", "micromamba", "node", "npm")
 STUBBED = (".ci/install", *(f"bin/{name}" for name in PROGRAMS))
 
-pytestmark = [pytest.mark.long, pytest.mark.skipif(not shutil.which("make"), reason="needs make")]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.ci,
+    pytest.mark.skipif(not shutil.which("make"), reason="needs make"),
+]
 
 
 def run(project: Path, *command: str, failing: str = "") -> tuple[int, list[str]]:
@@ -82,13 +87,50 @@ def checks(commands: list[str]) -> set[str]:
     return {line for line in found if "--collect-only" not in line}
 
 
-def test_ci_runs_all_that_the_make_targets_run(tmp_path: Path):
+def test_ci_runs_make_test_and_the_longer_tests_that_are_marked_for_it(tmp_path: Path):
     code, in_ci = run(tmp_path / "ci", ".ci/run")
     assert code == 0
-    code, by_make = run(tmp_path / "make", "make", "type", "test", "test-long", "conformance")
+    code, by_make = run(tmp_path / "make", "make", "type", "test", "wheel", "programs")
     assert code == 0
-    assert checks(in_ci) == checks(by_make)
-    assert sum("-m pytest" in line for line in checks(in_ci)) == 6
+    assert checks(by_make) <= checks(in_ci)
+    longer = [line for line in checks(in_ci) - checks(by_make) if "-m pytest" in line]
+    assert ["-m ci and " in line for line in longer] == [True] * 5
+
+
+def test_gate_runs_ci_and_make_test_long_and_builds_the_release(tmp_path: Path):
+    _, in_ci = run(tmp_path / "ci", ".ci/run")
+    _, in_long = run(tmp_path / "long", "make", "test-long")
+    _, in_gate = run(tmp_path / "gate", "make", "gate", "SEED=7")
+    assert checks(in_ci + in_long) <= checks(in_gate)
+    assert any("--target 3.14-arm64" in line for line in in_gate)
+    seeds = (tmp_path / "gate/seeds").read_text().split()
+    assert seeds.count("0") >= len(checks(in_ci))
+    assert seeds[-1] == "7"
+
+
+def test_make_test_long_runs_the_files_of_a_subject(tmp_path: Path):
+    def files(subject: str) -> set[str]:
+        code, commands = run(tmp_path / subject[-4:], "make", "test-long", f"SUBJECT={subject}")
+        assert code == 0
+        return set(re.findall(r"(test_\w+)\.py", " ".join(commands)))
+
+    assert files("backup") == {"test_a", "test_b"}
+    assert files("tests/backup restore") == {"test_a", "test_restore"}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "failing", "passes"),
+    [
+        ("SUBJECT=bakcup", "", False),
+        ("SUBJECT=backup", "*test_a*and alone*", False),
+        ("SUBJECT=backup CODE=5", "*and alone*", True),
+        ("SUBJECT=backup CODE=5", "*-m pytest*", False),
+    ],
+    ids=["unknown", "one failure", "no timed test", "no test"],
+)
+def test_subject_passes_only_if_tests_ran_and_passed(tmp_path, arguments, failing, passes):
+    script = f": > commands; make test-long {arguments}"
+    assert (run(tmp_path, "sh", "-c", script, failing=failing)[0] == 0) is passes
 
 
 def test_make_run_takes_the_compiled_build_only_while_it_is_current(tmp_path: Path):
@@ -143,7 +185,7 @@ def test_ci_ends_after_a_failed_build(tmp_path: Path):
 def test_ci_fixes_the_seed_and_keeps_timed_tests_from_workers_and_nice(tmp_path: Path):
     _, commands = run(tmp_path, "env", "SEED=7", ".ci/run")
     assert set((tmp_path / "seeds").read_text().split()) == {"0"}
-    assert [" -n " in line for line in commands if "-m alone" in line] == [False, False]
+    assert [" -n " in line for line in commands if "and alone" in line] == [False, False]
     niced = (tmp_path / "niced").read_text().splitlines()
     assert ["--cpu-timeouts" in line for line in niced if "pytest" in line] == [True]
 

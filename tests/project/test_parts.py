@@ -1,19 +1,12 @@
-"""No test is lost between CI and `make test-all`."""
+"""No target or part is lost. conformance/test_tiers.py checks the same for each test."""
 
 import ast
-import os
 import re
-import subprocess
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-
-
-def make(*arguments):
-    command = ["make", "-s", "--no-print-directory", *arguments]
-    return subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
+from scripts.parts import recorded
+from tests.project.makefile import ROOT, make
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +33,14 @@ def test_every_test_target_and_demo_runs_in_ci_or_in_a_part(recipes):
     section = page.partition("\nTest\n")[2].partition("\n\n")[0]
     targets = {*re.findall(r"(?m)^  make (\S+)", section), *re.findall(r"make (demo-\S+)", page)}
     run = set(re.findall(r"Must remake target [`'](\S+)'", recipes))
-    assert targets - run == {"test-all", "test-parts", "real-cluster"}  # these only name parts
+    naming_parts = {"gate", "test-all", "test-oldest", "test-parts", "test-results", "real-cluster"}
+    assert targets - run == naming_parts
+
+
+def test_recorded_results_belong_to_parts(monkeypatch):
+    """A failure under a part's former name could never be cleared."""
+    monkeypatch.chdir(ROOT)
+    assert set(recorded()) <= set(make("test-parts").split())
 
 
 def test_every_test_of_the_real_cluster_names_its_part():
@@ -67,8 +67,10 @@ def test_part_pairs_has_all_nightly_tests_of_pairs():
 
 
 def test_suites_page_lists_the_parts():
-    section = (ROOT / "docs/suites.md").read_text().partition("| part | ")[2].partition("\n\n")[0]
-    assert re.findall(r"^\| `([a-z0-9.-]+)`", section, re.MULTILINE) == make("test-parts").split()
+    tables = re.findall(r"(?s)\| part \| .*?\n\n", (ROOT / "docs/suites.md").read_text())
+    gate, rotation = (re.findall(r"(?m)^\| `([a-z0-9.-]+)`", table) for table in tables)
+    assert gate == make("gate/parts").split()
+    assert gate + rotation == make("test-parts").split()
 
 
 def test_help_fits_a_terminal_and_points_to_the_other_targets():

@@ -2,34 +2,16 @@
 
 import os
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from scripts import parts, release
+from tests.project.throwaway_clone import COMMIT_A_CHANGE, enter_clone, shell
 
-pytestmark = [pytest.mark.long, pytest.mark.usefixtures("_clone")]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.usefixtures("_clone")]
 
 HUB = Path("../hub")
-PROJECT = {
-    ".gitignore": "build\n",
-    "pyproject.toml": '[project]\nversion = "1.2.0"\n',
-    "CHANGELOG.md": "# Changelog\n\n## 1.2.0\n\nReleased on 2027-01-05.\n\n- [New](docs/a.md#b)\n"
-    "\n## 1.1.0\n\n- Old\n",
-    ".ci/run": "#!/bin/sh\nmkdir -p build && make part/ci\n",
-    "Makefile": f"""
-test-parts: ; @echo one two
-test-all: ; '{sys.executable}' -S '{parts.__file__}' --make make --seed 1 --all 'one two' $(PART)
-part/%: ; echo $* >> build/ran && [ "$$FAILING" != $* ]
-release: ; rm -rf build/release && mkdir -p build/release && echo $$$$ > build/release/kvshim.deb
-""",
-}
-
-
-def shell(script):
-    return subprocess.check_output(["sh", "-ec", script], text=True).strip()
 
 
 def steps(line):
@@ -38,23 +20,10 @@ def steps(line):
 
 @pytest.fixture
 def _clone(tmp_path, monkeypatch):
-    for name in list(os.environ):
-        if name.startswith(("GIT_", "MAKE", "STRICT_SKIPS")):
-            monkeypatch.delenv(name)
-    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
+    enter_clone(tmp_path, monkeypatch)
     monkeypatch.setenv("HUB", str(HUB))
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     shutil.copy(Path(__file__).with_name("fake_gh.sh"), tmp_path / "gh")
-    (tmp_path / "clone/.ci").mkdir(parents=True)
-    monkeypatch.chdir(tmp_path / "clone")
-    for name, text in PROJECT.items():
-        Path(name).write_text(text)
-    shell("""
-        chmod +x .ci/run
-        git init -q --bare ../remote; git init -q -b main; git remote add origin ../remote
-        git config user.name test; git config user.email test@example.com
-        git add .; git commit -qm first; git push -q origin main
-    """)
 
 
 def test_release_publishes_the_tested_commit_with_its_checksums_and_notes():
@@ -73,7 +42,7 @@ def test_release_publishes_the_tested_commit_with_its_checksums_and_notes():
     assert "Old" not in notes
 
 
-@pytest.mark.parametrize(("failing", "ran"), [("ci", "ci ci one two"), ("one", "ci one two one")])
+@pytest.mark.parametrize(("failing", "ran"), [("ci", "ci one two ci"), ("one", "ci one two one")])
 def test_release_needs_all_tests_and_repeats_only_the_failed(monkeypatch, failing, ran):
     monkeypatch.setenv("FAILING", failing)
     assert steps("test") == 1
@@ -87,8 +56,8 @@ def test_release_needs_all_tests_and_repeats_only_the_failed(monkeypatch, failin
 
 @pytest.mark.parametrize(
     ("change", "ran"),
-    [("git commit -qm more --allow-empty", "ci one two"), ("make test-all PART=two", "two")],
-    ids=["another commit", "skips allowed"],
+    [(COMMIT_A_CHANGE, "ci one two"), ("make test-all PART=two", "two"), ("git commit -qam r", "")],
+    ids=["another commit", "skips allowed", "only the results"],
 )
 def test_release_counts_only_strict_results_of_its_commit(change, ran):
     assert steps("test") == 0
@@ -141,6 +110,25 @@ def test_release_publishes_nothing_that_differs_from_its_tag_or_the_remote(chang
     assert steps("publish") == 1
     assert shell("git ls-remote origin") == before
     assert not HUB.exists()
+
+
+def test_failure_of_a_rotating_part_blocks_the_release(monkeypatch):
+    assert steps("test build tag") == 0
+    monkeypatch.setenv("FAILING", "red")
+    shell("! make test-all PART=red")
+    assert [steps(line) for line in ("test", "tag --tested-elsewhere", "publish")] == [1, 1, 1]
+
+    monkeypatch.delenv("FAILING")
+    assert steps("test tag publish") == 0
+
+
+def test_release_reuses_only_the_wheels_that_the_gate_built_from_its_commit():
+    shell(f"mkdir -p build/pure; echo {parts.tested_commit()} > {release.WHEELS_COMMIT}")
+    assert steps("build") == 0
+    assert Path("build/pure").exists()
+    shell(COMMIT_A_CHANGE)
+    assert steps("build") == 0
+    assert not Path("build/pure").exists()
 
 
 def test_release_stays_a_draft_until_it_is_intact_and_then_never_changes(monkeypatch):

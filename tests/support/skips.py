@@ -19,7 +19,7 @@ ALLOWED = {
     "front ends have no member API": "these tests also run on members with their own log",
     "the grpcio transport serves no HTTP": "these tests also run on the default transport",
 }
-"""The skips that CI accepts, and why. CI runs each of these tests in another configuration."""
+"""The skips that CI accepts, and why. Each of these tests also runs in another configuration."""
 
 Report = pytest.TestReport | pytest.CollectReport
 

@@ -19,7 +19,7 @@ from tests.system.cluster.namespaces import permitted
 SHORT_SECONDS = 8.0
 SETUP_SECONDS_MAX = 150.0
 QUICK_FILES = {"test_forming.py", "test_history_checker.py"}
-"""The cluster tests in `make test`. `make test-long` runs the others."""
+"""The cluster tests in `make test`. The others are long."""
 FormCluster = Callable[..., Cluster]
 
 

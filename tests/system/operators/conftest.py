@@ -1,4 +1,4 @@
-"""CI runs the bad days that are marked `long`, and `make test-all` the others."""
+"""`make test-long` runs the bad days that are marked `long`, and `make test-all` the others."""
 
 from pathlib import Path
 

@@ -1,0 +1,117 @@
+"""The gate and the rotation remember each failure, and repeat nothing that has passed."""
+
+import json
+import re
+import subprocess
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from scripts import parts
+from tests.project.throwaway_clone import COMMIT_A_CHANGE, enter_clone, shell
+
+pytestmark = [pytest.mark.long, pytest.mark.ci]
+
+SEED_7_FAILS = "[ $SEED != 7 ]"
+
+
+@pytest.fixture(autouse=True)
+def _clone(tmp_path, monkeypatch):
+    enter_clone(tmp_path, monkeypatch)
+
+
+def make(arguments, also=""):
+    """Whether it passed, and the parts that ran. Each runs `also`, in a new process group."""
+    shell("mkdir -p build; : > build/ran")
+    command = ["env", f"ALSO={also}", "make", *arguments.split()]
+    ended = subprocess.run(command, start_new_session=True, timeout=60, check=False)
+    return ended.returncode == 0, shell("xargs < build/ran")
+
+
+def backdate(part, days):
+    results = json.loads(parts.RESULTS.read_text())
+    results[part]["began"] = (datetime.now(UTC) - timedelta(days)).strftime("%Y-%m-%dT%H:%MZ")
+    parts.RESULTS.write_text(json.dumps(results))
+
+
+def test_failed_seed_is_repeated_on_later_commits_and_in_a_fresh_clone(monkeypatch):
+    assert make("test-all PART=red SEED=7", SEED_7_FAILS) == (False, "red")
+    shell(f"{COMMIT_A_CHANGE}; git clone -q . ../fresh")
+    monkeypatch.chdir("../fresh")
+
+    assert make("test-all PART=red SEED=8", SEED_7_FAILS) == (False, "red")
+    assert make("gate SEED=9", SEED_7_FAILS) == (False, "red ci one two")
+
+    assert make("gate SEED=10") == (True, "red")
+    assert parts.latest("red").seed == "7"
+    assert make("test-all PART=red SEED=11", SEED_7_FAILS) == (True, "red")
+
+
+@pytest.mark.parametrize("kill", ["kill -INT 0", "kill -TERM 0", "kill -KILL 0", "kill -9 $PPID"])
+def test_interrupted_run_keeps_its_seed_and_clears_no_result(kill):
+    make("test-all PART=red SEED=7", "false")
+    make("test-all PART=green SEED=1")
+    failure = parts.latest("red")
+
+    assert make("test-all PART=red", kill) == (False, "red")
+    assert make("test-all PART=green SEED=7", kill) == (False, "green")
+
+    assert parts.latest("red") == failure
+    assert parts.latest("green").outcome is parts.Outcome.PASSED
+    assert make("test-all PART=green SEED=8", SEED_7_FAILS) == (False, "green")
+
+
+def test_failure_is_not_cleared_by_skips_a_selection_or_uncommitted_files():
+    make("test-all PART=red", "false")
+
+    make("test-all PART=red STRICT_SKIPS=", '[ -z "$STRICT_SKIPS" ]')
+    assert parts.failed() == ["red"]
+    make("test-all PART=red TESTS=a SUBJECT=b", '[ -n "$TESTS$SUBJECT" ]')
+    assert parts.failed() == ["red"]
+    Path("fix").touch()
+    assert make("test-all PART=red") == (False, "red")
+
+    shell(COMMIT_A_CHANGE)
+    shell(re.search("make test-all .*", (parts.FOLDER / "summary.txt").read_text())[0])
+    assert parts.failed() == []
+
+
+def test_gate_resumes_and_only_a_change_besides_the_results_needs_a_new_one():
+    assert make("gate", "! grep -q one build/ran || kill -INT 0") == (False, "ci one")
+    shell("git commit -qam results")
+    assert make("gate") == (True, "one two")
+    shell("git commit -qam results")
+    assert make("gate") == (True, "")
+    shell(COMMIT_A_CHANGE)
+    assert make("gate") == (True, "ci one two")
+
+
+def test_gate_counts_no_run_during_which_files_changed():
+    assert not make("gate", "touch edited")[0]
+    assert make("gate") == (False, "")
+    Path("edited").unlink()
+    assert make("gate") == (True, "ci one two")
+
+
+def test_rotation_takes_a_failed_part_then_a_new_one_then_the_oldest():
+    make("test-all PART=red STRICT_SKIPS=1")
+    make("test-all PART=blue STRICT_SKIPS=1", "false")
+    assert make("test-oldest") == (True, "blue")
+    assert make("test-oldest") == (True, "green")
+    backdate("green", 30)
+    backdate("red", 3)
+    assert [make("test-oldest")[1] for _ in range(2)] == ["green", "red"]
+
+
+def test_gate_prints_the_age_of_a_rotating_result():
+    make("test-oldest")
+    backdate("red", 30)
+    assert re.search(r"(?m)^red +passed +30 days", shell("make gate"))
+
+
+def test_results_with_a_merge_conflict_are_refused_and_kept(capfd):
+    parts.RESULTS.write_text("<<<<<<< ours\n")
+    assert make("test-all PART=red") == (False, "")
+    assert parts.RESULTS.read_text() == "<<<<<<< ours\n"
+    assert capfd.readouterr().err.startswith(str(parts.RESULTS))
