@@ -94,6 +94,7 @@ SEEDS ?= 5000
 # The seed of all random choices: 0, except in the targets that search for new failures.
 SEED ?=
 export TEST_SEED = $(SEED)
+GIVEN_SEED := $(if $(SEED),--given)
 FRESH_SEED := $(or $(SEED),$(strip $(shell od -An -N3 -tu4 /dev/urandom)))
 gate test-all test-oldest test-results: SEED := $(FRESH_SEED)
 differential fuzz soak-wal soak-cluster power-cuts pair-faults operators bad-weeks: SEED := $(FRESH_SEED)
@@ -116,10 +117,8 @@ PARTS += $(addprefix python-,$(TESTED_PYTHONS))
 PARTS += conformance pairs runaways undo users browser versions soaks searches demos
 PARTS += $(filter-out $(GATE),$(addprefix real-cluster-,$(STORIES)))
 PART ?= $(PARTS)
-GATE_PACKAGES := mmdebstrap runc zsh fish gcc-aarch64-linux-gnu libc6-dev-arm64-cross
-ROTATION_PACKAGES := $(GATE_PACKAGES) chromium patroni qemu-user-static systemd-container
 # In a variable, because `make -n` runs a recipe that names $(MAKE), and the parts would count as passed.
-RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' --all '$(PARTS)' --gate '$(GATE)'
+RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' $(GIVEN_SEED) --all '$(PARTS)' --gate '$(GATE)'
 
 .DEFAULT_GOAL := help
 .PHONY: demo-undo kubernetes-types surface released-stores other-python
@@ -131,7 +130,7 @@ RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' --all '
 .PHONY: test/collect test-long/real test-long/simulated conformance/alone conformance/others
 .PHONY: type/linux test/quick test-long/alone test-long/conformance test-long/subject
 .PHONY: ci/alone ci/background ci/conformance ci/conformance-alone ci/real ci/simulated ci/timed
-.PHONY: gate gate/parts test-oldest test-results mutants
+.PHONY: programs/parts gate gate/parts test-oldest test-results mutants
 .PHONY: programs/weeks programs/etcd programs/go programs/python real-cluster real-cluster/files install
 .PHONY: $(addprefix part/,$(PARTS))
 
@@ -275,6 +274,7 @@ endif
 SUBJECT_CONFORMANCE = $(if $(HAS_GO)$(STRICT_SKIPS),$(filter conformance/%,$(SUBJECT_FILES)))
 test-long/subject:
 	$(if $(SUBJECT_CONFORMANCE),$(MAKE) --no-print-directory programs)
+	@$(if $(filter-out tests/% $(SUBJECT_CONFORMANCE),$(SUBJECT_FILES)),echo 'left out: conformance needs Go')
 	@for files in '$(filter tests/%,$(SUBJECT_FILES))' '$(SUBJECT_CONFORMANCE)'; do \
 		[ -n "$$files" ] || continue; \
 		$(AS_TESTED) $(PYTEST) $$files -m 'not nightly and alone' -q; codes=$$codes$$?; \
@@ -344,20 +344,23 @@ ci/timed:
 ci/background:
 	nice -n 19 $(MAKE) --no-print-directory ci/simulated
 
+# A missing program would be recorded as a part's failure.
+programs/parts:
+	@$(foreach name,go java mvn node npm micromamba,$(if $(shell command -v $(name)),,$(error $(name) is not in PATH: install it)))
+	@.ci/install mmdebstrap runc zsh fish chromium patroni systemd-container gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static
+
 # As in .ci/run, a new .venv gets the Python of the Debian package.
 ifeq ($(origin PYTHON),file)
 gate test-oldest: export PYTHON := /usr/bin/python3
 endif
 
-gate: ## run what a release must pass, or what is left of it on this commit (three hours; needs root)
-	@.ci/install $(GATE_PACKAGES)
+gate: programs/parts ## run what a release must pass, or what is left of it on this commit (three hours; needs root)
 	@STRICT_SKIPS=1 $(RUN_PARTS) --run gate
 
 gate/parts:
 	@echo $(GATE)
 
-test-oldest: ## run the rotating part that passed longest ago (needs root)
-	@.ci/install $(ROTATION_PACKAGES)
+test-oldest: programs/parts ## run the rotating part that passed longest ago (needs root)
 	@STRICT_SKIPS=1 $(RUN_PARTS) --run oldest
 
 test-all: ## run all parts or the named ones, with a fresh seed: make test-all PART=simulation

@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -23,8 +24,8 @@ from pathlib import Path
 RESULTS = Path(".ci/results.json")
 FOLDER = Path("build/test-all")
 DIRTY = "-dirty"
-WHOLE_PART = ("SUBJECT=", "TESTS=", "PYTEST_ADDOPTS=", "OTHER_PYTHON=")
-"""Overrides the variables that select tests, since a result stands for the whole part."""
+CLEARED = ("SUBJECT", "TESTS", "PYTEST_ADDOPTS", "OTHER_PYTHON", "PURE", "REAL_CLUSTER_RELEASE")
+"""These variables choose tests or programs, but a result stands for a whole part on its commit."""
 _TESTED_FILES = f"-- . ':!{RESULTS}'"
 
 
@@ -72,21 +73,28 @@ def uncommitted() -> str:
 def tested_commit() -> str:
     """The last commit that changed more than the results, with `-dirty` if files have changed."""
     commit = subprocess.getoutput(f"git rev-list -1 HEAD {_TESTED_FILES} 2> /dev/null")
-    return commit[:12] + (DIRTY if uncommitted() else "")
+    return commit[:12] + (DIRTY if uncommitted() or not commit else "")
 
 
 def recorded() -> dict[str, Result]:
-    """All results by part. Raises `PartsError` if the file is damaged, as by a merge."""
+    """All results by part. Raises `PartsError` if a file is damaged, as by a merge.
+
+    `git stash` or a checkout can drop a new failure from the file, so its copy counts too.
+    """
+    path = RESULTS
     try:
-        return {
-            part: Result(Outcome(fields.pop("outcome")), **fields)
-            for part, fields in json.loads(RESULTS.read_bytes()).items()
-        }
-    except FileNotFoundError:
-        return {}
+        saved = json.loads(path.read_bytes()) if path.exists() else {}
+        for path in FOLDER.glob("*.json"):
+            copy = json.loads(path.read_bytes())
+            is_latest = copy["began"] >= saved.get(path.stem, copy)["began"]
+            if copy["outcome"] == Outcome.FAILED and is_latest:
+                copy.pop("skips", None)  # written by 0.6.0
+                saved[path.stem] = copy
+        path = RESULTS
+        return {part: Result(Outcome(each.pop("outcome")), **each) for part, each in saved.items()}
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise PartsError(
-            f"{RESULTS} is invalid ({error}): correct it, and keep every failure"
+            f"{path} is invalid ({error}): correct it, and keep every failure"
         ) from None
 
 
@@ -124,6 +132,16 @@ def _record(part: str, result: Result) -> None:
     draft = RESULTS.with_suffix(".tmp")
     draft.write_text(f"{{\n{lines}\n}}\n")
     draft.replace(RESULTS)
+    (FOLDER / f"{part}.json").write_text(json.dumps(asdict(result)) + "\n")
+
+
+def _can_hold_fix(commit: str, failure: Result) -> bool:
+    """Not if it has uncommitted changes, or precedes the failure, as during a bisection."""
+    if commit.endswith(DIRTY):
+        return False
+    commits = f"{commit}..{failure.commit.removesuffix(DIRTY)}"
+    command = ["git", "rev-list", "-1", "--ancestry-path", commits]
+    return not subprocess.run(command, capture_output=True, check=False).stdout
 
 
 def _run(make: str, part: str, fresh_seed: str) -> None:
@@ -143,15 +161,16 @@ def _run(make: str, part: str, fresh_seed: str) -> None:
 
     began, since = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime()), time.monotonic()
     variables = [f"SEED={seed}", f"STRICT_SKIPS={strict_skips}", f"TESTED_COMMIT={commit}"]
-    outcome = _make(make, part, [*variables, *WHOLE_PART])
+    outcome = _make(make, part, [*variables, *(f"{name}=" for name in CLEARED)])
     if tested_commit() != commit:
         commit = commit.removesuffix(DIRTY) + DIRTY
     seconds = round(time.monotonic() - since)
     result = Result(outcome, commit, began, seed, bool(strict_skips), seconds)
 
-    (FOLDER / f"{part}.json").write_text(json.dumps(asdict(result)) + "\n")  # describes the log
-    if has_failed and outcome is Outcome.PASSED and commit.endswith(DIRTY):
-        print(f"{part} passed, but files had changed: commit them, and run it again.")
+    if outcome is Outcome.FAILED:
+        shutil.copy(FOLDER / f"{part}.log", FOLDER / f"{part}.failed.log")
+    if has_failed and outcome is Outcome.PASSED and not _can_hold_fix(commit, before):
+        print(f"A pass on {commit} does not clear the failure on {before.commit}: commit the fix.")
     else:
         _record(part, result)
 
@@ -213,10 +232,14 @@ def _write_summary(parts: list[str], gate: list[str]) -> str:
 
 
 def _choose(names: list[str], parts: list[str], gate: list[str]) -> list[str]:
+    for part in failed():
+        if part not in parts:
+            raise PartsError(
+                f"{part} has failed, and is no longer a part: rename or delete its line in"
+                f" {RESULTS}, and delete {FOLDER / part}.json"
+            )
     match names:
         case ["gate"]:
-            if changes := uncommitted():
-                raise PartsError(f"the gate tests a commit, so commit or remove these:\n{changes}")
             return blocking_release(gate)
         case ["oldest"]:
             return [min((part for part in parts if part not in gate), key=_passed_at)]
@@ -232,6 +255,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="make test-all", usage="%(prog)s PART='NAME ...'")
     parser.add_argument("--make", required=True)
     parser.add_argument("--seed", type=int, required=True)
+    parser.add_argument("--given", action="store_true", help="run the seed after a pending one")
     parser.add_argument("--all", type=str.split, required=True)
     parser.add_argument("--gate", type=str.split, required=True)
     action = parser.add_mutually_exclusive_group(required=True)
@@ -239,17 +263,22 @@ def main() -> int:
     action.add_argument("--show", action="store_true")
     options = parser.parse_args()
     chosen = _choose(options.run, options.all, options.gate)
+    is_gate, seed = options.run == ["gate"], str(options.seed)
 
     FOLDER.mkdir(parents=True, exist_ok=True)
     try:
         for part in chosen:
-            _run(options.make, part, str(options.seed))
+            if is_gate and (changes := uncommitted()):
+                raise PartsError(f"the gate tests a commit, so commit or remove these:\n{changes}")
+            _run(options.make, part, seed)
+            if options.given and latest(part).has_passed and latest(part).seed != seed:
+                _run(options.make, part, seed)
             _write_summary(options.all, options.gate)
     except KeyboardInterrupt:
         return 130
     finally:
         print(f"\n{_write_summary(options.all, options.gate)}", end="")
-    if options.run == ["gate"] and blocking_release(options.gate):
+    if is_gate and blocking_release(options.gate):
         return 1
     return 0 if all(latest(part).has_passed for part in chosen) else 1
 

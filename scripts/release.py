@@ -61,7 +61,12 @@ def check() -> Release:
             " put 'Released on YYYY-MM-DD.' below it, and commit"
         )
     release = Release(version, _output("git", "rev-parse", "HEAD"), notes)
-    if _is_tagged(release) and _output("git", "rev-list", "-1", release.tag) != release.commit:
+    if not _is_tagged(release):
+        return release
+    tagged = _output("git", "rev-list", "-1", release.tag)
+    if _output("git", "diff", "--name-only", tagged, "HEAD") == str(parts.RESULTS):
+        return Release(version, tagged, notes)
+    if tagged != release.commit:
         raise ReleaseError(
             f"{release.tag} names another commit: raise the version or, if the tag was never"
             f" pushed, run `git tag -d {release.tag}`"
@@ -240,18 +245,18 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         for step in options.steps:
             release = check()
+            if step not in ("test", "build"):
+                _require_no_failure()
             match step:
                 case "test":
                     run_tests(release)
                 case "build":
                     build(release)
                 case "tag":
-                    _require_no_failure()
                     if not options.tested_elsewhere:
                         _require_tested()
                     tag(release)
                 case "publish":
-                    _require_no_failure()
                     publish(release)
                 case "push":
                     push(release, options.to)

@@ -37,7 +37,7 @@ EMPTY_FILES = (
     *(f"requirements/{name}.txt" for name in ("conformance", "dev", "docs", "kvshim")),
 )
 COPIED = ("Makefile", ".ci/run", "scripts/parts.py")
-PROGRAMS = ("cc", "go", "micromamba", "node", "npm")
+PROGRAMS = ("cc", "go", "java", "micromamba", "mvn", "node", "npm")
 STUBBED = (".ci/install", *(f"bin/{name}" for name in PROGRAMS))
 
 pytestmark = [
@@ -61,6 +61,8 @@ def run(project: Path, *command: str, failing: str = "") -> tuple[int, list[str]
     stub.chmod(0o755)
     for name in STUBBED:
         (project / name).symlink_to(stub)
+    (project / "bin" / "git").write_text('#!/bin/sh\n[ "$3" != HEAD ] || echo 1a2b3c\n')
+    (project / "bin" / "git").chmod(0o755)
     for name in COPIED:
         shutil.copy(ROOT / name, project / name)
     environment = {
@@ -201,6 +203,14 @@ def test_make_test_all_gives_all_parts_one_fresh_or_given_seed(tmp_path: Path):
 
     assert seed_of("one") != seed_of("other")
     assert seed_of("given", "SEED=7") == "7"
+
+
+def test_given_seed_runs_after_the_one_that_failed(tmp_path: Path):
+    make = "make test-all PART=power-cuts"
+    script = f"{make} SEED=7; FAILING='*--seed 8' {make} SEED=8"
+    code, commands = run(tmp_path, "sh", "-c", script, failing="*--seed 7")
+    assert code != 0
+    assert re.findall(r"--seed (\d)", " ".join(commands)) == ["7", "7", "8"]
 
 
 @pytest.mark.parametrize("failing", ["*and alone*", "*and not alone*"])

@@ -77,6 +77,33 @@ def test_failure_is_not_cleared_by_skips_a_selection_or_uncommitted_files():
     assert parts.failed() == []
 
 
+def test_failure_and_its_log_outlast_a_stash_and_a_pass_on_an_earlier_commit():
+    shell(COMMIT_A_CHANGE)
+    make("test-all PART=red SEED=7", "echo the cause; false")
+    shell("git stash -q; git checkout -q HEAD~1")
+    assert make("test-all PART=red") == (False, "red")
+    assert "the cause" in (parts.FOLDER / "red.failed.log").read_text()
+
+    shell("git checkout -q main")
+    assert make("gate", SEED_7_FAILS) == (False, "red ci one two")
+
+
+def test_later_pass_in_another_clone_clears_a_failure():
+    make("test-all PART=red", "false")
+    shell(f"sed -i s/failed/passed/ {parts.RESULTS}")
+    backdate("red", -1)
+    assert parts.failed() == []
+
+
+def test_failure_of_a_removed_part_names_the_files_to_correct(capfd):
+    make("gate GATE=former", "false")
+    capfd.readouterr()
+    assert make("gate") == (False, "")
+    results, copy = re.findall(r"\S+\.json", capfd.readouterr().err)
+    shell(f"sed -i s/former/red/ {results}; rm {copy}")
+    assert make("gate") == (True, "red ci one two")
+
+
 def test_gate_resumes_and_only_a_change_besides_the_results_needs_a_new_one():
     assert make("gate", "! grep -q one build/ran || kill -INT 0") == (False, "ci one")
     shell("git commit -qam results")
@@ -88,7 +115,7 @@ def test_gate_resumes_and_only_a_change_besides_the_results_needs_a_new_one():
 
 
 def test_gate_counts_no_run_during_which_files_changed():
-    assert not make("gate", "touch edited")[0]
+    assert make("gate", "touch edited") == (False, "ci")
     assert make("gate") == (False, "")
     Path("edited").unlink()
     assert make("gate") == (True, "ci one two")

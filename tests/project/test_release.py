@@ -116,10 +116,17 @@ def test_failure_of_a_rotating_part_blocks_the_release(monkeypatch):
     assert steps("test build tag") == 0
     monkeypatch.setenv("FAILING", "red")
     shell("! make test-all PART=red")
-    assert [steps(line) for line in ("test", "tag --tested-elsewhere", "publish")] == [1, 1, 1]
+    assert {steps(line) for line in ("check", "test", "tag --tested-elsewhere", "publish")} == {1}
 
     monkeypatch.delenv("FAILING")
     assert steps("test tag publish") == 0
+
+
+def test_results_can_be_committed_between_the_tag_and_publishing():
+    assert steps("test build tag") == 0
+    shell("git commit -qam results")
+    assert steps("publish") == 0
+    assert shell("cat ../hub/files/COMMIT") == shell("git rev-parse HEAD~1")
 
 
 def test_release_reuses_only_the_wheels_that_the_gate_built_from_its_commit():
