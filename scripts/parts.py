@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -26,7 +27,7 @@ FOLDER = Path("build/test-all")
 DIRTY = "-dirty"
 CLEARED = ("SUBJECT", "TESTS", "PYTEST_ADDOPTS", "OTHER_PYTHON", "PURE", "REAL_CLUSTER_RELEASE")
 """These variables choose tests or programs, but a result stands for a whole part on its commit."""
-_TESTED_FILES = f"-- . ':!{RESULTS}'"
+_TESTED_FILES = ("--", ".", f":!{RESULTS}")
 
 
 class PartsError(Exception):
@@ -65,14 +66,19 @@ class Result:
         return self.outcome is Outcome.PASSED and not self.unfinished_seed
 
 
+def _git(*arguments: str) -> str:
+    """Empty outside a clone, or if a commit is unknown."""
+    return subprocess.getoutput(f"git {shlex.join(arguments)} 2> /dev/null")
+
+
 def uncommitted() -> str:
     """The changed and untracked files besides the results, as `git status` lists them."""
-    return subprocess.getoutput(f"git status --porcelain {_TESTED_FILES} 2> /dev/null")
+    return _git("status", "--porcelain", *_TESTED_FILES)
 
 
 def tested_commit() -> str:
     """The last commit that changed more than the results, with `-dirty` if files have changed."""
-    commit = subprocess.getoutput(f"git rev-list -1 HEAD {_TESTED_FILES} 2> /dev/null")
+    commit = _git("rev-list", "-1", "HEAD", *_TESTED_FILES)
     return commit[:12] + (DIRTY if uncommitted() or not commit else "")
 
 
@@ -86,8 +92,11 @@ def recorded() -> dict[str, Result]:
         saved = json.loads(path.read_bytes()) if path.exists() else {}
         for path in FOLDER.glob("*.json"):
             copy = json.loads(path.read_bytes())
-            is_latest = copy["began"] >= saved.get(path.stem, copy)["began"]
-            if copy["outcome"] == Outcome.FAILED and is_latest:
+            entry = saved.get(path.stem, copy)
+            is_outdated = entry["began"] > copy["began"] and (
+                entry["seed"] == copy["seed"] or entry["outcome"] == Outcome.FAILED
+            )
+            if copy["outcome"] == Outcome.FAILED and not is_outdated:
                 copy.pop("skips", None)  # written by 0.6.0
                 saved[path.stem] = copy
         path = RESULTS
@@ -135,13 +144,15 @@ def _record(part: str, result: Result) -> None:
     (FOLDER / f"{part}.json").write_text(json.dumps(asdict(result)) + "\n")
 
 
-def _can_hold_fix(commit: str, failure: Result) -> bool:
-    """Not if it has uncommitted changes, or precedes the failure, as during a bisection."""
+def _why_not_cleared(failure: Result, commit: str) -> str:
+    """Why a pass on this commit does not show that the failure is fixed. Empty if it does."""
     if commit.endswith(DIRTY):
-        return False
-    commits = f"{commit}..{failure.commit.removesuffix(DIRTY)}"
-    command = ["git", "rev-list", "-1", "--ancestry-path", commits]
-    return not subprocess.run(command, capture_output=True, check=False).stdout
+        return "files have changed. Commit them, and run the part again"
+    failed_commit = failure.commit.removesuffix(DIRTY)
+    branches = _git("branch", "--format=%(refname:short)", "--contains", failed_commit).split()
+    if branches and _git("rev-list", "-1", f"HEAD..{failed_commit}"):
+        return f"it is on {', '.join(branches)}. Fix it there, or delete an abandoned branch"
+    return ""
 
 
 def _run(make: str, part: str, fresh_seed: str) -> None:
@@ -153,7 +164,7 @@ def _run(make: str, part: str, fresh_seed: str) -> None:
     commit = tested_commit()
     print(f"=== make test-all PART={part} SEED={seed}", flush=True)
     if has_failed:
-        print("This seed failed before. A pass on committed files clears that.", flush=True)
+        print("This is the seed that failed before.", flush=True)
     elif before.unfinished_seed:
         print("This is the seed of the run that was interrupted.", flush=True)
     else:
@@ -169,10 +180,10 @@ def _run(make: str, part: str, fresh_seed: str) -> None:
 
     if outcome is Outcome.FAILED:
         shutil.copy(FOLDER / f"{part}.log", FOLDER / f"{part}.failed.log")
-    if has_failed and outcome is Outcome.PASSED and not _can_hold_fix(commit, before):
-        print(f"A pass on {commit} does not clear the failure on {before.commit}: commit the fix.")
-    else:
-        _record(part, result)
+    elif has_failed and (reason := _why_not_cleared(before, commit)):
+        print(f"This pass does not clear the failure: {reason}.")
+        result = before
+    _record(part, result)
 
 
 def _make(make: str, part: str, variables: list[str]) -> Outcome:

@@ -83,16 +83,27 @@ def test_failure_and_its_log_outlast_a_stash_and_a_pass_on_an_earlier_commit():
     shell("git stash -q; git checkout -q HEAD~1")
     assert make("test-all PART=red") == (False, "red")
     assert "the cause" in (parts.FOLDER / "red.failed.log").read_text()
+    assert "failed" in parts.RESULTS.read_text()
 
     shell("git checkout -q main")
     assert make("gate", SEED_7_FAILS) == (False, "red ci one two")
 
 
-def test_later_pass_in_another_clone_clears_a_failure():
+def test_pass_beside_the_failed_branch_counts_only_once_that_is_deleted():
+    shell(f"git switch -qc trial; {COMMIT_A_CHANGE}")
     make("test-all PART=red", "false")
-    shell(f"sed -i s/failed/passed/ {parts.RESULTS}")
+    shell(f"git switch -q main; touch other; {COMMIT_A_CHANGE}")
+    assert make("test-all PART=red") == (False, "red")
+    shell("git branch -D trial")
+    assert make("test-all PART=red") == (True, "red")
+
+
+@pytest.mark.parametrize(("seed", "failed"), [(7, []), (8, ["red"])])
+def test_later_pass_in_another_clone_clears_a_failure_only_with_its_seed(seed, failed):
+    make("test-all PART=red SEED=7", "false")
+    shell(f"""sed -i 's/failed/passed/; s/"7"/"{seed}"/' {parts.RESULTS}""")
     backdate("red", -1)
-    assert parts.failed() == []
+    assert parts.failed() == failed
 
 
 def test_failure_of_a_removed_part_names_the_files_to_correct(capfd):

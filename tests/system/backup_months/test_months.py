@@ -12,7 +12,7 @@ from tests.system.backup_months.faults import FAULTS
 from tests.system.backup_months.generator import run
 from tests.system.backup_months.model import Violation
 
-SEEDS_IN_CI = 3
+LONG_SEEDS = 3
 SEEDS = int(os.environ.get("MONTHS_SEEDS", "60"))
 
 NIGHTLY = pytest.mark.nightly(part="simulation")
@@ -21,7 +21,7 @@ NIGHTLY = pytest.mark.nightly(part="simulation")
 @pytest.mark.parametrize(
     "seed",
     [
-        pytest.param(seed, marks=NIGHTLY if SEEDS_IN_CI <= number < SEEDS else pytest.mark.long)
+        pytest.param(seed, marks=NIGHTLY if LONG_SEEDS <= number < SEEDS else pytest.mark.long)
         for number, seed in enumerate(seeds(SEEDS, failed=[11467663]))
     ],
 )
