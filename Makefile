@@ -354,7 +354,7 @@ ifeq ($(origin PYTHON),file)
 gate test-oldest: export PYTHON := /usr/bin/python3
 endif
 
-gate: programs/parts ## run what a release must pass, or what is left of it on this commit (three hours; needs root)
+gate: programs/parts ## run what a release must pass, or what is left of it on this commit (takes hours; needs root)
 	@STRICT_SKIPS=1 $(RUN_PARTS) --run gate
 
 gate/parts:
