@@ -72,8 +72,17 @@ def _git(*arguments: str) -> str:
 
 
 def uncommitted() -> str:
-    """The changed and untracked files besides the results, as `git status` lists them."""
-    return _git("status", "--porcelain", *_TESTED_FILES)
+    """The changed and untracked files besides the results, as `git status` lists them.
+
+    Empty outside a clone. Raises `PartsError` if git fails in a clone.
+    """
+    if not Path(".git").exists():
+        return ""
+    command = ["git", "status", "--porcelain", *_TESTED_FILES]
+    status = subprocess.run(command, capture_output=True, text=True, check=False)
+    if status.returncode:
+        raise PartsError(f"`git status` failed, so repair the clone:\n{status.stderr.rstrip()}")
+    return status.stdout.rstrip()
 
 
 def tested_commit() -> str:
@@ -119,13 +128,14 @@ def failed() -> list[str]:
 
 def blocking_release(gate: list[str]) -> list[str]:
     """The failed parts, and then those of the gate that lack a strict pass on this commit."""
-    commit = tested_commit()
+    commit, results = tested_commit(), recorded()
 
-    def counts(result: Result) -> bool:
+    def counts(part: str) -> bool:
+        result = results.get(part, Result())
         is_current = result.commit == commit and not commit.endswith(DIRTY)
         return is_current and result.has_passed and result.strict_skips
 
-    return list(dict.fromkeys([*failed(), *(part for part in gate if not counts(latest(part)))]))
+    return list(dict.fromkeys([*failed(), *(part for part in gate if not counts(part))]))
 
 
 def _passed_at(part: str) -> tuple[bool, str]:
@@ -138,10 +148,15 @@ def _record(part: str, result: Result) -> None:
     results = sorted({**recorded(), part: result}.items())
     lines = ",\n".join(f'"{name}": {json.dumps(asdict(each))}' for name, each in results)
     RESULTS.parent.mkdir(exist_ok=True)
-    draft = RESULTS.with_suffix(".tmp")
-    draft.write_text(f"{{\n{lines}\n}}\n")
-    draft.replace(RESULTS)
-    (FOLDER / f"{part}.json").write_text(json.dumps(asdict(result)) + "\n")
+    _write_whole(RESULTS, f"{{\n{lines}\n}}\n")
+    _write_whole(FOLDER / f"{part}.json", json.dumps(asdict(result)) + "\n")
+
+
+def _write_whole(path: Path, text: str) -> None:
+    """A kill leaves the old text or the new one."""
+    draft = path.with_suffix(".tmp")
+    draft.write_text(text)
+    draft.replace(path)
 
 
 def _why_not_cleared(failure: Result, commit: str) -> str:
@@ -222,8 +237,9 @@ def _notes(part: str, result: Result) -> str:
 
 def _write_summary(parts: list[str], gate: list[str]) -> str:
     rows = [["PART", "RESULT", "AGE", "MINUTES", "COMMIT", "SEED", "RUNS IN", "NOTES"]]
+    results = recorded()
     for part in parts:
-        result = latest(part)
+        result = results.get(part, Result())
         times = [_age(result.began), f"{result.seconds / 60:.1f}"] if result.began else ["", ""]
         tier = "gate" if part in gate else "rotation"
         notes = _notes(part, result)

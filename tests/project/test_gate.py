@@ -132,6 +132,20 @@ def test_gate_counts_no_run_during_which_files_changed():
     assert make("gate") == (True, "ci one two")
 
 
+def test_gate_tests_nothing_if_git_cannot_list_the_changes(capfd):
+    shell("touch edited; echo damaged > .git/index")
+    assert make("gate") == (False, "")
+    assert ".git/index" in capfd.readouterr().err
+
+
+def test_results_are_never_written_in_place():
+    """A kill would leave half a file, which the next run refuses."""
+    make("test-all PART=red", "false")
+    with parts.RESULTS.open() as results, (parts.FOLDER / "red.json").open() as copy:
+        assert make("test-all PART=red") == (True, "red")
+        assert json.load(results)["red"]["outcome"] == json.load(copy)["outcome"] == "failed"
+
+
 def test_rotation_takes_a_failed_part_then_a_new_one_then_the_oldest():
     make("test-all PART=red STRICT_SKIPS=1")
     make("test-all PART=blue STRICT_SKIPS=1", "false")

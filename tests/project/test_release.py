@@ -72,8 +72,9 @@ def test_release_counts_only_strict_results_of_its_commit(change, ran):
         "touch forgotten.py",
         "printf '\\n## 1.2.0, not released yet\\n\\n' > CHANGELOG.md; git commit -qam undated",
         "git tag v1.2.0; git commit -qm more --allow-empty",
+        "echo damaged > .git/index",
     ],
-    ids=["uncommitted", "undated", "version taken"],
+    ids=["uncommitted", "undated", "version taken", "git status fails"],
 )
 def test_release_refuses_an_unfit_checkout(change):
     assert steps("check") == 0
