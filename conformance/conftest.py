@@ -5,14 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from conformance.scheduling import group, rank
+from conformance.scheduling import ON_REQUEST, group, rank
 from conformance.summary import counted, lines, suite_of
-from tests.support.datastore import Datastore, Kind
+from tests.support.datastore import REPOSITORY, Datastore, Kind
 from tests.support.interrupts import interrupts_reach_children
-
-HERE = Path(__file__).resolve().parent
-ON_REQUEST = {HERE / "users": "--users", HERE / "real_cluster": "--real-cluster"}
-"""Suites that take minutes and need programs that CI lacks, and the option that collects each."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -50,8 +46,8 @@ def pytest_terminal_summary(
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    for folder, option in ON_REQUEST.items():
-        if collection_path.is_relative_to(folder) and not config.getoption(option):
+    for option, folder in ON_REQUEST.items():
+        if collection_path.is_relative_to(REPOSITORY / folder) and not config.getoption(option):
             return True
     return None
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+ON_REQUEST = {"--users": "conformance/users", "--real-cluster": "conformance/real_cluster"}
+"""Suites that take minutes and need programs that CI lacks, by the option that collects each."""
 LONG_FIRST = ("kubernetes", "undo", "api_elsewhere", "backup", "differential")
 """Suites to start first, by their folder. All others follow in pytest's order, and fill the
 remaining time.

@@ -13,12 +13,12 @@ from dataclasses import dataclass
 
 import pytest
 
+from conformance.scheduling import ON_REQUEST
 from tests.project.makefile import make
 from tests.support.datastore import REPOSITORY
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(600)]
 
-ON_REQUEST = {"--users": "conformance/users", "--real-cluster": "conformance/real_cluster"}
 ANY_MARKS = "long or not long"
 REQUIRED_IN_CI = {
     "the comparison with etcd": "conformance/differential/",

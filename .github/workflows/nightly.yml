@@ -61,9 +61,5 @@ jobs:
     with:
       runner: ${{ contains(fromJSON(needs.parts.outputs.large), matrix.part) && vars.LARGE_RUNNER || 'ubuntu-24.04' }}
       command: >-
-        .ci/install mmdebstrap runc patroni zsh fish
-        ${{ endsWith(matrix.part, 'arm64') && 'gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static' || '' }}
-        ${{ matrix.part == 'wheels' && 'qemu-user-static' || '' }}
-        ${{ matrix.part == 'browser' && 'chromium' || '' }}
-        ${{ matrix.part == 'demos' && 'systemd-container' || '' }}
+        make programs/parts
         && make test-all STRICT_SKIPS=1 PART=${{ matrix.part }} SEED=${{ needs.parts.outputs.seed }}
