@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable
 from http import HTTPStatus
 from typing import TypeVar
@@ -47,6 +48,8 @@ class Http1Exchange(Exchange):
         this iteration of the loop: a client that gives up after the status would find the rest
         missing.
         """
+        self._unwritten: deque[memoryview] = deque()
+        """The rest of a chunk. It outlasts a cancelled `send`, and precedes the next chunk."""
 
     async def receive(self) -> bytes:
         while True:
@@ -73,8 +76,16 @@ class Http1Exchange(Exchange):
         asyncio.get_running_loop().call_soon(self._write_head)
 
     async def send(self, data: bytes) -> None:
-        for start in range(0, len(data), WRITE_BYTES):
-            self._write(h11.Data(data=data[start : start + WRITE_BYTES]))
+        """As in etcd, a message is one HTTP chunk: etcd3gw parses each chunk by itself."""
+        if data:  # an empty chunk would end the response
+            chunk = memoryview(self._encode(h11.Data(data=data)))
+            starts = range(0, len(chunk), WRITE_BYTES)
+            self._unwritten.extend(chunk[start : start + WRITE_BYTES] for start in starts)
+        await self._write_chunks()
+
+    async def _write_chunks(self) -> None:
+        while self._unwritten:
+            self._write(bytes(self._unwritten.popleft()))
             await self._in_time(self._writer.drain())
 
     async def gone(self) -> None:
@@ -95,20 +106,20 @@ class Http1Exchange(Exchange):
         """End the response; the application has to have begun it."""
         if not self.has_begun:
             raise ClientGone
-        self._write(h11.EndOfMessage())
+        await self._write_chunks()
+        self._write(self._encode(h11.EndOfMessage()))
         await self._in_time(self._writer.drain())
 
     async def _read_more(self) -> None:
         if self._http.they_are_waiting_for_100_continue:
-            self._write(h11.InformationalResponse(status_code=100, headers=[]))
+            self._write(self._encode(h11.InformationalResponse(status_code=100, headers=[])))
         try:
             data = await self._reader.read(READ_BYTES)
         except OSError as error:
             raise ClientGone from error
         self._http.receive_data(data)
 
-    def _write(self, event: h11.Event) -> None:
-        data = self._encode(event)
+    def _write(self, data: bytes) -> None:
         head, self._head = self._head, b""
         if head or data:
             self._writer.write(head + data)

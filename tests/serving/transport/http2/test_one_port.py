@@ -1,10 +1,13 @@
 """gRPC and plain HTTP on one port: protocol detection, and HTTP/2 requests that are no calls."""
 
 import asyncio
+import json
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import grpc
+import h11
 import pytest
 
 from kvshim.base.rpc import Bidi, BidiCall, Call, Unary
@@ -14,6 +17,8 @@ from kvshim.metrics.registry import Metrics
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.gateway.gateway import Gateway
 from kvshim.serving.http.connections import ClientFront
+from kvshim.serving.http.exchange import Http1Exchange
+from kvshim.serving.http.limits import HttpLimits
 from kvshim.serving.http.pages import Versions, version_routes
 from kvshim.serving.http.routes import Router
 from kvshim.serving.http.site import Pages, Site
@@ -36,8 +41,9 @@ class Handlers:
 
     async def watch(self, call: BidiCall) -> None:
         try:
-            while await call.receive() is not None:
-                await call.send(rpc_pb2.WatchResponse(created=True))
+            while (request := await call.receive()) is not None:
+                padding = "x" * request.create_request.start_revision
+                await call.send(rpc_pb2.WatchResponse(created=True, cancel_reason=padding))
             await asyncio.get_running_loop().create_future()
         finally:
             self.left.set()
@@ -132,6 +138,50 @@ async def test_a_watcher_that_leaves_ends_its_handler():
         assert b'{"result":{"created":true}}\n' in await response_to(port, watch, until=b"}}\n")
         async with asyncio.timeout(10):
             await handlers.left.wait()
+
+
+async def chunks_of(reader):
+    await reader.readuntil(b"\r\n\r\n")
+    while size := int(await reader.readline(), 16):
+        yield await reader.readexactly(size)
+        assert await reader.readline() == b"\r\n"
+
+
+async def test_each_message_of_a_stream_is_one_chunk():
+    """etcd3gw, OpenStack's client, parses each chunk by itself."""
+    sizes = [1, 200_000, 2]
+    requests = b"".join(b'{"create_request":{"start_revision":%d}}' % size for size in sizes)
+    async with served() as (port, _), asyncio.timeout(30):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(post("/v3/watch", requests))
+        chunks = chunks_of(reader)
+        messages = [json.loads(await anext(chunks)) for _ in sizes]
+        writer.close()
+    assert [len(each["result"]["cancel_reason"]) for each in messages] == sizes
+
+
+async def test_a_timeout_in_the_middle_of_a_chunk_leaves_the_response_readable():
+    """The gateway then sends a line with the error."""
+    ours, theirs = socket.socketpair()
+    reader, client = await asyncio.open_connection(sock=theirs)
+    server_reader, writer = await asyncio.open_connection(sock=ours)
+    http, large = h11.Connection(h11.SERVER), bytes(4_000_000)
+    http.receive_data(post("/v3/watch", b""))
+    http.next_event()
+    exchange = Http1Exchange(http, server_reader, writer, None, HttpLimits(), None)
+    await exchange.begin(200, ())
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(exchange.send(large), 0.05)  # nobody reads yet
+
+    async def end():
+        await exchange.send(b"error")
+        await exchange.finish()
+
+    async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
+        tasks.create_task(end())
+        assert [chunk async for chunk in chunks_of(reader)] == [large, b"error"]
+    writer.close()
+    client.close()
 
 
 async def test_a_body_without_end_is_refused():
