@@ -75,7 +75,7 @@ def server_context(
                 context.options |= ssl.OP_NO_TICKET  # one of TLS 1.2 omits the client's CAs
             if pair.client_ca:  # without a CA no certificate is valid
                 trust_file(context, options.trusted_ca_file)
-                context.watch = HandshakeWatch(presenter, options, pair.client_ca, policy)
+                context.report_to(HandshakeWatch(presenter, options, pair.client_ca, policy))
 
     return _renewed(ssl.PROTOCOL_TLS_SERVER, options, warn, configure)
 
@@ -89,7 +89,7 @@ def dialling_context(
         if verify:
             trust_file(context, options.trusted_ca_file)
             trusted = pair.client_ca or b""
-            context.watch = HandshakeWatch(Presenter.LISTENING_PEER, options, trusted, policy)
+            context.report_to(HandshakeWatch(Presenter.LISTENING_PEER, options, trusted, policy))
         else:  # self-signed certificates protect against eavesdropping, not against impostors
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

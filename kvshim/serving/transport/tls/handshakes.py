@@ -7,6 +7,7 @@ handshake's messages, through a private callback. An untested Python reports no 
 from __future__ import annotations
 
 import ssl
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -26,6 +27,8 @@ CHAIN_BYTES_MAX: Final = 16 * 1024
 
 _HANDSHAKE_RECORD: Final = 22
 _CERTIFICATE_MESSAGE: Final = 11
+_NO_COMPRESSED_CERTIFICATES: Final = 1 << 33 | 1 << 34
+"""OpenSSL 3.2's `SSL_OP_NO_TX_` and `SSL_OP_NO_RX_CERTIFICATE_COMPRESSION`, which `ssl` lacks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +113,13 @@ class WatchedContext(ssl.SSLContext):
 
     sslobject_class = _WatchedConnection
     watch: HandshakeWatch | None = None
+
+    def report_to(self, watch: HandshakeWatch) -> None:
+        """The other side must not compress its certificates (RFC 8879), or they stay unseen."""
+        self.watch = watch
+        if ssl.OPENSSL_VERSION_INFO >= (3, 2):
+            with suppress(OverflowError):  # Python 3.11 on a 32-bit system
+                self.options |= _NO_COMPRESSED_CERTIFICATES
 
 
 def _failure(reason: str) -> ssl.SSLError:
