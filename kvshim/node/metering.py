@@ -12,7 +12,6 @@ from kvshim.cluster.membership.component import ClusterMembership
 from kvshim.cluster.upkeep.alarms import alarm_name
 from kvshim.cluster.upkeep.usage import OTHER_KEYS
 from kvshim.config import feature_gates
-from kvshim.config.model import NO_QUOTA
 from kvshim.logs import NodeLog
 from kvshim.metrics.instruments import Values
 from kvshim.node.components import Components
@@ -82,9 +81,7 @@ def _wire_server(parts: Components) -> None:
     server.alarms.read_all_from(_alarms(parts.membership))
     server.auth_revision.read_from(lambda: parts.machine.auth.state.revision)
     server.show_features(_features(parts.context.config.feature_gates))
-    server.quota_backend_bytes.read_from(
-        lambda: NO_QUOTA if dataless.was_forwarding else quota.limit_bytes
-    )
+    server.quota_backend_bytes.read_from(lambda: quota.limit_bytes)
     _wire_reserve(parts)
     server.identify(ETCD_VERSION, log.status().member_id)
 
@@ -139,8 +136,14 @@ def _wire_store(parts: Components) -> None:
     disk.free.read_from(lambda: _disk_usage(parts).free)
     disk.size.read_from(lambda: _disk_usage(parts).total)
     disk.durable_index.read_from(lambda: store.backend.durable_index())  # noqa: PLW0108
-    mvcc.db_total_size.read_from(lambda: store.backend.sizes().db_bytes)
-    mvcc.db_total_size_in_use.read_from(lambda: store.backend.sizes().db_bytes_in_use)
+    # A spare's old store may exceed the quota, which would fire etcd's alerts.
+    dataless = parts.membership.dataless
+    mvcc.db_total_size.read_from(
+        lambda: 0 if dataless.was_forwarding else store.backend.sizes().db_bytes
+    )
+    mvcc.db_total_size_in_use.read_from(
+        lambda: 0 if dataless.was_forwarding else store.backend.sizes().db_bytes_in_use
+    )
     disk.wal_written_bytes.read_from(parts.storage.log_bytes_written)
     ranges = [parts.metrics.calls.handled.labels(*call, "OK") for call in _RANGES]
     mvcc.range.read_from(lambda: sum(tally.total for tally in ranges))

@@ -40,7 +40,10 @@ async def test_spare_shows_the_clusters_leader_and_nothing_of_its_old_store(
     page = parts.metrics.render().decode()
     assert f"\n{alarm} 0\n" in page
     assert "\netcd_server_has_leader 1\n" in page
-    assert "\netcd_server_quota_backend_bytes -1\n" in page
+    # etcd's alerts compare both sizes with the quota
+    assert "\netcd_mvcc_db_total_size_in_bytes 0\n" in page
+    assert "\netcd_mvcc_db_total_size_in_use_in_bytes 0\n" in page
+    assert float(page.partition("\netcd_server_quota_backend_bytes ")[2].split()[0]) == 2 << 30
     assert NodeHealth(parts).alarms() == []
     status = await parts.operator.status.handle("")
     assert (status.view.alarms, status.view.quota_bytes) == ([], 0)
