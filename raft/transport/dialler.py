@@ -26,7 +26,7 @@ from raft.transport.options import (
     TransportHooks,
     TransportOptions,
 )
-from raft.transport.resolver import FRESH_SECONDS, Resolver, connect_to_any, is_name
+from raft.transport.resolver import FRESH_SECONDS, PEER_NAMES, Resolver, connect_to_any, is_name
 from raft.transport.runs import Runs
 from raft.transport.traffic import Timed, TrafficByMember
 from raft.transport.whereabouts import Whereabouts
@@ -64,7 +64,7 @@ class Dialler:
     options: TransportOptions
     hooks: TransportHooks
     runs: Runs
-    resolver: Resolver = field(default_factory=Resolver)
+    resolver: Resolver = PEER_NAMES
     traffic: TrafficByMember = field(default_factory=TrafficByMember)
     links: Links = field(default_factory=Links)
     whereabouts: Whereabouts = field(default_factory=Whereabouts)

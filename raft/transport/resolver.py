@@ -139,6 +139,12 @@ class Resolver:
                 name.waiters.pop()()
 
 
+PEER_NAMES: Final = Resolver()
+"""For all connections to members. A starting node makes a new transport for each attempt, so a
+lookup that outlasts one attempt must serve the next.
+"""
+
+
 def is_numeric(host: str) -> bool:
     """Is this an IP address rather than a name?"""
     try:

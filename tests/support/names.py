@@ -11,6 +11,8 @@ from typing import Any
 
 import pytest
 
+from raft.transport.resolver import PEER_NAMES
+
 _HEADER_BYTES = 12
 _RECORD_TYPES = {4: 1, 6: 28}
 """A and AAAA, by the version of IP."""
@@ -26,6 +28,7 @@ class Names:
         self.answers.set()
         self._real = socket.getaddrinfo
         monkeypatch.setattr(socket, "getaddrinfo", self)
+        monkeypatch.setattr(PEER_NAMES, "_names", {})  # the answers of earlier tests
 
     def __call__(self, host: str, port: int, flags: int = 0, **options: Any) -> Any:
         try:

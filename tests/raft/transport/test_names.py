@@ -1,6 +1,8 @@
 """Members find each other while DNS fails, hangs or is stale, and still verify who answers."""
 
 import asyncio
+import socket
+from dataclasses import replace
 
 import pytest
 
@@ -49,6 +51,23 @@ async def test_member_is_dialled_where_it_last_answered(tmp_path, names, fault):
         if fault == "hangs":
             names.answers.clear()
         assert await dial(dialler, two) == 2
+
+
+async def test_late_answer_serves_the_next_attempt_although_that_has_a_new_transport(
+    tmp_path, names
+):
+    """A starting node makes a transport for each attempt, which a slow lookup outlasts."""
+    hasty = dialler_of_one(tmp_path)
+    hasty = replace(hasty, options=replace(hasty.options, connect_seconds=0.01))
+    async with hosts(await host(2, tmp_path)) as [two]:
+        names.answers.clear()
+        with pytest.raises(socket.gaierror):
+            await dial(hasty, two)
+        names.answers.set()
+        await async_wait_until(lambda: hasty.resolver.last_answer("two"), 30)
+        names.answers.clear()
+
+        assert await dial(dialler_of_one(tmp_path), two) == 2
 
 
 async def test_other_member_at_the_last_address_is_refused_and_a_late_answer_wins(tmp_path, names):
