@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from kvshim.inspection.kubernetes import cbor
+from kvshim.inspection.kubernetes import cbor, compression
 from kvshim.inspection.kubernetes.paths import lookup
 
 ENCRYPTED: Final = b"k8s:enc:"
@@ -127,7 +127,7 @@ def _aescbc(secret: bytes, data: bytes, _: bytes) -> bytes:
     plain = unpadder.update(decryptor.update(data[16:]) + decryptor.finalize())
     plain += unpadder.finalize()
     # One wrong key in 256 gives valid padding, so check that the result begins like an object.
-    if not plain.startswith((b"k8s\0", b'{"', cbor.MAGIC)):
+    if not plain.startswith((b"k8s\0", b'{"', cbor.MAGIC, compression.MAGIC)):
         raise ValueError("wrong key")
     return plain
 

@@ -9,6 +9,7 @@ from enum import Enum, StrEnum, auto
 from typing import Any
 
 from kvshim.inspection.kubernetes import cbor, protobuf
+from kvshim.inspection.kubernetes.compression import CannotDecompress, decompress
 from kvshim.inspection.kubernetes.encryption import (
     ENCRYPTED,
     CannotDecrypt,
@@ -76,6 +77,12 @@ class Decoder:
         except CannotDecrypt as error:
             warning = f"encrypted ({describe(value)}): {error}"
             return Value(Format.ENCRYPTED, None, len(value), warning, _digest(value))
+        try:
+            plain = decompress(plain)
+        except CannotDecompress as error:
+            if self._hiding:  # nothing shows that it is not a Secret
+                return Value(Format.TEXT, hide(plain), len(value), str(error), _digest(plain))
+            return Value(Format.BYTES, _base64(plain), len(value), str(error), _digest(plain))
         form, content, warning = _parse(plain)
         if self._hiding and form is Format.OBJECT:
             if content["kind"] == "Secret" or key.startswith(self._secrets_prefix):
@@ -133,12 +140,16 @@ def _parse(value: bytes) -> tuple[Format, Any, str]:
             return Format.TEXT, value.decode(), ""
     except UnicodeDecodeError:
         pass
-    return Format.BYTES, base64.b64encode(value).decode(), ""
+    return Format.BYTES, _base64(value), ""
 
 
 def _damaged(value: bytes) -> tuple[Format, str, str]:
     warning = "damaged: it begins like a Kubernetes object, but cannot be decoded"
-    return Format.BYTES, base64.b64encode(value).decode(), warning
+    return Format.BYTES, _base64(value), warning
+
+
+def _base64(value: bytes) -> str:
+    return base64.b64encode(value).decode()
 
 
 def _is_object(content: object) -> bool:

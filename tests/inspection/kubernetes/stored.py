@@ -2,7 +2,10 @@
 
 import base64
 import json
+import zlib
 from datetime import datetime
+
+import google_crc32c
 
 from kvshim.inspection.kubernetes.table import table
 
@@ -40,6 +43,17 @@ def as_protobuf(content, extra=b""):
     fields = {name: each for name, each in content.items() if name not in ("apiVersion", "kind")}
     message = _message(f"{table().packages[api_version]}.{kind}", fields)
     return envelope(api_version, kind, message + extra)
+
+
+def framed(body, algorithm=0):
+    """A frame of `--storage-compression-config`. By default the body is not compressed."""
+    head = b"\0k8s" + bytes([algorithm])
+    return head + google_crc32c.value(head + body).to_bytes(4, "little") + body
+
+
+def deflated(plain, length=None):
+    declared = _varint(len(plain) if length is None else length)
+    return framed(declared + zlib.compress(plain, wbits=-15), algorithm=1)
 
 
 def envelope(api_version, kind, message):

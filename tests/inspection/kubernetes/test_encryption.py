@@ -8,6 +8,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from kvshim.inspection.kubernetes.encryption import BadEncryptionConfig, EncryptionConfig
 from kvshim.inspection.kubernetes.values import Decoder, Format, Secrets
+from tests.inspection.kubernetes.stored import deflated
 from tests.support.messages import says, wording
 
 KEY = b"/registry/secrets/shop/db"
@@ -24,12 +25,12 @@ SEALED = base64.b64decode(
 PROVIDERS = ["aesgcm", "aescbc", "secretbox"]
 
 
-def encrypted(provider):
-    padding = 16 - len(PLAIN) % 16
+def encrypted(provider, plain=PLAIN):
+    padding = 16 - len(plain) % 16
     cbc = Cipher(algorithms.AES(RIGHT), modes.CBC(bytes(16))).encryptor()
     data = {
-        "aesgcm": bytes(12) + AESGCM(RIGHT).encrypt(bytes(12), PLAIN, KEY),
-        "aescbc": bytes(16) + cbc.update(PLAIN + bytes([padding]) * padding),
+        "aesgcm": bytes(12) + AESGCM(RIGHT).encrypt(bytes(12), plain, KEY),
+        "aescbc": bytes(16) + cbc.update(plain + bytes([padding]) * padding),
         "secretbox": SEALED,
     }
     return f"k8s:enc:{provider}:v1:007:".encode() + data[provider]
@@ -43,6 +44,12 @@ def config(provider, *secrets, name="007"):
 
 def decoder(text, secrets=Secrets.SHOW):
     return Decoder(encryption=EncryptionConfig.parse(text), secrets=secrets)
+
+
+@pytest.mark.parametrize("provider", ["aesgcm", "aescbc"])
+def test_the_right_key_opens_a_value_that_was_compressed_first(provider):
+    value = decoder(config(provider, RIGHT)).decode(KEY, encrypted(provider, deflated(PLAIN)))
+    assert value.content["data"] == {"password": "aHVudGVyMg=="}
 
 
 @pytest.mark.parametrize("provider", PROVIDERS)
