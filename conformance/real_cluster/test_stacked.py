@@ -70,8 +70,12 @@ def upgrade(lab):
     before = status(lab[1])["cluster_version"]
     lab.each(lab.nodes, lambda node: node.import_image(lab.current))
     set_tag(lab, lab.current)
+    lab[2].follow("kubeadm-remove-socket")  # as kubeadm 1.38 needs it
     for node in lab.nodes:
         upgrade_node(node, lab.current)
+        assert node.run("find /var/lib/etcd ! -type d ! -type f") == ""
+    lab[1].follow("stacked-etcd-run", {__version__: lab.previous.version})
+    lab[1].run("etcd-run kvshim status --data-dir /var/lib/etcd")
     assert_voters(lab, lab.current)
     after = status(lab[1])
     assert before == after["cluster_version"] == AUTOMATIC_VERSION

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +18,8 @@ KUBEADM_CA: Final = Path("/etc/kubernetes/pki/etcd/ca.crt")
 
 _CGROUP: Final = Path("/proc/self/cgroup")
 _FIRST_PROCESS: Final = Path("/proc/1/comm")
+_TERMINATION_LOG: Final = Path("/dev/termination-log")
+"""The kubelet mounts this in every container whose manifest names no other path."""
 
 
 def own_machine(data_dir: Path, name: str = "") -> Machine:
@@ -53,6 +56,18 @@ def pod_of(data_dir: Path) -> ChartPod | None:
 def in_container() -> bool:
     """A container counts only if kvshim is its main process."""
     return os.getpid() == 1 or _read(_FIRST_PROCESS) in PROGRAM_NAMES
+
+
+def is_kubeadm_pod() -> bool:
+    """Was this process started by kubeadm's static pod?
+
+    Stricter than `Runner.KUBEADM`, which any container with kubeadm's CA is taken for, and true
+    with any `certificatesDir`.
+    """
+    return os.path.exists(_TERMINATION_LOG) and any(
+        word.startswith("--peer-cert-file=") and word.endswith("/etcd/peer.crt")
+        for word in sys.argv
+    )
 
 
 def container_or_shell() -> Runner:

@@ -1,4 +1,4 @@
-"""The admin socket for file systems that cannot hold one: exFAT, SMB, a VM's shared folder.
+"""The admin socket for kubeadm's pod, and for file systems that cannot hold one, such as exFAT.
 
 The node listens in Linux's abstract namespace instead, under a random name that it writes to
 `admin.json`. Such a socket has no file mode, and every process in the network namespace can reach
@@ -37,25 +37,32 @@ class AbstractSocket:
     name: str
     uid: int
     secret: str
+    directory_id: str
+    """Tells the node's directory from a copy. Versions up to 0.6.0 do not write it."""
 
     @classmethod
     def create(cls, listener: socket.socket, directory: Path) -> Self:
         """Bind the listener, and write the file. Raises `OSError`, `StorageError`."""
         if sys.platform != "linux":
             raise OSError(errno.ENOTSUP, _ONLY_LINUX)
-        made = cls(f"kvshim-{secrets.token_hex(16)}", os.geteuid(), secrets.token_hex(32))
+        name, secret = f"kvshim-{secrets.token_hex(16)}", secrets.token_hex(32)
+        made = cls(name, os.geteuid(), secret, _id_of(directory))
         listener.bind(f"\0{made.name}")
         write_text_durably(directory / ADDRESS_NAME, json.dumps(asdict(made)) + "\n")
         return made
 
     @classmethod
     def read(cls, directory: Path) -> Self:
-        """Raises `OSError`; `FileNotFoundError` also for a damaged file."""
+        """Raises `OSError`; `FileNotFoundError` also for a damaged or copied file."""
+        here = _id_of(directory)
         try:
             kept = json.loads((directory / ADDRESS_NAME).read_bytes())
-            return cls(str(kept["name"]), int(kept["uid"]), str(kept["secret"]))
+            found = cls(str(kept["name"]), int(kept["uid"]), str(kept["secret"]), here)
         except (ValueError, KeyError, TypeError):
             raise FileNotFoundError from None
+        if kept.get("directory_id", here) != here:
+            raise FileNotFoundError
+        return found
 
     def connect(self, connection: socket.socket) -> None:
         """Connect to the node and send the secret. Raises `OSError`."""
@@ -73,6 +80,12 @@ class AbstractSocket:
     def is_secret(self, line: bytes) -> bool:
         """Is this line the secret that the client must send first?"""
         return hmac.compare_digest(line, f"{self.secret}\n".encode())
+
+
+def _id_of(directory: Path) -> str:
+    """The same through links and bind mounts."""
+    found = directory.stat()
+    return f"{found.st_dev}:{found.st_ino}"
 
 
 def _peer_uid(connection: socket.socket) -> int:

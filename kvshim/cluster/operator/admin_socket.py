@@ -7,7 +7,7 @@ has a `"code"`. A connection takes several requests, one after the other. `kvshi
 the table of calls.
 
 The server runs on the event loop; the client blocks, for commands that have no loop.
-`operator.abstract_socket` is the fallback where the directory cannot hold a socket.
+`operator.abstract_socket` is used in kubeadm's pod, and where the directory cannot hold a socket.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from kvshim.base.advice import Step, lines
 from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, RequestError, StorageError
 from kvshim.base.json_values import JsonObject, from_json, to_json
+from kvshim.base.runner import is_kubeadm_pod
 from kvshim.base.shortage import is_shortage
 from kvshim.cluster.operator.abstract_socket import ADDRESS_NAME, AbstractSocket
 from kvshim.logs import LogEvent, Logger
@@ -96,7 +97,13 @@ class AdminServer:
         The caller holds the lock of the data directory, so no other node uses that socket. If no
         socket can be made at all, that is logged: clients are served without one.
         """
-        for bind in (self._bind_file, self._bind_abstract):
+        binds = [self._bind_file, self._bind_abstract]
+        if is_kubeadm_pod():
+            # From 1.38, an upgrade opens every file of the directory to copy it, and fails on a
+            # socket. The pod has the host's network, so commands on the host still reach it.
+            binds.reverse()
+        for bind in binds:
+            self._abstract = None
             self._remove_files()
             listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
             try:

@@ -1,6 +1,7 @@
 """The admin socket: calls, errors and limits, between a real server and a real client."""
 
 import asyncio
+import json
 import os
 import socket
 import stat
@@ -248,6 +249,22 @@ async def test_abstract_socket_of_another_user_is_not_taken_for_the_node(without
     refusals = (ConnectionRefusedError, PermissionError)
     with socket.socket(socket.AF_UNIX) as connection, pytest.raises(refusals):
         recorded.connect(connection)
+
+
+async def test_abstract_socket_of_an_older_node_is_reached(without_modes, tmp_path):
+    written = {name: getattr(without_modes, name) for name in ("name", "uid", "secret")}
+    (tmp_path / "admin.json").write_text(json.dumps(written))
+    assert await call(tmp_path / "admin.sock", "echo") == {"echo": {"n": 0}}
+
+
+async def test_kubeadm_pod_that_cannot_write_its_address_uses_a_socket_file(tmp_path, monkeypatch):
+    monkeypatch.setattr("kvshim.cluster.operator.admin_socket.is_kubeadm_pod", lambda: True)
+    (tmp_path / "admin.json.tmp").mkdir()
+    server = AdminServer(tmp_path / "admin.sock", HANDLERS, make_logger(Lines(), [], 50))
+    await server.start()
+    assert (tmp_path / "admin.sock").is_socket()
+    assert await call(tmp_path / "admin.sock", "echo") == {"echo": {"n": 0}}
+    await server.stop()
 
 
 async def test_node_without_any_admin_socket_logs_why(tmp_path):
