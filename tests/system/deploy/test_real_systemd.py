@@ -47,6 +47,25 @@ RuntimeMaxSec=60
 ExecStart=
 ExecStart=taskset -c {cpu} sh -c 'while :; do :; done'
 """
+SCATTERED_WRITES = """
+import base64, json, os, re, time
+from urllib.request import urlopen
+
+def call(name, **body):
+    return json.load(urlopen(f"http://127.0.0.1:2379/v3/kv/{name}", json.dumps(body).encode()))
+
+def checkpoints():
+    page = urlopen("http://127.0.0.1:2379/metrics").read().decode()
+    return re.search("kvshim_checkpoint_duration_seconds_count (.*)", page)[1]
+
+for step in (1, 2, 2):  # the last round fills the gaps that the second has left
+    for key in range(1000, 1400, step):
+        answer = call("put", key=str(key), value=base64.b64encode(os.urandom(4000)).decode())
+    call("compaction", revision=answer["header"]["revision"], physical=True)
+    before = checkpoints()
+    while checkpoints() == before:
+        time.sleep(0.5)
+"""
 
 
 class Container:
@@ -146,6 +165,13 @@ def test_service_gets_more_cpu_than_all_pods_and_than_all_other_services(contain
     used = {name: seconds(name) - then for name, then in before.items()}
     print(used)
     assert all(used[UNIT] > 1.5 * used[name] > 0 for name in neighbours)
+
+
+def test_node_survives_a_filter_that_lacks_its_checkpoints_call(container, unit):
+    """As on 32-bit ARM, where systemd's lists lack that call's name."""
+    container.restart(unit, "SystemCallFilter=~sync_file_range\n")
+    container.run(f"timeout 100 {sys.executable} -c '{SCATTERED_WRITES}'")
+    assert (container.show("SubState"), container.show("NRestarts")) == ("running", "0")
 
 
 @pytest.fixture
