@@ -46,7 +46,7 @@ from kvshim.config.service_variables import (
     with_variables,
 )
 from kvshim.config.values import parse_strings
-from kvshim.store.backend.datadir import DataDir, InUse, unrelated_files
+from kvshim.store.backend.datadir import DataDir, InUse, require_mounted, unrelated_files
 from kvshim.store.backend.member_file import Began, read_member
 from raft.paths import exists, is_dir
 
@@ -163,6 +163,7 @@ def _check_data_dir(data_dir: Path) -> None:
             f"the service cannot access {data_dir}: omit --data-dir to use {SERVICE_DATA_DIR}, or"
             " pass a directory outside /home, /root and /tmp"
         )
+    _check_links(data_dir)
     before = data_dir_of_variables()
     if before != data_dir and _holds_data(before) and not _holds_data(data_dir):
         raise ServiceError(
@@ -187,6 +188,24 @@ def _check_data_dir(data_dir: Path) -> None:
     mask = os.umask(_PUBLIC_UMASK)  # the service's user must be able to enter the parent folders
     data_dir.parent.mkdir(parents=True, exist_ok=True)
     os.umask(mask)
+
+
+def _check_links(data_dir: Path) -> None:
+    require_mounted(data_dir)
+    if _is_hidden(target := _target_of(data_dir)):
+        raise ServiceError(
+            f"{data_dir} leads to {target}, which the service cannot access: move that directory"
+            " outside /home, /root and /tmp, and change the link"
+        )
+    if data_dir != SERVICE_DATA_DIR or not data_dir.is_symlink() or not is_dir(target):
+        return
+    # A service that the package alone has set up lacks the setting that forbids a new cluster.
+    usual_disks = {path.stat().st_dev for path in (data_dir.parent, Path("/"))}
+    if target.stat().st_dev in usual_disks and not any(target.iterdir()):
+        raise ServiceError(
+            f"{data_dir} is a link to {target}, which is empty and not on another disk: mount its"
+            f" disk, or to start a new node there, pass {shell(f'--data-dir={target}')}"
+        )
 
 
 def open_between_starts(data_dir: Path) -> DataDir:
@@ -348,6 +367,11 @@ def _is_hidden(path: Path) -> bool:
     return any(path.is_relative_to(hidden) for hidden in _HIDDEN)
 
 
+def _target_of(path: Path) -> Path:
+    """The path without links. `Path.resolve` would raise `RuntimeError` for a loop."""
+    return Path(os.path.realpath(path))
+
+
 def _make_user() -> None:
     try:
         pwd.getpwnam(USER)
@@ -385,13 +409,17 @@ def _may_read(path: str) -> bool:
 
 def _drop_in_sections(data_dir: Path, user: str, backup_to: str) -> Iterator[str]:
     """Sections of the drop-in: settings of this node that the unit lacks."""
-    if data_dir != SERVICE_DATA_DIR:
-        yield f"[Unit]\nRequiresMountsFor={quoted(data_dir)}\n"
+    for path in dict.fromkeys((data_dir, _target_of(data_dir))):  # systemd follows no link here
+        if path != SERVICE_DATA_DIR:
+            yield f"[Unit]\nRequiresMountsFor={quoted(path)}\n"
     yield f"[Service]\nUser={user}\n"
     if user != USER:  # the unit drops root's capability to access other users' files
         yield "CapabilityBoundingSet=CAP_DAC_OVERRIDE\n"
     if data_dir != SERVICE_DATA_DIR:
         yield f"StateDirectory=\nReadWritePaths={quoted(data_dir)}\n"
+    elif data_dir.is_symlink():
+        # systemd refuses a link as StateDirectory. With "-", the node reports a missing disk.
+        yield f"StateDirectory=\nReadWritePaths=-{data_dir}\n"
     folder = backup_to.removeprefix("file://")
     if folder.startswith(_PROTECTED):
         yield f"ReadWritePaths=-{quoted(Path(folder))}\n"

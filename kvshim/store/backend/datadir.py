@@ -71,7 +71,7 @@ class DataDir:
         in use or cannot be used.
         """
         try:
-            _require_mounted(path)
+            require_mounted(path)
             _make(path)
             foreign = unrelated_files(path, logs, allows_etcd=allows_etcd)
             lock_fd = _lock(path / LOCK_NAME)
@@ -194,7 +194,7 @@ def _owner_steps(path: Path, error: OSError) -> list[Step]:
     return []
 
 
-def _require_mounted(path: Path) -> None:
+def require_mounted(path: Path) -> None:
     """Raise `StartupError` before data that is only out of reach can be taken for lost."""
     log = path / RAFT_NAME
     stores = [each for each in path.glob("kv-*") if STORE.fullmatch(each.name)]

@@ -14,6 +14,7 @@ from kvshim.cli.systemd import UNIT
 from tests.support.datastore import REPOSITORY
 from tests.support.debian import succeed
 from tests.support.hung_share import BINDFS, needs_share
+from tests.support.messages import says, wording
 from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
@@ -65,6 +66,17 @@ for step in (1, 2, 2):  # the last round fills the gaps that the second has left
     before = checkpoints()
     while checkpoints() == before:
         time.sleep(0.5)
+"""
+OWN_ETC = f"""
+mkdir -p /run/etc/systemd/system /run/units/{UNIT}.d /var/lib
+cp -a /etc/passwd /etc/group /etc/nsswitch.conf /etc/login.defs /etc/ld.so.cache /run/etc
+mount --bind /run/etc /etc; mount --bind /run/units /etc/systemd/system
+printf '[Service]\\nStandardOutput=append:/run/units/log\\n' >/run/units/{UNIT}.d/log.conf
+"""
+INSTALL = f"{KVSHIM} install-service"
+CALL = """
+from urllib.request import urlopen
+print(urlopen("http://127.0.0.1:2379/v3/kv/%s", b"{\\"key\\": \\"kept\\"}").read())
 """
 
 
@@ -242,3 +254,97 @@ def test_sandbox_lets_the_spawner_drop_the_nodes_descriptors(container, unit):
     tables = f"/proc/{container.show('MainPID')}/task/*/fd"
     sizes = container.run(f"for table in {tables}; do ls $table | wc -l; done").split()
     assert sizes.count("1") == 1
+
+
+@pytest.fixture
+def installed(container):
+    """A stopped service from `install-service`, with one key, and an empty disk at /var/disk."""
+    if any(service._is_hidden(Path(path)) for path in VISIBLE):
+        pytest.skip("needs a checkout and a Python outside /home, /root and /tmp")
+    container.run(f"{OWN_ETC}{INSTALL}; {sys.executable} -c '{CALL % 'put'}'")
+    container.run(f"systemctl stop {UNIT}; mkdir /var/device /var/disk")
+    container.run("mount --bind /var/device /var/disk")
+    return container
+
+
+def move_and_link(container, target):
+    container.run(f"mkdir -p {target}; mv /var/lib/kvshim/* {target}; rmdir /var/lib/kvshim")
+    container.run(f"ln -s {target} /var/lib/kvshim")
+
+
+def assert_has_key(container):
+    assert "kept" in container.run(f"{sys.executable} -c '{CALL % 'range'}'")
+
+
+def wait_for_refusal(container):
+    wait_until(lambda: container.show("SubState") == "auto-restart", 60)
+    assert container.show("ExecMainStatus") == "1"
+    assert container.run("find /var/disk -name '*.db'") == ""
+
+
+@pytest.mark.parametrize("target", ["/var/disk/kvshim", "/var/disk"])
+def test_service_on_a_link_is_confined_and_waits_for_its_disk(installed, target):
+    move_and_link(installed, target)
+    installed.run(INSTALL)
+    assert_has_key(installed)
+    root = f"/proc/{installed.show('MainPID')}/root"
+    installed.run(f"test -w {root}{target}; test ! -w {root}/var/lib; test ! -w {root}/var/device")
+
+    installed.run(f"systemctl stop {UNIT}; umount /var/disk; systemctl start --no-block {UNIT}")
+    wait_for_refusal(installed)
+    installed.run("mount --bind /var/device /var/disk")
+    wait_until(lambda: installed.show("SubState") == "running", 60)
+    assert_has_key(installed)
+
+
+def test_service_on_a_link_mounts_its_disk(installed):
+    move_and_link(installed, "/var/disk/kvshim")
+    mount = "[Mount]\nWhat=/var/device\nWhere=/var/disk\nOptions=bind\n"
+    (installed.units / "var-disk.mount").write_text(mount)
+    installed.run(f"{INSTALL}; systemctl stop {UNIT} var-disk.mount; test ! -e /var/disk/kvshim")
+    installed.run(f"timeout 60 systemctl start {UNIT}")
+    assert_has_key(installed)
+
+
+def test_install_service_names_a_link_whose_disk_is_missing(installed):
+    installed.run("sed -i /CLUSTER_STATE/d /etc/default/kvshim")  # as the package leaves it
+    move_and_link(installed, "/var/disk/kvshim")
+    said = installed.run(f"umount /var/disk; ! {INSTALL}")
+    assert says(said, wording("data_dir.link_target_missing", target="/var/disk/kvshim"))
+    assert installed.run("ls -A /var/disk") == ""
+    installed.run(f"mount --bind /var/device /var/disk; {INSTALL}")
+    assert_has_key(installed)
+
+
+def test_install_service_starts_no_new_node_on_a_linked_mount_point(installed):
+    installed.run("sed -i /CLUSTER_STATE/d /etc/default/kvshim")
+    move_and_link(installed, "/var/disk")
+    said = installed.run(f"umount /var/disk; ! {INSTALL}")
+    assert says(said, wording("service.link_target_empty", option="--data-dir=/var/disk"))
+    assert installed.run("ls -A /var/disk") == ""
+    installed.run(f"{INSTALL} {said.split()[-1]}; {KVSHIM} status")
+
+
+def test_new_node_starts_on_a_link_to_a_mounted_disk(installed):
+    installed.run("rm -r /etc/default/kvshim /var/lib/kvshim; mount -t tmpfs tmpfs /var/disk")
+    installed.run(f"ln -s /var/disk /var/lib/kvshim; {INSTALL}; test -e /var/disk/raft.db")
+
+
+def test_install_service_names_a_link_that_the_sandbox_hides(installed):
+    move_and_link(installed, "/var/tmp/kvshim")
+    said = installed.run(f"! {INSTALL}")
+    assert says(said, wording("service.link_target_hidden", target="/var/tmp/kvshim"))
+    installed.run("mv /var/tmp/kvshim /var/disk; ln -sfn /var/disk/kvshim /var/lib/kvshim")
+    installed.run(INSTALL)
+    assert_has_key(installed)
+
+
+def test_package_is_upgraded_while_a_links_disk_is_missing(installed):
+    move_and_link(installed, "/var/disk/kvshim")
+    installed.run(f"""
+        umount /var/disk; mkdir /run/upper /run/work
+        mount -t overlay -o lowerdir=/usr,upperdir=/run/upper,workdir=/run/work overlay /usr
+        mkdir -p /usr/lib/kvshim; ln -sf {KVSHIM} /usr/bin/kvshim
+        sh {REPOSITORY}/deploy/debian/postinst configure {PREVIOUS_RELEASE}
+    """)
+    assert installed.run("ls -A /var/disk") == ""
