@@ -6,6 +6,7 @@ start that one was lost, and it rebuilds the WAL's index, the file -shm. One thr
 
 from __future__ import annotations
 
+import struct
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
@@ -19,6 +20,11 @@ from raft.storage.database import has_content, has_wal
 
 _FLAGS: Final = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
 
+# From sqlite.org/fileformat.html.
+_WAL_HEADER_BYTES: Final = 32
+_WAL_MAGICS: Final = (0x377F0682, 0x377F0683)
+_PAGE_SIZES: Final = tuple(1 << power for power in range(9, 17))
+
 
 class UntouchedFile:
     """A connection, and whether it still shows the file. Raises `apsw.Error`, `OSError`."""
@@ -27,13 +33,16 @@ class UntouchedFile:
         self.path = path
         self._wal, index, _ = side_files(path)
         self._inode: int | None = path.stat().st_ino
-        self.has_locks = has_content(path) and exists(self._wal) and exists(index)
+        stamp = self.stamp()  # first, so that `is_current` notices a frame that arrives now
+        ignores_wal = _is_header_skipped(self._wal)
         # Without both files no process has the database open, and there is nothing to lock.
-        self._unlocked_stamp = None if self.has_locks else self.stamp()
+        may_be_open = has_content(path) and exists(self._wal) and exists(index)
+        self.has_locks = may_be_open and not ignores_wal
+        self._unlocked_stamp = None if self.has_locks else stamp
         if self.has_locks:
             # If no writer keeps the index up to date, SQLite builds one in memory.
             self.db = self._connect("readonly_shm=1")
-        elif has_wal(path):
+        elif has_wal(path) and not ignores_wal:
             self.db = self._connect("vfs=unix-none")
             self.db.execute("PRAGMA locking_mode = EXCLUSIVE").fetchall()  # an index in memory
         else:
@@ -63,3 +72,20 @@ class UntouchedFile:
         db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         db.set_busy_timeout(BUSY_TIMEOUT_MS)
         return db
+
+
+def _is_header_skipped(wal: Path) -> bool:
+    """Has the WAL a header that SQLite's recovery skips, since it is invalid or nothing follows?
+
+    Such a WAL counts as empty. But with a read-only index, SQLite then misses the header's salt in
+    the index that it has built, retries for ten seconds, and fails with "locking protocol".
+    """
+    try:
+        with wal.open("rb") as file:  # SQLite has no lock on this file that closing it would drop
+            start = file.read(_WAL_HEADER_BYTES + 1)
+    except FileNotFoundError:
+        return False
+    if len(start) <= _WAL_HEADER_BYTES:
+        return len(start) == _WAL_HEADER_BYTES
+    magic, _, page_size = struct.unpack_from(">III", start)
+    return magic not in _WAL_MAGICS or page_size not in _PAGE_SIZES
