@@ -24,7 +24,7 @@ from kvshim.node.offline.offline_member import check_log_beside
 from kvshim.node.startup.data_dir_facts import gather
 from kvshim.node.startup.data_survey import compare_now
 from kvshim.node.startup.local_data import read_local
-from kvshim.store.apply import backup_retention
+from kvshim.store.apply import backup_retention, role_numbers
 from kvshim.store.apply.members import tie_breaker_of
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.files import wal_of
@@ -37,6 +37,7 @@ from kvshim.store.exchange.saved_store import load_saved_store
 from raft.paths import exists
 
 _COMMIT_SECONDS_MAX: Final = 10.0
+_KEPT_SETTINGS: Final = (backup_retention.META_NAME, role_numbers.META_NAME)
 
 
 def commit_running_node(store: Path) -> bool:
@@ -63,15 +64,16 @@ def load_own_store(source: Path, name: Path, importer: Importer) -> None:
     versions = summary(store).versions
     with store.read() as view:
         predecessors = predecessors_after(view, int(time.time() * 1000))
-        retention = view.meta(backup_retention.META_NAME)
+        settings = {each: view.meta(each) for each in _KEPT_SETTINGS}
         if tie_breaker_of(view).enabled and importer.options.checks is not ImportChecks.NONE:
             importer.notes += AFTER_A_PAIR
     with importer.options.progress("Checking") as advance:
         load_saved_store(store, lambda done: advance(done, versions))
     with store.write() as batch:
         store_predecessors(batch, predecessors)
-        if retention is not None:
-            batch.meta_put(backup_retention.META_NAME, retention)
+        for setting, value in settings.items():
+            if value is not None:
+                batch.meta_put(setting, value)
     if exists(wal_of(source)):  # as long as a node has the store open
         importer.watch(source, later_write)
 
