@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 
@@ -11,6 +12,20 @@ from kvshim.base.text import shell
 
 MEMBER_OPTION: Final = "--member"
 SET_ASIDE_OPTION: Final = "--set-aside"
+
+_PEER_FLAGS: Final = "--peer-cert-file, --peer-auto-tls or an http:// peer URL"
+
+
+class JoinMethod(Enum):
+    """How the converted member gets others.
+
+    Without peer flags it has its own CA. `member add` then costs it its quorum: the new member
+    counts as a voter, but can never connect.
+    """
+
+    BY_FLAGS = auto()
+    BY_TOKEN = auto()
+    UNKNOWN = auto()
 
 
 def convert(machine: Machine, *options: str, loses: str = "") -> Step:
@@ -27,19 +42,34 @@ def set_aside(machine: Machine) -> list[Step]:
     return [rename, machine.start()]
 
 
-def join_empty(machine: Machine, name: str = "NAME", peer_urls: str = "URL") -> list[Step]:
-    """Add a stopped node with peer flags to the cluster that has the converted data."""
+def join_empty(
+    machine: Machine, joining: JoinMethod, name: str = "NAME", peer_urls: str = "URL"
+) -> list[Step]:
+    """Add a stopped node to the cluster that has the converted data."""
     if machine.runner is Runner.KUBEADM:
         return [machine.move_data_aside(), machine.rejoin_by_kubeadm()]
     if machine.pod or machine.joins_by_itself:
         return [machine.move_data_aside(), machine.start()]
     first = machine.other("the member with the converted data")
     add = first.etcdctl("member", "add", name, f"--peer-urls={peer_urls}")
-    return [
-        machine.move_data_aside(),
+    by_flags = [
         Step("add the new member", add, first, needs=Needs.RUNNING_NODE),
         Step("start the node with the printed settings", machine=machine),
     ]
+    by_token = [
+        Step("print a join command", machine.kvshim("add-node"), first, needs=Needs.RUNNING_NODE),
+        Step("run that command, with --install-service or the node's usual flags", machine=machine),
+    ]
+    either = [
+        *under(f"if the nodes run with {_PEER_FLAGS}", by_flags),
+        *under("if they run without such flags, as after kvshim join", by_token),
+    ]
+    ways = {
+        JoinMethod.BY_FLAGS: by_flags,
+        JoinMethod.BY_TOKEN: by_token,
+        JoinMethod.UNKNOWN: either,
+    }
+    return [machine.move_data_aside(), *ways[joining]]
 
 
 def stop_others(here: Machine) -> Step:
@@ -47,9 +77,10 @@ def stop_others(here: Machine) -> Step:
     return replace(here, name="every other member").stop()
 
 
-def join_others(here: Machine) -> list[Step]:
+def join_others(here: Machine, joining: JoinMethod) -> list[Step]:
     """`join_empty` for stopped members whose names and addresses are unknown."""
-    return join_empty(replace(here, name="each other member in turn that has not joined yet"))
+    each = replace(here, name="each other member in turn that has not joined yet")
+    return join_empty(each, joining)
 
 
 def way_back(here: Machine, kept: Path) -> list[Step]:

@@ -34,7 +34,8 @@ from kvshim.node.start_progress import NOTIFY_SECONDS, ask_for_time
 def convert_at_start(config: Config, logger: Logger) -> None:
     """Leave imported data in the directory, or raise `KvshimError`."""
     machine, notes = NodeSetup.of(config).machine(config.data_dir), list[str]()
-    with _asking_for_time(), examined(config.data_dir, machine) as (directory, found):
+    with _asking_for_time(), examined(config.data_dir, machine) as (directory, data):
+        found = replace(data, config=config)
         check_at_start(found, config)
         check_initial_cluster(replace(config, initial_cluster_state=ClusterState.NEW))
         by_hand = [*preparation(found.here), *sole_steps(found)]

@@ -20,7 +20,7 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Step
 from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
-from kvshim.base.etcd_steps import join_others
+from kvshim.base.etcd_steps import JoinMethod, join_others
 from kvshim.base.periodic import next_tick
 from kvshim.base.shortage import outlast_shortage
 from kvshim.base.text import name_or_id
@@ -194,7 +194,9 @@ class SecondCluster:
         data = Candidate(Origin.THIS_NODE, f"member {here.name}", None, here)
         recovery = data.steps(OLD_CLUSTERS_DATA, accepts_loss=True)
         if self._was_converted:
-            keep = [*(recovery if has_stopped else ()), *join_others(here)]
+            has_own_ca = Pki.of(self._context.data_dir).exists()
+            others = join_others(here, JoinMethod.BY_TOKEN if has_own_ca else JoinMethod.BY_FLAGS)
+            keep = [*(recovery if has_stopped else ()), *others]
             yield started_restored(here, own.id, self._replacement(own), keep, stopped=has_stopped)
         else:
             cause = started_empty(here.name, own.id, self._replacement(own))

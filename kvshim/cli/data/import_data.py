@@ -34,6 +34,7 @@ from kvshim.config.datastore_url import SCHEMES
 from kvshim.inspection.scratch import scratch_dir
 from kvshim.node.importing.files import import_files
 from kvshim.node.importing.in_place import (
+    Converted,
     InPlaceRequest,
     convert_by_command,
     is_in_place,
@@ -235,19 +236,19 @@ def refuse_member_option(member: str) -> None:
 
 
 def _import_in_place(data_dir: Path, request: InPlaceRequest, options: ImportOptions) -> None:
-    way_back = convert_in_place(data_dir, request, options)
+    converted = convert_in_place(data_dir, request, options)
     here = own_machine(data_dir)
     program = Step("check that the node's unit, manifest or command runs kvshim, not etcd")
-    others = join_others(here) if request.member else []
+    others = join_others(here, converted.joining) if request.member else []
     steps = continue_from(here) or [program, here.start_alone(), *others]
-    say("Next:", *printed([*steps, *way_back]))
+    say("Next:", *printed([*steps, *converted.way_back]))
 
 
-def convert_in_place(data_dir: Path, request: InPlaceRequest, options: ImportOptions) -> list[Step]:
-    """Print the report, and return the way back to etcd. Raises `KvshimError`."""
-    report, way_back = convert_by_command(data_dir, request, options, say)
-    _print_report(report)
-    return way_back
+def convert_in_place(data_dir: Path, request: InPlaceRequest, options: ImportOptions) -> Converted:
+    """Convert, and print the report. Raises `KvshimError`."""
+    converted = convert_by_command(data_dir, request, options, say)
+    _print_report(converted.report)
+    return converted
 
 
 def restore_options(*, accepts_loss: bool) -> ImportOptions:

@@ -212,9 +212,9 @@ def run(
     if in_place:
         request = InPlaceRequest(member, allow_running, replaces=True)
         options = import_data.restore_options(accepts_loss=choice.point.allow_missing)
-        way_back = import_data.convert_in_place(data_dir, request, options)
+        converted = import_data.convert_in_place(data_dir, request, options)
         _say_snapshot_steps(node, starts=False)
-        say("The way back:", *printed(way_back))
+        say("The way back:", *printed(converted.way_back))
         return 0
     backups = RestoreSource(source, choice.point.cluster) if file is None else None
     target = (

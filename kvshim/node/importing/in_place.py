@@ -49,6 +49,16 @@ class InPlaceRequest:
     """The directories of other members, of which one may be newer."""
 
 
+@dataclass(frozen=True, slots=True)
+class Converted:
+    """What a command has done, and what its next steps depend on."""
+
+    report: ImportReport
+    joining: etcd_steps.JoinMethod
+    way_back: Sequence[Step]
+    """To etcd."""
+
+
 def is_in_place(source: Path, data_dir: Path) -> bool:
     """Is the source this data directory, or etcd's folder in it?"""
     return os.path.realpath(source) in map(os.path.realpath, (data_dir, data_dir / ETCD_FOLDER))
@@ -95,8 +105,8 @@ def convert(
 
 def convert_by_command(
     path: Path, request: InPlaceRequest, options: ImportOptions, on_step: Callable[[str], None]
-) -> tuple[ImportReport, list[Step]]:
-    """Returns the report, and the way back to etcd. Raises `KvshimError`."""
+) -> Converted:
+    """Convert, if the rules allow this command to. Raises `KvshimError`."""
     _require_folder(path)
     machine = NodeSetup.recorded(path).machine(path)
     with examined(path, machine) as (directory, found):
@@ -106,7 +116,7 @@ def convert_by_command(
         if found.rival and not request.allows_running:
             refuse_beside_writer(directory, on_step)
         report, kept = convert(directory, found, options, on_step, copies=request.copies)
-    return report, etcd_steps.way_back(machine, kept)
+    return Converted(report, found.joining, etcd_steps.way_back(machine, kept))
 
 
 def set_folder_aside(path: Path) -> Path:

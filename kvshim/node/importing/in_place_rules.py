@@ -14,7 +14,7 @@ from typing import Final
 from kvshim.base import etcd_steps
 from kvshim.base.advice import Machine, Runner, Step, under
 from kvshim.base.errors import StartupError
-from kvshim.base.etcd_steps import MEMBER_OPTION
+from kvshim.base.etcd_steps import MEMBER_OPTION, JoinMethod
 from kvshim.base.text import utc
 from kvshim.config import Config
 from kvshim.node.importing.earlier_data import EarlierData
@@ -33,6 +33,8 @@ class FoundData:
     etcd: EtcdFolder
     earlier: EarlierData | None
     here: Machine
+    config: Config | None = None
+    """The node's flags, which a start knows and a command does not."""
 
     @property
     def rival(self) -> EarlierData | None:
@@ -50,6 +52,16 @@ class FoundData:
     @property
     def has_others(self) -> bool:
         return len(self.cluster.members) > 1
+
+    @property
+    def joining(self) -> JoinMethod:
+        """etcdutl lists any members that it is given, so a restored folder does not tell."""
+        if (config := self.config) is not None:
+            urls = config.initial_advertise_peer_urls if config.advertise_peer_urls_given else ()
+            has_flags = config.peers_by_flags or not all(url.tls for url in urls)
+            return JoinMethod.BY_FLAGS if has_flags else JoinMethod.BY_TOKEN
+        was_etcds = self.cluster is self.etcd and not self.etcd.is_restored
+        return JoinMethod.BY_FLAGS if was_etcds else JoinMethod.UNKNOWN
 
     def name_of(self, member_id: int) -> str:
         """A name that no other member has, or else the id."""
@@ -179,19 +191,20 @@ def _forming(found: FoundData, first: Machine, others: Sequence[Member]) -> list
     steps = [first.start_alone()]
     for each in others:
         machine = replace(first, name=found.name_of(each.id))
-        steps += etcd_steps.join_empty(machine, machine.name, ",".join(each.peer_urls))
+        urls = ",".join(each.peer_urls)
+        steps += etcd_steps.join_empty(machine, found.joining, machine.name, urls)
     return steps
 
 
 def _listed_steps(found: FoundData, config: Config) -> list[Step]:
     """Flags choose no member: they differ between machines, and one may have converted already."""
     here, urls = found.here, ",".join(map(str, config.initial_advertise_peer_urls))
-    join = etcd_steps.join_empty(here, config.name, urls)
+    join = etcd_steps.join_empty(here, found.joining, config.name, urls)
     start = replace(here, name="this machine only").start_alone()
     alone = [
         etcd_steps.stop_others(here),
         replace(start, loses="any write that only other members have"),
-        *etcd_steps.join_others(here),
+        *etcd_steps.join_others(here, found.joining),
     ]
     return [
         *under("if another member has already converted this data", join),
