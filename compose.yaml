@@ -14,6 +14,7 @@ services:
       ETCD_DATA_DIR: /var/lib/kvshim/data
       ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
       ETCD_ADVERTISE_CLIENT_URLS: http://kvshim:2379
+      ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381 # for the health check
       ETCD_LISTEN_PEER_URLS: http://127.0.0.1:2380
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://127.0.0.1:2380
       ETCD_INITIAL_CLUSTER: kvshim=http://127.0.0.1:2380
@@ -25,7 +26,17 @@ services:
     security_opt: [no-new-privileges]
     stop_grace_period: 30s
     healthcheck:
-      test: [CMD, kvshim, status]
+      test: # `kvshim status` would write to the log, and so to the backups
+        - CMD
+        - python3
+        - -c
+        - |
+          import http.client
+          node = http.client.HTTPConnection("127.0.0.1", 2381)
+          node.request("GET", "/health")
+          answer = node.getresponse()
+          print(answer.read().decode())
+          raise SystemExit(answer.status != 200)
       interval: 30s
       start_period: 2m
 

@@ -11,13 +11,24 @@ x-node: &node
   security_opt: [no-new-privileges]
   stop_grace_period: 30s
   healthcheck:
-    test: [CMD, kvshim, status]
+    test: # `kvshim status` would write to the log, and so to the backups
+      - CMD
+      - python3
+      - -c
+      - |
+        import http.client
+        node = http.client.HTTPConnection("127.0.0.1", 2381)
+        node.request("GET", "/health")
+        answer = node.getresponse()
+        print(answer.read().decode())
+        raise SystemExit(answer.status != 200)
     interval: 30s
     start_period: 2m
 
 x-settings: &settings
   ETCD_DATA_DIR: /var/lib/kvshim/data
   ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
+  ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381 # for the health check
   ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
   ETCD_INITIAL_CLUSTER: node-1=http://node-1:2380,node-2=http://node-2:2380,node-3=http://node-3:2380
   ETCD_INITIAL_CLUSTER_STATE: auto

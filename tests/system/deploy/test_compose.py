@@ -2,16 +2,22 @@
 
 import json
 import re
+import shlex
+from contextlib import closing
 
 import pytest
 import yaml
 
 from kvshim import __version__
 from kvshim.config import ClusterState, NoticeKind, load
+from kvshim.pb.etcd import rpc_pb2
 from scripts.image import BACKUPS, DATA, images
-from tests.support.datastore import REPOSITORY
+from tests.support.datastore import REPOSITORY, Datastore, Kind
+from tests.support.grpc_client import EtcdClient
+from tests.support.terminal import paste
 
 RELEASED, _ = images(__version__, [], None)
+METRICS = "ETCD_LISTEN_METRICS_URLS"
 
 
 @pytest.fixture(params=["compose.yaml", "deploy/compose/cluster.yaml"])
@@ -54,6 +60,37 @@ def test_compose_nodes_have_their_own_data_and_share_the_backups(services):
     for service in services.values():
         assert service["environment"]["ETCD_DATA_DIR"].startswith(f"/{DATA}/")
         assert service["environment"]["KVSHIM_BACKUP_TO"] == f"/{BACKUPS}"
+
+
+def test_compose_nodes_have_one_health_check(services):
+    (single,) = yaml.safe_load((REPOSITORY / "compose.yaml").read_text())["services"].values()
+    for service in services.values():
+        assert service["healthcheck"] == single["healthcheck"]
+        assert service["environment"][METRICS] == single["environment"][METRICS]
+
+
+@pytest.mark.long
+def test_health_check_writes_nothing_and_fails_when_writes_do(tmp_path):
+    (service,) = yaml.safe_load((REPOSITORY / "compose.yaml").read_text())["services"].values()
+
+    def is_healthy():
+        _, *words = service["healthcheck"]["test"]
+        command = shlex.join(words).replace("2381", str(node.metrics_port))
+        # Docker passes on the proxy of its own settings.
+        variables = {"ETCD_DATA_DIR": str(node.data_dir), "http_proxy": "http://127.0.0.1:1"}
+        return paste(command, env=variables, check=False).returncode == 0
+
+    with Datastore(Kind.KVSHIM, tmp_path) as node, closing(EtcdClient(node.target)) as etcd:
+        etcd.put(b"k", b"v")
+        before = etcd.status()
+        assert is_healthy()
+        assert etcd.status().raftIndex == before.raftIndex
+        assert service["environment"][METRICS] == "http://127.0.0.1:2381"
+
+        member_id = before.header.member_id
+        etcd.alarm(rpc_pb2.AlarmRequest.ACTIVATE, member_id=member_id, alarm=rpc_pb2.NOSPACE)
+        assert not is_healthy()
+    assert not is_healthy()
 
 
 def test_dockerfile_starts_the_node_as_the_released_image_does():
