@@ -114,3 +114,39 @@ tests:
       - expr: 'count by (alertname, resource) (ALERTS{alertstate="firing"})'
         eval_time: 10m
         exp_samples: [{labels: '{alertname="KvshimResourceRefused",resource="pods"}', value: 1}]
+  - name: lost members
+    interval: 1m
+    input_series:
+      # No member has a leader.
+      - {series: 'up{job="apart",instance="a"}', values: '1x20'}
+      - {series: 'kvshim_disk_size_bytes{job="apart",instance="a"}', values: '1x20'}
+      - {series: 'etcd_server_has_leader{job="apart",instance="a"}', values: '1 0x19'}
+      # No member serves metrics, as when all pods wait on empty volumes.
+      - {series: 'up{job="down",instance="a"}', values: '1 0x19'}
+      - {series: 'kvshim_disk_size_bytes{job="down",instance="a"}', values: '1 stale'}
+      - {series: 'etcd_server_has_leader{job="down",instance="a"}', values: '1 stale'}
+      - {series: 'up{job="uninstalled",instance="a"}', values: '1 stale'}
+      - {series: 'kvshim_disk_size_bytes{job="uninstalled",instance="a"}', values: '1 stale'}
+      # etcd has its own rules.
+      - {series: 'up{job="etcd",instance="a"}', values: '1x20'}
+      - {series: 'etcd_server_has_leader{job="etcd",instance="a"}', values: '0x20'}
+      - {series: 'etcd_network_known_peers{job="etcd",instance="a",Local="a",Remote="b"}', values: '1x20'}
+      # b is connected, c is lost, and d restarts. A pending pod is not even a target.
+      - {series: 'up{job="one",instance="a"}', values: '1x20'}
+      - {series: 'kvshim_disk_size_bytes{job="one",instance="a"}', values: '1x20'}
+      - {series: 'etcd_server_has_leader{job="one",instance="a"}', values: '1x20'}
+      - {series: 'etcd_server_id{job="one",instance="a",server_id="a"}', values: '1x20'}
+      - {series: 'etcd_network_known_peers{job="one",instance="a",Local="a",Remote="a"}', values: '1x20'}
+      - {series: 'etcd_network_known_peers{job="one",instance="a",Local="a",Remote="b"}', values: '1x20'}
+      - {series: 'etcd_network_known_peers{job="one",instance="a",Local="a",Remote="c"}', values: '1x20'}
+      - {series: 'etcd_network_known_peers{job="one",instance="a",Local="a",Remote="d"}', values: '1x20'}
+      - {series: 'etcd_network_active_peers{job="one",instance="a",Local="a",Remote="b"}', values: '1x20'}
+      - {series: 'etcd_network_active_peers{job="one",instance="a",Local="a",Remote="c"}', values: '1 0x19'}
+      - {series: 'etcd_network_active_peers{job="one",instance="a",Local="a",Remote="d"}', values: '1x17 0x2'}
+    promql_expr_test:
+      - expr: 'count by (alertname, job, Remote) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="KvshimNoQuorum",job="apart"}', value: 1}
+          - {labels: '{alertname="KvshimNoQuorum",job="down"}', value: 1}
+          - {labels: '{alertname="KvshimMemberDown",job="one",Remote="c"}', value: 1}

@@ -22,6 +22,7 @@ from tests.support.ports import free_ports
 from tests.support.process import Server, accepts
 from tests.support.tls_clients import call_once
 from tests.support.waiting import wait_until
+from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
 from tests.system.deploy.monitoring import ALERTS, DASHBOARD
 
@@ -176,3 +177,22 @@ def test_dashboard_panels_have_data_and_alerts_fire_in_a_faulty_cluster(tmp_path
         prometheus.until_fires("KvshimClientCertificateExpires")
         (tmp_path / "small" / "filler").write_bytes(bytes(280 << 20))
         prometheus.until_fires(DISK)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+@pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs Prometheus")
+def test_alerts_fire_for_a_lost_member_and_then_a_lost_quorum(tmp_path):
+    with Cluster(3, tmp_path) as cluster:
+        cluster.start()
+        cluster.wait_leader(everyone=True)
+        targets = [f"127.0.0.1:{member.metrics_port}" for member in cluster.members]
+        with Prometheus(tmp_path, targets) as prometheus:
+            prometheus.wait_for("sum(etcd_server_has_leader) == 3")
+            lost = "ALERTS{alertname=~'KvshimMemberDown|KvshimNoQuorum'}"
+            wait_until(lambda: not prometheus.ask(lost), SECONDS_MAX, every=0.5)
+
+            cluster.members[0].kill()
+            prometheus.wait_for("count(ALERTS{alertname='KvshimMemberDown'}) == 1")
+            cluster.members[1].kill()
+            prometheus.until_fires("KvshimNoQuorum")

@@ -1,8 +1,30 @@
-# Alerts for what etcd's own do not cover: backups, SQLite, certificates and disk space. The alerts of etcd's mixin
-# work too.
+# Alerts for lost members, backups, SQLite, certificates and disk space. The alerts of etcd's mixin work too, and the
+# first two here overlap with them.
 groups:
   - name: kvshim
     rules:
+      - alert: KvshimNoQuorum
+        # Members that are down or wait for data serve no metrics, so the last day's tell which jobs are kvshim's.
+        expr: >-
+          count by (job) (up) and on (job) last_over_time(kvshim_disk_size_bytes[1d])
+          unless on (job) etcd_server_has_leader == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No member of {{ $labels.job }} reports a leader"
+          description: "Writes fail, unless only the scrapes do. Run `kvshim status` to see the cause."
+      - alert: KvshimMemberDown
+        # A listed member to which no other is connected, and which does not report a leader itself.
+        expr: >-
+          count by (job, Remote) (etcd_network_known_peers and on (job, instance) kvshim_disk_size_bytes)
+          unless on (job, Remote) etcd_network_active_peers == 1
+          unless on (job, Remote) label_replace(
+          etcd_server_id and on (job, instance) etcd_server_has_leader == 1, "Remote", "$1", "server_id", "(.*)")
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.Remote }} of {{ $labels.job }} is down or cut off"
+          description: "The cluster may not survive another failure. Run `kvshim status` on another member."
       - alert: KvshimBackupsFail
         expr: sum by (job) (increase(kvshim_backup_failures_total[5m])) > 0 and sum by (job) (increase(kvshim_backup_files_total[5m])) == 0
         for: 2m
