@@ -3,16 +3,23 @@
 import base64
 import json
 import shutil
-import subprocess
-from functools import cache
 from pathlib import Path
 
 import pytest
 import yaml
 from cryptography import x509
 
-from conformance.real_cluster import addons
+from conformance.chart.rendering import (
+    CHART,
+    OWN_SECRETS,
+    PREVIEW,
+    helm,
+    pod_of,
+    render,
+    variables_of,
+)
 from kvshim import __version__
+from kvshim.base.pod import ChartPod
 from kvshim.config import load
 from tests.support.datastore import REPOSITORY
 
@@ -21,9 +28,6 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("micromamba"), reason="needs micromamba"),
 ]
 
-CHART = REPOSITORY / "deploy/helm/kvshim"
-PREVIEW = "tls.allowTemplate=true"
-OWN_SECRETS = "tls.source=secrets"
 EVERYTHING = (
     "replicas=5,initialClusterState=auto-join,spread=required,tls.source=cert-manager,"
     "backup.to=s3://bucket/path,backup.keySecret=key,backup.credentialsSecret=credentials,"
@@ -33,24 +37,6 @@ EVERYTHING = (
 KEYS = ("tls.crt", "tls.key", "ca.crt", "backup.key", "notify.urls", "heartbeat.url")
 
 
-def helm(*arguments: object) -> subprocess.CompletedProcess:
-    command = [addons.helm(), *arguments, "--namespace=tenant", "--kube-version=1.30.0"]
-    return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-
-
-@cache
-def render(values: str, *options: str) -> dict[str, dict]:
-    """The objects, by KIND/NAME."""
-    done = helm("template", "db", CHART, f"--set={values}", *options)
-    assert done.returncode == 0, done.stderr
-    objects = filter(None, yaml.safe_load_all(done.stdout))
-    return {f"{each['kind']}/{each['metadata']['name']}": each for each in objects}
-
-
-def pod_of(objects: dict) -> dict:
-    return objects["StatefulSet/db"]["spec"]["template"]
-
-
 def config_of(objects: dict, root: Path, *warned: str):
     """What pod 0 makes of its variables, with its volumes under `root`."""
     (container,) = pod_of(objects)["spec"]["containers"]
@@ -58,13 +44,11 @@ def config_of(objects: dict, root: Path, *warned: str):
         (folder := root / mount["mountPath"][1:]).mkdir(parents=True)
         for key in KEYS:
             (folder / key).touch(0o600)
-    variables = dict(objects["ConfigMap/db"]["data"])
-    for each in container["env"]:
-        value = each.get("value", "db-0").replace("$(POD_NAME)", "db-0")
+    variables = variables_of(objects)
+    for name, value in variables.items():
         if value.startswith("/etc/"):
-            value = f"{root}{value}"
-            assert Path(value).exists(), f"{each} is not mounted"
-        variables[each["name"]] = value
+            variables[name] = f"{root}{value}"
+            assert Path(variables[name]).exists(), f"{name} is not mounted"
     loaded = load([], variables)
     assert tuple(notice.name for notice in loaded.notices) == warned
     return loaded.config
@@ -107,6 +91,17 @@ def test_large_number_in_a_values_file_reaches_the_program(tmp_path):
 def test_new_size_or_state_restarts_no_pod():
     changed = render(f"{OWN_SECRETS},replicas=5,initialClusterState=auto-join")
     assert pod_of(changed) == pod_of(render(PREVIEW))
+
+
+def test_copy_in_another_namespace_names_only_itself():
+    objects = render(EVERYTHING)
+    variables = variables_of(objects, namespace="copy")
+    assert variables["KVSHIM_POD"] == "copy/db-0"
+    # The kubelet expands nothing in a ConfigMap. By this list, the node knows that it is a copy.
+    assert [name for name in variables if "tenant" in variables[name]] == ["ETCD_INITIAL_CLUSTER"]
+    assert ChartPod.of(variables).is_copy
+    assert not ChartPod.of(variables_of(objects)).is_copy
+    assert "tenant" not in json.dumps(objects["PodMonitor/db"]["spec"])
 
 
 def test_helm_issues_from_separate_cas_whose_keys_no_pod_mounts():

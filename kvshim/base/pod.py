@@ -34,6 +34,8 @@ class ChartPod:
     listed: tuple[str, ...] = ()
     """The names in --initial-cluster when the container started."""
     is_stopped: bool = False
+    is_copy: bool = False
+    """Its objects were copied from another namespace, whose members are in --initial-cluster."""
 
     @classmethod
     def of(cls, environ: Mapping[str, str]) -> Self | None:
@@ -44,7 +46,11 @@ class ChartPod:
         entries = environ.get("ETCD_INITIAL_CLUSTER", "").split(",")
         listed = tuple(entry.partition("=")[0].strip() for entry in entries)
         is_stopped = environ.get(STOP_PREFIX + found[3], "") not in ("", "0", "false")
-        return cls(found[1], found[2], listed, is_stopped)
+        # The chart's list has the namespace of the installation, and this URL that of the pod.
+        url = environ.get("ETCD_INITIAL_ADVERTISE_PEER_URLS")
+        has_peers = len(listed) > 1 and found[2] in listed
+        is_copy = has_peers and url is not None and f"{found[2]}={url}" not in entries
+        return cls(found[1], found[2], listed, is_stopped, is_copy)
 
     @property
     def address(self) -> str:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.advice import Machine, Runner
+from kvshim.base.errors import KvshimError
 from kvshim.base.pod import ChartPod
 
 UNIT: Final = "kvshim.service"
@@ -35,6 +36,16 @@ def own_machine(data_dir: Path, name: str = "") -> Machine:
 def own_pod() -> ChartPod | None:
     """The chart's pod in which this process runs. `kubectl exec` passes on its variables."""
     return ChartPod.of(os.environ)
+
+
+def refuse_copied_pod() -> None:
+    """Raise `KvshimError` in a copy of a chart's pod, which the original's members would trust."""
+    if (pod := own_pod()) and pod.is_copy:
+        raise KvshimError(
+            f"this pod was copied into the namespace {pod.namespace}, and would connect to the"
+            " original's members: install the chart instead, and restore a backup"
+            " (docs/helm.md#another-namespace)"
+        )
 
 
 def pod_data_dir() -> Path | None:

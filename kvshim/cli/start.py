@@ -14,7 +14,7 @@ from typing import assert_never
 
 from kvshim.base.errors import KvshimError, MemberRemoved, StorageError
 from kvshim.base.lazy import collector_paused
-from kvshim.base.runner import own_pod
+from kvshim.base.runner import own_pod, refuse_copied_pod
 from kvshim.base.version import KVSHIM_VERSION
 from kvshim.cli.banner import banner
 from kvshim.cli.output import say
@@ -118,6 +118,7 @@ def _start(
             from kvshim.node.stopped_pod import stay_stopped
 
             return stay_stopped(config, log.logger)
+        refuse_copied_pod()
         return run_node(config, log, lambda: print_banner(config, log))
     except KvshimError as error:
         if not isinstance(error, StorageError):  # that error is logged where it occurs

@@ -34,6 +34,21 @@ def test_variables_of_the_chart_and_of_services_cause_no_warning():
     assert [notice.name for notice in load([], environ).notices] == ["ETCD_PORT"]
 
 
+@pytest.mark.parametrize(
+    ("listed", "is_copy"),
+    [
+        ("db-0=https://db-0.shop:2380,db-1=https://db-1.shop:2380", True),
+        ("db-0=https://db-0.copy:2380,db-1=https://db-1.copy:2380", False),
+        ("db-0=https://db-0.shop:2380", False),  # it has no peers to disturb
+        ("db-1=https://db-1.copy:2380,db-2=https://db-2.copy:2380", False),  # too few replicas
+    ],
+)
+def test_pod_is_a_copy_if_its_peers_list_it_at_another_address(listed, is_copy):
+    environ = {"KVSHIM_POD": "copy/db-0", "ETCD_INITIAL_CLUSTER": listed}
+    environ["ETCD_INITIAL_ADVERTISE_PEER_URLS"] = "https://db-0.copy:2380"
+    assert ChartPod.of(environ).is_copy is is_copy
+
+
 def test_stop_variable_stops_only_its_own_pod():
     pods = [ChartPod.of({"KVSHIM_POD": f"a/db-{n}", "KVSHIM_STOP_1": "1"}) for n in (0, 1, 11)]
     assert [pod.is_stopped for pod in pods] == [False, True, False]

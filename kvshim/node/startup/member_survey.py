@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import KvshimError
+from kvshim.base.runner import refuse_copied_pod
 from kvshim.base.text import name_or_id
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.cluster.membership.joined import Peer
@@ -78,6 +79,7 @@ class MemberAnswer:
 @asynccontextmanager
 async def outside_caller(directory: Path, setup: NodeSetup) -> AsyncIterator[AddressCalls]:
     """Makes calls for a node that is not running, without acting as its member."""
+    refuse_copied_pod()
     tls = client_tls(directory, setup)
     options = TransportOptions(directory, formats=Formats(FORMAT_VERSION), client_tls=tls)
     transport = PeerTransport(Identity(0, 0), NoReceiver(), options=options)

@@ -1,12 +1,15 @@
 """In a pod of the Helm chart, advice is kubectl commands, and following it works."""
 
+import shutil
 from contextlib import closing
 
 import pytest
 
 from kvshim.base.pod import ChartPod
 from tests.support.grpc_client import EtcdClient
-from tests.support.terminal import command_in, steps_in
+from tests.support.messages import says, wording
+from tests.support.ports import free_ports
+from tests.support.terminal import command_in, paste, steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.chart_pods import ChartPods
 
@@ -42,6 +45,32 @@ def test_status_leads_back_from_too_few_replicas(tmp_path):
         assert not first.loses
         pods.run(first.command)
         assert stored(pods.wait_leader(everyone=True)) == [b"kept"]
+
+
+def test_copy_in_another_namespace_leaves_the_original_alone(tmp_path):
+    with ChartPods(3, tmp_path) as pods:
+        put(pods.start())
+        pods.wait_same_revision()
+        original = pods.members[0]
+        original.stop()
+        peer_url = f"http://127.0.0.1:{free_ports(1)[0]}"
+        copy = original.environment | {
+            "KVSHIM_POD": "copy/db-0",
+            "ETCD_DATA_DIR": str(shutil.copytree(original.data_dir, tmp_path / "copy")),
+            "ETCD_LISTEN_PEER_URLS": peer_url,
+            "ETCD_INITIAL_ADVERTISE_PEER_URLS": peer_url,
+        }
+
+        refused = paste("timeout 20 kvshim", env=copy, check=False)
+        assert refused.returncode == 1
+        assert says(refused.stderr, wording("auto.copied_pod", namespace="copy"))
+
+        stopped = copy | {"KVSHIM_STOP_0": "1"}
+        paste(f"kvshim export {tmp_path}/snapshot.db", env=stopped)
+        pods.members[2].kill()
+        compared = paste("kvshim recover", env=stopped, check=False)
+        assert says(compared.stderr, wording("auto.copied_pod", namespace="copy"))
+        assert "-n shop" not in compared.stdout + compared.stderr
 
 
 def follow(pods, steps):

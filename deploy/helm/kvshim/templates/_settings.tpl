@@ -1,8 +1,9 @@
 {{/* Variables instead of flags, so that a command under `kubectl exec` has the node's settings. */}}
 {{- define "kvshim.settings" -}}
 {{- $scheme := include "kvshim.scheme" . -}}
-{{- $host := printf "$(POD_NAME).%s" (include "kvshim.domain" .) -}}
-KVSHIM_POD: {{ .Release.Namespace }}/$(POD_NAME)
+{{- /* The namespace in which the pod runs, so that a copy of these objects does not pass for the original. */ -}}
+{{- $host := printf "$(POD_NAME).%s-peers.$(POD_NAMESPACE).svc.%s" (include "kvshim.name" .) .Values.clusterDomain -}}
+KVSHIM_POD: $(POD_NAMESPACE)/$(POD_NAME)
 TMPDIR: /tmp
 ETCD_NAME: $(POD_NAME)
 ETCD_DATA_DIR: /var/lib/kvshim/data

@@ -11,7 +11,7 @@ spec:
     - port: metrics
       relabelings:
         # One job for each cluster. etcd's own alerts select the jobs that have "etcd" in their names.
-        - {action: replace, targetLabel: job, replacement: etcd/{{ .Release.Namespace }}/{{ $metadata.name }}}
+        - {action: replace, targetLabel: job, sourceLabels: [__meta_kubernetes_namespace], replacement: etcd/$1/{{ $metadata.name }}}
         # A pod's address changes at each restart.
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
 {{- end }}

@@ -43,7 +43,10 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            {{- range $variable, $value := mergeOverwrite (include "kvshim.settings" . | fromYaml) .Values.env }}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            {{- range $variable, $value := mergeOverwrite (include "kvshim.settings" . | fromYaml) (.Values.env | default dict) }}
             - name: {{ quote $variable }}
               {{- /* Helm would print a large number as 8.589934592e+09. */}}
               value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
