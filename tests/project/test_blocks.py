@@ -7,7 +7,8 @@ import pytest
 from conformance.real_cluster.blocks import DOCS, MARK, all_blocks, blocks_in
 
 SUITES = [
-    DOCS.parent / "conformance" / name for name in ("real_cluster", "distributions", "runaways")
+    DOCS.parent / "conformance" / name
+    for name in ("chart", "distributions", "real_cluster", "runaways")
 ]
 USE = re.compile(r"""\b(?:block|follow)\(\s*["']([\w-]+)["']""")
 PAGE = """

@@ -26,7 +26,8 @@ storage:
   className: ""
 
 tls:
-  # Where the certificates come from: helm, cert-manager or secrets. GitOps needs one of the last two.
+  # Where the certificates come from: helm, cert-manager or secrets. Choose before you install.
+  # GitOps needs one of the last two.
   source: helm
   # false serves clients without TLS, and so lets every pod read and write. Peers always use mutual TLS.
   clients: true

@@ -60,6 +60,13 @@ client:
 {{- end }}
 {{- end }}
 
+{{/* The certificates' Secrets that are part of the release, separated by spaces. */}}
+{{- define "kvshim.issued" -}}
+{{- if eq .Values.tls.source "helm" }}
+{{- range include "kvshim.certificates" . | fromYaml }}{{ .secret }} {{ end }}
+{{- end }}
+{{- end }}
+
 {{/* What the members and the test have in common. */}}
 {{- define "kvshim.pod" -}}
 automountServiceAccountToken: false

@@ -19,6 +19,9 @@ A pod that still had a list with only itself would found a second cluster on an 
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "kvshim.metadata" (list . $name) | nindent 2 }}
+  annotations:
+    {{- /* For upgrade-checks.yaml: a template cannot read the previous manifest. */}}
+    kvshim/issued-secrets: {{ include "kvshim.issued" . | quote }}
 data:
   ETCD_INITIAL_CLUSTER: {{ join "," $members | quote }}
   ETCD_INITIAL_CLUSTER_STATE: {{ $state }}
