@@ -40,6 +40,7 @@ tls:
   # With source helm: allow `helm template`, which creates new CAs on each run.
   allowTemplate: false
   # With source cert-manager: two issuers of your own, each as {name: …, kind: …}. By default, the chart creates them.
+  # Members trust an issuer's whole root CA, so each needs a root that nothing else uses. The chart cannot check that.
   issuers:
     peer: {}
     client: {}

@@ -23,10 +23,10 @@
 {{- end }}
 {{- $implied := dict "kind" "Issuer" "group" "cert-manager.io" }}
 {{- if and .issuers.peer (deepEqual (merge (dict) .issuers.peer $implied) (merge (dict) .issuers.client $implied)) }}
-{{- fail "with one CA, every client could act as a member: name two different issuers in tls.issuers" }}
+{{- fail "with one CA, every client could act as a member: name two issuers with different root CAs in tls.issuers" }}
 {{- end }}
 {{- if and .secrets.peer (has .secrets.peer (list .secrets.server .secrets.client)) }}
-{{- fail "with one CA, every client could act as a member: give tls.secrets.peer a Secret and a CA of its own" }}
+{{- fail "with one CA, every client could act as a member: give tls.secrets.peer a Secret and a root CA of its own" }}
 {{- end }}
 {{- if and (eq .source "helm") (or .secrets.peer .secrets.server .secrets.client) }}
 {{- fail "tls.secrets needs tls.source=secrets or tls.source=cert-manager" }}
