@@ -95,7 +95,7 @@ resources:
   # Enough for the default limits of docs/limits.md.
   limits: {memory: 4Gi}
 
-# Where the platform assigns the IDs, as OpenShift does, set these three to null.
+# Where the platform assigns the IDs, as OpenShift does, set these three to "".
 podSecurityContext:
   runAsUser: 65532
   runAsGroup: 65532

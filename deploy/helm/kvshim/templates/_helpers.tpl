@@ -49,7 +49,7 @@ server:
   secret: {{ .Values.tls.secrets.server | default (print $name "-server") | quote }}
   ca: client
   commonName: {{ $name }}-server
-  names: {{ concat $names (list $pods "localhost") .Values.tls.extraNames | toJson }}
+  names: {{ concat $names (list $pods "localhost") (.Values.tls.extraNames | default list) | toJson }}
   addresses: [127.0.0.1]
 client:
   secret: {{ .Values.tls.secrets.client | default (print $name "-client") | quote }}
@@ -74,7 +74,14 @@ enableServiceLinks: false
 {{- $restricted := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") }}
 {{- /* Otherwise the kubelet makes all data files readable by the group at each start. */}}
 {{- $_ := set $restricted "fsGroupChangePolicy" "OnRootMismatch" }}
-securityContext: {{- mergeOverwrite $restricted (.Values.podSecurityContext | default dict) | toYaml | nindent 2 }}
+{{- $context := mergeOverwrite $restricted (.Values.podSecurityContext | default dict) }}
+{{- /* Helm 4 drops a null in a parent chart's values before it can remove a default. */}}
+{{- range $id := list "runAsUser" "runAsGroup" "fsGroup" }}
+{{- if eq (get $context $id | toString) "" }}
+{{- $_ := unset $context $id }}
+{{- end }}
+{{- end }}
+securityContext: {{- toYaml $context | nindent 2 }}
 {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
 {{- if $value }}
 {{ $key }}: {{ toJson $value }}

@@ -5,7 +5,7 @@
 {{- end }}
 
 {{- with .Values.backup }}
-{{- if and (hasPrefix "/" .to) (not .claim) }}
+{{- if and (hasPrefix "/" (.to | default "")) (not .claim) }}
 {{- fail "backup.to is a folder, but no volume is mounted there: set backup.claim" }}
 {{- end }}
 {{- if and (not .to) (or .claim .keySecret .credentialsSecret) }}
@@ -13,7 +13,7 @@
 {{- end }}
 {{- end }}
 
-{{- range $variable, $_ := pick .Values.env "ETCD_NAME" "ETCD_DATA_DIR" "ETCD_INITIAL_CLUSTER" "ETCD_INITIAL_CLUSTER_STATE" "ETCD_INITIAL_ADVERTISE_PEER_URLS" "ETCD_CONFIG_FILE" }}
+{{- range $variable, $_ := pick (.Values.env | default dict) "ETCD_NAME" "ETCD_DATA_DIR" "ETCD_INITIAL_CLUSTER" "ETCD_INITIAL_CLUSTER_STATE" "ETCD_INITIAL_ADVERTISE_PEER_URLS" "ETCD_CONFIG_FILE" }}
 {{- fail (printf "env.%s would override how the chart forms the cluster: remove it" $variable) }}
 {{- end }}
 

@@ -1,5 +1,5 @@
 {{- $metadata := include "kvshim.metadata" (list . (include "kvshim.name" .)) | fromYaml }}
-{{- $_ := merge $metadata.labels .Values.monitoring.labels }}
+{{- $_ := merge $metadata.labels (.Values.monitoring.labels | default dict) }}
 {{- if .Values.monitoring.podMonitor }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

@@ -13,7 +13,7 @@ spec:
   selector: {{ $selector }}
   template:
     metadata:
-      labels: {{- merge (dict) $labels .Values.podLabels | toYaml | nindent 8 }}
+      labels: {{- merge (dict) $labels (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
