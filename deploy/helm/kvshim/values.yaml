@@ -80,6 +80,9 @@ env: {}
 # Names of more Secrets. Each is mounted at /etc/kvshim/secrets/NAME.
 extraSecrets: []
 
+# For `helm test`, once you have turned on authentication: a Secret whose key password has root's password.
+testPasswordSecret: ""
+
 # Whether members run on different nodes: preferred or required. Different zones are always preferred.
 spread: preferred
 nodeSelector: {}

@@ -13,11 +13,20 @@ spec:
   containers:
     - name: test
       {{- include "kvshim.container" . | nindent 6 }}
+      {{- with .Values.testPasswordSecret }}
+      env:
+        - name: ETCDCTL_PASSWORD
+          valueFrom:
+            secretKeyRef: {name: {{ quote . }}, key: password}
+      {{- end }}
       command:
         - kvshim
         - status
         - --cluster
         - --endpoints={{ include "kvshim.endpoint" . }}
+        {{- if .Values.testPasswordSecret }}
+        - --user=root
+        {{- end }}
   {{- with (include "kvshim.certificates" . | fromYaml).client }}
         - --cacert=/etc/kvshim/client/ca.crt
         - --cert=/etc/kvshim/client/tls.crt
