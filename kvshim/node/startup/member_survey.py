@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import KvshimError
-from kvshim.base.runner import refuse_copied_pod
+from kvshim.base.runner import own_pod
 from kvshim.base.text import name_or_id
 from kvshim.base.version import FORMAT_VERSION
 from kvshim.cluster.membership.joined import Peer
@@ -79,7 +79,6 @@ class MemberAnswer:
 @asynccontextmanager
 async def outside_caller(directory: Path, setup: NodeSetup) -> AsyncIterator[AddressCalls]:
     """Makes calls for a node that is not running, without acting as its member."""
-    refuse_copied_pod()
     tls = client_tls(directory, setup)
     options = TransportOptions(directory, formats=Formats(FORMAT_VERSION), client_tls=tls)
     transport = PeerTransport(Identity(0, 0), NoReceiver(), options=options)
@@ -93,6 +92,8 @@ async def ask_members(
     transport: AddressCalls, peers: Sequence[Peer], entry: LogEndRequest, seconds: float
 ) -> list[MemberAnswer]:
     """Ask all at once, also about `entry`, and give each `seconds` to answer."""
+    if (pod := own_pod()) and pod.is_copy:  # the advice would concern the original's pods
+        return [MemberAnswer(peer) for peer in peers]
 
     async def ask_at(peer: Peer, url: str) -> MemberAnswer:
         info, log = None, None

@@ -52,7 +52,8 @@ def test_copy_in_another_namespace_leaves_the_original_alone(tmp_path):
         put(pods.start())
         pods.wait_same_revision()
         original = pods.members[0]
-        original.stop()
+        original.kill()  # as a copy of a live volume looks
+        (original.data_dir / "admin.sock").unlink()
         peer_url = f"http://127.0.0.1:{free_ports(1)[0]}"
         copy = original.environment | {
             "KVSHIM_POD": "copy/db-0",
@@ -66,11 +67,13 @@ def test_copy_in_another_namespace_leaves_the_original_alone(tmp_path):
         assert says(refused.stderr, wording("auto.copied_pod", namespace="copy"))
 
         stopped = copy | {"KVSHIM_STOP_0": "1"}
-        paste(f"kvshim export {tmp_path}/snapshot.db", env=stopped)
-        pods.members[2].kill()
         compared = paste("kvshim recover", env=stopped, check=False)
-        assert says(compared.stderr, wording("auto.copied_pod", namespace="copy"))
         assert "-n shop" not in compared.stdout + compared.stderr
+        paste("kvshim recover --from-this-node --yes", env=stopped)
+        paste(f"kvshim export {tmp_path}/snapshot.db", env=stopped)
+        assert b"kept" in (tmp_path / "snapshot.db").read_bytes()
+
+        assert stored(pods.wait_leader()) == [b"kept"]
 
 
 def follow(pods, steps):
