@@ -243,8 +243,13 @@ class AdminClient:
                 connection.sendall(request)
                 with connection.makefile("rb") as answers:
                     line = answers.readline(ANSWER_BYTES_MAX)
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError:
             raise NoAnswer(_no_node_text(self._path.parent)) from None
+        except ConnectionRefusedError:  # by the abstract socket, which `_connect` tries last
+            raise NoAnswer(
+                f"{_no_node_text(self._path.parent)}; if it is running, run this command in its "
+                "network namespace, which is the host's under kubeadm"
+            ) from None
         except PermissionError:
             raise AdminError(
                 f"only {owners_of(self._path.parent)} may send commands to the node on "

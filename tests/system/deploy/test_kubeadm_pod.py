@@ -67,6 +67,13 @@ def test_command_on_kubeadms_copy_does_not_reach_the_node(tmp_path):
     assert says(done.stdout + done.stderr, wording("admin_socket.no_node"))
 
 
+def test_command_on_another_network_is_told_where_to_run(tmp_path):
+    with member(tmp_path) as node:
+        command = ["unshare", "--net", KVSHIM, "status", "--data-dir", node.data_dir]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert says(done.stdout + done.stderr, wording("admin_socket.other_network"))
+
+
 @pytest.mark.parametrize(
     ("launcher", "certificate"),
     [(OUTSIDE_POD, "etcd/peer.crt"), (IN_POD, "tls.crt")],
