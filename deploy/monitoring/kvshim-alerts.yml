@@ -24,7 +24,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Remote }} of {{ $labels.job }} is down or cut off"
-          description: "The cluster may not survive another failure. Run `kvshim status` on another member."
+          description: "The cluster may not survive another failure. Run `kvshim status` on another member. A spare also counts as down unless its --listen-metrics-urls is scraped."
       - alert: KvshimBackupsFail
         expr: sum by (job) (increase(kvshim_backup_failures_total[5m])) > 0 and sum by (job) (increase(kvshim_backup_files_total[5m])) == 0
         for: 2m
