@@ -70,6 +70,8 @@ async def send_slices(call: Http2Call, body: SlicedBody, is_stopped: Callable[[]
     except BaseException:
         if has_begun and is_stopped():
             sender.abandon(call.stream)
+        elif has_begun and call.is_expired:  # as in etcd: clients report this as their deadline
+            sender.reset(call.stream, ErrorCode.CANCEL)
         elif has_begun:
             sender.reset(call.stream, ErrorCode.INTERNAL_ERROR)
         raise

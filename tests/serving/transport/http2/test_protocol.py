@@ -5,6 +5,7 @@ import itertools
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 import grpc
@@ -20,8 +21,10 @@ from kvshim.serving.transport.http2 import server as server_module
 from kvshim.serving.transport.http2.connection import DRAIN_PING
 from kvshim.serving.transport.http2.limits import Http2Limits
 from kvshim.serving.transport.http2.protocol import Http2Protocol
+from kvshim.serving.transport.http2.runner import MethodRunner
 from kvshim.serving.transport.http2.sender import GO_PROBE, PROBE_BYTES
 from kvshim.serving.transport.http2.server import Http2Server
+from kvshim.serving.transport.http2.wire import ErrorCode
 from kvshim.serving.transport.options import ServerOptions
 from tests.serving.transport.http2 import peer as p
 from tests.serving.transport.http2.connections import (
@@ -261,6 +264,26 @@ async def test_a_sliced_body_that_comes_short_is_reset_and_never_ended():
             output = await reader.readuntil(raw_frame(p.RST_STREAM, 0, 1, b"\0\0\0\2"))
         assert b"grpc-status" not in output
         assert says(str(log.lines[0][2]["exc_info"]), wording("http2.body_length_differs"))
+
+
+@pytest.mark.parametrize("key", [b"whole", b"sliced"])
+async def test_a_deadline_in_the_middle_of_a_response_cancels_the_stream(key, monkeypatch):
+    """As etcd does. Clients report that as DEADLINE_EXCEEDED, and INTERNAL_ERROR as INTERNAL."""
+    timers, opened = [], MethodRunner.opened
+
+    def keep_timer(runner, *arguments):
+        timers.append(partial(runner._expire, call := opened(runner, *arguments)))
+        return call
+
+    monkeypatch.setattr(MethodRunner, "opened", keep_timer)
+    async with served(Big(slices=1000)) as (_, port, log), connected(port) as (reader, writer):
+        writer.write(GREETING + ask(key))
+        async with asyncio.timeout(30):
+            await reader.readexactly(60_000)  # the response has begun, and waits for a window
+            timers.pop()()
+            await reader.readuntil(raw_frame(p.RST_STREAM, 0, 1, bytes(4))[:-4])
+            assert int.from_bytes(await reader.readexactly(4)) == ErrorCode.CANCEL
+        assert not log.lines
 
 
 async def test_the_window_is_replenished_during_an_upload():
