@@ -5,7 +5,7 @@ File names are relative to the URL, with `/` between folders. A file is complete
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
@@ -88,14 +88,6 @@ class Destination(Protocol):
 
     async def folders(self, folder: str = "") -> list[str]:
         """Names of the folders in a folder; each ends in `/`."""
-        ...
-
-    async def refresh(self, names: AsyncIterable[str]) -> None:
-        """Make these files and the destination's own look new, for jobs that delete by age.
-
-        Skips files that are missing or protected. An object store does nothing, and does not even
-        ask for the names: only a new upload would change an object's age.
-        """
         ...
 
     async def delete(self, names: Iterable[str]) -> None:

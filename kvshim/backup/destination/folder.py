@@ -12,7 +12,7 @@ import os
 import secrets
 import time
 from bisect import bisect_left, bisect_right
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from itertools import islice
@@ -217,11 +217,6 @@ class Folder:
 
         return await self._call(query)
 
-    async def refresh(self, names: AsyncIterable[str]) -> None:
-        await self._call(self._refresh_id)  # first: without it, all backups stop
-        paths = [self.path / name async for name in names]
-        await self._call(partial(_refresh, paths), seconds=LIST_SECONDS_MAX)
-
     async def delete(self, names: Iterable[str]) -> None:
         await delete_in_batches(
             names, _DELETED_AT_ONCE, lambda some: self._call(partial(self._remove, some))
@@ -247,14 +242,6 @@ class Folder:
         current_id = file.read_text(errors="replace").strip()
         stop_if_abandoned()
         self._id = current_id or self._id  # the disk may have changed
-
-    def _refresh_id(self) -> None:
-        self._check_mounted()
-        with suppress(OSError):
-            try:
-                os.utime(self.path / ID_NAME, follow_symlinks=False)
-            except PermissionError:
-                _read_id(self.path / ID_NAME)  # replaces the empty file that `sudo touch` has made
 
     def _remove(self, names: list[str]) -> None:
         self._check_mounted()
@@ -435,12 +422,6 @@ def _read_id(file: Path) -> str:
 
 def _new_id() -> bytes:
     return secrets.token_hex(16).encode() + b"\n"
-
-
-def _refresh(files: Iterable[Path]) -> None:
-    for file in files:
-        with suppress(OSError):
-            os.utime(file, follow_symlinks=False)  # other machines can write here
 
 
 def _remove_empty(folder: Path, top: Path) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -229,9 +229,6 @@ class ObjectStore:
         )
         names = (prefix.rstrip("/").rpartition("/")[2] for prefix in listing["common_prefixes"])
         return sorted(f"{name}/" for name in names)
-
-    async def refresh(self, names: AsyncIterable[str]) -> None:
-        """A lifecycle rule must exclude these files; docs/backup-destinations.md says how."""
 
     async def delete(self, names: Iterable[str]) -> None:
         await delete_in_batches(names, _DELETED_AT_ONCE, self._delete_batch)

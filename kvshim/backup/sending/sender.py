@@ -23,7 +23,6 @@ from kvshim.backup.sending.configured_destination import ConfiguredDestination
 from kvshim.backup.sending.full_backups import FullBackups, UploadResult
 from kvshim.backup.sending.host import BackupHost, Clock, NotCaughtUp
 from kvshim.backup.sending.housekeeping import Housekeeping
-from kvshim.backup.sending.lasting_files import LastingFiles
 from kvshim.backup.sending.moments import CLOCK_MS_MAX, GAP_MS
 from kvshim.backup.sending.progress import SenderState
 from kvshim.backup.sending.sender_assignment import AssignmentRequest
@@ -72,7 +71,6 @@ class BackupSender:
         self.full_backups = FullBackups(self.progress, copier, self.housekeeping)
         self.changes = ChangeSender(self.progress)
         self.access = AccessCheck(self.progress)
-        self._lasting_files = LastingFiles(self.progress)
         self._assigned = asyncio.Event()
         self._answered_at = clock.now()
         self._failed_at = self._tried_at = float("-inf")
@@ -217,8 +215,6 @@ class BackupSender:
             await self.housekeeping.read_keys()
             await self.full_backups.pacing.look_for_repair()
             if self.sends:
-                if not self.failure:  # monitoring may go by the age of the newest file
-                    await self._lasting_files.step()
                 await self.housekeeping.step()
             else:
                 await self.access.step()
