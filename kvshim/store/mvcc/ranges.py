@@ -65,8 +65,10 @@ class RangeResult:
 
 def execute_range(view: ReadView, request: Range) -> RangeResult:
     """Answer a range from a snapshot. Raises `RevisionCompacted` or `FutureRevision`."""
-    keys = KeyRange.of(request.key, request.range_end)
     at = view.readable(request.revision)
+    if not request.range_end and is_plain(request):
+        return _get(view, request.key, at)
+    keys = KeyRange.of(request.key, request.range_end)
     if request.count_only:
         return RangeResult(view.revision, [], view.count(keys, at), more=False)
     if is_plain(request):
@@ -83,6 +85,8 @@ def execute_short_range(view: ReadView, request: Range) -> RangeResult | None:
     No range of a past revision is known to be short, since many ended lives may have to be visited.
     A page that continues at the revision of the first page would be measured for nothing.
     """
+    if not request.range_end:  # the commonest read needs no `KeyRange`
+        return execute_range(view, request)
     keys = KeyRange.of(request.key, request.range_end)
     if keys.is_single:
         return execute_range(view, request)
@@ -145,11 +149,15 @@ def remaining(view: ReadView, keys: KeyRange, at: Revision) -> int:
     return count
 
 
+def _get(view: ReadView, key: bytes, at: Revision) -> RangeResult:
+    pair = view.pair(key, at)
+    found = [] if pair is None else [pair]
+    return RangeResult(view.revision, found, len(found), more=False, returned=len(found))
+
+
 def _list(view: ReadView, keys: KeyRange, at: Revision, limit: int) -> RangeResult:
     if keys.is_single:
-        pair = view.pair(keys.start, at)
-        found = [] if pair is None else [pair]
-        return RangeResult(view.revision, found, len(found), more=False, returned=len(found))
+        return _get(view, keys.start, at)
     result, parts = measure_list(view, keys, at, limit)
     result.kvs = [view.pairs(part.keys, at) for part in parts]
     return result

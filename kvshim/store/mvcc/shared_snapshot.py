@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from time import perf_counter
 from typing import Final, TypeVar
 
@@ -96,8 +95,10 @@ class SharedSnapshot:
     def _on_iteration_end(self) -> None:
         self._end_scheduled = False
         # Finished reads stay valid; the next snapshot reports the error.
-        with suppress(StorageError):
+        try:  # noqa: SIM105 - `suppress` is interpreted, and would add 2 % to a read
             self._end()
+        except StorageError:
+            pass
 
     def _end(self, error: BaseException | None = None) -> None:
         snapshot, self._snapshot, self._view = self._snapshot, None, None
