@@ -7,7 +7,6 @@ thread may change each of these.
 from __future__ import annotations
 
 import math
-from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import accumulate
 
@@ -62,7 +61,11 @@ class BucketCounts:
 
     def observe(self, value: float) -> None:
         """Count one value."""
-        self.counts[bisect_left(self.bounds, value)] += 1
+        # Most values are in the first buckets, and compiled this is faster than `bisect`.
+        bucket = 0
+        while value > self.bounds[bucket]:
+            bucket += 1
+        self.counts[bucket] += 1
         self.total += value
 
     def samples(self, name: str, labels: dict[str, str]) -> list[Sample]:
