@@ -27,7 +27,8 @@ _CRC_BYTES: Final = _CRC.size
 _HEADER_BYTES: Final = _CRC.size + _HEADER.size
 _PAYLOAD_BYTES: Final = SECTOR_BYTES - _HEADER_BYTES
 _pack_crc: Final = _CRC.pack
-_pack_header: Final = _HEADER.pack
+_pack_checked: Final = Struct(f"{_HEADER.format}{_PAYLOAD_BYTES}s").pack
+"""All of a sector but its checksum. It pads the payload with zeros."""
 
 
 class LogEnd(Enum):
@@ -89,11 +90,10 @@ class SectorLayout(Layout):
         return size + -size % SECTOR_BYTES
 
     def pack(self, tag: bytes, frame: bytes) -> bytes:
-        frame += bytes(-len(frame) % _PAYLOAD_BYTES)
         pieces: list[bytes] = []
-        for number in range(len(frame) // _PAYLOAD_BYTES):
+        for number in range((len(frame) + _PAYLOAD_BYTES - 1) // _PAYLOAD_BYTES):
             at = number * _PAYLOAD_BYTES
-            checked = _pack_header(tag, number) + frame[at : at + _PAYLOAD_BYTES]
+            checked = _pack_checked(tag, number, frame[at : at + _PAYLOAD_BYTES])
             pieces.append(_pack_crc(crc32c(checked)))
             pieces.append(checked)
         return b"".join(pieces)
