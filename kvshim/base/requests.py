@@ -451,7 +451,11 @@ def varint_at(data: bytes, at: int, end: int) -> tuple[int, int]:
         byte = data[position]
         number |= (byte & 0x7F) << shift
         if byte < 0x80:
-            if (byte == 0 and shift) or number >= _U64:  # longer than necessary, or too large
+            if byte == 0 and shift:  # longer than necessary
+                break
+            if shift < 63:  # spares nearly all numbers the comparisons with large integers
+                return number, position + 1
+            if number >= _U64:
                 break
             return (number if number <= _I64_MAX else number - _U64), position + 1
         shift += 7

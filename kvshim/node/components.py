@@ -370,7 +370,7 @@ def _dispatcher(
     loop, config, store = asyncio.get_running_loop(), context.config, context.store
     quota = Quota(
         config.quota_backend_bytes,
-        lambda: store.backend.bytes_in_use,
+        store.bytes_in_use,
         context.proposals,
         config.max_request_bytes,
         disk_is_critical=lambda: disk.is_critical and context.registry.is_indispensable,

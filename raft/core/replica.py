@@ -224,7 +224,8 @@ class Replica:
     @property
     def hard_state(self) -> HardState:
         """The hard state that should be on disk."""
-        return HardState(self.term, self.vote, self.log.commit)
+        # Each commit makes one, and mypyc does not compile a named tuple's own constructor.
+        return tuple.__new__(HardState, (self.term, self.vote, self.log.commit))
 
     def differs_from(self, on_disk: HardState) -> bool:
         """Does the hard state on disk differ from the current one?"""

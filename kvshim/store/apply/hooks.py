@@ -4,19 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from kvshim.base.errors import CorruptStore, DamagedRow
 from kvshim.store.apply.outcome import Outcome
 from raft.interface import Index
 
 
-class BatchTiming(NamedTuple):
+class BatchTiming:
     """The duration of a batch, and of each COMMIT since the previous one, in seconds."""
 
-    entries: int
-    seconds: float
-    commit_seconds: list[float]
+    __slots__ = ("commit_seconds", "entries", "seconds")
+
+    def __init__(self, entries: int, seconds: float, commit_seconds: list[float]) -> None:
+        self.entries = entries
+        self.seconds = seconds
+        self.commit_seconds = commit_seconds
 
 
 @dataclass(frozen=True, slots=True)

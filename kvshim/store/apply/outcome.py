@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
 from kvshim.base.rpc import Answer
 from kvshim.base.types import KeyRange, LeaseID, Revision
@@ -88,19 +88,31 @@ class Applied:
         self.in_history = in_history
 
 
-class BatchOutcome(NamedTuple):
+class BatchOutcome:
     """The results of one committed batch of commands, in log order.
 
     `revision` and `applied_index` are the store's after the batch. `answers` pairs each command's
-    id with its result. Events in the ranges `in_history` are left out of `events`.
+    id with its result. Events in the ranges `in_history` are left out of `events`. Most writes make
+    one of these, and mypyc does not compile the creation of a named tuple.
     """
 
-    revision: Revision
-    applied_index: int
-    answers: Sequence[tuple[int, Answer]]
-    events: Sequence[Event]
-    effects: Sequence[Effect]
-    in_history: Sequence[KeyRange] = ()
+    __slots__ = ("answers", "applied_index", "effects", "events", "in_history", "revision")
+
+    def __init__(  # noqa: PLR0917
+        self,
+        revision: Revision,
+        applied_index: int,
+        answers: Sequence[tuple[int, Answer]],
+        events: Sequence[Event],
+        effects: Sequence[Effect],
+        in_history: Sequence[KeyRange] = (),
+    ) -> None:
+        self.revision = revision
+        self.applied_index = applied_index
+        self.answers = answers
+        self.events = events
+        self.effects = effects
+        self.in_history = in_history
 
 
 @dataclass(frozen=True, slots=True)

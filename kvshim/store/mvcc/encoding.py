@@ -109,7 +109,8 @@ def encode_tombstone(key: bytes) -> bytes:
 
 def checksum(head: bytes, tail: bytes, value: bytes) -> int:
     """The CRC-32C of a stored version."""
-    return int(extend(checksum_of(head + tail), value))
+    crc: int = extend(checksum_of(head + tail), value)
+    return crc
 
 
 def unframe(head: bytes) -> bytes:

@@ -237,6 +237,10 @@ class Store:
         with self.read() as view:
             return generation.keys.count(view)
 
+    def bytes_in_use(self) -> int:
+        """That of the present backend, as a compiled callable: the quota asks at each write."""
+        return self.backend.bytes_in_use
+
     def has_few_keys(self, leases: list[LeaseID], keys_max: int) -> bool:
         """Are at most `keys_max` keys attached to these leases? For the thread that applies."""
         with self.read_once() as view:
