@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from kvshim.cli.commands import COMMANDS
+from kvshim.cli.syntax import HELP_OPTION, syntax_of
 from scripts import command_reference
 
 ROOT = Path(__file__).parents[2]
@@ -55,6 +57,23 @@ def test_diagrams_need_no_renderer() -> None:
 def test_command_reference_is_that_of_the_parsers() -> None:
     is_current = command_reference.PAGE.read_text() == command_reference.page()
     assert is_current, "run python -m scripts.command_reference"
+
+
+def test_command_reference_names_each_option_under_its_command() -> None:
+    sections = dict(re.findall(r"(?ms)^## (.+?)\n(.*?)(?=^## |\Z)", command_reference.page()))
+    missing = [
+        f"{name} {option.spellings[-1]}"
+        for name, command in COMMANDS.items()
+        for option in syntax_of(command).options
+        if option != HELP_OPTION
+        and not re.search(rf"(?m)^- .*{option.spellings[-1]}[ `]", sections[name])
+    ]
+    assert missing == []
+
+
+def test_shared_options_can_be_told_apart_by_name() -> None:
+    names = [option.spellings[-1] for option in command_reference.shared_options()]
+    assert len(names) == len(set(names))
 
 
 def test_emergency_pages_begin_with_a_command() -> None:
