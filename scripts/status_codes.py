@@ -25,14 +25,13 @@ Follow the printed advice first: it has your members' names and the exact comman
 | `warning` | `Warning` | requests succeed, but you have to act |
 | `info` | `Note` | advice, which changes no exit code |
 
-Status omits the codes that a finding *hides*. It shows those that a finding *covers*, but they get
-no notification of their own unless they are about another member. A member of a later version may
-report a code that is not listed here: it is shown and sent by its severity.
+A finding that only follows from another may be omitted, or get no notification of its own.
+A member of a later version may report a code that is not listed here: it is shown and sent by its
+severity.
 """
 
 _NOTES = {
     Trait.IMPAIRS: "The member [does not count](status.md) as a voter.",
-    Trait.EXPLAINS_FAILURES: "While critical, it hides the codes about quorum and leader.",
     Trait.SENT_AS_INFO: "Notifications send it.",
 }
 
@@ -56,16 +55,6 @@ def _entry(code: StatusCode, entry: Mapping[str, str]) -> Iterator[str]:
     yield " ".join([f"- **Severity:** {severity}.", *notes])
     yield f"- **What kvshim does:** {entry['kvshim']}"
     yield f"- **What you do:** {entry['you']}"
-    relations = {
-        "Hides": rule.hides,
-        "Hides while critical": rule.hides_if_critical,
-        "Hides for the same member": rule.hides_on_member,
-        "Earlier stages": rule.supersedes,
-        "Covers": rule.covers,
-    }
-    for label, others in relations.items():
-        if others:
-            yield f"- **{label}:** " + ", ".join(f"[`{other}`](#{other})" for other in others)
     yield ""
 
 
