@@ -14,7 +14,7 @@ from kvshim.config.etcd_other_flags import IGNORED
 from kvshim.config.extra_flags import EXTRAS
 from kvshim.config.feature_gates import DEFAULTS, EFFECTS, NOTES
 from kvshim.config.flag import Disposition, Flag, Section
-from kvshim.config.flag_tables import ETCD_FLAGS, env_name
+from kvshim.config.flag_tables import ETCD_FLAGS
 from kvshim.config.retired_flags import RETIRED, RetiredFlag
 
 PAGE = Path(__file__).parents[2] / "docs" / "configuration.md"
@@ -30,6 +30,10 @@ def _table(name: str) -> Iterable[str]:
     match name:
         case "etcd":
             return _etcd()
+        case "accepted":
+            return _accepted()
+        case "refused":
+            return _notes(Disposition.REFUSED)
         case "retired":
             return _retired()
         case "gates":
@@ -41,26 +45,25 @@ def _table(name: str) -> Iterable[str]:
 
 
 def _etcd() -> Iterable[str]:
+    supported = _with(Disposition.SUPPORTED)
     for section in Section:
-        flags = [flag for flag in ETCD_FLAGS if flag.section is section and flag not in IGNORED]
-        if flags:
+        if flags := [flag for flag in supported if flag.section is section]:
             yield f"\n### {section.value}\n"
-            yield from _section(flags)
-    yield f"\n### {Section.RETIRED.value} before version 3\n"
-    names = ", ".join(f"`--{flag.name}`" for flag in IGNORED)
-    yield f"Accepted with a warning and ignored (etcd ignores them silently): {names}."
+            yield "| flag | kind | default | meaning |\n|---|---|---|---|"
+            yield from map(_row, flags)
 
 
-def _section(flags: Iterable[Flag]) -> Iterable[str]:
-    """A row for each flag that does something, and a line for each reason why others do not."""
-    effective = [flag for flag in flags if flag.disposition is not Disposition.ACCEPTED]
-    if effective:
-        yield "| flag | kind | default | |\n|---|---|---|---|"
-        yield from map(_row, effective)
-    without = [flag for flag in flags if flag.disposition is Disposition.ACCEPTED]
-    if without:
-        yield "\nAccepted without effect:\n" if effective else "Accepted without effect:\n"
-        yield from _by_text((flag.name, flag.note) for flag in without)
+def _accepted() -> Iterable[str]:
+    yield from _notes(Disposition.ACCEPTED)
+    yield from _by_text((flag.name, "etcd ignores these too, but silently") for flag in IGNORED)
+
+
+def _notes(disposition: Disposition) -> Iterable[str]:
+    return _by_text((flag.name, flag.note) for flag in _with(disposition))
+
+
+def _with(disposition: Disposition) -> list[Flag]:
+    return [flag for flag in ETCD_FLAGS if flag.disposition is disposition and flag not in IGNORED]
 
 
 def _by_text(named: Iterable[tuple[str, str]]) -> Iterable[str]:
@@ -73,14 +76,11 @@ def _by_text(named: Iterable[tuple[str, str]]) -> Iterable[str]:
 
 
 def _row(flag: Flag) -> str:
-    default = f"`{flag.default}`" if flag.default else ""
-    return f"| `--{flag.name}` | {flag.kind.value} | {default} | {_meaning(flag)} |"
+    return f"| `--{flag.name}` | {flag.kind.value} | {_default(flag)} | {_plain(flag.help)} |"
 
 
-def _meaning(flag: Flag) -> str:
-    if flag.disposition is Disposition.REFUSED:
-        return f"{flag.help} **Not supported:** {flag.note}."
-    return _plain(flag.help)
+def _default(flag: Flag) -> str:
+    return f"`{flag.default}`" if flag.default else ""
 
 
 def _plain(text: str) -> str:
@@ -98,7 +98,7 @@ def _what_became_of(row: RetiredFlag) -> str:
         remark = "" if row.gate in EFFECTS else ", which has no effect"
         return f"now `--feature-gates={row.gate}=<bool>`{remark}"
     if row.flag.disposition is Disposition.REFUSED:
-        off = f" (`{row.flag.default}` is taken)" if row.flag.default else ""
+        off = f" (`{row.flag.default}` is accepted)" if row.flag.default else ""
         return f"refused{off}, because {row.flag.note}"
     return f"accepted without effect, because {row.flag.note}"
 
@@ -110,11 +110,10 @@ def _gates() -> Iterable[str]:
 
 
 def _extras() -> Iterable[str]:
-    yield "| flag | variable | default | |\n|---|---|---|---|"
+    yield "| flag | default | meaning |\n|---|---|---|"
     for flag in EXTRAS:
         choices = f" One of: {', '.join(flag.choices)}." if flag.choices else ""
-        cells = (f"`--{flag.name}`", f"`{env_name(flag)}`", f"`{flag.default}`")
-        yield f"| {' | '.join(cells)} | {flag.help}{choices} |"
+        yield f"| `--{flag.name}` | {_default(flag)} | {_plain(flag.help)}{choices} |"
 
 
 if __name__ == "__main__":
