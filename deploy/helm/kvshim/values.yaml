@@ -1,6 +1,8 @@
 # docs/helm.md has the procedures.
+# If Helm reports a "missing property", your file has a key with only comments under it: comment out that key too.
 
-# The number of members: 1, 3 or 5. Remove members before you lower it.
+# The number of members: 1, 3 or 5. Remove members before you lower it. Raising it restarts no pod.
+# `kubectl scale` does not change the list of members. After it, Helm 4 needs --force-conflicts at the next change of size.
 replicas: 3
 
 # What a pod does on an empty volume. Changing it restarts no pod.
@@ -12,30 +14,37 @@ initialClusterState: auto
 
 image:
   # Load this image on each node, or push it to your registry: see docs/containers.md.
+  # `docker build` makes it only for your machine's architecture.
   repository: localhost/kvshim/etcd
   # By default, the chart's version.
   tag: ""
   pullPolicy: IfNotPresent
-  # Names of Secrets.
+  # Names of Secrets, if the registry needs a login.
   pullSecrets: []
 
 # Each member's volume. Kubernetes allows no change after the installation.
+# For larger volumes, raise spec.resources.requests.storage in each claim, if its class allows that.
 storage:
   size: 10Gi
   # By default, the cluster's default class.
   className: ""
 
 tls:
-  # Where the certificates come from: helm, cert-manager or secrets. Choose before you install.
-  # GitOps needs one of the last two.
+  # Where the certificates come from. Choose before you install.
+  #   helm          the chart issues them once, and you renew them. Whoever can read the namespace's Secrets has the CAs' keys
+  #   cert-manager  it issues and renews them, from two new CAs or from `issuers`
+  #   secrets       you create and renew the `secrets` below
+  # GitOps needs one of the last two: Argo CD and `helm template` would replace the CAs on each run.
+  # If you keep a Certificate through a change, cert-manager manages its Secret until you delete that Certificate.
   source: helm
   # false serves clients without TLS, and so lets every pod read and write. Peers always use mutual TLS.
+  # Passwords then cross the network unencrypted, and with authentication on, etcdctl in a pod needs --user root.
   clients: true
   # More host names for the server certificate.
   extraNames: []
   # How long a certificate is valid. The CAs last 20 years.
   days: 1825
-  # With source helm: change this to issue new certificates from the same CAs.
+  # With source helm: change this to issue new certificates from the same CAs. The old ones stay valid until they expire.
   renewal: 0
   # With source helm: allow `helm template`, which creates new CAs on each run.
   allowTemplate: false
@@ -45,6 +54,13 @@ tls:
     peer: {}
     client: {}
   # The Secrets, each with tls.crt, tls.key and ca.crt. By default NAME-peer, NAME-server and NAME-client.
+  # With source secrets, they need the following, where NS is the namespace:
+  #           CA            usage              names
+  #   peer    the peers'    server and client  *.NAME-peers.NS.svc.cluster.local
+  #   server  the clients'  server             the same, NAME.NS.svc and 127.0.0.1
+  #   client  the clients'  client             the common name root, if you turn on authentication
+  # Members trust everything below the CA in ca.crt. Use two roots that nothing else uses, or put only
+  # the intermediate CA there: see docs/certificates.md#your-own-certificates.
   secrets:
     peer: ""
     server: ""
@@ -56,7 +72,7 @@ backup:
   to: ""
   # A Secret whose key backup.key encrypts the backups.
   keySecret: ""
-  # A Secret with the object store's variables, such as AWS_ACCESS_KEY_ID.
+  # A Secret with the object store's variables, such as AWS_ACCESS_KEY_ID: see docs/backups.md#object-stores.
   credentialsSecret: ""
   # A ReadWriteMany claim, which all pods mount at /backups.
   claim: ""
@@ -65,12 +81,14 @@ notifications:
   # A Secret whose key notify.urls has one Apprise URL on each line.
   secret: ""
   # A Secret whose key heartbeat.url has the URL to call every minute.
+  # If no pod runs at all, Prometheus has no target, and only the heartbeat tells you.
   heartbeatSecret: ""
 
-# For the Prometheus Operator.
+# For the Prometheus Operator. Port 2381 serves the metrics without TLS, to every pod.
 monitoring:
   podMonitor: false
   # The alerts cover every kvshim that Prometheus scrapes, so turn them on in one release only.
+  # They do not need etcd's rules.
   alerts: false
   # The labels by which your Prometheus selects both.
   labels: {}
@@ -98,13 +116,16 @@ resources:
   # Enough for the default limits of docs/limits.md.
   limits: {memory: 4Gi}
 
-# Where the platform assigns the IDs, as OpenShift does, set these three to "".
+# The pods meet the restricted Pod Security level.
+# Where the platform assigns the IDs, as OpenShift does, set these three to "". Helm 4 ignores null in a parent chart's values.
+# If you change runAsUser later, also set fsGroupChangePolicy: Always, or the new user cannot open the data.
 podSecurityContext:
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
 
 # These two are part of the members' addresses: do not change them after the installation.
+# If no pod has ever been ready because clusterDomain is wrong, uninstall the release and install it again.
 clusterDomain: cluster.local
 # NAME, with which the names of all objects begin. By default, the release's name.
 fullnameOverride: ""
