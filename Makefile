@@ -18,7 +18,7 @@ COMPILED_LIBRARIES := build/compiled/.libraries
 OPTIMIZE ?= 2
 COMPILED_WHEEL := build/dist/.built-O$(OPTIMIZE)
 PURE_WHEEL := build/pure/.built
-SOURCES := $(shell find kvshim pglog raft -type f ! -path '*/__pycache__/*') pyproject.toml $(wildcard docs/*.md)
+SOURCES := $(shell find kvshim pglog raft -type f ! -path '*/__pycache__/*') pyproject.toml $(wildcard docs/*.md docs/dev/*.md)
 WHEEL_SCRIPTS := $(wildcard scripts/generate_c.py scripts/targets.py scripts/wheel.py)
 COMPILE = $(BIN)/python -m scripts.wheel --wheel build/pure/*.whl $(if $(COMPILERS),--jobs $(COMPILERS))
 # The targets of `make deb` and `make image`; by default, this machine.
@@ -196,7 +196,7 @@ proto: $(SETUP) ## generate the Python messages from protos/
 kubernetes-types: $(SETUP) ## generate the table of Kubernetes' types from its Go modules
 	$(BIN)/python -m scripts.kubernetes_types
 
-compatibility: $(SETUP) ## regenerate docs/COMPATIBILITY.md
+compatibility: $(SETUP) ## regenerate docs/dev/COMPATIBILITY.md
 	$(BIN)/python -m scripts.compatibility
 
 surface: $(SETUP) ## record additions to the public surface; for a new release, pass RELEASE=0.7.0
@@ -369,7 +369,7 @@ test-all: ## run all parts or the named ones, with a fresh seed: make test-all P
 test-results: ## show each part's latest result, and its age
 	@$(RUN_PARTS) --show
 
-test-parts: ## list the parts of test-all, which docs/suites.md describes
+test-parts: ## list the parts of test-all, which docs/dev/suites.md describes
 	@echo $(PARTS)
 
 # A part builds the programs without which its tests would be skipped.

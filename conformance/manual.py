@@ -1,10 +1,10 @@
-"""Sections of docs/suites.md that are written from results."""
+"""Sections of docs/dev/suites.md that are written from results."""
 
 from __future__ import annotations
 
 from tests.support.datastore import REPOSITORY
 
-PAGE = REPOSITORY / "docs" / "suites.md"
+PAGE = REPOSITORY / "docs" / "dev" / "suites.md"
 
 
 def shown(title: str) -> str:

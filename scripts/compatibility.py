@@ -1,4 +1,4 @@
-"""Writes docs/COMPATIBILITY.md: `python -m scripts.compatibility`.
+"""Writes docs/dev/COMPATIBILITY.md: `python -m scripts.compatibility`.
 
 RPCs and options come from the messages' descriptors, flags from the flag tables, tests and
 differences from docs/compatibility.toml. `tests/project/test_compatibility.py` fails if the page is
@@ -24,7 +24,7 @@ from kvshim.config.flag_tables import ETCD_FLAGS
 from kvshim.pb.etcd import election_pb2, lock_pb2, rpc_pb2
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGE = ROOT / "docs" / "COMPATIBILITY.md"
+PAGE = ROOT / "docs" / "dev" / "COMPATIBILITY.md"
 DATA = ROOT / "docs" / "compatibility.toml"
 
 OPENED = ("WatchCreateRequest", "Compare")
@@ -46,7 +46,7 @@ The name, number and type of every message field are compared with etcd's own Go
 
 FLAGS_HEAD = """\
 kvshim supports these etcd 3.7 flags. Their names, types and defaults are compared with the etcd
-binary (`conformance/test_flags.py`). [Configuration](configuration.md) describes each flag, and
+binary (`conformance/test_flags.py`). [Configuration](../configuration.md) describes each flag, and
 explains why the others are ignored or refused.
 """
 
@@ -145,13 +145,13 @@ def _differences(known: list[dict[str, str]]) -> Iterator[str]:
     yield "| difference | reason |\n|---|---|"
     for difference in known:
         yield f"| {difference['what']} | {difference['why']} |"
-    yield "\n[Differences from etcd](differences.md) lists every response that differs."
+    yield "\n[Differences from etcd](../differences.md) lists every response that differs."
 
 
 def _test(node: str) -> str:
     """A link to the test's file, with the name of the test."""
     file, _, name = node.partition("::")
-    return f"[{name or file}](../{file})"
+    return f"[{name or file}](../../{file})"
 
 
 def shown_by() -> Iterator[tuple[str, str]]:

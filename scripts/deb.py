@@ -171,9 +171,10 @@ def merge(source: Path, shared: Path) -> None:
 def place_files(root: Path, pythons: Sequence[str]) -> None:
     """Add the command, the service and the documentation."""
     documentation = root / "usr/share/doc/kvshim"
-    documentation.mkdir(parents=True)
-    for page in sorted((ROOT / "docs").glob("*.md")):
-        shutil.copyfile(page, documentation / page.name)
+    for folder in (".", "dev"):
+        (documentation / folder).mkdir(parents=True)
+        for page in sorted((ROOT / "docs" / folder).glob("*.md")):
+            shutil.copyfile(page, documentation / folder / page.name)
     shutil.copyfile(ROOT / "LICENSE", documentation / "copyright")
     with gzip.open(documentation / "changelog.gz", "wb") as log:
         log.write((ROOT / "CHANGELOG.md").read_bytes())

@@ -1,4 +1,4 @@
-"""Tests, builds, tags and publishes the commit that is checked out. See docs/releasing.md.
+"""Tests, builds, tags and publishes the commit that is checked out. See docs/dev/releasing.md.
 
 Each step checks the work of those before it, and may be repeated. Only `publish` and `push` change
 anything outside the clone. It needs only the standard library, and runs in the checkout's root.

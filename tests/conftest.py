@@ -48,7 +48,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture
 def thread_rules() -> Iterator[None]:
-    """Fails a test that violates docs/threads.md. It checks the objects created after it."""
+    """Fails a test that violates docs/dev/threads.md. It checks the objects created after it."""
     from tests.support.thread_rules import ThreadRules
 
     violations: dict[object, str] = {}

@@ -1,4 +1,4 @@
-# Untried: this passes actionlint, but has never run on GitHub. See docs/releasing.md.
+# Untried: this passes actionlint, but has never run on GitHub. See docs/dev/releasing.md.
 name: Release
 
 on:
@@ -30,7 +30,7 @@ jobs:
       - run: python3 -m scripts.release check
       - if: inputs.publish && !inputs.large-parts-passed && vars.LARGE_RUNNER == ''
         run: |
-          echo "::error::Set LARGE_RUNNER, or run the large part elsewhere: see docs/releasing.md"
+          echo "::error::Set LARGE_RUNNER, or run the large part elsewhere: see docs/dev/releasing.md"
           exit 1
 
   ci:
@@ -97,7 +97,7 @@ jobs:
           TOKEN: ${{ github.token }}
           REGISTRY: ${{ vars.REGISTRY }}
         run: |
-          : "${REGISTRY:?set this variable of the repository (docs/releasing.md), and run this job again}"
+          : "${REGISTRY:?set this variable of the repository (docs/dev/releasing.md), and run this job again}"
           echo "$TOKEN" | podman login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin
           echo "$TOKEN" | helm registry login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin
           python3 -m scripts.release push --to "$REGISTRY/$GITHUB_REPOSITORY"

@@ -1,4 +1,4 @@
-"""docs/COMPATIBILITY.md lists exactly the commands that etcdctl has."""
+"""docs/dev/COMPATIBILITY.md lists exactly the commands that etcdctl has."""
 
 import re
 import subprocess

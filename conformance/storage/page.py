@@ -1,4 +1,4 @@
-"""The section of docs/suites.md about Kubernetes' tests of its storage, from the last run's logs.
+"""The section of docs/dev/suites.md about Kubernetes' storage tests, from the last run's logs.
 
 `python -m conformance.storage.page` writes it, and with TEST_KUBERNETES=1.38 that release's.
 """
@@ -52,11 +52,11 @@ TITLE = {
 INTRODUCTION = {
     "1.37": """
 `make conformance` runs the suites that `k8s.io/apiserver/pkg/storage/testing` exports, at the
-version of kube-apiserver 1.37.2 ([conformance/storage](../conformance/storage)). It fails if the
+version of kube-apiserver 1.37.2 ([conformance/storage](../../conformance/storage)). It fails if the
 results differ from this section.
 """,
     "1.38": """
-`make test-all PART=kubernetes-1.38` runs [conformance/kubernetes](../conformance/kubernetes) on
+`make test-all PART=kubernetes-1.38` runs [conformance/kubernetes](../../conformance/kubernetes) on
 kube-apiserver 1.38.0-rc.0, and the storage suites of `k8s.io/apiserver` 0.38.0. It also reads
 compressed objects with `kvshim show`, and copies a running node's data directory with kubeadm's
 function. Go downloads its version 1.27.3 for these builds. `TEST_KUBERNETES=1.38` selects the same

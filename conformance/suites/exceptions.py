@@ -1,6 +1,6 @@
 """etcd's tests that do not run, and those that fail only on kvshim, each with its reason.
 
-The list is complete. docs/suites.md shows it.
+The list is complete. docs/dev/suites.md shows it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The section of docs/suites.md about etcd's own tests: `python -m conformance.suites.page`."""
+"""The section of docs/dev/suites.md about etcd's own tests: `python -m conformance.suites.page`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ TEXT = """
 etcd publishes end-to-end tests, which start `etcd` and run `etcdctl` against it, and a history
 checker. `make suites` and `make test-all` run both against kvshim, the checker on clusters whose
 members are killed, partitioned or replaced. Of {run} tests
-{passed} pass. [exceptions.py](../conformance/suites/exceptions.py) lists the others:
+{passed} pass. [exceptions.py](../../conformance/suites/exceptions.py) lists the others:
 
 | tests | why they fail, in whole or in part |
 |---|---|

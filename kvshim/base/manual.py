@@ -15,7 +15,7 @@ from typing import Final
 
 from raft.paths import is_dir
 
-REFERENCE: Final = re.compile(r"(?<![\w/.-])docs/([\w-]+)\.md(?:#([\w-]+))?", re.ASCII)
+REFERENCE: Final = re.compile(r"(?<![\w/.-])docs/(?:dev/)?([\w-]+)\.md(?:#([\w-]+))?", re.ASCII)
 SUCCESSORS: Final = {
     "advice": "recovery#follow-the-advice",
     "auto": "joining#form-a-cluster-by-flags",
@@ -47,10 +47,11 @@ SUCCESSORS: Final = {
 
 @cache
 def pages() -> dict[str, Path]:
-    """The pages by name. A wheel has them in the package, and a clone beside it."""
+    """The pages by name, without dev/. A wheel has them in the package, and a clone beside it."""
     package = Path(__file__).parents[1]
     folder = package / "docs" if is_dir(package / "docs") else package.parent / "docs"
-    return {path.stem.lower(): path for path in sorted(folder.glob("*.md"))}
+    paths = [*sorted(folder.glob("*.md")), *sorted(folder.glob("dev/*.md"))]
+    return {path.stem.lower(): path for path in paths}
 
 
 def command_for(reference: re.Match[str]) -> str:

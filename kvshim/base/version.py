@@ -5,7 +5,7 @@ from kvshim import __version__
 KVSHIM_VERSION = __version__
 
 ETCD_VERSION = "3.7.3"
-"""The version in `Status` and `/version`: the etcd whose API is served, docs/COMPATIBILITY.md."""
+"""The version of etcd that `Status` and `/version` report (docs/dev/COMPATIBILITY.md)."""
 
 FORMAT_VERSION = 10
 """The newest cluster version that this binary supports: it covers the content of log entries, kv.db

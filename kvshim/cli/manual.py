@@ -25,7 +25,7 @@ def manual_lines(words: Sequence[str]) -> list[str]:
         rows = [[name, title.removeprefix("# ")] for name, title in titles.items()]
         return ["Usage: kvshim help manual PAGE [SECTION]", "", *table(rows)]
     link, _, anchor = words[0].lower().partition("#")
-    name = link.removeprefix("docs/").removesuffix(".md")
+    name = link.removeprefix("../").removeprefix("docs/").removeprefix("dev/").removesuffix(".md")
     anchor = _anchor(" ".join([anchor, *words[1:]]).strip())
     successor = SUCCESSORS.get(f"{name}#{anchor}") or SUCCESSORS.get(name)
     name, _, successor_anchor = successor.partition("#") if successor else (name, "", "")

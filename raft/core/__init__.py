@@ -1,7 +1,7 @@
 """The consensus algorithm as a pure state machine: inputs in, `Ready` out.
 
 No clock, no I/O, no threads, no asyncio; the caller provides the random numbers. Start with `Node`.
-`docs/raft.md` describes the parts.
+`docs/dev/raft.md` describes the parts.
 """
 
 from raft.core.node import CoreStatus, FollowerStatus, Node

@@ -18,7 +18,7 @@ from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, NoHistory, lines_of
 
 ROOT = Path(__file__).parents[2]
-PAGES = sorted((ROOT / "docs").glob("*.md"))
+PAGES = [*sorted(ROOT.glob("docs/*.md")), *sorted(ROOT.glob("docs/dev/*.md"))]
 
 
 @pytest.fixture
@@ -43,8 +43,15 @@ def test_manual_shows_a_section_with_its_subsections_also_by_a_link(printed, tmp
     section = "## A `b`?\n```sh\n# comment\n```\n### Below\ntext\n"
     (tmp_path / "x.md").write_text(f"# X\n{section}\n## Next\n")
     monkeypatch.setattr("kvshim.cli.manual.pages", lambda: {"x": tmp_path / "x.md"})
-    for words in ("x a-b", "x A b", "x.md#a-b", "docs/x.md#a-b"):
+    for words in ("x a-b", "x A b", "x.md#a-b", "docs/x.md#a-b", "../x.md#a-b"):
         assert printed(f"kvshim help manual {words}") == section
+
+
+@pytest.mark.parametrize("path", ["docs/dev/threads.md", "docs/threads.md"])
+def test_page_for_maintainers_is_shown_with_or_without_its_folder(path, printed):
+    page = (ROOT / "docs/dev/threads.md").read_text()
+    assert printed(f"kvshim help manual {path}").split() == page.split()
+    assert command_for(REFERENCE.fullmatch(path)) == "kvshim help manual threads"
 
 
 @pytest.mark.parametrize(
@@ -159,8 +166,9 @@ def test_wheel_from_the_source_package_shows_the_manual_without_the_clone(tmp_pa
     subprocess.run(build, check=True)
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         wheel.extractall(tmp_path / "site")
-    installed = sorted((tmp_path / "site/kvshim/docs").iterdir())
-    assert [path.name for path in installed] == [path.name for path in PAGES]
+    package = tmp_path / "site/kvshim"
+    installed = {path.relative_to(package) for path in package.glob("docs/**/*") if path.is_file()}
+    assert installed == {path.relative_to(ROOT) for path in PAGES}
     assert sorted(path.parent.name for path in tmp_path.glob("site/*/__init__.py")) == [
         "kvshim",
         "pglog",

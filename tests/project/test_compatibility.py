@@ -1,4 +1,4 @@
-"""docs/COMPATIBILITY.md matches the code, and every test that it cites exists."""
+"""docs/dev/COMPATIBILITY.md matches the code, and every test that it cites exists."""
 
 import ast
 import functools

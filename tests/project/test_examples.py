@@ -16,7 +16,7 @@ EXAMPLES = {
     for page in sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
     for number, code in enumerate(BLOCK.findall(page.read_text()), start=1)
 }
-del EXAMPLES["docs/raft.md:1"]  # tests/system/libraries runs it, with a caller's storage
+del EXAMPLES["docs/dev/raft.md:1"]  # tests/system/libraries runs it, with a caller's storage
 
 
 @pytest.mark.long

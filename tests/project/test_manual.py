@@ -64,7 +64,8 @@ def test_emergency_pages_begin_with_a_command() -> None:
 
 def test_the_index_of_the_manual_has_every_page() -> None:
     linked = {link.partition("#")[0] for link in LINK.findall((DOCS / "README.md").read_text())}
-    assert {page.name for page in DOCS.glob("*.md")} - {"README.md"} <= linked
+    pages = [*DOCS.glob("*.md"), *DOCS.glob("dev/*.md")]
+    assert {str(page.relative_to(DOCS)) for page in pages} - {"README.md"} <= linked
 
 
 def test_the_index_of_decisions_has_every_page() -> None:

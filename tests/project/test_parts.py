@@ -67,7 +67,7 @@ def test_part_pairs_has_all_nightly_tests_of_pairs():
 
 
 def test_suites_page_lists_the_parts():
-    tables = re.findall(r"(?s)\| part \| .*?\n\n", (ROOT / "docs/suites.md").read_text())
+    tables = re.findall(r"(?s)\| part \| .*?\n\n", (ROOT / "docs/dev/suites.md").read_text())
     gate, rotation = (re.findall(r"(?m)^\| `([a-z0-9.-]+)`", table) for table in tables)
     assert gate == make("gate/parts").split()
     assert gate + rotation == make("test-parts").split()

@@ -48,7 +48,7 @@ def test_readme_headline_figures_are_those_of_the_performance_page() -> None:
 
 def test_manual_never_looks_up_kvshim_on_an_index() -> None:
     """The name is not ours there. Adding an extra to an installed kvshim does not look it up."""
-    pages = "".join(page.read_text() for page in (ROOT / "README.md", *ROOT.glob("docs/*.md")))
+    pages = "".join(page.read_text() for page in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")))
     by_name = re.findall(r"pip install ((?:[^`\n]* )?kvshim)(?=[`\n= ])", pages)
     assert by_name
     assert [arguments for arguments in by_name if "--no-index" not in arguments] == []

@@ -73,4 +73,4 @@ def test_unlisted_skip_fails_in_ci(tmp_path, tests, result):
 
 def test_suites_page_lists_the_allowed_skips():
     rows = "".join(f"| {reason} | {why} |\n" for reason, why in ALLOWED.items())
-    assert f"|---|---|\n{rows}\n" in (ROOT / "docs/suites.md").read_text()
+    assert f"|---|---|\n{rows}\n" in (ROOT / "docs/dev/suites.md").read_text()

@@ -34,7 +34,7 @@ def test_changelog_gives_each_release_its_date_and_commit():
 
 def test_only_the_changelog_says_whether_a_version_is_released():
     claim = re.compile("not released yet|the upcoming|latest release is")
-    pages = [REPOSITORY / "README.md", *REPOSITORY.glob("docs/*.md")]
+    pages = [REPOSITORY / "README.md", *REPOSITORY.glob("docs/**/*.md")]
     claiming = [page.name for page in pages if claim.search(page.read_text())]
     assert claiming == ["releasing.md"]  # it quotes the changelog's heading
 
@@ -50,7 +50,13 @@ def test_every_other_command_and_manifest_installs_this_version():
 
     outdated = [
         f"{path.relative_to(REPOSITORY)}: {found[0]}"
-        for pattern in ("README.md", "compose.yaml", "docs/*.md", "deploy/**/*.y*ml")
+        for pattern in (
+            "README.md",
+            "compose.yaml",
+            "docs/*.md",
+            "docs/dev/*.md",
+            "deploy/**/*.y*ml",
+        )
         for path in REPOSITORY.glob(pattern)
         for found in INSTALLED.finditer(MARKED.sub(unless_rollback, path.read_text()))
         if found[1] != __version__

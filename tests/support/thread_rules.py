@@ -1,4 +1,4 @@
-"""Checks the table of docs/threads.md: which thread may use a resource, and under which lock.
+"""Checks the table of docs/dev/threads.md: which thread may use a resource, and under which lock.
 
 The checks wrap the objects that are created while `ThreadRules` is entered, so the product has no
 code for them, and must not be compiled. A violation is reported instead of raised, because the

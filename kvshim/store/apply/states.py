@@ -5,7 +5,7 @@
                   +------> FAILED <-----+
 
 The state changes only under the machine's lock. The caller of `apply` enters and leaves CALLER; the
-apply thread makes all other transitions. Tests check each one (docs/threads.md).
+apply thread makes all other transitions. Tests check each one (docs/dev/threads.md).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """kv.db opened for use: one writing connection, pooled readers, a checkpointer, its sizes.
 
 This module knows transactions and files. Keys and revisions belong to `store.mvcc`. Any thread; the
-writing connection belongs to the one that has the gate's write claim (docs/threads.md).
+writing connection belongs to the one that has the gate's write claim (docs/dev/threads.md).
 """
 
 from __future__ import annotations

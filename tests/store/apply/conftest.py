@@ -1,4 +1,4 @@
-"""Every test of apply also checks the rules of docs/threads.md."""
+"""Every test of apply also checks the rules of docs/dev/threads.md."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Months in the life of a destination, from a seed (docs/suites.md, "Months of backups").
+"""Months in the life of a destination, from a seed (docs/dev/suites.md, "Months of backups").
 
 `MONTHS_SEEDS=200` runs more seeds.
 """

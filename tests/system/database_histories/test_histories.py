@@ -1,4 +1,4 @@
-"""Front ends keep their promises, whatever happens to PostgreSQL (docs/suites.md).
+"""Front ends keep their promises, whatever happens to PostgreSQL (docs/dev/suites.md).
 
 `HISTORY` replaces the steps of the short history. `HISTORIES_SEEDS` is the number of random ones.
 """

@@ -73,9 +73,10 @@ def test_no_released_name_or_parameter_is_gone(release, tmp_path):
 
 @pytest.mark.parametrize("release", [*RELEASES, "present"])
 def test_documented_example_of_the_core_commits_a_command(release, tmp_path):
-    page = (REPOSITORY / "docs/raft.md").read_text()
+    page = (REPOSITORY / "docs/dev/raft.md").read_text()
     if release in RELEASES:
-        page = file_of(release, "docs/raft.md", tmp_path)
+        has_dev_folder = tuple(map(int, release.split("."))) >= (0, 7)
+        page = file_of(release, "docs/dev/raft.md" if has_dev_folder else "docs/raft.md", tmp_path)
     page = page.replace("# the\nresult", "# the result")  # 0.3.0 wrapped a comment
     (example,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     run(tmp_path, PROGRAMS / "core_example.py", example)

@@ -52,7 +52,7 @@ def test_planted_bugs_are_removed_again():
 
 
 def test_suites_page_lists_all_planted_bugs():
-    page = (Path(__file__).parents[3] / "docs" / "suites.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "dev" / "suites.md").read_text()
     rows = [f"| {bug.name} | {bug.rule} | {bug.profile.value} |" for bug in BUGS]
     listed = page.partition("| bug | rule it breaks | failure profile |\n|---|---|---|\n")[2]
     assert rows == listed.partition("\n\n")[0].splitlines()

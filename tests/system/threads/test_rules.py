@@ -1,4 +1,4 @@
-"""Each row of the table in docs/threads.md has a check, and each check finds an offender."""
+"""Each row of the table in docs/dev/threads.md has a check, and each check finds an offender."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.store.apply.world import One, World
 from tests.support.thread_rules import ThreadRule, ThreadRules
 from tests.support.waiting import async_wait_until, wait_until
 
-PAGE = Path(__file__).parents[3] / "docs" / "threads.md"
+PAGE = Path(__file__).parents[3] / "docs" / "dev" / "threads.md"
 
 
 @pytest.fixture

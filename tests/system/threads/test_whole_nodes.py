@@ -1,4 +1,4 @@
-"""Whole nodes, with their real hooks and components, keep the rules of docs/threads.md."""
+"""Whole nodes, with their real hooks and components, keep the rules of docs/dev/threads.md."""
 
 import os
 import sys

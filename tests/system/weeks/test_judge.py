@@ -199,7 +199,7 @@ def test_starved_worker_excuses_a_late_backup_but_no_late_write(kind, verdict):
 def test_manual_lists_every_limit_and_step():
     limits = section("limits.md", "Fault tolerance")
     assert set(re.findall(r"(?m)^\| `(.*?)`", limits)) == set(Limit)
-    page = section("suites.md", "Bad weeks")
+    page = section("dev/suites.md", "Bad weeks")
     assert [name for name in STEPS if f"`{name}`" not in page] == []
     assert set(KNOWN_FAULTS) <= set(STEPS)
 

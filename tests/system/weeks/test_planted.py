@@ -32,7 +32,7 @@ def test_every_setup_has_a_bug():
 
 
 def test_manual_lists_the_bugs():
-    page = section("suites.md", "Planted bugs")
+    page = section("dev/suites.md", "Planted bugs")
     rows = re.findall(r"(?m)^\| `(\S+)` \| `(.*)` \|", page)
     assert dict(rows) == {name: str(bug.week) for name, bug in BUGS.items()}
 

@@ -106,7 +106,7 @@ def test_summary_counts_by_setup():
 
 
 def test_manual_lists_every_variant():
-    page = section("suites.md", "Bad weeks")
+    page = section("dev/suites.md", "Bad weeks")
     assert [variant for variant in Variant if f"`{variant}`" not in page] == []
 
 

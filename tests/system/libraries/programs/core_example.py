@@ -1,4 +1,4 @@
-"""Runs the example of a `docs/raft.md`, given as the argument, on a sole voter."""
+"""Runs the example of a `raft.md`, given as the argument, on a sole voter."""
 
 import sys
 from pathlib import Path
