@@ -13,7 +13,7 @@ DOCS = ROOT / "docs"
 PAGES = [
     *ROOT.glob("*.md"),
     *DOCS.rglob("*.md"),
-    *(ROOT / name / "README.md" for name in ("bench", "conformance")),
+    *(ROOT / name / "README.md" for name in ("bench", "conformance", "tests/system/weeks")),
 ]
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 CODE = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)

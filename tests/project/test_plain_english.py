@@ -43,7 +43,8 @@ def offences(text: str) -> Iterator[str]:
 
 
 def files() -> list[Path]:
-    return [*(path for _, path in modules()), *ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
+    pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "tests/system/weeks/README.md"]
+    return [*(path for _, path in modules()), *pages]
 
 
 def test_source_and_manual_use_plain_words():

@@ -1,4 +1,22 @@
-"""Compares what the product's commands make of the destination with the model."""
+"""Compares what the product's commands make of the destination with the model.
+
+After each step, these checks must hold:
+
+- `offered`, `exact`: the ends and random moments of each period that `list` offers restore to the
+  state at that time, within 1 s (6 s around an election; 12 s if clocks differed too).
+- `gap`, `heals`: every point in time can be restored, unless the model can explain the gap; uploads
+  resume after every fault.
+- `kept`, `daily`, `pinned`: nothing is deleted before it is older than the retention in true time.
+- `foreign`, `histories`: no cluster deletes another's files, and no two clusters count as one.
+- `revisions`: no revision repeats across restores and recoveries.
+- `guesses`, `asks`, `newest`: a plain `restore` gives the newest state of the cluster that replaced
+  all others, and asks only if there is none.
+- `verify`, `backup now`: both succeed in a healthy destination.
+- `grows`: expired files are deleted, also from a full destination.
+
+Each fault in `faults.py` must fail its own check. The only exception to `exact` is a small step
+back of the clock (docs/limits.md#backups-and-restores).
+"""
 
 import shutil
 from dataclasses import dataclass

@@ -1,7 +1,34 @@
 """What must hold after each step. Raises `Violation`.
 
 Checks use what clients saw, the front ends' files, and the model. They read PostgreSQL's tables
-only to learn which server holds a write.
+only to learn which server holds a write. Each fault in `planted.py` must fail its own check.
+
+- `timeline`: no front end acknowledges a write on a timeline older than one it has written on.
+- `two sides`, `unconfirmed`: with a synchronous standby, nothing is acknowledged that the standby
+  lacks.
+- `lost`: every acknowledged write is there at its revision, unless an asynchronous failover or a
+  restore dropped it.
+- `two contents`, `goes back`: no revision is used for two different states; no write, linearizable
+  read or ready front end shows an older revision.
+- `refuses`, `advice`, `stays up`: on an empty database, another log or an older timeline, a front
+  end serves nothing linearizable and keeps running; the error for a refused timeline names the flag
+  that accepts it.
+- `last copy`: keys that the database has lost are still in the directory of each front end that
+  served them.
+- `restore`: no front end writes to an empty database by mistake, or makes `pg_restore` fail.
+- `harmless`: restarts, and a lossless failover that the writer survives, raise no revision and set
+  no cache aside.
+- `readiness`, `resumes`: within 20 s, `/readyz` answers 200 exactly if writes and reads work;
+  service resumes after each fault.
+- `connections`: each front-end process has at most eight backends, of which at most four wait.
+
+In these cases a front end cannot know what the others have seen, so its revisions are compared only
+with its own:
+
+- it has never seen the new timeline, and reaches only the old primary;
+- it has not yet noticed a promotion, and the asynchronous old primary keeps running;
+- it starts on a restored disk with an empty or older cache, before any front end that knows more
+  has served.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ LEFT = 1 << 32
 
 
 class Violation(AssertionError):
-    """A check failed. `check` is its name in docs/dev/suites.md."""
+    """A check failed. `check` is its name in the docstring of `checks.py`."""
 
     def __init__(self, check: str, text: str) -> None:
         super().__init__(f"{check}: {text}")

@@ -1,4 +1,8 @@
-"""Members repair themselves without losing a committed entry, and bugs in that are found."""
+"""Members repair themselves without losing a committed entry, and bugs in that are found.
+
+Disks are rolled back, logs damaged and stores replaced, also with power cuts during the repair. No
+member may break a promise that it has forgotten, and all must heal if a majority is intact.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Two histories never mix. In all other simulations, `Safety` rejects any recorded fork."""
+"""Two histories never mix. In all other simulations, `Safety` rejects any recorded fork.
+
+Any members may return to old disk images. No store may then lose a write to a snapshot.
+"""
 
 from __future__ import annotations
 

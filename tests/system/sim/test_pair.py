@@ -1,4 +1,7 @@
-"""Simulated pairs with a tie-breaker stay safe, and either voter can continue alone."""
+"""Simulated pairs with a tie-breaker stay safe, and either voter can continue alone.
+
+The destination loses, delays and misapplies requests.
+"""
 
 from __future__ import annotations
 

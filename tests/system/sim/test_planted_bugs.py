@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
@@ -49,10 +48,3 @@ def test_planted_bugs_are_removed_again():
         with planted(bug):
             assert [target.__dict__[name] for target, name, _ in targets] != before
         assert [target.__dict__[name] for target, name, _ in targets] == before
-
-
-def test_suites_page_lists_all_planted_bugs():
-    page = (Path(__file__).parents[3] / "docs" / "dev" / "suites.md").read_text()
-    rows = [f"| {bug.name} | {bug.rule} | {bug.profile.value} |" for bug in BUGS]
-    listed = page.partition("| bug | rule it breaks | failure profile |\n|---|---|---|\n")[2]
-    assert rows == listed.partition("\n\n")[0].splitlines()

@@ -2,6 +2,7 @@
 
 import re
 import time
+from pathlib import Path
 
 import pytest
 
@@ -199,7 +200,7 @@ def test_starved_worker_excuses_a_late_backup_but_no_late_write(kind, verdict):
 def test_manual_lists_every_limit_and_step():
     limits = section("limits.md", "Fault tolerance")
     assert set(re.findall(r"(?m)^\| `(.*?)`", limits)) == set(Limit)
-    page = section("dev/suites.md", "Bad weeks")
+    page = Path(__file__).with_name("README.md").read_text()
     assert [name for name in STEPS if f"`{name}`" not in page] == []
     assert set(KNOWN_FAULTS) <= set(STEPS)
 

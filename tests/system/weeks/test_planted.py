@@ -31,12 +31,6 @@ def test_every_setup_has_a_bug():
     assert any(setup.isdisjoint({Variant.NO_BACKUPS, Variant.BUCKET}) for setup in setups)
 
 
-def test_manual_lists_the_bugs():
-    page = section("dev/suites.md", "Planted bugs")
-    rows = re.findall(r"(?m)^\| `(\S+)` \| `(.*)` \|", page)
-    assert dict(rows) == {name: str(bug.week) for name, bug in BUGS.items()}
-
-
 def test_failure_for_another_reason_does_not_count():
     bug = BUGS["reads-without-a-quorum"]
     found = Result("", Verdict.FAILED, Broken.STALE, "b reads without a majority", taken=["kill"])

@@ -1,11 +1,11 @@
 """How weeks are chosen, shortened and counted."""
 
 from itertools import combinations, product
+from pathlib import Path
 
 import pytest
 
 from tests.support.datastore import REPOSITORY
-from tests.support.sections import section
 from tests.system.weeks import results
 from tests.system.weeks.__main__ import main
 from tests.system.weeks.plan import Week, choose
@@ -106,7 +106,7 @@ def test_summary_counts_by_setup():
 
 
 def test_manual_lists_every_variant():
-    page = section("dev/suites.md", "Bad weeks")
+    page = Path(__file__).with_name("README.md").read_text()
     assert [variant for variant in Variant if f"`{variant}`" not in page] == []
 
 
