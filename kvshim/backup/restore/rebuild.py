@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol, cast
 
@@ -211,8 +212,9 @@ class _Decompression:
 
         output = nullcontext() if self._path is None else created(self._path)
         with output as self._file:
-            self._inside = ZstdDecompressor().stream_writer(cast(BinaryIO, _WriteSink(self._keep)))
-            target = cast(BinaryIO, _WriteSink(self._unpack))
+            # Not an attribute: the garbage collector cannot see a cycle through this writer.
+            inside = ZstdDecompressor().stream_writer(cast(BinaryIO, _WriteSink(self._keep)))
+            target = cast(BinaryIO, _WriteSink(partial(self._unpack, inside.write)))
             if cipher is None:
                 shutil.copyfileobj(source, target, _CHUNK_BYTES)
                 return
@@ -223,12 +225,12 @@ class _Decompression:
                     raise
                 self.broken = str(error)  # the key is correct, but the encrypted data is damaged
 
-    def _unpack(self, data: bytes) -> None:
+    def _unpack(self, decompress: Callable[[bytes], object], data: bytes) -> None:
         from zstandard import ZstdError
 
         if not self.broken:
             try:
-                self._inside.write(data)
+                decompress(data)
             except ZstdError as error:
                 self.broken = str(error)
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import shutil
+import weakref
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -133,6 +136,24 @@ async def test_replay_stops_at_a_revision(source: Source, tmp_path: Path) -> Non
         last = next(index for index, each in source.revisions.items() if each == revision)
         assert content(store) == source.contents[last]
         store.close()
+
+
+async def test_fetch_frees_its_decompressor(source: Source, tmp_path: Path) -> None:
+    writers: list[weakref.ref[object]] = []
+
+    class Sink(rebuild._WriteSink):
+        def write(self, data: bytes) -> int:
+            writers.append(weakref.ref(self))  # the decompressor holds one of the sinks
+            return super().write(data)
+
+    timeline = await found(source)
+    with mock.patch.object(rebuild, "_WriteSink", Sink):
+        await fetch_full_backup(
+            source.place, timeline, timeline.full_backups[0], source.cipher, tmp_path / "new.db"
+        )
+    gc.collect()
+    assert writers
+    assert not any(writer() for writer in writers)
 
 
 async def test_damaged_copy_is_refused_and_leaves_no_file(source: Source, tmp_path: Path) -> None:
