@@ -305,6 +305,7 @@ async def replay_changes(
                 _require_spare(store, spare_bytes)
                 if run.take(name, changes):
                     break
+                del changes  # before the next file is decoded
         if run.finished:
             break
     return run.result()
@@ -432,23 +433,27 @@ async def fetched_changes(
     names: Sequence[ChangesName],
     cipher: Cipher | None,
 ) -> AsyncGenerator[tuple[ChangesName, Changes | DamagedChanges], None]:
-    """Read files ahead, in order: each file's content, or what is wrong with it."""
-    waiting: deque[tuple[ChangesName, asyncio.Task[Changes]]] = deque()
+    """Read files ahead, in order: each file's content, or what is wrong with it.
+
+    Files wait in compressed form, because a busy cluster's files have megabytes of entries each.
+    """
+    waiting: deque[tuple[ChangesName, asyncio.Task[bytes]]] = deque()
     left = iter(names)
     try:
         while True:
             while len(waiting) < FILES_AT_ONCE and (name := next(left, None)) is not None:
-                fetching = asyncio.create_task(read_changes(destination, timeline, name, cipher))
+                fetching = asyncio.create_task(_download(destination, timeline, name, cipher))
                 waiting.append((name, fetching))
             if not waiting:
                 return
             name, fetching = waiting[0]
             try:
-                content: Changes | DamagedChanges = await fetching
+                content: Changes | DamagedChanges = _decode(name, await fetching, cipher)
             except DamagedChanges as damage:
                 content = damage
             waiting.popleft()
             yield name, content
+            del content  # before the next file is decoded
     finally:
         await cancel_and_wait(*(task for _, task in waiting))
 
@@ -457,19 +462,27 @@ async def read_changes(
     destination: Destination, timeline: Timeline, name: ChangesName, cipher: Cipher | None
 ) -> Changes:
     """A file's content. Raises `DamagedChanges`, or another `DestinationError` on an outage."""
+    return _decode(name, await _download(destination, timeline, name, cipher), cipher)
+
+
+async def _download(
+    destination: Destination, timeline: Timeline, name: ChangesName, cipher: Cipher | None
+) -> bytes:
     if name.encrypted and cipher is None:
         raise KeyFileError("the backup is encrypted: pass --key-file")
     began = time.monotonic()
     while True:
         try:
-            data = await destination.get(timeline.folder + name.file)
-            break
+            return await destination.get(timeline.folder + name.file)
         except DestinationError as error:
             # This raises if the whole destination is failing, not just one file.
             await destination.files(timeline.folder + FULL_BACKUPS)
             if isinstance(error, LostFile) or time.monotonic() > began + OUTAGE_SECONDS_MAX:
                 raise DamagedChanges(str(error)) from error
             await asyncio.sleep(OUTAGE_RETRY_SECONDS)
+
+
+def _decode(name: ChangesName, data: bytes, cipher: Cipher | None) -> Changes:
     try:
         return decode_changes(name, data, cipher)  # quicker than waking a thread
     except (DestinationError, KeyFileError) as error:

@@ -156,6 +156,23 @@ async def test_fetch_frees_its_decompressor(source: Source, tmp_path: Path) -> N
     assert not any(writer() for writer in writers)
 
 
+async def test_files_are_downloaded_ahead_and_decoded_one_at_a_time(source: Source) -> None:
+    timeline = await found(source)
+    names = timeline.changes
+    assert len(names) > rebuild.FILES_AT_ONCE
+    files = {timeline.folder + name.file for name in names}
+    stored = {file: await source.place.get(file) for file in files}
+    counts: list[tuple[int, int]] = []
+    with (
+        mock.patch.object(source.place, "get", side_effect=stored.get) as get,
+        mock.patch.object(rebuild, "decode_changes", wraps=rebuild.decode_changes) as decode,
+    ):
+        async for _ in rebuild.fetched_changes(source.place, timeline, names, source.cipher):
+            counts.append((get.call_count, decode.call_count))
+    assert counts[0] == (rebuild.FILES_AT_ONCE, 1)
+    assert [decoded for _, decoded in counts] == list(range(1, len(names) + 1))
+
+
 async def test_damaged_copy_is_refused_and_leaves_no_file(source: Source, tmp_path: Path) -> None:
     timeline = await found(source)
     copy = timeline.full_backups[1]
