@@ -7,6 +7,7 @@ on stdout with the reports of `kvshim.backup.work.job_reports`. Event loop.
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import json
 import logging
 import signal
@@ -22,6 +23,7 @@ from kvshim.backup.work.job_reports import (
     JobReport,
     JobResult,
     OnReport,
+    Uploaded,
     decode_report,
 )
 from kvshim.base.child import Child, running_child
@@ -163,6 +165,8 @@ async def run_in_child(job: AnyJob, on_report: OnReport) -> JobResult:
     reports: list[JobReport] = []
     command = python_command("kvshim.backup.worker")
     url = job.url if isinstance(job, RebuildJob) else job.job.url
+    if isinstance(job, UploadJob):
+        _trim_heap()
     try:
         # stdin stays open: the child exits when it closes.
         async with running_child(command, encode_job(job), *local_paths(url)) as child:
@@ -172,6 +176,16 @@ async def run_in_child(job: AnyJob, on_report: OnReport) -> JobResult:
     if code or not reports:  # an error that the job reported itself comes first
         reports.append(Failed(python_replaced() or _exit_reason(code)))
     return JobResult(reports)
+
+
+def _trim_heap() -> None:
+    """Return the memory that copying and hashing the store have freed, so the child can use it.
+
+    The node does the same on a timer (`kvshim.node.memory`), but a small backup is over by then.
+    """
+    malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    if malloc_trim is not None:  # not every C library has it
+        malloc_trim(ctypes.c_size_t(0))
 
 
 def _exit_reason(code: int | None) -> str:
@@ -191,6 +205,8 @@ async def _follow(child: Child, reports: list[JobReport], on_report: OnReport) -
             if (report := decode_report(line)) is not None:
                 reports.append(report)
                 on_report(report)
+                if isinstance(report, Uploaded):  # the verification needs the most memory
+                    _trim_heap()
         await logging_stderr
         return await child.reap()
     finally:

@@ -9,7 +9,7 @@ from kvshim.backup.work import jobs
 from kvshim.backup.work.job_reports import (
     Uploaded,
 )
-from kvshim.backup.work.jobs import Job, SurveyJob
+from kvshim.backup.work.jobs import Job, SurveyJob, UploadJob
 from tests.support.messages import wording
 
 JOB = SurveyJob(Job("/nowhere", "", (), 1, 1, None, 0, None))
@@ -37,3 +37,13 @@ async def test_killed_process_points_to_a_lack_of_memory(monkeypatch):
     monkeypatch.setattr(jobs, "python_command", lambda _: ["/bin/sh", "-c", "read job; kill -9 $$"])
     result = await jobs.run_in_child(JOB, lambda _: None)
     assert result.error == wording("backup_sender.uploader_killed")
+
+
+async def test_node_returns_free_memory_before_the_upload_and_the_verification(monkeypatch):
+    steps = []
+    upload = UploadJob(JOB.job, 1, (1, 0), (5, 1, 0), 0, "/nowhere/copy", ())
+    monkeypatch.setattr(jobs, "python_command", lambda _: [sys.executable, "-c", DIES])
+    with patch("ctypes.CDLL") as library:
+        library.return_value.malloc_trim = lambda _: steps.append("trim")
+        await jobs.run_in_child(upload, steps.append)
+    assert steps == ["trim", Uploaded("5", 7), "trim"]
