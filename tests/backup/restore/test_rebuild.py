@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import shutil
+import weakref
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -133,6 +136,41 @@ async def test_replay_stops_at_a_revision(source: Source, tmp_path: Path) -> Non
         last = next(index for index, each in source.revisions.items() if each == revision)
         assert content(store) == source.contents[last]
         store.close()
+
+
+async def test_fetch_frees_its_decompressor(source: Source, tmp_path: Path) -> None:
+    writers: list[weakref.ref[object]] = []
+
+    class Sink(rebuild._WriteSink):
+        def write(self, data: bytes) -> int:
+            writers.append(weakref.ref(self))  # the decompressor holds one of the sinks
+            return super().write(data)
+
+    timeline = await found(source)
+    with mock.patch.object(rebuild, "_WriteSink", Sink):
+        await fetch_full_backup(
+            source.place, timeline, timeline.full_backups[0], source.cipher, tmp_path / "new.db"
+        )
+    gc.collect()
+    assert writers
+    assert not any(writer() for writer in writers)
+
+
+async def test_files_are_downloaded_ahead_and_decoded_one_at_a_time(source: Source) -> None:
+    timeline = await found(source)
+    names = timeline.changes
+    assert len(names) > rebuild.FILES_AT_ONCE
+    files = {timeline.folder + name.file for name in names}
+    stored = {file: await source.place.get(file) for file in files}
+    counts: list[tuple[int, int]] = []
+    with (
+        mock.patch.object(source.place, "get", side_effect=stored.get) as get,
+        mock.patch.object(rebuild, "decode_changes", wraps=rebuild.decode_changes) as decode,
+    ):
+        async for _ in rebuild.fetched_changes(source.place, timeline, names, source.cipher):
+            counts.append((get.call_count, decode.call_count))
+    assert counts[0] == (rebuild.FILES_AT_ONCE, 1)
+    assert [decoded for _, decoded in counts] == list(range(1, len(names) + 1))
 
 
 async def test_damaged_copy_is_refused_and_leaves_no_file(source: Source, tmp_path: Path) -> None:
