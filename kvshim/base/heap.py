@@ -24,6 +24,13 @@ def return_large_blocks(size: int) -> None:
     _set_malloc_option(_M_TRIM_THRESHOLD, size)
 
 
+def trim_heap() -> None:
+    """Return all free pages of the heap to the system. `free` returns only those at its end."""
+    malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    if malloc_trim is not None:
+        malloc_trim(ctypes.c_size_t(0))
+
+
 def _set_malloc_option(option: int, value: int) -> None:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:  # not every C library has it

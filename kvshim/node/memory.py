@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import ctypes
 import gc
 from collections.abc import Sequence
 from itertools import count
 from typing import Protocol
 
-from kvshim.base.heap import return_large_blocks
+from kvshim.base.heap import return_large_blocks, trim_heap
 from kvshim.base.periodic import next_tick
 
 GC_THRESHOLDS = (50_000, 20, 50)
@@ -36,14 +35,12 @@ class Shrinkable(Protocol):
 
 async def release_unused_memory(caches: Sequence[Shrinkable]) -> None:
     """Keep the caches in proportion to the present load, until cancelled."""
-    # `free` returns only the end of the heap to the system; this returns all of its free pages.
-    malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     for tick in count():
         await next_tick(RELEASE_SECONDS)
         for cache in caches:
             cache.release_memory()
-        if malloc_trim is not None and tick % TRIM_TICKS == 0:
-            malloc_trim(ctypes.c_size_t(0))
+        if tick % TRIM_TICKS == 0:
+            trim_heap()
 
 
 def tune_memory() -> None:

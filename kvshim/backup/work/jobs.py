@@ -7,7 +7,6 @@ on stdout with the reports of `kvshim.backup.work.job_reports`. Event loop.
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import json
 import logging
 import signal
@@ -28,6 +27,7 @@ from kvshim.backup.work.job_reports import (
 )
 from kvshim.base.child import Child, running_child
 from kvshim.base.child_process import python_command, python_replaced
+from kvshim.base.heap import trim_heap
 from kvshim.base.json_values import Key, from_json, to_json
 
 
@@ -166,7 +166,8 @@ async def run_in_child(job: AnyJob, on_report: OnReport) -> JobResult:
     command = python_command("kvshim.backup.worker")
     url = job.url if isinstance(job, RebuildJob) else job.job.url
     if isinstance(job, UploadJob):
-        _trim_heap()
+        # The copy has left free memory. A small backup is over before the node's timer returns it.
+        trim_heap()
     try:
         # stdin stays open: the child exits when it closes.
         async with running_child(command, encode_job(job), *local_paths(url)) as child:
@@ -176,16 +177,6 @@ async def run_in_child(job: AnyJob, on_report: OnReport) -> JobResult:
     if code or not reports:  # an error that the job reported itself comes first
         reports.append(Failed(python_replaced() or _exit_reason(code)))
     return JobResult(reports)
-
-
-def _trim_heap() -> None:
-    """Return the memory that copying and hashing the store have freed, so the child can use it.
-
-    The node does the same on a timer (`kvshim.node.memory`), but a small backup is over by then.
-    """
-    malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if malloc_trim is not None:  # not every C library has it
-        malloc_trim(ctypes.c_size_t(0))
 
 
 def _exit_reason(code: int | None) -> str:
@@ -206,7 +197,7 @@ async def _follow(child: Child, reports: list[JobReport], on_report: OnReport) -
                 reports.append(report)
                 on_report(report)
                 if isinstance(report, Uploaded):  # the verification needs the most memory
-                    _trim_heap()
+                    trim_heap()
         await logging_stderr
         return await child.reap()
     finally:
