@@ -18,11 +18,11 @@ from typing import Final
 from kvshim.base.advice import Step, last_error
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_atomically
+from kvshim.base.launch import UNIT
 from kvshim.config.service_variables import VARIABLES
 from kvshim.store.backend.own_files import chown_own
 from raft.paths import exists
 
-UNIT: Final = "kvshim.service"
 UNIT_FILE: Final = Path("/etc/systemd/system") / UNIT
 """The unit's file, written only if no package has installed a unit."""
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from conformance.real_cluster import cgroups
-from kvshim.cli.systemd import UNIT
+from kvshim.base.launch import UNIT
 from tests.support.datastore import ETCDCTL, REPOSITORY
 from tests.support.debian import succeed
 from tests.support.program import KVSHIM

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from kvshim.base.launch import UNIT
 from kvshim.cli import service
-from kvshim.cli.systemd import UNIT
 from tests.support.datastore import ETCDCTL
 from tests.support.program import KVSHIM
 from tests.support.terminal import command_in, steps_in
