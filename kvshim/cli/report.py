@@ -21,7 +21,7 @@ import click
 from kvshim.advice.detection import own_pod
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.json_values import to_json
-from kvshim.base.launch import PROGRAM_NAMES, UNIT, in_container
+from kvshim.base.launch import UNIT, in_container
 from kvshim.base.text import format_size, printable, shell, utc
 from kvshim.base.threads import start_thread
 from kvshim.cli import status_text, version
@@ -36,12 +36,11 @@ from kvshim.cli.cluster.status import ask_node
 from kvshim.cli.cluster.stopped_node import explained
 from kvshim.cli.output import say, table
 from kvshim.cli.report_settings import NodeSettings, redacted
-from kvshim.cluster.operator import local_nodes
 from kvshim.cluster.operator.admin_socket import NotRunning
+from kvshim.cluster.operator.local_nodes import process_of
 from kvshim.config.service_variables import is_service_data_dir
 from kvshim.config.values import parse_strings
 from kvshim.store.backend.disk_reserve import disk_usage, existing, is_read_only
-from kvshim.store.backend.own_files import LOCK_NAME
 from raft.paths import is_file
 
 SECTION_SECONDS_MAX = 15.0
@@ -73,7 +72,7 @@ def run(*, file: Path | None, log: BinaryIO | None, data_dir: Path) -> None:
         raise CommandUsageError(f"{file} is in the data directory: write the report elsewhere")
     with os_errors_as(KvshimError, "cannot read --log"):
         given_log = None if log is None else _tail(log)
-    process = _process_of(data_dir)
+    process = process_of(data_dir)
     settings = NodeSettings.of(data_dir, process)
     secrets, _ = _collect(settings.secrets)
     sections = {
@@ -151,18 +150,6 @@ def _write(file: Path | None, data_dir: Path, text: str) -> Path:
 
 def _is_inside(path: Path, folder: Path) -> bool:
     return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder))
-
-
-def _process_of(data_dir: Path) -> Path | None:
-    """The folder in /proc of the process that has the lock file open, even in a container."""
-    for process in local_nodes.PROCESSES.glob("[0-9]*"):
-        with suppress(OSError):
-            if (process / "comm").read_bytes() in PROGRAM_NAMES:
-                for fd in (process / "fd").iterdir():
-                    with suppress(OSError):  # closed meanwhile
-                        if fd.readlink().name == LOCK_NAME and fd.samefile(data_dir / LOCK_NAME):
-                            return process
-    return None
 
 
 def _status(data_dir: Path) -> Iterator[str]:

@@ -6,6 +6,7 @@ node's name. Processes that this user may not inspect are not found.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -36,14 +37,31 @@ def running_data_dirs() -> list[Path]:
     return sorted(found)
 
 
+def process_of(data_dir: Path) -> Path | None:
+    """The folder in /proc of the process that has the lock file open, even in a container."""
+    for process in PROCESSES.glob("[0-9]*"):
+        for descriptor, _ in _open_locks(process):
+            with suppress(OSError):  # closed meanwhile
+                if descriptor.samefile(data_dir / LOCK_NAME):
+                    return process
+    return None
+
+
 def _locked_by(process: Path) -> Path | None:
+    for descriptor, file in _open_locks(process):
+        with suppress(OSError):  # closed meanwhile
+            # In a container with other mounts, that path may lead to another node's data.
+            if descriptor.samefile(file):
+                return file.parent
+    return None
+
+
+def _open_locks(process: Path) -> Iterator[tuple[Path, Path]]:
+    """The lock files that a kvshim process has open: each descriptor, and the path it names."""
     with suppress(OSError):
         if (process / "comm").read_bytes() not in PROGRAM_NAMES:
-            return None
+            return
         for descriptor in (process / "fd").iterdir():
             with suppress(OSError):  # closed meanwhile
-                file = descriptor.readlink()
-                # In a container with other mounts, that path may lead to another node's data.
-                if file.name == LOCK_NAME and descriptor.samefile(file):
-                    return file.parent
-    return None
+                if (file := descriptor.readlink()).name == LOCK_NAME:
+                    yield descriptor, file
