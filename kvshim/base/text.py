@@ -91,19 +91,22 @@ def rough_size(size: int) -> str:
 
 def format_age(seconds: int) -> str:
     """An age in one unit, rounded down: `90s`, `5m`, `47h`, `12d`."""
-    for size, unit in ((86_400, "d"), (3600, "h"), (60, "m")):
-        if seconds >= 2 * size:
-            return f"{seconds // size}{unit}"
-    return f"{seconds}s"
+    count, unit = _in_one_unit(seconds)
+    return f"{count}{unit[0]}"
 
 
 def ago(seconds: float) -> str:
     """How long ago something was: `17 seconds ago`. Another machine's clock may be ahead."""
-    whole = max(0, int(seconds))
-    for size, unit in ((86_400, "days"), (3600, "hours"), (60, "minutes"), (1, "seconds")):
-        if whole >= 2 * size:
-            return f"{whole // size} {unit} ago"
-    return "just now"
+    count, unit = _in_one_unit(int(seconds))
+    return f"{count} {unit} ago" if count >= 2 else "just now"
+
+
+def _in_one_unit(seconds: int) -> tuple[int, str]:
+    """An age in the largest unit that fits at least twice, or else in seconds."""
+    for size, unit in ((86_400, "days"), (3600, "hours"), (60, "minutes")):
+        if seconds >= 2 * size:
+            return seconds // size, unit
+    return seconds, "seconds"
 
 
 def member_argument(name: str, member_id: int) -> str:

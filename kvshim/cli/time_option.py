@@ -7,6 +7,8 @@ from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
 from typing import Final
 
+from kvshim.base.text import format_age as format_seconds
+
 _UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 _SPELLINGS: Final = re.compile(
     r"(\d+(?:\.\d+)?)\s*"
@@ -130,7 +132,4 @@ def format_age(time_ms: int, now: datetime) -> str:
     seconds = int(now.astimezone(UTC).timestamp()) - time_ms // 1000
     if seconds < -_UNITS["m"]:
         return "in the future"
-    for unit in ("d", "h", "m"):
-        if seconds >= 2 * _UNITS[unit]:
-            return f"{seconds // _UNITS[unit]}{unit} ago"
-    return f"{max(0, seconds)}s ago"
+    return f"{format_seconds(max(0, seconds))} ago"
