@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, Protocol
 
 from kvshim.backup.layout.names import cluster_folder
-from kvshim.backup.layout.passphrase_doubts import doubt_about
+from kvshim.backup.layout.passphrase_doubts import Doubt, doubt_about
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import LazyModule, install_advice
@@ -150,7 +151,7 @@ def keys_in(key_files: Iterable[Path]) -> Keyring:
     found = list(map(read_keyring, key_files))
     return Keyring(
         (secret for keys in found for secret in keys.secrets),
-        (warning for keys in found for warning in keys.warnings),
+        (doubt for keys in found for doubt in keys.doubts),
     )
 
 
@@ -194,7 +195,9 @@ def keyring_of(text: str, path: Path) -> Keyring:
     stripped = enumerate(map(normalize_value, text.splitlines()), 1)
     lines = {number: line for number, line in stripped if line and not line.startswith("#")}
     secrets = _secrets(path, list(lines.values()))
-    return Keyring(secrets, (f"in the backup key file {path}, {each}" for each in _doubts(lines)))
+    where = f"in the backup key file {path}"
+    doubts = (replace(each, text=f"{where}, {each.text}") for each in _doubts(lines))
+    return Keyring(secrets, doubts)
 
 
 def _secrets(path: Path, lines: list[str]) -> list[str]:
@@ -218,23 +221,24 @@ def _secrets(path: Path, lines: list[str]) -> list[str]:
     return [secret for secret in secrets if secret not in keys or _is_key(secret)]
 
 
-def _doubts(lines: dict[int, str]) -> Iterator[str]:
+def _doubts(lines: dict[int, str]) -> Iterator[Doubt]:
     """Where the file may not mean what its author thinks. Names lines only by their numbers."""
     keys = [number for number, line in lines.items() if line.upper().startswith(KEY_PREFIX)]
     others = {number: line for number, line in lines.items() if number not in keys}
     if not keys and (doubt := doubt_about(others)):
-        yield (
-            f"{doubt}: to change that, put a key from age-keygen at the top, and keep the other"
-            " lines while backups need them"
+        advice = (
+            "to change that, put a key from age-keygen at the top, and keep the other lines while"
+            " backups need them"
         )
+        yield replace(doubt, text=f"{doubt.text}: {advice}")
     if keys and others and min(others) < keys[0]:
-        yield (
+        yield Doubt(
             f"the key in line {keys[0]} encrypts, and line {min(others)} does not: move the key to"
             " the top, and keep a copy of it"
         )
     for number in keys:
         if not _is_key(lines[number]):
-            yield f"line {number} is not a valid key, and is ignored: copy that key again"
+            yield Doubt(f"line {number} is not a valid key, and is ignored: copy that key again")
 
 
 def _is_key(line: str) -> bool:
@@ -246,9 +250,10 @@ def _is_key(line: str) -> bool:
 class Keyring:
     """Secrets that may decrypt backups."""
 
-    def __init__(self, secrets: Iterable[str] = (), warnings: Iterable[str] = ()) -> None:
+    def __init__(self, secrets: Iterable[str] = (), doubts: Iterable[Doubt] = ()) -> None:
         self.secrets = tuple(dict.fromkeys(secrets))
-        self.warnings = tuple(dict.fromkeys(warnings))
+        self.doubts = tuple(dict.fromkeys(doubts))
+        self.warnings = tuple(doubt.text for doubt in self.doubts)
         """About ambiguous key files."""
         self._ciphers: dict[tuple[str, int], AgeCipher] = {}
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final
 
 _PUBLIC: Final = re.compile(
@@ -21,31 +22,38 @@ _MISTAKES: Final = (
 )
 
 
-def doubt_about(lines: Mapping[int, str]) -> str:
-    """A clause about the lines that make a passphrase, by their numbers; empty if all is well."""
+@dataclass(frozen=True, slots=True)
+class Doubt:
+    """One way in which a key file may not mean what its author thinks."""
+
+    text: str
+    is_about_public_key: bool = False
+    """True for the one doubt that exposes the backups."""
+
+
+def doubt_about(lines: Mapping[int, str]) -> Doubt | None:
+    """A clause about the lines that make a passphrase, by their numbers; None if all is well."""
     public = next((number for number, line in lines.items() if _PUBLIC.search(line)), None)
     if public is not None and not any("PRIVATE KEY" in line for line in lines.values()):
-        return (
+        return Doubt(
             f"line {public} has a public key, which is used as a passphrase, so anyone who knows"
-            " that key may be able to decrypt the backups"
+            " that key may be able to decrypt the backups",
+            is_about_public_key=True,
         )
     if len(lines) > 1:
-        return (
+        return Doubt(
             f"lines {min(lines)} to {max(lines)} are joined into one passphrase, so a restore needs"
             " all of them, and none works by itself"
         )
     for number, line in lines.items():
         for pattern, meant in _MISTAKES:
             if re.search(pattern, line, re.IGNORECASE):
-                return f"line {number} looks like {meant}, but the whole line is the passphrase"
+                return Doubt(
+                    f"line {number} looks like {meant}, but the whole line is the passphrase"
+                )
         if not line.isprintable() or not unicodedata.is_normalized("NFC", line):
-            return (
+            return Doubt(
                 f"line {number} has invisible or combining characters, so the passphrase will not"
                 " work if it is typed again"
             )
-    return ""
-
-
-def is_about_public_key(warning: str) -> bool:
-    """True for the one doubt that exposes the backups."""
-    return " has a public key, " in warning
+    return None

@@ -18,7 +18,6 @@ from kvshim.backup.destination.destinations import (
 from kvshim.backup.destination.folder import SECONDS_MAX
 from kvshim.backup.destination.opening import open_destination
 from kvshim.backup.layout.encryption import AgeCipher, Cipher, KeyFileError, read_key_file
-from kvshim.backup.layout.passphrase_doubts import is_about_public_key
 from kvshim.backup.sending.host import BackupHost
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.config import BackupConfig
@@ -43,6 +42,8 @@ class ConfiguredDestination:
         """The first one is used for new backups."""
         self.key_error = ""
         """Why the key file can no longer be read."""
+        self.public_key_warning = ""
+        """`finding: advice` if the passphrase that encrypts is a public key; otherwise empty."""
 
     @property
     def id(self) -> str:
@@ -57,11 +58,6 @@ class ConfiguredDestination:
     def key(self) -> str:
         """The name of the key that encrypts; empty without one."""
         return self.ciphers[0].name if self.ciphers else ""
-
-    @property
-    def public_key_warning(self) -> str:
-        """`finding: advice` if the passphrase that encrypts is a public key; otherwise empty."""
-        return next(filter(is_about_public_key, self._warned), "")
 
     async def open(self) -> Destination:
         """The destination, checked again if its disk has changed. Raises `KvshimError`."""
@@ -113,6 +109,8 @@ class ConfiguredDestination:
                 )
                 self.secrets, self.ciphers = keys.secrets, ciphers
             self._warn_once(keys.warnings, mode)
+            public = (doubt.text for doubt in keys.doubts if doubt.is_about_public_key)
+            self.public_key_warning = next(public, "")
             self.key_error = ""
         except KeyFileError as error:
             if not self.ciphers:
