@@ -66,7 +66,9 @@ _REACHED = {True: "yes", False: "no", None: "not asked"}
 _LABELS = {Severity.CRITICAL: "Problem", Severity.WARNING: "Warning", Severity.INFO: "Note"}
 
 
-def lines(status: Status, *, shows_all: bool = False) -> list[str]:
+def lines(
+    status: Status, *, shows_all: bool = False, backup_advice: str = BACKUP_ADVICE
+) -> list[str]:
     """The screen. `shows_all` adds the steps for rare cases, and the details that are normal."""
     members = status.view.members
     causes = status.health.causes if shows_all else as_printed(status.health.causes)
@@ -76,16 +78,18 @@ def lines(status: Status, *, shows_all: bool = False) -> list[str]:
         *_causes(shown),
         "",
         *([*_table(members), ""] if shows_all or len(members) > 1 else []),
-        *details(status, shows_all=shows_all),
+        *details(status, shows_all=shows_all, backup_advice=backup_advice),
         *(["", MORE_STEPS] if list(shown) != list(causes) else []),
     ]
 
 
-def details(status: Status, *, shows_all: bool = True) -> list[str]:
+def details(
+    status: Status, *, shows_all: bool = True, backup_advice: str = BACKUP_ADVICE
+) -> list[str]:
     """The lines below the members: the leader, stores, certificates and backups."""
     if not isinstance(status, NodeStatus):
         return [_cluster(status.view), *_stores(status.view)]
-    return [_cluster(status.view), *_node_details(status, shows_all=shows_all)]
+    return [_cluster(status.view), *_node_details(status, backup_advice, shows_all=shows_all)]
 
 
 def headline(status: Status) -> str:
@@ -185,7 +189,7 @@ def _stores(view: ClientView) -> Iterator[str]:
             yield _store(each, f"Store of {name_or_id(each.name, each.member_id)}")
 
 
-def _node_details(status: NodeStatus, *, shows_all: bool) -> Iterator[str]:
+def _node_details(status: NodeStatus, backup_advice: str, *, shows_all: bool) -> Iterator[str]:
     view = status.view
     yield from _versions(view)
     if view.tie_breaker:
@@ -214,7 +218,7 @@ def _node_details(status: NodeStatus, *, shows_all: bool) -> Iterator[str]:
         if status.last_backup is not None or not advises:
             yield _last_backup(status.last_backup)
         if advises:
-            yield BACKUP_ADVICE
+            yield backup_advice
 
 
 def _lacks_backups(status: NodeStatus) -> bool:

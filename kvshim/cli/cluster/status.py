@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any, Final, NoReturn
@@ -101,9 +102,12 @@ def run(
         raise CommandUsageError("--cluster, --cacert, --cert, --key and --user need --endpoints")
     if watch and check:
         raise CommandUsageError("--watch and --check cannot be used together")
+    is_service = not named and is_service_data_dir(data_dir)
+    advice = SERVICE_BACKUP_ADVICE if is_service else BACKUP_ADVICE
+    screen = partial(lines, shows_all=shows_all, backup_advice=advice)
     with _open_source(data_dir, named, (cacert, cert, key, user), whole_cluster=cluster) as ask:
         if watch:
-            _watch(ask, output, shows_all=shows_all)
+            _watch(ask, output, screen)
         try:
             found = ask()
         except NotRunning as error:
@@ -115,9 +119,7 @@ def run(
     elif check:
         say(check_line(found), styles={})
     else:
-        shown = lines(found, shows_all=shows_all)
-        if BACKUP_ADVICE in shown and is_service_data_dir(data_dir):
-            shown[shown.index(BACKUP_ADVICE)] = SERVICE_BACKUP_ADVICE
+        shown = screen(found)
         say(*shown, *_where_commands_run(shown), styles=STYLES)
     if not found.health.can_write:
         return CANNOT_WRITE
@@ -174,7 +176,9 @@ def ask_node(data_dir: Path, *, reuses_check: bool = False) -> NodeStatus:
     return with_diagnosis(found, reads=has_leader, writes=has_leader)
 
 
-def _watch(ask: Callable[[], Status], output: str, *, shows_all: bool) -> NoReturn:
+def _watch(
+    ask: Callable[[], Status], output: str, screen: Callable[[Status], list[str]]
+) -> NoReturn:
     """Refresh the status until a signal ends the program, with exit code 0."""
     exit_on_signals(0)
     while True:
@@ -185,7 +189,7 @@ def _watch(ask: Callable[[], Status], output: str, *, shows_all: bool) -> NoRetu
         except AdminError as error:
             values, text = {"error": str(error)}, [str(error)]
         else:
-            values, text = _as_json(found), lines(found, shows_all=shows_all)
+            values, text = _as_json(found), screen(found)
         if output == "json":
             say_json({"time": moment, **values}, indent=None)
         else:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -11,12 +13,13 @@ import pytest
 
 from kvshim.admin.status import NodeStatus
 from kvshim.base.json_values import from_json, to_json
+from kvshim.cli.cluster import status
 from kvshim.cli.main import main
-from kvshim.cli.status_text import BACKUP_ADVICE, details
+from kvshim.cli.status_text import BACKUP_ADVICE, SERVICE_BACKUP_ADVICE, details
 from kvshim.cluster.joining.certificate_expiry import expiries, warnings
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
-from kvshim.config import Config, LoadedConfig, load
+from kvshim.config import Config, LoadedConfig, load, service_variables
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import BackupRecord, last_backup, record_backup
@@ -187,3 +190,24 @@ async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):
     async with await node_that_answers(tmp_path, {**OLDER, "members": members}):
         await asyncio.to_thread(main, ["status", "--data-dir", str(tmp_path)])
     assert says(capsys.readouterr().out, wording("diagnosis.bring_back", members="abc"))
+
+
+@pytest.mark.parametrize("flags", [[], ["--watch"]])
+@pytest.mark.parametrize(
+    ("service_dir", "advice"), [(".", SERVICE_BACKUP_ADVICE), ("other", BACKUP_ADVICE)]
+)
+def test_backup_advice_names_install_service_only_for_the_service(
+    flags, service_dir, advice, *, tmp_path, monkeypatch, capsys
+):
+    found = from_json(NodeStatus, {**OLDER, "backup_configured": False})
+    answers = [with_diagnosis(found, reads=True, writes=True)]
+    # The second refresh ends the program, as Ctrl-C does.
+    monkeypatch.setattr(
+        status, "ask_node", lambda *_, **__: answers.pop() if answers else sys.exit()
+    )
+    monkeypatch.setattr(status, "exit_on_signals", lambda _code: None)
+    monkeypatch.setattr(status, "WATCH_SECONDS", 0)
+    monkeypatch.setattr(service_variables, "service_data_dir", lambda: tmp_path / service_dir)
+    with suppress(SystemExit):
+        main(["status", *flags, f"--data-dir={tmp_path}"])
+    assert advice in capsys.readouterr().out.splitlines()
