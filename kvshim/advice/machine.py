@@ -72,7 +72,7 @@ class Machine:
 
     def raise_quota(self, quota: str) -> Step:
         """The step that gives all members this quota, such as "4GiB"."""
-        way = self._row.raise_quota
+        way = self._row.ways[Procedure.RAISE_QUOTA]
         fields = {"quota": quota, "flag": f"--quota-backend-bytes={quota}"}
         return Step(way.text.format_map(fields), way.command.format_map(fields))
 

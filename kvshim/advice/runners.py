@@ -1,7 +1,8 @@
 """The table of how a shell, the service, a container, a pod and kubeadm do each procedure. Pure.
 
 A new runner needs a name in `Runner`, a row in `RUNNERS`, and a test in `detection.own_runner`.
-`Machine` fills in the commands' fields, such as {data_dir}.
+`Machine` fills in the commands' fields, such as {data_dir}. In `RAISE_QUOTA`, {flag} stands for
+--quota-backend-bytes={quota}.
 """
 
 from __future__ import annotations
@@ -51,8 +52,6 @@ class Row:
     etcdctl_options: Sequence[str] = ()
     has_coreutils: bool = True
     """The images have Python, but no `rm` or `mv`."""
-    raise_quota: Way = Way("restart the members one at a time with {flag}")
-    """{flag} is --quota-backend-bytes={quota}."""
 
 
 # Without the other members, nothing else keeps a node from beginning a cluster on an empty disk.
@@ -87,6 +86,7 @@ RUNNERS: Final = {
             Procedure.START: Way("start the node"),
             Procedure.START_ALONE: Way(_AS_ONLY_MEMBER + "start the node"),
             Procedure.MOVE_DATA_ASIDE: _MOVE_FILES,
+            Procedure.RAISE_QUOTA: Way("restart the members one at a time with {flag}"),
         }
     ),
     Runner.SERVICE: Row(
@@ -98,11 +98,12 @@ RUNNERS: Final = {
                 _AS_ONLY_MEMBER + "start the node", "systemctl start kvshim"
             ),
             Procedure.MOVE_DATA_ASIDE: _MOVE_FILES,
+            Procedure.RAISE_QUOTA: Way(
+                "raise the quota on one member at a time, which restarts it with its other"
+                " settings",
+                "kvshim install-service {flag}",
+            ),
         },
-        raise_quota=Way(
-            "raise the quota on one member at a time, which restarts it with its other settings",
-            "kvshim install-service {flag}",
-        ),
     ),
     # A process cannot see its container's name, image or engine, so those are described in words.
     Runner.CONTAINER: Row(
@@ -114,6 +115,9 @@ RUNNERS: Final = {
             Procedure.MOVE_DATA_ASIDE: Way(
                 "keep the node's volume, and give its container an empty one"
             ),
+            Procedure.RAISE_QUOTA: Way(
+                "recreate the members' containers one at a time, on the same volumes, with {flag}"
+            ),
         },
         {
             Needs.RUNNING_NODE: Wrapper(", in the node's container (exec -it)"),
@@ -123,9 +127,6 @@ RUNNERS: Final = {
             ),
         },
         has_coreutils=False,
-        raise_quota=Way(
-            "recreate the members' containers one at a time, on the same volumes, with {flag}"
-        ),
     ),
     Runner.KUBEADM: Row(
         {
@@ -137,6 +138,9 @@ RUNNERS: Final = {
                 f"{_LIST_ONLY_THIS_MEMBER} && {_START_STATIC_PODS}",
             ),
             Procedure.MOVE_DATA_ASIDE: _MOVE_FILES,
+            Procedure.RAISE_QUOTA: Way(
+                "edit /etc/kubernetes/manifests/etcd.yaml on one node at a time, and set {flag}"
+            ),
         },
         {
             Needs.RUNNING_NODE: Wrapper(
@@ -150,9 +154,6 @@ RUNNERS: Final = {
             "--cacert=/etc/kubernetes/pki/etcd/ca.crt",
             "--cert=/etc/kubernetes/pki/etcd/server.crt",
             "--key=/etc/kubernetes/pki/etcd/server.key",
-        ),
-        raise_quota=Way(
-            "edit /etc/kubernetes/manifests/etcd.yaml on one node at a time, and set {flag}"
         ),
     ),
 }
@@ -168,9 +169,11 @@ POD: Final = Row(
             "{delete_volume} && {wait_for_pod}",
             loses="any write that only this volume has",
         ),
+        Procedure.RAISE_QUOTA: Way(
+            "run helm upgrade with the value env.ETCD_QUOTA_BACKEND_BYTES={quota}"
+        ),
     },
     {Needs.RUNNING_NODE: Wrapper(prefix="{exec} "), Needs.STOPPED_NODE: Wrapper(prefix="{exec} ")},
     has_coreutils=False,
-    raise_quota=Way("run helm upgrade with the value env.ETCD_QUOTA_BACKEND_BYTES={quota}"),
 )
 """The row for a container of the Helm chart. Members report its runner as `CONTAINER`."""

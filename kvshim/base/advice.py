@@ -32,6 +32,8 @@ class Procedure(Enum):
     """Start the node on restored data, which lists no other member."""
     MOVE_DATA_ASIDE = auto()
     """Give a stopped node an empty directory, and keep the old files if there is a place."""
+    RAISE_QUOTA = auto()
+    """Give all members a larger quota."""
 
 
 class Needs(Enum):
