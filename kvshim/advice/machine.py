@@ -3,13 +3,23 @@
 from __future__ import annotations
 
 import os.path
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Final
 
 from kvshim.advice.pod import ChartPod
 from kvshim.advice.runners import POD, RUNNERS, Row, Runner, Wrapper
 from kvshim.base.advice import Needs, Procedure, Step
 from kvshim.base.text import shell
+
+_POD_COMMANDS: Final[Mapping[str, Callable[[ChartPod, str], str]]] = {
+    "exec": ChartPod.exec,
+    "stop_pod": ChartPod.stop,
+    "start_pod": ChartPod.start,
+    "wait_for_pod": ChartPod.wait,
+    "delete_volume": ChartPod.delete_volumes,
+}
+"""By its field in the row `POD`, what builds a command from a pod's name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,15 +141,9 @@ class Machine:
 
     def _filled(self, template: str) -> str:
         fields = {"data_dir": shell(self.data_dir), "old_dir": shell(f"{self.data_dir}.old-XXXX")}
-        if pod := self.pod:
-            name = self.pod_name
-            fields |= {
-                "exec": pod.exec(name),
-                "stop_pod": pod.stop(name),
-                "start_pod": pod.start(name),
-                "wait_for_pod": pod.wait(name),
-                "delete_volume": pod.delete_volumes(name),
-            }
+        for field, command in _POD_COMMANDS.items():
+            if self.pod and f"{{{field}}}" in template:
+                fields[field] = command(self.pod, self.pod_name)
         return template.format_map(fields)
 
     def _on_file(self, program: str, python: str, path: str) -> str:
