@@ -48,7 +48,7 @@ _STYLES: Final = {
 
 _SHARED_LINES: Final = {
     INSPECT: "See what is big or changed",
-    "Repair": "Fix a corrupt store; rebuild after a lost quorum",
+    "Repair": "Rebuild a corrupt store; recover from a lost quorum",
     "Other": "Bug report; etcd for tests; completion",
 }
 """On a short terminal, the commands of these groups share a line, except for `undo`."""

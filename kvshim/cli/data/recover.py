@@ -116,7 +116,8 @@ def run(
     allow_running: bool,
     yes: bool,
 ) -> None:
-    """Create a new single-member cluster from this node, after quorum is permanently lost.
+    """Create a new single-member cluster from this node, after quorum is permanently lost or a
+    single node's store is damaged.
 
     Without --from-this-node, only compare this node, the members that answer and the backups, and
     show what each would lose, with its command.
