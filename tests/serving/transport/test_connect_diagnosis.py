@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socketserver
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -14,6 +16,9 @@ from tests.support.messages import says, wording
 from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.long
+
+ETCD_SETTINGS = bytes.fromhex("000006040000000000000500004000")
+"""The first frame that etcd sends on a plain connection."""
 
 
 class Secured(Datastore):
@@ -83,3 +88,23 @@ def test_diagnosis_of_a_plain_server_and_of_none(tmp_path: Path) -> None:
         assert reason(store.client_port) == wording("connect.needs_http")
         assert reason(store.client_port, tls=False) == ""
     assert reason(free_ports(1)[0], tls=False) == "Connection refused"
+
+
+@pytest.mark.parametrize(
+    ("answer", "advises"),
+    [(ETCD_SETTINGS, True), (b"", False), (b"HTTP/1.1 400 Bad Request\r\n\r\n", False)],
+)
+def test_server_that_hangs_up_on_tls_needs_http_only_if_it_speaks_plain_http2(answer, advises):
+    class HangsUpOnTls(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            if self.request.recv(65_536).startswith(b"PRI"):
+                self.request.sendall(answer)
+
+    with socketserver.TCPServer(("127.0.0.1", 0), HangsUpOnTls) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            found = reason(server.server_address[1])
+        finally:
+            server.shutdown()
+    assert found
+    assert (found == wording("connect.needs_http")) is advises

@@ -1,6 +1,6 @@
 """Finds out why a server cannot be reached; gRPC's own text is `Socket closed` or worse.
 
-Makes one connection as gRPC would make it, and names the step that fails. Blocking.
+Makes a connection as gRPC would make it, and names the step that fails. Blocking.
 """
 
 from __future__ import annotations
@@ -16,6 +16,11 @@ SECONDS_MAX: Final = 2.0
 
 _PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
 """The first bytes of an HTTP/2 client (RFC 9113, 3.4), with empty settings."""
+
+_SETTINGS: Final = b"\4\0\0\0\0\0"
+"""The header of an HTTP/2 server's first frame, after its three bytes of length."""
+
+_NEEDS_HTTP: Final = "the server does not use TLS: use http://"
 
 _CERTIFICATE_REFUSED: Final = (
     "the server requires a valid client certificate: pass one with --cert and --key"
@@ -36,7 +41,7 @@ def diagnose(
             trust_file(context, ca)
             if cert is not None:
                 context.load_cert_chain(cert, key)
-            return _diagnose_tls(connection, context, host)
+            return _diagnose_tls(connection, context, host, port)
     except ssl.SSLError as error:
         return f"cannot load the certificate files: {error.reason or error}"
     except TimeoutError:
@@ -55,7 +60,7 @@ def _diagnose_plain(connection: socket.socket, host: str) -> str:
         return ""
 
 
-def _diagnose_tls(connection: socket.socket, context: ssl.SSLContext, host: str) -> str:
+def _diagnose_tls(connection: socket.socket, context: ssl.SSLContext, host: str, port: int) -> str:
     context.set_alpn_protocols(["h2"])
     try:
         with context.wrap_socket(connection, server_hostname=host) as secured:
@@ -74,7 +79,22 @@ def _diagnose_tls(connection: socket.socket, context: ssl.SSLContext, host: str)
         if any(text in reason for text in _NEEDS_CERTIFICATE):
             return _CERTIFICATE_REFUSED
         if "WRONG_VERSION" in reason or "HTTP_REQUEST" in reason or "RECORD_LAYER" in reason:
-            return "the server does not use TLS: use http://"
+            return _NEEDS_HTTP
+        # etcd without TLS just closes the connection, but so does a proxy without a backend.
+        is_closed = isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError)
+        if is_closed and _speaks_plain_http2(host, port):
+            return _NEEDS_HTTP
         return f"TLS handshake failed: {reason}"
     except TimeoutError:
         return ""
+
+
+def _speaks_plain_http2(host: str, port: int) -> bool:
+    """Makes a second connection, which sends only the preface."""
+    try:
+        with socket.create_connection((host, port), SECONDS_MAX) as connection:
+            connection.sendall(_PREFACE)
+            with connection.makefile("rb") as answer:
+                return answer.read(3 + len(_SETTINGS))[3:] == _SETTINGS
+    except OSError:
+        return False
