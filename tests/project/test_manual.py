@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from kvshim.cli.commands import COMMANDS
+from kvshim.cli.syntax import HELP_OPTION, syntax_of
 from scripts import command_reference
 
 ROOT = Path(__file__).parents[2]
@@ -13,7 +15,7 @@ DOCS = ROOT / "docs"
 PAGES = [
     *ROOT.glob("*.md"),
     *DOCS.rglob("*.md"),
-    *(ROOT / name / "README.md" for name in ("bench", "conformance")),
+    *(ROOT / name / "README.md" for name in ("bench", "conformance", "tests/system/weeks")),
 ]
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 CODE = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
@@ -57,6 +59,23 @@ def test_command_reference_is_that_of_the_parsers() -> None:
     assert is_current, "run python -m scripts.command_reference"
 
 
+def test_command_reference_names_each_option_under_its_command() -> None:
+    sections = dict(re.findall(r"(?ms)^## (.+?)\n(.*?)(?=^## |\Z)", command_reference.page()))
+    missing = [
+        f"{name} {option.spellings[-1]}"
+        for name, command in COMMANDS.items()
+        for option in syntax_of(command).options
+        if option != HELP_OPTION
+        and not re.search(rf"(?m)^- .*{option.spellings[-1]}[ `]", sections[name])
+    ]
+    assert missing == []
+
+
+def test_shared_options_can_be_told_apart_by_name() -> None:
+    names = [option.spellings[-1] for option in command_reference.shared_options()]
+    assert len(names) == len(set(names))
+
+
 def test_emergency_pages_begin_with_a_command() -> None:
     for name in ("full-store", "inspecting", "recovery", "restoring", "status"):
         assert re.match(r"# .*\n\n```\w+\n.*kvshim ", (DOCS / f"{name}.md").read_text()), name
@@ -64,7 +83,8 @@ def test_emergency_pages_begin_with_a_command() -> None:
 
 def test_the_index_of_the_manual_has_every_page() -> None:
     linked = {link.partition("#")[0] for link in LINK.findall((DOCS / "README.md").read_text())}
-    assert {page.name for page in DOCS.glob("*.md")} - {"README.md"} <= linked
+    pages = [*DOCS.glob("*.md"), *DOCS.glob("dev/*.md")]
+    assert {str(page.relative_to(DOCS)) for page in pages} - {"README.md"} <= linked
 
 
 def test_the_index_of_decisions_has_every_page() -> None:

@@ -22,10 +22,12 @@ from kvshim.backup.work.job_reports import (
     JobReport,
     JobResult,
     OnReport,
+    Uploaded,
     decode_report,
 )
 from kvshim.base.child import Child, running_child
 from kvshim.base.child_process import python_command, python_replaced
+from kvshim.base.heap import trim_heap
 from kvshim.base.json_values import Key, from_json, to_json
 
 
@@ -163,6 +165,9 @@ async def run_in_child(job: AnyJob, on_report: OnReport) -> JobResult:
     reports: list[JobReport] = []
     command = python_command("kvshim.backup.worker")
     url = job.url if isinstance(job, RebuildJob) else job.job.url
+    if isinstance(job, UploadJob):
+        # The copy has left free memory. A small backup is over before the node's timer returns it.
+        trim_heap()
     try:
         # stdin stays open: the child exits when it closes.
         async with running_child(command, encode_job(job), *local_paths(url)) as child:
@@ -191,6 +196,8 @@ async def _follow(child: Child, reports: list[JobReport], on_report: OnReport) -
             if (report := decode_report(line)) is not None:
                 reports.append(report)
                 on_report(report)
+                if isinstance(report, Uploaded):  # the verification needs the most memory
+                    trim_heap()
         await logging_stderr
         return await child.reap()
     finally:
