@@ -85,8 +85,22 @@ func (l *load) checkCurrent(i int, kv *mvccpb.KeyValue) error {
 	return nil
 }
 
+// checkKey fails unless kv is the key of object i, with its revisions and version but no value.
+func (l *load) checkKey(i int, kv *mvccpb.KeyValue) error {
+	got := object{created: kv.CreateRevision, revision: kv.ModRevision, version: kv.Version}
+	if string(kv.Key) != l.key(i) || got != l.objects[i] || len(kv.Value) > 0 {
+		return fmt.Errorf("%s at %+v with %d bytes, want %s at %+v with none", kv.Key, got, len(kv.Value), l.key(i), l.objects[i])
+	}
+	return nil
+}
+
 // checkList fails unless kvs are all objects, in key order, as the last writes left them.
 func (l *load) checkList(kvs []*mvccpb.KeyValue, count, revision int64) error {
+	return l.checkAll(kvs, count, revision, l.checkCurrent)
+}
+
+// checkAll fails unless kvs has one entry for each object, at the last revision, and each passes check.
+func (l *load) checkAll(kvs []*mvccpb.KeyValue, count, revision int64, check func(int, *mvccpb.KeyValue) error) error {
 	if len(kvs) != l.opts.objects || count != int64(l.opts.objects) {
 		return fmt.Errorf("%d objects and a count of %d, want %d", len(kvs), count, l.opts.objects)
 	}
@@ -94,7 +108,7 @@ func (l *load) checkList(kvs []*mvccpb.KeyValue, count, revision int64) error {
 		return fmt.Errorf("listed at revision %d, want %d", revision, want)
 	}
 	for i, kv := range kvs {
-		if err := l.checkCurrent(i, kv); err != nil {
+		if err := check(i, kv); err != nil {
 			return err
 		}
 	}

@@ -4,7 +4,8 @@
 // list in pages, watch under updates, delete; requests have the shapes that kube-apiserver's own
 // storage client sends. On request there are more: fill makes the objects in large transactions,
 // stream lists by RangeStream, listwatch watches while lists run, old reads pages at a revision far
-// back, late watches from past revisions, storm is what must not hold up a server's event loop.
+// back, late watches from past revisions, storm is what must not hold up a server's event loop,
+// keys lists without values, renew keeps a lease alive.
 // One JSON object on stdout is the result of a run. Every answer is checked
 // (see check.go): the first wrong one ends the run with one sentence on stderr and exit code 1.
 //
@@ -103,6 +104,8 @@ var phases = map[string]func(*load, context.Context) (*measurement, error){
 	"list":      (*load).listAll,
 	"paged":     (*load).listPaged,
 	"stream":    (*load).listStream,
+	"keys":      (*load).listKeys,
+	"renew":     (*load).renew,
 	"watch":     (*load).watch,
 	"listwatch": (*load).watchUnderLists,
 	"late":      (*load).late,

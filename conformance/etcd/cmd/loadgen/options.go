@@ -40,6 +40,7 @@ type options struct {
 	drainTime   time.Duration
 	stormTime   time.Duration
 	logins      int
+	renewals    int
 	opTimeout   time.Duration
 	timeout     time.Duration
 	serverPID   int
@@ -58,7 +59,7 @@ func parseOptions(arguments []string) (options, error) {
 	flags.IntVar(&o.valueBytes, "value-bytes", 1024, "size of each value")
 	flags.IntVar(&o.workers, "workers", 64, "requests in flight")
 	flags.IntVar(&o.connections, "connections", 4, "connections that the workers share")
-	flags.StringVar(&phaseNames, "phases", defaultPhases, "what to run, by comma; also: fill, stream, listwatch, late, old, storm")
+	flags.StringVar(&phaseNames, "phases", defaultPhases, "what to run, by comma; also: fill, stream, listwatch, late, old, storm, keys, renew")
 	flags.IntVar(&o.getPasses, "get-passes", 1, "how often get reads each object")
 	flags.IntVar(&o.changes, "changes", 300000, "updates between the revision that old reads and its head")
 	flags.IntVar(&o.listRepeats, "list-repeats", 3, "lists of each kind; the median counts")
@@ -72,6 +73,7 @@ func parseOptions(arguments []string) (options, error) {
 	flags.DurationVar(&o.drainTime, "watch-drain", 60*time.Second, "how long to wait for the last events")
 	flags.DurationVar(&o.stormTime, "storm-duration", 20*time.Second, "how long storm keeps listing")
 	flags.IntVar(&o.logins, "logins", 100, "logins, or TLS handshakes, in storm")
+	flags.IntVar(&o.renewals, "renewals", 10000, "how often renew renews its lease")
 	flags.DurationVar(&o.opTimeout, "op-timeout", 60*time.Second, "limit of one request")
 	flags.DurationVar(&o.timeout, "timeout", time.Hour, "limit of the run")
 	flags.BoolVar(&o.noVersions, "no-versions", false, "the server tells no versions, as kine: take them from the values")
@@ -104,7 +106,7 @@ func (o *options) validate() error {
 		"n": o.objects, "workers": o.workers, "connections": o.connections, "watchers": o.watchers,
 		"watch-rate": o.watchRate, "list-repeats": o.listRepeats, "page-limit": o.pageLimit,
 		"paged-repeats": o.pageRepeats, "late-events": o.lateEvents,
-		"get-passes": o.getPasses, "changes": o.changes, "logins": o.logins,
+		"get-passes": o.getPasses, "changes": o.changes, "logins": o.logins, "renewals": o.renewals,
 	} {
 		if number < 1 {
 			return fmt.Errorf("--%s must be at least 1", name)

@@ -42,6 +42,25 @@ func (l *load) listAll(ctx context.Context) (*measurement, error) {
 	})
 }
 
+// listKeys reads all keys in one Range, without their values.
+func (l *load) listKeys(ctx context.Context) (*measurement, error) {
+	times := make([]time.Duration, l.opts.listRepeats)
+	var total time.Duration
+	for i := range times {
+		sent := time.Now()
+		answer, err := l.clients[0].KV.Get(ctx, l.opts.prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+		if err != nil {
+			return nil, err
+		}
+		times[i] = time.Since(sent)
+		total += times[i]
+		if err := l.checkAll(answer.Kvs, answer.Count, answer.Header.Revision, l.checkKey); err != nil {
+			return nil, err
+		}
+	}
+	return rate(times, total), nil
+}
+
 // listStream reads everything by RangeStream, as kube-apiserver 1.37 does where it may: it takes the
 // objects of each chunk as they are. (clientv3.GetStreamToGetResponse copies every one of them.)
 func (l *load) listStream(ctx context.Context) (*measurement, error) {
