@@ -32,11 +32,13 @@ from bench.trial import (
     SideBySide,
     Trial,
 )
+from conformance.kubernetes.client import ApiError
 from tests.support.datastore import Kind
 from tests.support.process import ServerError
 
 FAILURES = (
     LoadError,
+    ApiError,
     ServerError,
     AssertionError,
     OSError,

@@ -20,6 +20,9 @@ class Scale:
     list_repeats: int = 3
     large_paged_repeats: int = 1
     get_passes: int = 6
+    listed_keys: int = 10_000
+    key_lists: int = 200
+    renewals: int = 10_000
     changes: int = 300_000
     storm_seconds: float = 20.0
     settle_seconds: float = 5.0
@@ -38,6 +41,8 @@ class Scale:
     kube_idle_seconds: float = 180.0
     """A multiple of `compact_seconds`, so that it holds a whole number of compactions."""
     burst_after_seconds: float = 40.0
+    read_seconds: float = 5.0
+    applied_objects: int = 200
     day_objects: int = 30_000
     day_cycles: int = 12
     """Compactions between two full backups."""

@@ -8,7 +8,7 @@ from bench import load, paced
 from bench.footprint.stores import running
 from bench.goals import shown
 from bench.load import LoadError
-from bench.measure import day, kubernetes, upkeep
+from bench.measure import cost, day, kubernetes, upkeep, waits
 from bench.scale import Scale
 from bench.trial import Contender
 from tests.support.datastore import Kind
@@ -21,6 +21,11 @@ SMALL = Scale(
     kube_rest_seconds=2,
     kube_idle_seconds=6,
     burst_after_seconds=2,
+    read_seconds=1,
+    applied_objects=6,
+    listed_keys=1000,
+    key_lists=100,
+    renewals=2000,
     day_objects=500,
     day_cycles=2,
     day_live_seconds=30,
@@ -71,3 +76,23 @@ def test_day_and_upkeep_give_every_figure(contender: Contender, tmp_path: Path) 
     figures = whole.figures | single.figures
     assert set(figures) >= {figure.name for figure in shown(["day", "upkeep"])}
     assert figures["day_cpu_minutes"] > 0
+
+
+@pytest.mark.timeout(300)
+def test_keys_only_lists_and_renewals_give_every_figure(
+    contender: Contender, tmp_path: Path
+) -> None:
+    load.build()
+    (outcome,) = cost.cpu(SMALL, [contender], tmp_path)
+
+    assert list(outcome.figures) == [figure.name for figure in shown(["cpu"])]
+    assert all(value > 0 for value in outcome.figures.values())
+
+
+@pytest.mark.nightly(part="kubernetes-1.38")
+@pytest.mark.timeout(1800)
+def test_reads_and_kubectl_apply_give_every_figure(contender: Contender, tmp_path: Path) -> None:
+    (outcome,) = waits.waits(SMALL, [contender], tmp_path)
+
+    assert list(outcome.figures) == [figure.name for figure in shown(["waits"])]
+    assert all(value > 0 for value in outcome.figures.values())

@@ -16,6 +16,7 @@ from bench.measure import (
     starts,
     three,
     upkeep,
+    waits,
 )
 from bench.trial import Measurement
 
@@ -25,6 +26,7 @@ MEASUREMENTS: tuple[Measurement, ...] = (
     cost.PURE,
     small.TLS,
     small.GET,
+    cost.CPU,
     three.THREE,
     small.WATCH,
     small.LATE,
@@ -40,6 +42,7 @@ MEASUREMENTS: tuple[Measurement, ...] = (
     kubernetes.KUBE3,
     kubernetes.BURST,
     kubernetes.KUBE1,
+    waits.WAITS,
     inspection.INSPECT,
     inspection.TENFOLD,
     long_load.HOUR,

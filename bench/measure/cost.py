@@ -1,12 +1,21 @@
-"""Measures the cost of a put: CPU at low concurrency, CPU when uncompiled, and disk writes."""
+"""Measures the cost of single requests.
+
+For a put: CPU at low concurrency, CPU when uncompiled, and disk writes. For a keys-only list and a
+lease's renewal: CPU.
+"""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 
+from bench import load
+from bench.footprint.stores import running
 from bench.load import cpu_us, together_per_second
-from bench.trial import SHORT_ROUNDS, Measurement, Outcome, Trial
+from bench.scale import Scale
+from bench.trial import SHORT_ROUNDS, Contender, Measurement, Outcome, SideBySide, Trial
 from tests.support.volume import volume
 
 
@@ -60,6 +69,31 @@ def pure(trial: Trial) -> Outcome:
     return Outcome(figures, {"plain": plain, "secure": secure})
 
 
+def cpu(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[Outcome]:
+    """Measure keys-only lists and renewals of a lease, on one server after the other."""
+    return [_cpu(scale, contender, directory / contender.name) for contender in contenders]
+
+
+def _cpu(scale: Scale, contender: Contender, home: Path) -> Outcome:
+    flags = {
+        "n": scale.listed_keys,
+        "value-bytes": scale.value_bytes,
+        "list-repeats": scale.key_lists,
+        "renewals": scale.renewals,
+    }
+    with running(contender, 1, home) as store:
+        (server,) = store.members
+        load.run(["fill"], flags, server.client_url, server.pid, store.tls)
+        time.sleep(scale.quiet_seconds)  # or the lists would pay for the checkpoint
+        phases = load.run(["keys", "renew"], flags, server.client_url, server.pid, store.tls)
+    figures = {
+        "cpu_keys_only_ms": cpu_us(phases, "keys") / 1000,
+        "cpu_renewal_us": cpu_us(phases, "renew"),
+    }
+    return Outcome(figures, {"phases": phases})
+
+
+CPU = Measurement("cpu", "keys-only lists and renewals of a lease", SideBySide(cpu))
 DISK = Measurement("disk", "bytes written per put", disk, rounds=1)
 FEW = Measurement("few", "puts with 8 and with 1 in flight", few)
 PURE = Measurement("pure", "puts on kvshim as it is without a compiler", pure, rounds=SHORT_ROUNDS)
