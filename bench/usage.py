@@ -58,7 +58,11 @@ class Memory:
 
 def memory(pid: int) -> Memory:
     """Read the current memory of the process and of the children that it has now."""
-    family = [pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))]
+    parent, family = psutil.Process(pid), [pid]
+    for child in parent.children(recursive=True):
+        with suppress(psutil.NoSuchProcess):
+            if child.cmdline() != parent.cmdline():  # before `exec`, it shows its parent's memory
+                family.append(child.pid)
 
     def total(name: str) -> float:
         kib = 0
