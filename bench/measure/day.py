@@ -2,7 +2,7 @@
 
 What requests cost depends on their pace, since every server commits on a timer, and may leave some
 writes to its next compaction. So one whole cycle is measured in real time. The hour before it is
-sent at full speed and not counted. docs/performance.md describes the method.
+sent at full speed and not counted. bench/README.md describes the method.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Measures memory, CPU and disk writes under a real control plane. All stores run at once.
 
-docs/performance.md describes the method.
+bench/README.md describes the method.
 """
 
 from __future__ import annotations
