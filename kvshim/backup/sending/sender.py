@@ -254,6 +254,11 @@ class BackupSender:
                 f"cannot pin a backup: {', '.join(members)} may run an older kvshim, which would"
                 " delete it; finish the upgrade first"
             )
+        if self.progress.position is None:
+            # A member that has just joined cannot find the sender's position in its own log, and
+            # would begin a second timeline.
+            await self._destination.open()
+            await self.ask_for_assignment()
         return await self.full_backups.make(pin)
 
     async def prune(self, *, dry_run: bool) -> PruneReply:

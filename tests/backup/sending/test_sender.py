@@ -14,12 +14,13 @@ from kvshim.backup.layout import catalog
 from kvshim.backup.layout.encryption import AgeCipher, KeyFileError, Keyring, read_keyring
 from kvshim.backup.layout.names import TimelineName
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
-from kvshim.backup.sending import full_backups, housekeeping, sender
+from kvshim.backup.sending import full_backups, housekeeping, resuming, sender
 from kvshim.backup.sending.change_sender import PENDING_BYTES_MAX
 from kvshim.backup.sending.sender_assignment import Assignment, SenderAssignment
 from kvshim.backup.work import copier
 from kvshim.backup.work.jobs import UploadJob
 from kvshim.base.errors import KvshimError
+from raft.core.types import Compacted
 from raft.interface import Index, ProposalDropped
 from tests.support.backup_senders import Member, newest, settled
 from tests.support.backups import CLUSTER, content
@@ -110,6 +111,20 @@ async def test_sender_asked_for_a_copy_at_once_begins_the_only_timeline(pair):
     await pair.write()
     (timeline,) = await pair.timelines()
     assert timeline.full_backups[-1].verified
+
+
+async def test_member_that_has_just_joined_adds_its_copy_to_the_senders_timeline(pair, monkeypatch):
+    """Its log begins after the last file of changes, so only the leader can name the timeline."""
+    await pair.restart(copy_seconds=1e6)
+    await pair.write()
+    member = pair.member
+    joined = Member(member.number + 1, pair.source, member.place, member.assignment)
+    monkeypatch.setattr(resuming, "read_after", Mock(side_effect=Compacted))
+
+    assert (await joined.make_sender().back_up_now()).verified
+
+    (timeline,) = await pair.timelines()
+    assert timeline.full_backups[-1].index == pair.source.index
 
 
 async def test_verified_backup_of_another_member_ends_the_senders_warning(pair, tmp_path):
