@@ -294,7 +294,7 @@ async def target_of_revision(
         there = await first_manifest(destination, backups[middle:high])
         fits = there is not None and there.manifest.revision <= revision
         low, high = (middle, high) if fits else (low, middle)
-    timeline, backup = backups[low]
+    timeline, backup = await _start_for(destination, backups[: low + 1], revision)
     # The next readable manifest is above the revision, and bounds the changes to look at.
     following = [
         (its_timeline, later) for its_timeline, later in backups[high:] if its_timeline is timeline
@@ -302,3 +302,18 @@ async def target_of_revision(
     above = await first_manifest(destination, following)
     index = timeline.end.entry.index if above is None else above.backup.index
     return RestoreTarget(history, timeline, index, backup.name.time_ms, backup=backup)
+
+
+async def _start_for(
+    destination: Destination, backups: Sequence[tuple[Timeline, FullBackup]], revision: int
+) -> tuple[Timeline, FullBackup]:
+    """The last of these backups, unless its timeline ends too early, and another one continues.
+
+    Timelines overlap when two members have sent at once.
+    """
+    timeline, backup = last = backups[-1]
+    longest = max(reversed(backups), key=lambda start: start[0].end.entry.index)
+    if longest[0] is timeline or (own := await first_manifest(destination, [last])) is None:
+        return last
+    entries = timeline.end.entry.index - backup.index  # each makes one revision at most
+    return last if own.manifest.revision + entries >= revision else longest

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from kvshim.backup.layout.encryption import Keyring
@@ -67,6 +69,19 @@ async def test_restored_cluster_is_taken_without_a_question(place, old):
     assert await chosen(place, cluster="a") == (0xA, 13)
     assert await chosen(place, revision=11_003) == (0xB, 13)
     assert await chosen(place, revision=3) == (0xA, 13)
+
+
+async def test_revision_is_taken_from_a_timeline_that_reaches_it(place, old):
+    """A second member sent entries 13 to 17 to a timeline of its own, while the first continued."""
+    replace(old).begin().run(1)
+    old.run()
+
+    async def start_and_end(revision):
+        target = (await plan(place, revision=revision)).target
+        return target.backup.index, target.index
+
+    assert await start_and_end(17) == (13, 17)
+    assert await start_and_end(18) == (1, 25)
 
 
 async def test_second_try_at_a_restore_replaces_the_first(place, old):
