@@ -28,6 +28,7 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.backup_source import destination_above, holds_backups, use_service_credentials
 from kvshim.cli.data.damaged_source import naming_the_way_out
 from kvshim.cli.data.import_url import is_url, url_argument, url_from_file, url_from_variable
+from kvshim.cli.data.restore_flags import is_for_service
 from kvshim.cli.output import outliving_reader, say
 from kvshim.cli.progress import progress_bar
 from kvshim.cli.prompts import PASSWORD_VARIABLE, name_and_password
@@ -221,7 +222,8 @@ def _import(
         report = _import_paths(list(map(Path, sources)), data_dir, options)
     _print_report(report)
     first = next_steps(own_machine(data_dir), is_import=True)
-    by_hand = f"Start the node, adding your own flags: kvshim --data-dir {shell(data_dir)}"
+    start = "install-service" if is_for_service(data_dir) else f"--data-dir {shell(data_dir)}"
+    by_hand = f"Start the node, adding your own flags: kvshim {start}"
     say(*first.lines, *([] if first.is_complete else [by_hand]))
 
 

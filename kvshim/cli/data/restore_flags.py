@@ -83,7 +83,7 @@ class NodeFlags:
 def given_flags(arguments: Sequence[str], data_dir: Path, *, starts: bool) -> NodeFlags:
     """The flags for a real restore. Raises `KvshimError`."""
     flags = as_flags(arguments, {k: v for k, v in os.environ.items() if k != "ETCD_DATA_DIR"})
-    as_service = not starts and service.has_systemd() and _is_service_data_dir(data_dir)
+    as_service = not starts and is_for_service(data_dir)
     if as_service:
         flags = service.with_service_settings(flags)
     return replace(_for_data_dir(data_dir, flags), as_service=as_service)
@@ -117,6 +117,11 @@ def _for_data_dir(data_dir: Path, flags: Sequence[str]) -> NodeFlags:
             " pass the same one in --data-dir"
         )
     return made if made.config.datastore_endpoint else made.changed(own)
+
+
+def is_for_service(data_dir: Path) -> bool:
+    """Would `kvshim install-service` start a node on this directory?"""
+    return service.has_systemd() and _is_service_data_dir(data_dir)
 
 
 def _is_service_data_dir(data_dir: Path) -> bool:

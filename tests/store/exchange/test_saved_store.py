@@ -10,6 +10,7 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.types import LeaseID
+from kvshim.cli import service
 from kvshim.cli.data import export_data, import_data
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.members import cluster_of, members_of, store_cluster, store_members
@@ -45,6 +46,23 @@ def imported(source: Path, target: Path) -> Store:
 def digest(store: Store) -> int:
     with store.read() as view:
         return hash_all(view)
+
+
+@pytest.mark.parametrize(("folder", "word"), [("service", "install-service"), ("x", "--data-dir")])
+def test_import_advises_the_service_only_for_its_own_directory(
+    tmp_path, monkeypatch, capsys, folder, word
+):
+    monkeypatch.setattr(service, "has_systemd", lambda: True)
+    variables = {"ETCD_DATA_DIR": str(tmp_path / "service")}
+    monkeypatch.setattr(service, "service_variables", variables.copy)
+    with closing(open_store(tmp_path / "kv-2.db")) as store:
+        fill(store, 1)
+        with store.write() as batch:
+            batch.alarm_delete(0xA2, 1)
+
+    imported(tmp_path / "kv-2.db", tmp_path / folder).close()
+
+    assert f": kvshim {word}" in capsys.readouterr().out.splitlines()[-1]
 
 
 def test_saved_store_is_imported_without_its_cluster(tmp_path: Path) -> None:
