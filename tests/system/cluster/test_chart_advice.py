@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from kvshim.advice.pod import ChartPod
+from kvshim.backup.layout.names import FULL_BACKUPS, VERIFIED
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.ports import free_ports
@@ -105,6 +106,8 @@ def test_pods_continue_from_data_that_a_stopped_pod_has_loaded(source, tmp_path)
     (backups := tmp_path / "backups").mkdir()
     with ChartPods(3, tmp_path, f"--backup-to={backups}") as pods:
         put(pods.start())
+        # Otherwise the sender may begin a second timeline, whose first backup the stop interrupts.
+        wait_until(lambda: any(backups.glob(f"*/*/{FULL_BACKUPS}*{VERIFIED}")), 60, pods.log_tails)
         pods.exec("db-0", "kvshim backup now")
         pod, names = ChartPod("shop", "db-0"), [member.name for member in pods.members]
         pods.wait_same_revision()
