@@ -315,5 +315,5 @@ async def _start_for(
     longest = max(reversed(backups), key=lambda start: start[0].end.entry.index)
     if longest[0] is timeline or (own := await first_manifest(destination, [last])) is None:
         return last
-    entries = timeline.end.entry.index - backup.index  # each makes one revision at most
+    entries = timeline.end.entry.index - backup.index  # each adds one revision, or none
     return last if own.manifest.revision + entries >= revision else longest

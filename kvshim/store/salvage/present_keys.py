@@ -76,7 +76,9 @@ class PresentKeys:
             return None, newest is found
         if seen.has(sql.IS_ENDED, key, newest.create_id):
             return None, not named
-        if seen.has(sql.HAS_MISSING_SUCCESSOR, newest.create_id, newest.id):
+        # An entry on a torn page of the index may end in garbage.
+        outvotes_index = named == found and seen.are_tables_sound and not is_index_readable
+        if not outvotes_index and seen.has(sql.HAS_MISSING_SUCCESSOR, newest.create_id, newest.id):
             return None, is_absent_from_kv and key in seen.ended_gaps  # then that is its deletion
         if (key, newest.id) in seen.maybe_freed and newest.id < self._uncompacted_id:
             return newest, False  # `kv` may be outdated, and the key deleted and compacted since

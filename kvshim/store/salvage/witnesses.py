@@ -37,7 +37,10 @@ class Witnesses:
         self._read_history()
         self.maybe_freed = set[tuple[bytes, int]]()
         """Key and id of each version that is in the file, but not in `history` or its index."""
-        if self.has(sql.ANY_NAMED_NOT_FOUND):
+        lacks_named = self.has(sql.ANY_NAMED_NOT_FOUND)
+        self.are_tables_sound = not (self.kv_gaps or self.history_gaps or lacks_named)
+        """True if `kv` and `history` have no gap, and the latter has all that the former names."""
+        if lacks_named:
             self._scan_file()
         scratch.many(sql.RENUMBER, scratch.all(sql.MISNUMBERED))
         for row in self.rows(sql.LOST_DELETIONS):

@@ -63,6 +63,11 @@ def outdated(original, *trees: str) -> dict[int, bytes]:
     return {at: original.images[0][at : at + PAGE_BYTES] for at in roots(original, *trees)}
 
 
+def torn(page: bytes) -> bytes:
+    """The page of the index, with garbage in place of its first entry."""
+    return page[:-11] + b"\xff" * 11
+
+
 def files(original) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in original.folder.glob("kv-*")}
 
@@ -121,6 +126,30 @@ def test_older_version_does_not_pass_when_two_trees_are_outdated(original):
     original.stop()
     original.finish().damage(outdated(original, "kv", "history"))
     assert original.salvaged().contents.keys.keys() == {b"b"}
+
+
+def test_torn_page_of_the_index_does_not_outvote_two_sound_trees(original):
+    """Garbage in the end of an entry gives the life of `a` a later version."""
+    with closing(apsw.Connection(str(original.finish().path))) as db:
+        db.execute("UPDATE history SET id = id + (1 << 24) + 7 WHERE version = 2")
+    (at,) = roots(original, "history_life")
+    page = original.path.read_bytes()[at : at + PAGE_BYTES]
+    original.damage({at: torn(page)})
+    assert original.salvaged(Grade.PROVEN).contents.keys == original.expected.keys
+
+
+def test_freed_page_does_not_outvote_a_torn_page_of_the_index(original):
+    original.do(delete_range={"key": b"b"})
+    original.stop()
+    original.do(delete_range={"key": b"a"})
+    original.do(compaction={"revision": original.store.revision})
+    original.sweep()
+    original.stop()
+    (freed,) = outdated(original.finish(), "history").values()
+    (at,) = roots(original, "history_life")
+    index = {at: torn(original.images[1][at : at + PAGE_BYTES])}
+    original.damage(outdated(original, "kv") | index | {len(original.images[-1]): freed})
+    assert b"b" not in original.salvaged().contents.keys
 
 
 @pytest.mark.parametrize("tree", ["kv", "history", "history_life"])
