@@ -10,6 +10,9 @@ spec:
   serviceName: {{ $name }}-peers
   # No pod is ready before a majority runs. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
+  # DNS may give a replaced pod's old address for this long. Until then the pod may reach only the
+  # leader, and the cluster would lose its quorum if that restarted next.
+  minReadySeconds: 30
   selector: {{ $selector }}
   template:
     metadata:
