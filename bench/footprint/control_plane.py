@@ -25,6 +25,7 @@ from tests.support.waiting import wait_until
 SECONDS_MAX = 240.0
 REPLICAS = 10
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
+SERVICES = "/api/v1/namespaces/default/services"
 CONTROLLERS_RATE = ("--kube-api-qps=100", "--kube-api-burst=200")
 """The default of 20 requests a second would hold back the pods, their Events and status updates."""
 
@@ -63,7 +64,7 @@ class ControlPlane:
                 time.sleep(max(0.0, began + made / per_second - time.monotonic()))
                 self.require_working()
                 api.create(DEPLOYMENTS, objects.deployment(name, min(REPLICAS, pods - made)))
-                api.create("/api/v1/namespaces/default/services", objects.service(name))
+                api.create(SERVICES, objects.service(name))
 
         def available() -> int:
             self.require_working()

@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from bench.footprint import objects
-from bench.footprint.control_plane import DEPLOYMENTS, SECONDS_MAX
+from bench.footprint.control_plane import DEPLOYMENTS, SECONDS_MAX, SERVICES
 from bench.footprint.stores import running
 from bench.load import LoadError
 from bench.scale import Scale
@@ -34,7 +34,6 @@ CONNECT_SECONDS = 0.5
 WRITES_PER_SECOND = 20
 LISTED_OBJECTS = 10
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
-SERVICES = "/api/v1/namespaces/default/services"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 
 
