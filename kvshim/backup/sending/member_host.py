@@ -84,7 +84,7 @@ class MemberHost:
             self._context.data_dir,
             self.log_path,
             store,
-            lambda: store.backend.bytes_in_use,
+            store.bytes_in_use,
             lambda: [contents.at, *self._other_hash()],
         )
         return BackupSender(config, self, copier, SystemClock(), self._run_job)

@@ -125,8 +125,9 @@ def is_for_service(data_dir: Path) -> bool:
 
 
 def _is_service_data_dir(data_dir: Path) -> bool:
+    """Unlike `service_data_dir`, it knows that a config file without data-dir means the default."""
     used = service_data_dir()
-    with suppress(KvshimError):  # its config file may name another one
+    with suppress(KvshimError):
         used = NodeFlags.of(service.with_service_settings([])).config.data_dir
     return used.resolve() == data_dir.resolve()
 
