@@ -88,6 +88,26 @@ def test_list_shows_restorable_times_copies_and_gaps(
     assert [each["start"] for each in found["clusters"][0]["periods"]] == [begin, again]
 
 
+def test_list_does_not_blame_the_clock_for_timelines_that_overlap(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def write() -> None:
+        source = Source(tmp_path / "source", await Folder.open(tmp_path / "place"))
+        await source.copy()
+        first = source.timeline, source.sent
+        source.write(50)
+        await source.begin_timeline()
+        source.timeline, source.sent = first  # its sender does not know of the second one
+        source.write(300)
+        await source.send()
+        source.close()
+
+    (tmp_path / "place").mkdir()
+    asyncio.run(write())
+    lines = [line.strip() for line in output_of(capsys, "list", str(tmp_path / "place"))]
+    assert wording("backup_list.overlap") in lines
+
+
 @pytest.mark.parametrize("has_backups", [True, False])
 def test_commands_ignore_the_ballots_of_a_pair(
     place: Path, has_backups: bool, capsys: pytest.CaptureFixture[str]

@@ -66,7 +66,7 @@ def _gap(before: ListedPeriod, after: ListedPeriod) -> str:
     """The line about a gap. Empty after a single restore point, whose own line implies the gap."""
     gap_ms = _ms(after.start) - _ms(before.end)
     if gap_ms < -2 * PRECISION_MS:
-        return "the clock went backwards here: where the periods overlap, --at needs --occurrence"
+        return "these periods overlap: if a clock went back, --at needs --occurrence"
     if gap_ms <= PRECISION_MS or before.start == before.end:
         return ""
     return f"gap of {gap_ms // 1000} s: nothing between {before.end} and {after.start}"
