@@ -207,6 +207,7 @@ def test_diff_names_a_gap_between_two_times_and_undo_refuses_it(written, kvshim,
     assert says(
         done.err, wording("inspect.gap", last=f"revision {at[30]} …", first=f"revision {at[70]} …")
     )
+    assert done.err.count(f"to revision {at[70]} ") == 1
     refused = kvshim("undo", *window, f"--from={tmp_path}/place")
     assert (refused.code, refused.out) == (1, "")
     assert says(refused.err, wording("undo.window_gap", revision=at[70]))

@@ -10,7 +10,7 @@ import click
 
 from kvshim.cli.admin_options import CommandUsageError, click_command, output_option
 from kvshim.cli.inspecting.history import DIFF_STYLES
-from kvshim.cli.inspecting.reach_text import reach_json, say_reach, window_json, window_warnings
+from kvshim.cli.inspecting.reach_text import reach_json, say_reach, window_json
 from kvshim.cli.inspecting.scope_options import Selected, scope_options
 from kvshim.cli.inspecting.source_options import (
     Where,
@@ -81,7 +81,6 @@ def run(
     counts = sorted(Counter(row.outcome for row in found.rows).items())
     subject = ", ".join(f"{count} {outcome}" for outcome, count in counts)
     subject = subject or ("No deletions" if deleted else "No differences")
-    remarks += window_warnings(found.window)
     if where.source is not None and not until.given:
         remarks.append(
             f"Warning: The source ends at {found.window.through}, so later changes are not known."
@@ -95,7 +94,8 @@ def run(
     if not everything:
         remarks.append("Status updates and heartbeats are left out: --all includes them.")
     period = f"between {found.window.after} and {found.window.through}"
-    say_reach(where, inspector, found.reach, f"{subject} in {scope} {period}", *remarks)
+    subject += f" in {scope} {period}"
+    say_reach(where, inspector, found.reach, subject, *remarks, window=found.window)
     return 0
 
 

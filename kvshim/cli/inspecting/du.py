@@ -9,7 +9,7 @@ import click
 
 from kvshim.base.text import format_size
 from kvshim.cli.admin_options import click_command, output_option
-from kvshim.cli.inspecting.reach_text import reach_json, say_reach, window_json, window_warnings
+from kvshim.cli.inspecting.reach_text import reach_json, say_reach, window_json
 from kvshim.cli.inspecting.source_options import (
     Where,
     limit_option,
@@ -79,11 +79,10 @@ def run(
         say_json(_json(report, grouping))
     else:
         say(*table(list(_rows(report, grouping))), styles={})
-    more += window_warnings(window)
     if report.groups > len(report.rows):
         more.append(f"Showing {len(report.rows)} of {report.groups:,} rows: --limit 0 shows all.")
     subject = f"As of {window.through}, with the writes since {window.after}"
-    say_reach(where, inspector, report.reach, subject, *more)
+    say_reach(where, inspector, report.reach, subject, *more, window=window)
     return 0
 
 

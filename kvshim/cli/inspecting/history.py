@@ -9,13 +9,7 @@ import click
 
 from kvshim.backup.layout.times import format_start
 from kvshim.cli.admin_options import click_command, output_option
-from kvshim.cli.inspecting.reach_text import (
-    moment_json,
-    reach_json,
-    say_reach,
-    window_json,
-    window_warnings,
-)
+from kvshim.cli.inspecting.reach_text import moment_json, reach_json, say_reach, window_json
 from kvshim.cli.inspecting.source_options import (
     Where,
     limit_option,
@@ -93,7 +87,8 @@ def run(
     if no_status:
         subject += ", other than of status,"
     period = f"after {found.window.after} through {found.window.through}"
-    say_reach(where, inspector, found.reach, f"{subject} {period}", *hint, *_remarks(found, since))
+    remarks = [*hint, *_remarks(found, since)]
+    say_reach(where, inspector, found.reach, f"{subject} {period}", *remarks, window=found.window)
     return 0
 
 
@@ -111,7 +106,6 @@ def _lines(rows: Sequence[HistoryRow], *, with_names: bool) -> Iterator[str]:
 
 
 def _remarks(found: KeyHistory, since: When) -> Iterator[str]:
-    yield from window_warnings(found.window)
     names = {row.warning: row.name for row in found.rows if row.warning}
     yield from (f"Warning: {name}: {warning}." for warning, name in names.items())
     if found.has_more:

@@ -16,19 +16,32 @@ from kvshim.inspection.periods import Window
 from kvshim.inspection.source import Moment, Reach
 
 
-def say_reach(where: Where, inspector: Inspector, reach: Reach, subject: str, *more: str) -> None:
-    """Print on stderr, so that stdout holds only the answer. `subject` is as in "As of ..."."""
+def say_reach(
+    where: Where,
+    inspector: Inspector,
+    reach: Reach,
+    subject: str,
+    *more: str,
+    window: Window | None = None,
+) -> None:
+    """Print on stderr, so that stdout holds only the answer. `subject` is as in "As of ...".
+
+    A gap within `window` makes the answer incomplete, so it gets a warning instead of a note.
+    """
     lines = [f"{subject}, from {reach.origin}. History goes back to {reach.oldest}."]
     if inspector.may_see_further and reach.oldest.revision > 1:
         data_dir = where.data_dir or folder_of(where.source or "")
         assert data_dir is not None  # only a node has a second source
         lines.append(describe_backups(data_dir, where.backups))
-    lines += (f"Note: history has a gap from {last} to {first}." for last, first in reach.gaps)
+    other_gaps = [gap for gap in reach.gaps if window is None or gap not in window.gaps]
+    lines += (f"Note: history has a gap from {last} to {first}." for last, first in other_gaps)
     lines += labelled("Note: {}", (*reach.notes, *inspector.prefix_notes()))
+    if window is not None:
+        lines += _window_warnings(window)
     say(*lines, *more, file=sys.stderr)
 
 
-def window_warnings(window: Window) -> Iterator[str]:
+def _window_warnings(window: Window) -> Iterator[str]:
     """A line for each reason why a window lacks changes that were asked for."""
     if window.is_clipped:
         yield f"Warning: changes up to {window.after} are not known, and are missing here."
