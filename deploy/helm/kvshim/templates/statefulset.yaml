@@ -12,6 +12,7 @@ spec:
   podManagementPolicy: Parallel
   # DNS may give a replaced pod's old address for this long. Until then the pod may reach only the
   # leader, and the cluster would lose its quorum if that restarted next.
+  # With Parallel, Kubernetes before 1.34 does not wait for it.
   minReadySeconds: 30
   selector: {{ $selector }}
   template:
