@@ -8,6 +8,9 @@ _M_TRIM_THRESHOLD = -1  # malloc.h
 _M_MMAP_THRESHOLD = -3
 _M_ARENA_MAX = -8
 
+_LIBC = ctypes.CDLL(None)
+"""Loaded once: each `CDLL` defines a class, which only the garbage collector frees."""
+
 
 def share_one_heap() -> None:
     """Make all threads use one heap. Call it before they start: glibc would give each its own.
@@ -26,12 +29,12 @@ def return_large_blocks(size: int) -> None:
 
 def trim_heap() -> None:
     """Return all free pages of the heap to the system. `free` returns only those at its end."""
-    malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    malloc_trim = getattr(_LIBC, "malloc_trim", None)
     if malloc_trim is not None:
         malloc_trim(ctypes.c_size_t(0))
 
 
 def _set_malloc_option(option: int, value: int) -> None:
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    mallopt = getattr(_LIBC, "mallopt", None)
     if mallopt is not None:  # not every C library has it
         mallopt(option, value)

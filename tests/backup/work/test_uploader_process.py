@@ -43,7 +43,7 @@ async def test_node_returns_free_memory_before_the_upload_and_the_verification(m
     steps = []
     upload = UploadJob(JOB.job, 1, (1, 0), (5, 1, 0), 0, "/nowhere/copy", ())
     monkeypatch.setattr(jobs, "python_command", lambda _: [sys.executable, "-c", DIES])
-    with patch("ctypes.CDLL") as library:
-        library.return_value.malloc_trim = lambda _: steps.append("trim")
+    with patch("kvshim.base.heap._LIBC") as library:
+        library.malloc_trim = lambda _: steps.append("trim")
         await jobs.run_in_child(upload, steps.append)
     assert steps == ["trim", Uploaded("5", 7), "trim"]
