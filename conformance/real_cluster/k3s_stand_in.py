@@ -6,7 +6,7 @@ finds them under another hash does not start. Without a token, a server generate
 
 import hashlib
 import os
-import socket
+import secrets
 import subprocess
 import sys
 from argparse import Namespace
@@ -30,7 +30,7 @@ def prepare_server(given: Namespace) -> None:
     """)
     file = K3S / "token"
     token = given.token or os.getenv("K3S_TOKEN") or (file.exists() and file.read_text().strip())
-    made_up = hashlib.sha256(socket.gethostname().encode()).hexdigest()  # differs by machine
+    made_up = secrets.token_hex(32)
     token = token or f"K10{made_up}::server:{made_up[:32]}"
     if (given.datastore_endpoint or "").startswith("http"):
         bootstrap(given, token)

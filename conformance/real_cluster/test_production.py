@@ -196,6 +196,7 @@ def new_key(lab):
 
 def lose_machines_and_restore(lab):
     """With local backups, the third machine stays, but loses its data directory."""
+    time.sleep(RPO_SECONDS)  # the restore must have every object that `check` has made
     is_local, began = lab.notes["destination"] == LOCAL, time.time()
     lost = lab.nodes[:2] if is_local else lab.nodes
     lab.each(lost, lambda node: node.cut_power())
