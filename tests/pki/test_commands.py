@@ -5,17 +5,22 @@ import io
 import json
 import shlex
 import shutil
+from contextlib import closing
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from kvshim.admin.calls import AddNodeRequest
 from kvshim.base.errors import RequestTimedOut
+from kvshim.cli import service, systemd
+from kvshim.cli.cluster.setup import joining
 from kvshim.cli.main import main
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
 from kvshim.config import LoadedConfig, load
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
+from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.member_file import Began, MemberNote, write_member
 from tests.pki.cluster import make_expired
 from tests.pki.commands import JOINING, add_node, first, run
@@ -392,3 +397,23 @@ async def test_add_node_tells_the_first_node_how_to_begin_no_second_cluster(
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     assert await run("add-node", "--data-dir", tmp_path / "first") == 0
     assert "--initial-cluster-state=existing" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("looks_while_starting", [0, 3])
+async def test_interrupted_setup_of_a_joined_node_continues_beside_its_service(
+    first, tmp_path, capsys, monkeypatch, looks_while_starting
+):
+    second = tmp_path / "second"
+    line = ["join", await add_node(tmp_path, capsys), f"--data-dir={second}"]
+    assert await run(*line, *JOINING) == 0
+    states = iter(["activating"] * looks_while_starting)
+    monkeypatch.setattr(systemd, "_property", lambda _: next(states, "active"))
+    monkeypatch.setattr(service, "service_variables", dict)
+    monkeypatch.setattr(service, "check", Mock())
+    monkeypatch.setattr(joining, "check_before_joining", Mock())
+    monkeypatch.setattr(joining, "complete_join", complete := Mock(return_value=0))
+    with closing(DataDir.open(second)):
+        assert await run(*line, *JOINING[1:], "--install-service", "--setup-for=k3s") == 0
+    assert says(capsys.readouterr().err, wording("join.already_joined"))
+    assert complete.call_args.args[2] == Joined.load(second)
+    assert [m.name for m in first.shared.members] == ["first", "second"]

@@ -111,8 +111,7 @@ def run(arguments: Sequence[str]) -> int:
 
         check_before_joining(config, token)
     try:
-        runs_already = sets_up and _service_has_joined(config.data_dir, token, options.replaces)
-        joined = None if runs_already else _join(config, options, token, newcomer)
+        joined = _join(config, options, token, newcomer, sets_up=sets_up)
     except TokenUnusable as error:
         # This may be a container's command, years later. A running member renews without a token.
         if options.installs or not options.starts or not Pki.of(config.data_dir).exists():
@@ -330,7 +329,7 @@ def _start_flags(given: Sequence[str], config: Config, joined: Joined) -> list[s
 
 
 def _join(
-    config: Config, options: _JoinOptions, token: JoinToken, newcomer: Newcomer
+    config: Config, options: _JoinOptions, token: JoinToken, newcomer: Newcomer, *, sets_up: bool
 ) -> Joined | None:
     from kvshim.recovery.offline.replaced_member import prepare_replacement
     from kvshim.store.backend.datadir import RAFT_NAME, DataDir, InUse
@@ -340,6 +339,8 @@ def _join(
     try:
         directory = lock(data_dir)  # locks out a node, or a second join
     except InUse:
+        if sets_up and _service_has_joined(data_dir, token, options.replaces):
+            return None
         if not Pki.of(data_dir).exists():
             raise
         raise JoinRefused(
