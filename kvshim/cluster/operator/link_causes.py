@@ -22,7 +22,8 @@ def link_causes(
 ) -> Iterator[Cause]:
     """The causes for (sender, receiver, fault). A link of the leader has its other end's id.
 
-    TCP uses the lower MTU of both ends, so the advice names the end with more such links.
+    TCP uses the lower MTU of both ends, so the advice names the end with more such links. In a tie
+    it names the follower: only the leader sends entries, so only its other links are tested.
     """
     yield from _name_causes(faults, names)
     links = {(frozenset((a, b)), fault): (a, b) for a, b, fault in faults}
@@ -41,7 +42,7 @@ def link_causes(
                 yield StatusCode.LINK_STALLED.cause(text, advice, follower)
             case LinkFault.LOSES_LARGE_PACKETS:
                 text = f"the link between {ends} passes small packets, but loses large ones"
-                name = names[b if counts[b] > counts[a] else a]
+                name = names[max(a, b, key=lambda end: (counts[end], end != leader_id))]
                 advice = (
                     f"lower the MTU of the network interface or VPN of {name}, for example to 1280"
                 )

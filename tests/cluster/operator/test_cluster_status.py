@@ -453,6 +453,21 @@ async def test_status_does_not_count_a_voter_behind_a_faulty_link(sender: int) -
     assert (await verdict(leader))[0] == 0
 
 
+@pytest.mark.parametrize(
+    ("links", "name"),
+    [
+        ([(ME, THIRD)], "c"),
+        ([(THIRD, ME)], "c"),
+        ([(ME, THIRD), (OTHER, THIRD)], "c"),
+        ([(ME, OTHER), (ME, THIRD)], "a"),
+    ],
+)
+def test_mtu_advice_names_the_leader_only_if_it_has_more_faulty_links(links, name) -> None:
+    faults = [(*ends, LinkFault.LOSES_LARGE_PACKETS) for ends in links]
+    causes = link_causes(faults, {ME: "a", OTHER: "b", THIRD: "c"}, ME)
+    assert {cause.advice for cause in causes} == {wording("links.lower_mtu", name=name)}
+
+
 @pytest.mark.parametrize("fault", [LinkFault.NO_NAME_SERVER, LinkFault.WRONG_NAME])
 async def test_status_warns_once_of_dns_and_still_counts_the_voters(fault: LinkFault) -> None:
     leader, _, _ = three()
