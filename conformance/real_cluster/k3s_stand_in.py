@@ -6,16 +6,18 @@ finds them under another hash does not start. Without a token, a server generate
 
 import hashlib
 import os
-import secrets
 import subprocess
 import sys
 from argparse import Namespace
+from pathlib import Path
 
 from conformance.distributions.stand_ins import K3S, bash, k3s, k3s_settings, run
 
 BOOTSTRAP = "/bootstrap/"
 OTHER_TOKEN = "bootstrap data already found and encrypted with different token"
 KUBECONFIG = "/opt/k3s/admin.kubeconfig"
+MACHINE_ID = Path("/etc/machine-id")
+"""Unlike the host name, it differs between a lost machine and its replacement."""
 NOTIFY_WHEN_READY = """
 until k3s kubectl get --raw=/readyz && k3s kubectl get namespace default; do sleep 1; done
 systemd-notify --ready
@@ -30,7 +32,7 @@ def prepare_server(given: Namespace) -> None:
     """)
     file = K3S / "token"
     token = given.token or os.getenv("K3S_TOKEN") or (file.exists() and file.read_text().strip())
-    made_up = secrets.token_hex(32)
+    made_up = hashlib.sha256(MACHINE_ID.read_bytes()).hexdigest()
     token = token or f"K10{made_up}::server:{made_up[:32]}"
     if (given.datastore_endpoint or "").startswith("http"):
         bootstrap(given, token)
