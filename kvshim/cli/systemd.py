@@ -46,6 +46,7 @@ _RELEASED_UNITS: Final = (
     "750ba5cdfc4a53dce94aefc1cb4dcc710ad43f91145fe59ccd975f2d6dbf1300",
     "b928ff7a9a76e33c3a3d478630eed12ae1738e0d9899374c64f7dc261d988772",
     "63890aeca703142fdbd3ce27a71b1eb7f784b12cd8aca6e39350e309f6585dab",
+    "c07d3ba2fff79697753ecf59c61f538d70e8ddf4686e19f8b7c04ee73d3c5cc7",
 )
 """The `_digest` of each earlier release's unit since 0.2.0, to tell it from an edited one."""
 

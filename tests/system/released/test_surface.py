@@ -18,6 +18,7 @@ DIGESTS = {
     "0.4.0": "3ffacdddc4ad4281",
     "0.5.0": "0a56710ff153d9d7",
     "0.6.0": "305373dbcead8a1b",
+    "0.7.0": "410829ec36b8a2e7",
 }
 """Of each release's lines. A lost fact is brought back or corrected below, never deleted."""
 
