@@ -204,11 +204,7 @@ def build_store(
                 if salvaged is not None:
                     with store.write() as batch:
                         batch.alarm_delete(plan.member_id, CORRUPT)
-                if damage := find_damage(store):
-                    raise RecoverError(
-                        f"the new store fails the check ({damage}), so it was not used: check this"
-                        " machine's disk and memory, and try again"
-                    )
+                _check_new_store(store, log.last_index)
                 if not store.backend.checkpointer.truncate():
                     raise RecoverError(f"another process is reading {path}: stop it and try again")
     except BaseException:
@@ -323,6 +319,20 @@ def _start_new_cluster(store: Store, plan: RecoveryPlan) -> None:
         store_cluster(batch, plan.cluster_id)
         # The lost members may have used later revisions.
         skip_revisions(batch, first_revision(batch.revision, now_ms) - batch.revision)
+
+
+def _check_new_store(store: Store, last_index: Index) -> None:
+    """Raise `RecoverError` unless the store is complete and intact. The commit discards the log."""
+    if store.applied_index != last_index:
+        raise RecoverError(
+            f"the new store ends at entry {store.applied_index} instead of {last_index}, so it was"
+            " not used: this is a bug in kvshim, please report it"
+        )
+    if damage := find_damage(store):
+        raise RecoverError(
+            f"the new store fails the check ({damage}), so it was not used: check this machine's"
+            " disk and memory, and try again"
+        )
 
 
 def _check_free_space(data_dir: DataDir, generation: int, backups: Path) -> None:

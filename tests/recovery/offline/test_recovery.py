@@ -206,6 +206,22 @@ def test_recovery_applies_all_of_the_log(path: Path, capsys: pytest.CaptureFixtu
     assert_recovered(path)
 
 
+def test_recovery_does_not_commit_a_store_that_lacks_entries(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make_member(path)
+    before = Recovered(path)
+    refusal = wording("recover.new_store_incomplete", applied_index=20, last_index=LAST)
+    with monkeypatch.context() as patch, pytest.raises(KvshimError, match=pattern(refusal)):
+        patch.setattr(recovery, "replay", lambda log, store: None)
+        recover(path)
+    assert vars(Recovered(path)) == vars(before)
+    start(path)
+
+    assert recover(path) == 0
+    assert_recovered(path)
+
+
 def test_new_backup_directories_survive_a_power_cut(
     path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
