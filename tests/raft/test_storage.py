@@ -422,6 +422,27 @@ def test_snapshot_removes_all_entries_of_a_longer_log(path: Path) -> None:
     assert (again.first_index, again.last_index, again.last_term) == (51, 50, 3)
 
 
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        pytest.param(hard(2, 0), hard(2, 0, vote=7), id="vote in a saved term"),
+        pytest.param(hard(2, 0), hard(3, 0), id="term without a vote"),
+        pytest.param(hard(2, 0, vote=7), hard(3, 0, vote=7), id="same vote in a new term"),
+    ],
+)
+@pytest.mark.parametrize("appended", [None, entries(3, 4)], ids=["alone", "with entries"])
+def test_change_of_term_or_vote_survives_a_crash(
+    path: Path, before: HardState, after: HardState, appended: list[Entry] | None
+) -> None:
+    storage = LogStorage.open(path)
+    storage.write([ready(1, entries(1, 2), before)])
+
+    storage.write([ready(2, appended, after)])
+    storage.abandon()
+
+    assert LogStorage.open(path).hard_state == after
+
+
 def test_commit_index_alone_causes_no_write(path: Path) -> None:
     storage = LogStorage.open(path)
     storage.write([ready(1, entries(1, 5), hard(1, 0, vote=1))])
