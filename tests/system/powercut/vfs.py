@@ -156,6 +156,13 @@ class Disk(apsw.VFS):
             self.records[path] = FileRecord(bytearray(file.read_bytes()) if there else None)
         return self.records[path]
 
+    def synced(self, path: Path) -> bytes:
+        """The bytes of a file if no unsynced write survives; empty if it may be missing."""
+        record = self.records.get(str(path)) or self.unsynced_deletions.get(str(path))
+        if record is None:
+            return path.read_bytes() if path.exists() else b""
+        return bytes(record.synced or b"")
+
     def count_operation(self, what: str) -> bool:
         """Count an operation. True if the power fails during this one."""
         if self.is_off:

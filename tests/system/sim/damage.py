@@ -191,7 +191,7 @@ class DamageSimulation(Simulation):
             member.start()
             old = self._received[member.id]  # a network may repeat these at any time
             for message in random.sample(old, min(len(old), 10)):
-                self.network.send(message)
+                self.network.transmit(message)
             delay_us = self.world.between(0, random.choice((3_000, 100_000, 1_000_000)))
             self.world.after(delay_us, lambda member=member: self._cut_power(member))
 

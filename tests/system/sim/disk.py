@@ -15,6 +15,7 @@ from raft.core.log import LogView
 from raft.history import Fork
 from raft.interface import Index, Term
 from tests.raft.core.memory_log import MemoryLog
+from tests.system.sim.durability import Durable
 from tests.system.sim.machine import Registers
 
 
@@ -46,6 +47,10 @@ class Disk(ABC):
     @abstractmethod
     def checkpoint(self) -> Registers:
         """The store after a power cut."""
+
+    @abstractmethod
+    def durable(self) -> Durable:
+        """The log and the hard state after a power cut."""
 
     @abstractmethod
     def start(self) -> None:
@@ -103,6 +108,9 @@ class MemoryDisk(Disk):
     @property
     def checkpoint(self) -> Registers:
         return self._checkpoint
+
+    def durable(self) -> Durable:
+        return Durable(self._hard_state, self._log)
 
     def start(self) -> None: ...
 

@@ -20,7 +20,9 @@ from raft.storage.log_storage import LogStorage
 from tests.support.memory import directory_in_memory
 from tests.system.powercut.vfs import Disk as Platter
 from tests.system.sim.disk import Disk, DiskFull
+from tests.system.sim.durability import Durable
 from tests.system.sim.machine import Registers
+from tests.system.sim.synced_log import SyncedLog
 
 CLUSTER: Final = 7
 STEPS_MAX: Final = 10
@@ -45,6 +47,7 @@ class FileDisk(Disk):
         self._platter: Platter | None = None
         self._root = self._home = Path()
         self._log: LogStorage | None = None
+        self._synced = SyncedLog()
 
     @property
     def log(self) -> LogStorage:
@@ -63,6 +66,10 @@ class FileDisk(Disk):
     def durable_index(self) -> Index:
         """The last index that may be cut from the log."""
         return self.checkpoint.index
+
+    def durable(self) -> Durable:
+        assert self._platter is not None
+        return self._synced.read(self._platter, self._home)
 
     def start(self) -> None:
         if self._platter is None:

@@ -20,6 +20,8 @@ from raft.interface import MemberId, Membership
 from tests.support.memory import directory_in_memory
 from tests.system.powercut import file_operations
 from tests.system.powercut.vfs import Disk as Platter
+from tests.system.sim.durability import Durable
+from tests.system.sim.synced_log import SyncedLog
 
 CLUSTER = 7
 STEPS_MAX = 25
@@ -38,6 +40,7 @@ class Files:
         self._power_fails = False
         self._storage: Storage | None = None
         self._data_dir: DataDir | None = None
+        self._synced = SyncedLog()
         self.home = self._root / "0"
         self.home.mkdir()
         self.platter = Platter(random)
@@ -53,6 +56,10 @@ class Files:
     def is_dead(self) -> bool:
         """Has the planned crash happened?"""
         return self.platter.is_off
+
+    def durable(self) -> Durable:
+        """Return what a power cut would leave of the log."""
+        return self._synced.read(self.platter, self.home)
 
     def open(self) -> None:
         """Open both databases, sometimes with a crash meanwhile; new ones begin the cluster."""

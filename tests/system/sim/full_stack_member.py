@@ -30,6 +30,7 @@ from raft.member import RetentionOptions
 from raft.proposal_retries import ProposalRetries
 from tests.raft.core import render
 from tests.system.powercut.file_operations import write_file
+from tests.system.sim.durability import Durable
 from tests.system.sim.full_stack_disk import Files
 from tests.system.sim.member import TICK_US, Outcome, Speed, tick
 from tests.system.sim.network import Network
@@ -230,6 +231,10 @@ class FullStackMember:
             self._accept(message, data)
         else:
             self.run(lambda node: node.step(message))
+
+    def durable(self) -> Durable:
+        """Return what a power cut would leave of the log."""
+        return self.files.durable()
 
     def value(self, key: str) -> int:
         """Return the value that a client reads."""

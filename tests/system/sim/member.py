@@ -20,6 +20,7 @@ from raft.member import QUICK_ENTRIES_MAX
 from raft.types import EntryKind
 from tests.raft.core import render
 from tests.system.sim.disk import Disk, DiskFull
+from tests.system.sim.durability import Durable
 from tests.system.sim.machine import Registers
 from tests.system.sim.network import Network
 from tests.system.sim.safety import Safety
@@ -115,6 +116,10 @@ class Member:
         """The core's state, for observers only."""
         assert self.node is not None
         return self.node._replica
+
+    def durable(self) -> Durable:
+        """Return what a power cut would leave of the log."""
+        return self.disk.durable()
 
     def value(self, key: str) -> int:
         """Return the value that a client reads."""

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from raft.core.messages import Envelope, Message
 from tests.raft.core import render
+from tests.system.sim.durability import Sender, check_message
 from tests.system.sim.world import World
 
 
@@ -28,10 +29,16 @@ class Network:
     world: World
     weather: Weather
     deliver: Callable[[Message, object], None]
+    senders: Mapping[int, Sender]
     cut: set[tuple[int, int]] = field(default_factory=set)
 
     def send(self, message: Message, data: object = None) -> bool:
         """Send a message; False when it is lost, which only a snapshot's sender learns."""
+        check_message(message, self.senders[message.sender])
+        return self.transmit(message, data)
+
+    def transmit(self, message: Message, data: object = None) -> bool:
+        """Like `send`, for a message that has left its sender earlier."""
         world, weather = self.world, self.weather
         if (message.sender, message.to) in self.cut or world.chance(weather.loss):
             if world.traced:

@@ -91,7 +91,7 @@ class Simulation:
         self.world = World(seed, traced=traced)
         random = self.world.random
         self.members: dict[int, Any] = {}
-        self.network = Network(self.world, self._weather(), self._deliver)
+        self.network = Network(self.world, self._weather(), self._deliver, self.members)
         self.safety = Safety(Index(2))
         self.full_stack = (
             FullStackChecks(self.world, self.members, self.network, seed) if full_stack else None

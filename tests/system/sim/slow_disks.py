@@ -151,7 +151,7 @@ class SlowCluster:
         print(f"seed {seed}")
         self.world = World(seed, traced=False)
         self.members: dict[int, BlockingMember] = {}
-        self.network = Network(self.world, Weather(), self._deliver)
+        self.network = Network(self.world, Weather(), self._deliver, self.members)
         self.safety = Safety(Index(2))
         clients = self.clients = Clients(self.world, self.members)
         clients.pause_us, clients.patience_us = (50_000, 300_000), 7_000_000

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from unittest.mock import patch
 
 import pytest
 
 from raft.core.types import InvariantBroken
 from raft.interface import LogDamaged
+from tests.system.sim import network
 from tests.system.sim.bugs import BUGS, Bug, planted
 from tests.system.sim.simulation import Failure, Simulation
 
@@ -16,7 +18,8 @@ SEEDS_MAX = 600
 
 def is_found(bug: Bug) -> bool:
     """Whether a seed shows the bug's violation. An error that is no violation is raised."""
-    with planted(bug):
+    # `test_durability` has that check. Here it would end the run before a crash does the harm.
+    with planted(bug), patch.object(network, "check_message", lambda *_: None):
         for seed in range(bug.first_seed, bug.first_seed + SEEDS_MAX):
             simulation = Simulation(seed, files=bug.files, full_stack=bug.full_stack)
             if simulation.failures.profile is not bug.profile:
