@@ -121,6 +121,9 @@ class Voter:
         self.shared.members[:] = [m for m in self.shared.members if m.id != member_id]
         self.shared.removed.add(member_id)
 
+    async def confirm_members(self):
+        pass
+
     async def token(self, token_id):
         with self.shared.store.read() as view:
             return find_token(view, token_id)

@@ -121,6 +121,10 @@ class AdmittingCluster(LiveMembers, Protocol):
         """Remove a member; returns when that is applied. Raises like `add`."""
         ...
 
+    async def confirm_members(self) -> None:
+        """Wait until `members` has every committed change. Raises `RequestError`."""
+        ...
+
     async def token(self, token_id: bytes) -> Token | None:
         """The token, or None. A linearizable read."""
         ...
@@ -410,7 +414,7 @@ class Admission:
 
     async def _renew(self, request: RenewRequest, caller: CallPeer) -> RenewAnswer:
         try:
-            member = self._calling_member(caller)
+            member = await self._confirmed_caller(caller)
             certificate = await self._sign(self._ca(), request.csr, member)
         except (KvshimError, RequestError) as error:
             return RenewAnswer(refusal=str(error))
@@ -418,7 +422,7 @@ class Admission:
 
     async def _ca_key(self, _: CaKeyRequest, caller: CallPeer) -> CaKeyAnswer:
         try:
-            member = self._calling_member(caller)
+            member = await self._confirmed_caller(caller)
             if member.learner:
                 raise AdmissionRefused("only voters have the CA key")
             ca = self._ca()
@@ -434,6 +438,11 @@ class Admission:
         except (KvshimError, RequestError) as error:
             return ClientCaAnswer(refusal=str(error))
         return ClientCaAnswer(certificate=certificate)
+
+    async def _confirmed_caller(self, caller: CallPeer) -> Member:
+        """`_calling_member` by the cluster's current list: one that lags may have a removed one."""
+        await self._cluster.confirm_members()
+        return self._calling_member(caller)
 
     def _calling_member(self, caller: CallPeer) -> Member:
         """The member that its certificate names.

@@ -137,6 +137,10 @@ class LoggedCluster:
             return False if answer.refusal == NO_CA_KEY else None
         return True
 
+    async def confirm_members(self) -> None:
+        """Wait until `members` has every committed change. Raises `RequestError`."""
+        await self._reader.confirmed()
+
     async def token(self, token_id: bytes) -> Token | None:
         """The token, or None. A linearizable read."""
         await self._reader.confirmed()
