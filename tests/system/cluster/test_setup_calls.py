@@ -18,6 +18,8 @@ from tests.support.messages import says, wording
 from tests.system.cluster.joined_nodes import command, join_all
 from tests.system.cluster.roles import NodeMaker, first, node  # noqa: F401 - a fixture
 
+pytestmark = pytest.mark.ci
+
 
 def test_only_a_listed_member_is_answered(node: NodeMaker, tmp_path):  # noqa: F811
     (own_file := tmp_path / "urls").write_text("json://127.0.0.1:1/not-managed")
