@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from kvshim.backup.layout.changes import TimeMark, encode_changes
@@ -81,14 +82,20 @@ class Writer:
                 self.put(name.stem + ending)
         return self.folder + name.stem
 
-    def changes(self, entries: int = 4, seconds: float = 4) -> str:
-        """A file of changes with a moment for each entry. Returns its name."""
+    def changes(
+        self, entries: int = 4, seconds: float = 4, after_entry: Callable[[], object] = lambda: None
+    ) -> str:
+        """A file of changes with a moment for each entry. Returns its name.
+
+        `after_entry` may take a full backup: under load, most are taken within a file.
+        """
         made, moments = [], []
         for _ in range(entries):
             self.wait(seconds / entries)
             self.index += 1
             made.append(Entry(Index(self.index), Term(2), b""))
             moments.append(TimeMark(self.now_ms, self.index))
+            after_entry()
         part = LogPart(Term(2), 0, made, [0] * entries)
         name, data = encode_changes(
             part, moments, self.now_ms, cluster_id=self.cluster_id, cluster_version=7, cipher=None

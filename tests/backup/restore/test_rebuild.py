@@ -307,3 +307,20 @@ async def test_replay_asks_again_for_a_file_that_the_network_withholds(
     finally:
         store.close()
     assert (result.at.index, result.problem, refusals) == (500, "", [])
+
+
+@pytest.mark.parametrize("entry", [1, 2, 3, 4])
+async def test_replay_continues_a_full_backup_at_any_entry_of_a_file(tmp_path: Path, entry: int):
+    (tmp_path / "place").mkdir()
+    source = Source(tmp_path / "source", await Folder.open(tmp_path / "place"))
+    source.write(entry)
+    await source.copy()
+    source.write(8 - entry)
+    await source.send(entries_max=4)
+
+    store, replayed = await rebuilt(source, tmp_path / "new.db")
+
+    assert (replayed.at.index, replayed.problem) == (source.index, "")
+    assert content(store) == content(source.store)
+    store.close()
+    source.close()

@@ -7,8 +7,10 @@ import random
 import pytest
 
 from kvshim.backup.destination.destinations import DeleteRefused, DestinationError
+from kvshim.backup.layout.encryption import Keyring
 from kvshim.backup.layout.missing_files import missing_files
-from kvshim.backup.layout.spans import read_runs, spans_of
+from kvshim.backup.layout.spans import Span, read_runs, spans_of
+from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from kvshim.backup.work.jobs import Uptime
 from kvshim.backup.work.retention import DAY_MS, Retention
 from tests.backup.generated_backups import DAY, HOUR, Writer, ms_at
@@ -48,13 +50,16 @@ async def copy_days(cluster: Writer) -> list[int]:
 async def test_retention_interrupted_anywhere_keeps_the_last_week(place, seed):
     chance = random.Random(seed)
     cluster = Writer(place).begin()
+
+    def perhaps_copy():
+        if chance.random() < 0.3:
+            cluster.copy(whole=chance.random() < 0.9, proved=chance.random() < 0.7)
+
     for _ in range(chance.randint(5, 100)):
-        cluster.changes(chance.randint(1, 3), chance.randint(1, 20) * HOUR)
+        cluster.changes(chance.randint(1, 4), chance.randint(1, 20) * HOUR, perhaps_copy)
         if chance.random() < 0.05:
             cluster.wait(HOUR).index += 1
             cluster.begin()
-        elif chance.random() < 0.5:
-            cluster.copy(whole=chance.random() < 0.9, proved=chance.random() < 0.7)
     cluster.wait(chance.choice([0, HOUR, 3 * DAY, 60 * DAY]))
     moments = [cluster.now_ms - chance.randrange(KEEP.moments_ms) for _ in range(30)]
     before, _ = await state(cluster)
@@ -75,6 +80,33 @@ async def test_retention_interrupted_anywhere_keeps_the_last_week(place, seed):
             assert any(s.holds(moment) for s in spans) == any(s.holds(moment) for s in before)
         left = [copy.name for _, copy in (await own(cluster)).full_backups]
         assert {newest_verified, copies[-1].name} <= set(left)
+
+
+@pytest.mark.parametrize("entry", [1, 2, 3, 4])
+async def test_every_moment_since_a_base_at_any_entry_of_a_file_is_restored(place, entry):
+    cluster, times, bases = Writer(place).begin(), {}, []
+
+    def after_entry():
+        times[cluster.index] = cluster.now_ms
+        if cluster.index % 8 == 1 + entry:  # in every second file
+            cluster.copy()
+            bases.append(cluster.index)
+
+    files = {cluster.changes(4, DAY, after_entry): cluster.index for _ in range(12)}
+    base = max(index for index in bases if times[index] <= cluster.now_ms - KEEP.moments_ms)
+
+    await prune(cluster)
+
+    assert {name for name in files if name in place.data} == {
+        name for name, last in files.items() if last > base
+    }
+    spans, missing = await state(cluster)
+    assert (spans[-1], missing) == (Span(times[base], cluster.now_ms), [])
+    for index in range(base, cluster.index + 1):
+        plan = await plan_restore(place, RestorePoint(times[index] + 500), Keyring())
+        start = max(each for each in bases if each <= index)
+        assert (plan.backup.index, plan.target.index) == (start, index)
+    assert (await plan_restore(place, RestorePoint(), Keyring())).target.index == cluster.index
 
 
 async def test_retention_over_two_months_keeps_a_week_and_a_backup_a_day(place):
